@@ -5,7 +5,7 @@ import functools
 import itertools
 import json
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, NoReturn
 
 import msgspec
@@ -15,7 +15,7 @@ from common.errors import MediaTypeError, RequestError, TooLargeError
 from common.files import why_no_text
 from common.protocol.content import Message
 from facade.api.coding import codec_of, text_of, type_and_charset
-from facade.api.messages import MessageMaker
+from facade.api.messages import MessageMaker, each_message
 from facade.api.records import RecordShape, message_of_record
 
 DEFAULT = Limits()
@@ -92,7 +92,7 @@ def messages(
         parts, values = found, iter(found)
     if not 1 <= len(parts) <= most:
         raise RequestError(f"a batch has 1 to {most} messages, not {'more' if parts else 0}")
-    return _each(values, read, most)
+    return each_message(_limited(values, most), read)
 
 
 def _of_array(body: bytes, decoder: "_Decoder", most: int) -> tuple[Sequence[Any], Iterator[Any]]:
@@ -118,15 +118,12 @@ def _text(body: bytes, charset: str) -> str:
     return text_of(body, charset).removesuffix("\n").removesuffix("\r")
 
 
-def _each(values: Iterator[Any], read: Callable[[object], Message | None], most: int) -> Iterator[Item]:
-    """The message of each value, or the error of a value that is not valid; raises RequestError after `most` values."""
+def _limited(values: Iterator[Any], most: int) -> Iterator[Any]:
+    """The same values; raises RequestError after `most` of them."""
     for place, value in enumerate(values):
         if place == most:
             raise RequestError(f"a batch has 1 to {most} messages, not more")
-        try:
-            yield value if isinstance(value, RequestError) else read(value)
-        except RequestError as error:
-            yield error
+        yield value
 
 
 def _allowed_type(content_type: str | None, allowed: tuple[str, ...]) -> tuple[str, str]:

@@ -6,7 +6,7 @@ import math
 import random
 import re
 from collections import OrderedDict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC
 from typing import Any
 
@@ -24,6 +24,7 @@ FUTURE_MS = ids.AHEAD_MS // 2  # that the time of a record may be ahead: nodes w
 # Fields that say what did not fit into a record: the names of shortened texts, and the number of left out fields.
 CUT, DROPPED = "threefold.cut", "threefold.dropped"
 NOTES_BYTES = 160  # of JSON for both
+TOO_DEEP = "nested too deeply"  # the text of a value that is
 SHORTEST_BYTES = 16  # to which a text is cut; then fields are left out
 
 
@@ -173,6 +174,17 @@ class RecordIds:
         return ids.id_at(made_ns, last)
 
 
+def each_message(
+    values: Iterable[Any], read: Callable[[Any], Message | None]
+) -> Iterator[Message | RequestError | None]:
+    """What `read` makes of each value, or the error of a value that is not valid, so that it costs no other one."""
+    for value in values:
+        try:
+            yield value if isinstance(value, RequestError) else read(value)
+        except RequestError as error:
+            yield error
+
+
 def checked_key(key: str, limits: Limits, name: str) -> str:
     """The same idempotency key, after checking that it is visible ASCII; the error refers to it as `name`."""
     if len(key) > limits.key_characters or not _KEY.fullmatch(key):
@@ -273,7 +285,7 @@ def _scalar(value: object) -> str | int | float:
     try:
         return as_unicode(json.dumps(value, ensure_ascii=False, separators=(",", ":")))  # also NaN and Infinity
     except RecursionError:
-        return "nested too deeply"
+        return TOO_DEEP
 
 
 def _shorten(fields: dict[str, str | int | float], limit_bytes: int) -> list[str]:

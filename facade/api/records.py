@@ -22,11 +22,10 @@ from opentelemetry.proto.resource.v1 import resource_pb2
 from common.errors import MediaTypeError, RequestError
 from common.protocol.content import Message
 from facade.api.coding import type_and_charset
-from facade.api.messages import MessageMaker, json_type
+from facade.api.messages import TOO_DEEP, MessageMaker, each_message, json_type
 
 JSON, PROTOBUF = "application/json", "application/x-protobuf"
 DEPTH = 32  # limit on values within values
-TOO_DEEP = "nested too deeply"
 
 _SEVERITIES = ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL")
 
@@ -97,17 +96,7 @@ def messages_of_otlp(
         records = _of_json(json.loads(body)) if media_type == JSON else _of_protobuf(_REQUEST.FromString(body))
     except (DecodeError, ValueError, RecursionError) as error:
         raise RequestError(f"the body is not an OTLP request for logs: {str(error)[:200]}") from error
-    return _each(records, maker)
-
-
-def _each(
-    records: Iterable["_LogRecord | RequestError"], maker: MessageMaker
-) -> Iterator[Message | RequestError | None]:
-    for record in records:
-        try:
-            yield record if isinstance(record, RequestError) else _message(record, maker)
-        except RequestError as error:
-            yield error
+    return each_message(records, lambda record: _message(record, maker))
 
 
 def response(content_type: str | None, errors: Mapping[int, str]) -> tuple[str, bytes]:

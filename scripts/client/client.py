@@ -121,10 +121,8 @@ class Client:
             UnavailableError: no facade confirmed it; `may_be_stored` says whether it may be stored all the same.
         """
         body = _line(text, {**(fields or {}), **more}, key)
-        stored: str = self._connection.document("POST", "/v1/messages", body, {"Content-Type": "application/json"})[
-            "id"
-        ]
-        return stored
+        stored, _ = self._connection.answer("POST", "/v1/messages", body, {"Content-Type": "application/json"})
+        return str(stored["id"])
 
     def send_many(self, messages: Iterable[str | tuple[str, Mapping[str, Value]]]) -> list[Sent]:
         """Store any number of messages in batches, each a text, or a text and its fields; say what became of each.
@@ -153,7 +151,9 @@ class Client:
         for body in _batches(lines):
             headers = {"Content-Type": "application/x-ndjson"}
             try:
-                answer = self._connection.document("POST", f"/v1/messages{query}", body, headers, may_repeat=may_repeat)
+                answer, _ = self._connection.answer(
+                    "POST", f"/v1/messages{query}", body, headers, may_repeat=may_repeat
+                )
             except UnavailableError as error:
                 yield from error.results  # it tells which messages are stored
                 raise
@@ -165,7 +165,7 @@ class Client:
 
     def message(self, message_id: str) -> dict[str, Any]:
         """The message with an id, as its JSON has it."""
-        return self._connection.document("GET", f"/v1/messages/{quote(message_id, safe='')}")
+        return self._connection.answer("GET", f"/v1/messages/{quote(message_id, safe='')}")[0]
 
     def read(
         self,
@@ -189,7 +189,8 @@ class Client:
             fields: values that fields must have: `client.read(level="error")`.
 
         Raises:
-            RefusedError, UnavailableError: see there.
+            RefusedError: the facade refuses the request.
+            UnavailableError: no facade answers it.
         """
         query = _search(contains, fields) | ({"order": "desc"} if newest_first else {})
         query |= {name: _time(value) for name, value in (("from", since), ("to", until)) if value}
@@ -219,7 +220,8 @@ class Client:
             fields: values that fields must have.
 
         Raises:
-            RefusedError, UnavailableError: see there.
+            RefusedError: the facade refuses the request.
+            UnavailableError: no facade answers it.
         """
         return map(Message.of, self.events(after, _search(contains, fields)))
 
@@ -247,7 +249,7 @@ class Client:
 
     def cluster(self) -> dict[str, Any]:
         """The state of the cluster, as `GET /v1/cluster` has it."""
-        return self._connection.document("GET", "/v1/cluster")
+        return self._connection.answer("GET", "/v1/cluster")[0]
 
 
 def _ms_of(message_id: str) -> int:

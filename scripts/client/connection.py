@@ -88,22 +88,6 @@ class Connection:
         self._current = 0  # the place of the facade that answered last
         self._pools: tuple[int, urllib3.PoolManager] | None = None  # with the process that opened its connections
 
-    def document(
-        self,
-        method: str,
-        path: str,
-        body: bytes | None = None,
-        headers: Mapping[str, str] | None = None,
-        *,
-        may_repeat: bool = True,
-    ) -> dict[str, Any]:
-        """The JSON object with which a facade answers; unless it `may_repeat`, a request that was sent is not repeated.
-
-        Raises:
-            RefusedError, UnavailableError: see there.
-        """
-        return self.answer(method, path, body, headers, may_repeat=may_repeat)[0]
-
     def answer(
         self,
         method: str,
@@ -113,7 +97,14 @@ class Connection:
         *,
         may_repeat: bool = True,
     ) -> tuple[dict[str, Any], Mapping[str, str]]:
-        """As `document`, with the headers of the answer."""
+        """The JSON object and the headers of a response.
+
+        Unless it `may_repeat`, a request is not sent again once a facade may have received it.
+
+        Raises:
+            RefusedError: the facade refuses the request.
+            UnavailableError: no facade answers it.
+        """
 
         def send(url: str) -> tuple[dict[str, Any], Mapping[str, str]]:
             response = self._sent(method, url + path, body, headers or {})
@@ -125,7 +116,8 @@ class Connection:
         """The lines of a streamed answer as they arrive, until the connection ends or breaks.
 
         Raises:
-            RefusedError, UnavailableError: see there.
+            RefusedError: the facade refuses the request.
+            UnavailableError: no facade answers it.
         """
 
         def send(url: str) -> urllib3.BaseHTTPResponse:
