@@ -141,6 +141,8 @@ def write_private(path: Path, text: str) -> None:
         draft.unlink(missing_ok=True)  # an existing file would keep its permissions
         with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as file:
             file.write(text)
+            file.flush()
+            os.fsync(file.fileno())  # else a power failure may leave an empty file
         if path.exists():  # another account, such as that of a facade, must read it even if root writes it
             os.chown(draft, path.stat().st_uid, path.stat().st_gid)
         draft.replace(path)

@@ -5,8 +5,9 @@ So Falcon, which is synchronous, serves many requests in one thread. facade/DESI
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import Context
 from typing import Any, Generic, TypeVar
 
@@ -44,6 +45,19 @@ class Event:
         """Call back when the event is set, or soon if it is set already."""
         self._set.add_done_callback(lambda _: callback())
 
+    @contextmanager
+    def calling(self, callback: Callable[[], object]) -> Iterator[None]:
+        """As `then`, but only while the block runs."""
+
+        def call(_: object) -> None:
+            callback()
+
+        self._set.add_done_callback(call)
+        try:
+            yield
+        finally:
+            self._set.remove_done_callback(call)
+
     def clear(self) -> None:
         """Reset the event; later waits end at the next `set`."""
         if self._set.done():
@@ -56,6 +70,33 @@ class Event:
         except TimeoutError:
             return False
         return True
+
+
+class Semaphore:
+    """Lets at most `limit` greenlets run a block at once; the others wait in the order in which they came."""
+
+    def __init__(self, scheduler: "Scheduler", limit: int) -> None:
+        self._scheduler = scheduler
+        self._free = limit
+        self._waiting: deque[Event] = deque()
+
+    @contextmanager
+    def held(self, timeout_s: float) -> Iterator[None]:
+        """Run the block when it is its turn; raises TimeoutError if that does not come within `timeout_s`."""
+        if self._free:
+            self._free -= 1
+        else:
+            self._waiting.append(turn := self._scheduler.event())
+            if not turn.wait(timeout_s):
+                self._waiting.remove(turn)
+                raise TimeoutError
+        try:
+            yield
+        finally:
+            if self._waiting:
+                self._waiting.popleft().set()
+            else:
+                self._free += 1
 
 
 class Scheduler:

@@ -19,6 +19,7 @@ from common.protocol.messages import (
     TAIL_S,
     Append,
     Appended,
+    Arrived,
     Code,
     Count,
     Counted,
@@ -28,6 +29,7 @@ from common.protocol.messages import (
     Page,
     Ping,
     Read,
+    ReadSince,
     State,
     Status,
     Tail,
@@ -130,6 +132,7 @@ class LoggingNode:
         self._answers: dict[type[Request], tuple[Callable[[Any], Awaitable[Reply]], float | None]] = {
             Append: (self._append, STEP_S),
             Read: (self._read, STEP_S),
+            ReadSince: (self._read_since, STEP_S),
             Tail: (self._tail, TAIL_S + STEP_S),
             Count: (self._count, STEP_S),
             Ping: (self._ping, STEP_S),
@@ -183,7 +186,7 @@ class LoggingNode:
         if type(request) not in self._answers:
             raise InvalidMessageError(f"a logging node does not answer {type(request).__name__}")
         answer, limit_s = self._answers[type(request)]
-        is_client = isinstance(request, Append | Read | Tail | Count)
+        is_client = isinstance(request, Append | Read | ReadSince | Tail | Count)
         if is_client and (refusal := self._refusal()):
             return refusal
         self._serving += is_client
@@ -270,7 +273,7 @@ class LoggingNode:
         """A page of messages, all of them on the disks of a whole in-sync set; a Failure if it cannot be shown."""
         core = self._replicator.core
         if not await self._covers(dict(request.session)):
-            return Failure(code=Code.BEHIND, reason=f"{self._address} has less than this session has seen")
+            return self._behind()
         began_s = time.perf_counter()
         entries, following = await self._journal.read(
             request.after,
@@ -289,6 +292,26 @@ class LoggingNode:
             node=self._address,
             took_ms=ms_since(began_s),
             vector=core.replica.recent_of(heads),
+        )
+
+    async def _read_since(self, request: ReadSince) -> Reply:
+        """As `_read`, but the messages that a position lacks."""
+        replica = self._replicator.core.replica
+        if not await self._covers(dict(request.session)):
+            return self._behind()
+        began_s, stored = time.perf_counter(), dict(replica.vector)
+        page = await self._journal.since(request, stored, sorted(replica.live_origins()))
+        await self._replicator.may_be_shown(stored)
+        if replica.phase is Phase.JOINING:
+            return self._fenced()
+        return Arrived(
+            entries=tuple(page.entries),
+            positions=tuple(page.positions),
+            next=page.next,
+            more=page.more,
+            node=self._address,
+            took_ms=ms_since(began_s),
+            vector=replica.recent_of(stored),
         )
 
     async def _count(self, request: Count) -> Counted:
@@ -316,6 +339,9 @@ class LoggingNode:
                     await self._replicator.until(lambda: journal.last_arrival() > request.after)
             except TimeoutError:
                 return self._tailed([], request.after, more=False)
+
+    def _behind(self) -> Failure:
+        return Failure(code=Code.BEHIND, reason=f"{self._address} has less than this session has seen")
 
     def _fenced(self) -> Failure:
         return Failure(code=Code.STARTING, reason=f"logging node {self._address} was fenced meanwhile")

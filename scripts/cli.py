@@ -25,7 +25,7 @@ from rich.live import Live
 
 from common import VERSION, config, files, hostport, ids, process, times
 from common.config import expanded
-from scripts import load, output
+from scripts import bookmark, load, output
 from scripts.api import LINE_BYTES, ApiError, own_errors, stored
 from scripts.client import Client
 from scripts.client.client import BATCH_MESSAGES
@@ -153,6 +153,15 @@ form_option = click.option(
 )
 
 
+since_option = click.option(
+    "--since",
+    "file",
+    metavar="FILE",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Only what has arrived since the last run with this FILE, which keeps the position.",
+)
+
+
 class Program(click.Group):
     """The program; an error of the client is one sentence."""
 
@@ -264,6 +273,7 @@ def send(terminal: Terminal, texts: tuple[str, ...], retry_s: float, fields: tup
 @click.option("--limit", type=click.IntRange(1, 1_000), default=100, show_default=True, help="Maximum number.")
 @click.option("--all", "everything", is_flag=True, help="Print all, without a limit.")
 @click.option("--after", help="Only messages after the one with this id.")
+@since_option
 @searchable
 @click.option("--from", "since", metavar="TIME", help="Only messages from 1h ago, 14:30 or 2026-11-24 on.")
 @click.option("--to", "until", metavar="TIME", help="Only messages before this time.")
@@ -272,8 +282,16 @@ def send(terminal: Terminal, texts: tuple[str, ...], retry_s: float, fields: tup
 )
 @form_option
 @click.pass_obj
-def read(terminal: Terminal, /, limit: int, everything: bool, fields: tuple[str, ...], **given: str | None) -> None:
-    """Print stored messages, sorted by time."""
+def read(
+    terminal: Terminal, /, limit: int, everything: bool, fields: tuple[str, ...], file: Path | None, **given: str | None
+) -> None:
+    """Print stored messages, sorted by time; with --since, all new ones in the order of their arrival."""
+    if file:
+        _refuse_beside_since("after", "since", "until", "order")
+        most = limit if _is_given("limit") and not everything else None
+        search = query(fields, contains=given["contains"])
+        bookmark.print_new(terminal.client(), expanded(file), search, terminal.form, limit=most)
+        return
     output.messages(terminal.client().find(query(fields, **given), None if everything else limit), terminal.form)
 
 
@@ -282,19 +300,27 @@ def read(terminal: Terminal, /, limit: int, everything: bool, fields: tuple[str,
     "-n", "count", type=click.IntRange(0, 1_000), default=10, show_default=True, help="Number of newest messages."
 )
 @click.option("-f", "--follow", is_flag=True, help="Print new messages as they arrive, until Ctrl-C.")
+@since_option
 @searchable
 @form_option
 @click.pass_obj
-def tail(terminal: Terminal, count: int, follow: bool, contains: str | None, fields: tuple[str, ...]) -> None:
+def tail(
+    terminal: Terminal, *, count: int, follow: bool, contains: str | None, fields: tuple[str, ...], file: Path | None
+) -> None:
     """Print the newest messages. With -f, also print new ones as they arrive."""
     search = query(fields, contains=contains)
+    # A JSON array would never end.
+    form: output.Format = "ndjson" if follow and terminal.form == "json" else terminal.form
+    if file:
+        _refuse_beside_since("count")
+        with contextlib.suppress(KeyboardInterrupt):
+            bookmark.print_new(terminal.client(FOLLOW_S), expanded(file), search, form, follow=follow)
+        return
     started = ids.first_id(ids.now_ms())  # before a search, which may take long
     newest = list(terminal.client().find({"order": "desc"} | search, max(count, 1)))[::-1]
     shown = newest if count else []
     begin = newest[-1]["id"] if newest else started
     followed = terminal.client(FOLLOW_S).events(begin, search) if follow else iter(())
-    # A JSON array would never end.
-    form: output.Format = "ndjson" if follow and terminal.form == "json" else terminal.form
     with contextlib.suppress(KeyboardInterrupt):
         output.messages(itertools.chain(shown, followed), form)
 
@@ -373,6 +399,17 @@ def completion(shell: str) -> None:
     """Print the completion script of a shell."""
     if found := get_completion_class(shell):
         click.echo(found(main, {}, NAME, f"_{NAME.upper()}_COMPLETE").source())
+
+
+def _is_given(name: str) -> bool:
+    return click.get_current_context().get_parameter_source(name) is not ParameterSource.DEFAULT
+
+
+def _refuse_beside_since(*names: str) -> None:
+    """Raise UsageError if one of these parameters of the running command is given."""
+    for option in click.get_current_context().command.params:
+        if option.name in names and _is_given(option.name):
+            raise click.UsageError(f"--since reads on from its position, so leave out {option.opts[0]}")
 
 
 @contextlib.contextmanager

@@ -20,6 +20,7 @@ from common.protocol.messages import (
     REQUEST_BYTES,
     Append,
     Appended,
+    Arrived,
     Count,
     Counted,
     Deregister,
@@ -32,6 +33,7 @@ from common.protocol.messages import (
     Page,
     Ping,
     Read,
+    ReadSince,
     Register,
     Status,
     Tail,
@@ -68,6 +70,7 @@ Request = (
     | Deregister
     | Append
     | Read
+    | ReadSince
     | Tail
     | Count
     | Describe
@@ -90,6 +93,7 @@ Reply = (
     | LeaseGranted
     | Appended
     | Page
+    | Arrived
     | Tailed
     | Counted
     | Description

@@ -14,7 +14,7 @@ MESSAGE_BYTES = 65_536  # limit on one text in UTF-8; a log line with a long sta
 FIELDS_BYTES = 16_384  # limit on the fields of one message as JSON in UTF-8; `[limits] fields_bytes` may be lower
 
 Term = Annotated[int, Meta(ge=0)]
-Incarnation = Annotated[int, Meta(ge=0, le=2**63 - 1)]  # random and never 0; 63 bits fit SQLite's integers
+Incarnation = Annotated[int, Meta(ge=0, le=2**63 - 1)]  # drawn at a start, and never 0; 63 bits fit SQLite's integers
 Sequence = Annotated[int, Meta(ge=0)]
 
 UUID = "[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}"

@@ -21,6 +21,7 @@ from common.protocol.content import (
     Vector,
     text_bytes,
 )
+from common.protocol.position import PositionText
 from common.protocol.search import NO_SEARCH, FieldName, Search, Wanted
 from common.telemetry.request_context import RequestContext
 
@@ -122,6 +123,22 @@ class Read(WireMessage, frozen=True, kw_only=True):
     session: Vector = ()
 
 
+class ReadSince(WireMessage, frozen=True, kw_only=True):
+    """Asks a logging node for the messages that a position lacks, in the order of arrival. Answered by Arrived.
+
+    Attributes:
+        position: see `common.protocol.position`.
+        limit, search, session: as in Read.
+        each: the answer shall have the position after each message.
+    """
+
+    position: PositionText
+    limit: Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)]
+    search: Search = NO_SEARCH
+    session: Vector = ()
+    each: bool = False
+
+
 class Tail(WireMessage, frozen=True, kw_only=True):
     """Asks a logging node for new messages, in the order in which its journal stored them. Answered by Tailed.
 
@@ -206,6 +223,26 @@ class Page(WireMessage, frozen=True, kw_only=True):
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     next: Cursor | None
+    node: Name
+    took_ms: Milliseconds = 0.0
+    vector: Vector = ()
+
+
+class Arrived(WireMessage, frozen=True, kw_only=True):
+    """Messages that a position lacks.
+
+    Attributes:
+        entries: the messages; they may be few, even none, although there are `more`.
+        positions: the position after each of them, if that was asked for.
+        next: the position after all of them.
+        more: the node has further records already.
+        node, took_ms, vector: as in Page.
+    """
+
+    entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
+    positions: Annotated[tuple[PositionText, ...], Meta(max_length=PAGE_MESSAGES)]
+    next: PositionText
+    more: bool
     node: Name
     took_ms: Milliseconds = 0.0
     vector: Vector = ()

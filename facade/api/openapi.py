@@ -14,6 +14,7 @@ from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
 from facade import problem
 from facade.api.bodies import DEFAULT, JSON, NDJSON, TEXT
+from facade.api.feed import WAIT_S
 from facade.api.query import LIMIT
 from facade.api.records import PROTOBUF
 from facade.api.schema import (
@@ -62,6 +63,7 @@ _Moment = Annotated[  # other forms are taken, too: common.times
     ),
 ]
 _Cursor = Annotated[str, Meta(pattern=f"^({UUID})?$")]
+_Position = Annotated[str, Meta(pattern=r"^\s*(now|p1\.[A-Za-z0-9_-]+)?\s*$")]
 _Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
 _Name = Annotated[str, Meta(max_length=NAME_CHARACTERS)]
 _Batch = Annotated[list[NewRecord], Meta(min_length=1, max_length=DEFAULT.batch_messages)]
@@ -141,6 +143,11 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
                 "after": (_Cursor, "Only messages after this id; also for server-sent events"),
                 "contains": (_Wanted, "Only messages whose text contains this, in any case; also for events"),
                 "field.NAME": (_Wanted, "Only messages whose field NAME has this value, in any case; also for events"),
+                "since": (
+                    _Position,
+                    "What this position lacks, in the order of arrival: empty, `now`, or an earlier `next`",
+                ),
+                "wait": (Annotated[float, Meta(ge=0, le=WAIT_S)], "Seconds to wait for a message; only with `since`"),
                 "order": (Literal["asc", "desc"], "Ascending or descending order of the ids"),
                 "from": (_Moment, "Only messages whose ids were made at or after this time"),
                 "to": (_Moment, "Only messages whose ids were made before this time"),

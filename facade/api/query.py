@@ -16,7 +16,7 @@ from facade.api.records import RecordShape
 
 LIMIT = 100  # messages in a page by default
 SEARCH = ("contains", "field.NAME")  # parameters of pages, lines and events
-PARAMETERS = ("after", "limit", "from", "to", "order", *SEARCH)
+PARAMETERS = ("after", "limit", "from", "to", "order", "since", *SEARCH)
 
 _FIELD = "field."  # begins the name of a parameter that compares a field
 
@@ -56,6 +56,8 @@ def parse(given: Mapping[str, str], now_ns: int | None = None) -> Query:
     Raises:
         RequestError: a parameter is unknown or not valid; the error names it and what is allowed.
     """
+    if "wait" in given:
+        raise RequestError("wait needs a position, such as since=now&wait=10")
     refuse_unknown(given, PARAMETERS)
     if (order := given.get("order", "asc").lower()) not in ("asc", "desc"):
         raise RequestError(f"order must be asc or desc, not {order[:40]!r}")
@@ -67,7 +69,7 @@ def parse(given: Mapping[str, str], now_ns: int | None = None) -> Query:
     return Query(
         after=since if newest_first else max(since, cursor),
         before=min(filter(None, (until, cursor)), default="") if newest_first else until,
-        limit=_limit(given.get("limit", str(LIMIT))),
+        limit=limit(given),
         newest_first=newest_first,
         search=search(given),
         given={**given, **{name: ids.text_of_ms(ms) for name, ms in bounds.items()}},
@@ -152,7 +154,9 @@ def _ms_of(text: str, name: str, now_ns: int | None) -> int:
         ) from error
 
 
-def _limit(text: str) -> int:
+def limit(given: Mapping[str, str]) -> int:
+    """The limit on the messages of a page; raises RequestError."""
+    text = given.get("limit", str(LIMIT))
     if not re.fullmatch("[0-9]{1,4}", text) or not 1 <= int(text) <= PAGE_MESSAGES:
         raise RequestError(f"limit must be a number from 1 to {PAGE_MESSAGES}")
     return int(text)

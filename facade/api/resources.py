@@ -1,6 +1,7 @@
 """The Falcon resources: parse requests, call `facade.client`, and form responses."""
 
 from collections.abc import Generator
+from urllib.parse import urlencode
 
 import falcon
 import msgspec
@@ -9,7 +10,8 @@ from common import ids
 from common.errors import MissingError, OverloadError, RequestError, ServiceError, TooLargeError
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Page
-from facade.api import batch, bodies, coding, counts, middleware, query, records, responses, schema
+from common.protocol.position import PREFIX
+from facade.api import batch, bodies, coding, counts, feed, middleware, query, records, responses, schema
 from facade.api.messages import MessageMaker
 from facade.api.openapi import EVENTS
 from facade.client.client import Client
@@ -98,7 +100,9 @@ class MessagesResource:
         """Answer with a page, with all matching messages as NDJSON, or with new ones as server-sent events."""
         last = request.get_header("Last-Event-ID")
         response.append_header("Vary", "Accept, Accept-Encoding")
-        match request.client_prefers((falcon.MEDIA_JSON, bodies.NDJSON, EVENTS)):
+        match form := request.client_prefers((falcon.MEDIA_JSON, bodies.NDJSON, EVENTS)):
+            case _ if "since" in request.params or (form == EVENTS and last and last.startswith(PREFIX)):
+                self._since(request, response, form, last if form == EVENTS else None)
             case "text/event-stream":
                 self._follow(request, response, last)
             case "application/x-ndjson":
@@ -109,6 +113,42 @@ class MessagesResource:
                 self._page(request, response, query.parse(query.single(request.params)))
 
     on_head = on_get
+
+    def _since(self, request: falcon.Request, response: falcon.Response, form: str | None, last: str | None) -> None:
+        """Answer with what a position lacks; that of a client which reconnects is `last`."""
+        params = query.single(request.params)
+        if form in (EVENTS, bodies.NDJSON):
+            query.refuse_unknown(params, feed.STREAM_PARAMETERS, f" beside since for {form}")
+        else:
+            query.refuse_unknown(params, feed.PAGE_PARAMETERS, " beside since")
+        reader = feed.Feed(
+            self._client,
+            self._subscriptions,
+            feed.position(last, "Last-Event-ID") if last else feed.position(params["since"], "since"),
+            query.search(params),
+            must_end=request.context.must_end,
+            closed=request.env.get(CONNECTION_CLOSED),
+            timing=request.context.timing,
+        )
+        response.cache_control = ["no-store"]
+        if form == EVENTS:
+            self._send_events(request, response, reader.events())
+            return
+        if form == bodies.NDJSON:
+            response.content_type = bodies.NDJSON
+            _stream(request, response, reader.lines(), self._streams)
+            return
+        limit, wait_s = query.limit(params), feed.wait_s(params)
+        page = reader.page(limit)
+        if wait_s and not page.entries:
+            _acquire(self._streams)  # else readers that wait could take the place of all posts
+            try:
+                page = reader.awaited_page(limit, wait_s)
+            finally:
+                self._streams.release()
+        response.set_header("X-Logging-Node", page.node)
+        response.append_link(f"/v1/messages?{urlencode({**params, 'since': page.next})}", "next")
+        response.data = _json(schema.MessagePage(list(map(responses.message_body, page.entries)), page.next, page.more))
 
     def _page(self, request: falcon.Request, response: falcon.Response, wanted: query.Query) -> None:
         page = self._read(request, response, wanted, wanted.limit)
@@ -128,9 +168,6 @@ class MessagesResource:
         query.refuse_unknown(params, ("after", *query.SEARCH), f" for {EVENTS}")
         given = last or params.get("after")
         after = query.message_id(given, "Last-Event-ID" if last else "after") if given else None
-        response.content_type = EVENTS
-        response.cache_control = ["no-store"]
-        response.set_header("X-Accel-Buffering", "no")  # else nginx holds events back until 4 KiB have come
         events = responses.events(
             self._client,
             self._subscriptions,
@@ -141,6 +178,14 @@ class MessagesResource:
             closed=request.env.get(CONNECTION_CLOSED),
             check_interval_s=self._check_interval_s,
         )
+        self._send_events(request, response, events)
+
+    def _send_events(
+        self, request: falcon.Request, response: falcon.Response, events: Generator[bytes, None, None]
+    ) -> None:
+        response.content_type = EVENTS
+        response.cache_control = ["no-store"]
+        response.set_header("X-Accel-Buffering", "no")  # else nginx holds events back until 4 KiB have come
         _stream(request, response, events, self._streams)
 
     def _read(self, request: falcon.Request, response: falcon.Response, wanted: query.Query, limit: int) -> Page:
@@ -247,13 +292,18 @@ def _stream(
     if request.method == "HEAD":
         response.stream = iter(())
         return
-    if streams and not streams.acquire():
-        raise OverloadError(f"{streams.limit} streams are open, which is the limit")
+    if streams:
+        _acquire(streams)
     compress = coding.accepts(request.get_header("Accept-Encoding"), coding.GZIP)
     release = streams.release if streams else lambda: None
     response.stream = responses.Stream(coding.compressed(chunks) if compress else chunks, release)
     if compress:  # only now: an error in the first chunk is answered without a coding
         response.set_header("Content-Encoding", coding.GZIP)
+
+
+def _acquire(streams: responses.StreamSemaphore) -> None:
+    if not streams.acquire():
+        raise OverloadError(f"{streams.limit} streams are open, which is the limit")
 
 
 _json = msgspec.json.encode

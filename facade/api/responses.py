@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any, Self, cast
 
 import msgspec
@@ -30,11 +31,11 @@ SEARCH_S = 3.0  # for a page of a search: then it has what was found until then,
 OVERLAP_MS = 60_000  # messages of at most this age may be in the history and be delivered again
 
 
-def message_body(entry: Message) -> MessageBody:
+def message_body(entry: Message, position: str = "") -> MessageBody:
     """A message in the form of the HTTP interface."""
     is_valid = bool(fields_of(entry.fields))
     fields = cast("dict[str, Any]", msgspec.Raw(entry.fields.encode())) if is_valid else UNSET  # it is JSON already
-    return MessageBody(entry.id, ids.time_text(entry.id), entry.msg, fields, entry.node or UNSET)
+    return MessageBody(entry.id, ids.time_text(entry.id), entry.msg, fields, entry.node or UNSET, position or UNSET)
 
 
 class StreamSemaphore:
@@ -95,22 +96,27 @@ class Stream:
 
 
 def pages(client: Client, first: Page, query: Query) -> Iterator[Page]:
-    """The first page and all pages that follow it, each from any node.
-
-    Raises:
-        ConnectionAbortedError: no node answers. The status has been sent, so only a broken connection shows the client
-            that the body is incomplete.
-    """
+    """The first page and all pages that follow it, each from any node; see `aborting` if none answers."""
     page = first
     while True:
         yield page
         if (cursor := page.next) is None:
             return
-        try:
+        with aborting():
             page = client.page(**query.bounds(cursor))
-        except ServiceError as error:
-            log.error("stream aborted", cursor=cursor, reason=error)  # noqa: TRY400 (no defect of ours)
-            raise ConnectionAbortedError(str(error)) from error
+
+
+@contextmanager
+def aborting() -> Iterator[None]:
+    """Raise ConnectionAbortedError if no node answers in the block.
+
+    The status has been sent, so only a broken connection shows the client that the body is incomplete.
+    """
+    try:
+        yield
+    except ServiceError as error:
+        log.error("stream aborted", reason=error)  # noqa: TRY400 (no defect of ours)
+        raise ConnectionAbortedError(str(error)) from error
 
 
 def searched(client: Client, first: Page, query: Query, *, clock: Callable[[], float] = time.monotonic) -> Page:
@@ -119,7 +125,7 @@ def searched(client: Client, first: Page, query: Query, *, clock: Callable[[], f
     It also ends when no node answers, with what was found until then.
     """
     ends_s, found, cursor = clock() + SEARCH_S, list(first.entries), first.next
-    while cursor is not None and not _is_full(found, query.limit) and clock() < ends_s:
+    while cursor is not None and not is_full(found, query.limit) and clock() < ends_s:
         try:
             page = client.page(**query.bounds(cursor), limit=query.limit - len(found))
         except ServiceError as error:
@@ -130,7 +136,8 @@ def searched(client: Client, first: Page, query: Query, *, clock: Callable[[], f
     return replace(first, entries=tuple(found), next=cursor)
 
 
-def _is_full(found: Sequence[Message], limit: int) -> bool:
+def is_full(found: Sequence[Message], limit: int) -> bool:
+    """True if a page takes no further message."""
     return len(found) >= limit or sum(map(content_bytes, found)) >= PAGE_BYTES
 
 

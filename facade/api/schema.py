@@ -89,6 +89,7 @@ class MessageBody(Struct, frozen=True):
     node: Annotated[str, Meta(description="host:port of the node that accepted it; missing if unknown")] | (
         UnsetType
     ) = UNSET
+    position: Annotated[str, Meta(description="The position after it; only in lines with `since`")] | UnsetType = UNSET
 
 
 class MessagePage(Struct, frozen=True):
@@ -96,8 +97,12 @@ class MessagePage(Struct, frozen=True):
 
     messages: Annotated[list[MessageBody], Meta(description="At most `limit` messages, with about 1 MiB of text")]
     next: Annotated[
-        str | None, Meta(description="Cursor of the next page, for the parameter `after`; null on the last page")
+        str | None,
+        Meta(
+            description="Cursor of the next page, for `after`, null on the last page; with `since`, the next position"
+        ),
     ]
+    more: Annotated[bool, Meta(description="With `since`: false if everything was read")] | UnsetType = UNSET
 
 
 class CountedStep(Struct, frozen=True):
@@ -219,7 +224,7 @@ Lines = Annotated[Any, Meta(description="One MessageBody as JSON in each line")]
 Events = Annotated[
     Any,
     Meta(
-        description="Server-sent events: `id` is the id of a message, `data` the message as JSON; to resume, a client "
-        "sends `Last-Event-ID`"
+        description="Server-sent events: `id` is the id of a message, or with `since` its position, `data` the "
+        "message as JSON; to resume, a client sends `Last-Event-ID`"
     ),
 ]

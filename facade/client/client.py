@@ -17,6 +17,7 @@ import structlog
 from common import ids
 from common.errors import (
     DisconnectedError,
+    OverloadError,
     PeerError,
     RefusedError,
     TimedOutError,
@@ -30,6 +31,7 @@ from common.protocol.messages import (
     TAIL_S,
     Append,
     Appended,
+    Arrived,
     Code,
     Count,
     Counted,
@@ -40,6 +42,7 @@ from common.protocol.messages import (
     Page,
     Ping,
     Read,
+    ReadSince,
     State,
     Status,
     Tail,
@@ -52,7 +55,7 @@ from common.rpc.client import Transport, ask
 from common.telemetry.metrics import Timing
 from facade.client.health import FailureDetector, NodeStatistics
 from facade.client.posts import REFUSAL_S, AheadError, Posts
-from facade.scheduler import Scheduler, SingleFlight
+from facade.scheduler import Scheduler, Semaphore, SingleFlight
 
 log = structlog.get_logger()
 
@@ -64,6 +67,7 @@ PING_TIMEOUT_S = 0.25  # many times the answer of a busy node, and less than the
 TAIL_MARGIN_S = 1.0  # added to the time for which a node holds a Tail request
 SESSION_ORIGINS = 256  # most incarnations that a session remembers; each start of a node makes one
 SESSION_PAUSE_S = 1.0  # without a refusal; after it, the time for which replicas have been behind is counted from 0
+FEED_READS = 8  # limit on reads by position in flight: a message wakes all their readers, and posts must get through
 RESET_AFTER_S = 10.0  # the default of `[storage] assemble_s`
 
 ReplyType = TypeVar("ReplyType", bound=WireMessage)
@@ -234,6 +238,7 @@ class Client:
         self._shared_lookups: dict[str, SingleFlight[tuple[str, ...]]] = {}
         self._listed: dict[str, tuple[str, ...]] = {}  # the addresses of each service at its last lookup
         self._abandon = abandon
+        self._feed_reads = Semaphore(scheduler, FEED_READS)
         self.posts = Posts(scheduler, self._append, policy.deadline_s, clock, now_ms)
         self.append, self.append_all = self.posts.append, self.posts.append_all
 
@@ -265,6 +270,20 @@ class Client:
             session=self.session.vector,
         )
         page = self.ask("logging-service", request, Page, timing=timing)
+        self.session.caught_up()
+        self.session.observe(page.vector)
+        return page
+
+    def since(self, position: str, limit: int, search: Search, *, each: bool, timing: Timing) -> Arrived:
+        """Messages that a position lacks, from any logging node; see ReadSince. Raises ServiceError."""
+        try:
+            with self._feed_reads.held(self._policy.deadline_s):
+                request = ReadSince(
+                    position=position, limit=limit, search=search, session=self.session.vector, each=each
+                )
+                page = self.ask("logging-service", request, Arrived, timing=timing)
+        except TimeoutError as error:
+            raise OverloadError("earlier reads by position still wait for a logging node") from error
         self.session.caught_up()
         self.session.observe(page.vector)
         return page

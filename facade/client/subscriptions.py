@@ -2,7 +2,8 @@
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
+from typing import TypeVar
 
 import structlog
 
@@ -71,6 +72,33 @@ class Subscription:
         return None if self._ended and not messages else messages
 
 
+class Signal:
+    """A subscription that only tells that messages have arrived, for a client that reads them by its position."""
+
+    def __init__(self, changed: Event) -> None:
+        self._changed = changed
+        self._ended = False
+
+    def put(self, _messages: Sequence[Message]) -> None:
+        """Wake the client."""
+        self._changed.set()
+
+    def end(self) -> None:
+        """Wake the client for the last time."""
+        self._ended = True
+        self._changed.set()
+
+    def wait(self, timeout_s: float) -> bool:
+        """Wait at most `timeout_s` unless messages have arrived since the last call. False if the signal has ended."""
+        self._changed.wait(timeout_s)
+        self._changed.clear()
+        return not self._ended
+
+
+Subscriber = Subscription | Signal
+Kind = TypeVar("Kind", Subscription, Signal)
+
+
 class Subscriptions:
     """Delivers new messages to all subscriptions; polls a node only while there are subscriptions.
 
@@ -102,14 +130,20 @@ class Subscriptions:
         self.max_store_ms = max_store_ms
         self._ready_timeout_s = ready_timeout_s
         self._now_ms = now_ms
-        self._open: set[Subscription] = set()  # a new one for each time that somebody subscribes after a pause
+        self._open: set[Subscriber] = set()  # a new one for each time that somebody subscribes after a pause
         self._ready = self._scheduler.event()  # set when a node has told where its journal ends
         self._stopped = False
 
-    @contextmanager
-    def subscribed(self) -> Iterator[Subscription]:
+    def subscribed(self) -> AbstractContextManager[Subscription]:
         """Subscribe for the duration of the block; raises UnavailableError if no node answers."""
-        subscription = Subscription(self._scheduler.event())
+        return self._added(Subscription(self._scheduler.event()))
+
+    def signalled(self) -> AbstractContextManager[Signal]:
+        """As `subscribed`, but without the messages."""
+        return self._added(Signal(self._scheduler.event()))
+
+    @contextmanager
+    def _added(self, subscription: Kind) -> Iterator[Kind]:
         if not self._open:
             self._open, self._ready = set(), self._scheduler.event()
             self._scheduler.spawn(self._follow, self._open, self._ready)
@@ -130,7 +164,7 @@ class Subscriptions:
         for subscription in self._open:
             subscription.end()
 
-    def _follow(self, subscriptions: set[Subscription], ready: Event) -> None:
+    def _follow(self, subscriptions: set[Subscriber], ready: Event) -> None:
         """Poll the journal of a node until there are no more subscriptions."""
         journal, after, node, polled_ms = "", 0, "", self._now_ms()
         delivered: dict[str, int] = {}  # when, by message id
@@ -159,7 +193,7 @@ class Subscriptions:
     def _deliver(
         self,
         messages: Sequence[Message],
-        subscriptions: set[Subscription],
+        subscriptions: set[Subscriber],
         delivered: dict[str, int],
         *,
         forget: bool = True,

@@ -8,7 +8,7 @@ import sqlite3
 import time
 import uuid
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 
 import structlog
@@ -169,7 +169,7 @@ def open_tables(
     path: Path,
     cluster_name: str,
     address: str,
-    draw: Callable[[], int],
+    draw: Callable[[Collection[int]], int],
     *,
     left: Path | None = None,
 ) -> tuple[str, Contents, Opened]:
@@ -184,19 +184,31 @@ def open_tables(
     if left:
         _adopt(connection, left)
     connection.execute("DELETE FROM incarnations WHERE upto = 0")  # incarnations that stored nothing
+    _number_repaired(connection, draw)
     incarnation = new_incarnation(connection, address, draw)
     held = contents(connection)
     vector = {origin: version.upto for origin, version in held.versions.items() if version.upto}
     return name, held, Opened(incarnation, vector, in_sync_set(connection))
 
 
-def new_incarnation(connection: sqlite3.Connection, address: str, draw: Callable[[], int]) -> int:
+def new_incarnation(connection: sqlite3.Connection, address: str, draw: Callable[[Collection[int]], int]) -> int:
     """Draw an incarnation that is not in the file yet, and store it."""
-    query = "SELECT 1 FROM incarnations WHERE incarnation = ?"
-    while connection.execute(query, (incarnation := draw(),)).fetchone():
+    known = {incarnation for (incarnation,) in connection.execute("SELECT incarnation FROM incarnations")}
+    while (incarnation := draw(known)) in known:
         pass
     add_incarnation(connection, incarnation, address)
     return incarnation
+
+
+def _number_repaired(connection: sqlite3.Connection, draw: Callable[[Collection[int]], int]) -> None:
+    """Give records to messages that 50c0d90 copied from a peer without any, so that joiners and positions get them."""
+    (last,) = connection.execute(
+        "SELECT max(arrival) FROM messages INDEXED BY messages_by_origin WHERE origin = 0"
+    ).fetchone()
+    if last:
+        number = add_incarnation(connection, new_incarnation(connection, "", draw)).number
+        connection.execute("UPDATE messages SET origin = ?, sequence = arrival WHERE origin = 0", (number,))
+        connection.execute("UPDATE incarnations SET upto = ? WHERE number = ?", (last, number))
 
 
 def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, address: str) -> str:

@@ -3,12 +3,11 @@
 import asyncio
 import contextlib
 import os
-import secrets
 import shutil
 import sqlite3
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -19,10 +18,11 @@ import structlog
 from common import ids
 from common.errors import FatalError, StoreError
 from common.protocol.content import Message
-from common.protocol.messages import Count, StepCount
+from common.protocol.messages import Count, ReadSince, StepCount
+from common.protocol.position import draw_incarnation
 from common.protocol.replication import HourDigest, InSyncSet
 from common.protocol.search import NO_SEARCH, Search
-from nodes.storage import counting, tables
+from nodes.storage import counting, feed, tables
 from nodes.storage.database import (
     Database,
     UnusableError,
@@ -59,7 +59,7 @@ class SqliteJournal:
         cluster_name: the cluster that the messages belong to.
         address: host:port of this node.
         on_commit: called in the writing thread with the duration of each transaction, including its flush, in seconds.
-        draw: draws incarnations, which are never 0.
+        draw: takes the known incarnations, and draws another one, which is never 0.
         clock: returns the time in seconds since 1970.
         short_s: the longest transaction, in seconds, after which `commit_now` commits in the thread of the event loop.
         retention: what the journal keeps.
@@ -83,7 +83,7 @@ class SqliteJournal:
         address: str,
         *,
         on_commit: Callable[[float], object] = lambda _seconds: None,
-        draw: Callable[[], int] = lambda: secrets.randbits(63) | 1,
+        draw: Callable[[Collection[int]], int] = lambda known: draw_incarnation(known, time.time()),
         clock: Callable[[], float] = time.time,
         short_s: float = SHORT_S,
         retention: Retention = KEEP_ALL,
@@ -249,6 +249,20 @@ class SqliteJournal:
             self._scanner,
             lambda one: tables.search(one, wanted, *bounds, ends_s=ends_s, newest_first=newest_first),
         )
+
+    async def since(self, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> feed.FeedPage:
+        """The first messages that a position lacks, in the order of their arrival.
+
+        Args:
+            wanted: the position, and which messages are wanted.
+            stored: a committed version vector; later records are not read.
+            live: the origins that may accept records now.
+
+        Raises:
+            InvalidMessageError: the position is not valid.
+        """
+        database = self._scanner if wanted.search else self._reader
+        return await self._run(database, lambda connection: feed.read(connection, wanted, stored, live))
 
     async def count(self, wanted: Count) -> tuple[list[StepCount], str | None]:
         """The messages in each step of time, and the cursor to go on from: it ends SCAN_S after its begin."""

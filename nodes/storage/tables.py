@@ -39,8 +39,7 @@ SCHEMA = (
     """CREATE TABLE IF NOT EXISTS incarnations (number INTEGER PRIMARY KEY, incarnation INTEGER NOT NULL UNIQUE,
         address TEXT NOT NULL DEFAULT '', upto INTEGER NOT NULL DEFAULT 0)""",
     # A column for each member of Record. AUTOINCREMENT: arrival numbers are never reused after deletions, because
-    # followers remember the last one that they have read. A message that was stored by a repair has no origin: its
-    # origin is 0, its sequence NULL.
+    # followers remember the last one that they have read.
     """CREATE TABLE IF NOT EXISTS messages (arrival INTEGER PRIMARY KEY AUTOINCREMENT, id TEXT NOT NULL UNIQUE,
         msg TEXT NOT NULL, key TEXT, origin INTEGER NOT NULL, sequence INTEGER, crc INTEGER NOT NULL,
         term INTEGER NOT NULL DEFAULT 0, fields TEXT NOT NULL DEFAULT '')""",
@@ -62,7 +61,7 @@ SCHEMA = (
 # Columns in the order of the members of Record, and of Message; readers do not get the key of a message.
 _RECORD = ", ".join(Record._fields)
 _ALIAS = ", ".join(f"a.{name}" if name in ("sequence", "term") else f"m.{name}" for name in Record._fields)
-_MESSAGE = ", ".join({"key": "''", "node": "coalesce(address, '')"}.get(name, name) for name in Message._fields)
+MESSAGE = ", ".join({"key": "''", "node": "coalesce(address, '')"}.get(name, name) for name in Message._fields)
 
 _SET_META = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
 _ADVANCE = "UPDATE incarnations SET upto = ? WHERE number = ?"
@@ -96,7 +95,7 @@ _USED_BYTES = """SELECT (page_count - freelist_count) * page_size
 _KEY_BYTES = """SELECT (SELECT count(*) FROM keys) * coalesce(avg(50 + length(id || digest || key || key)), 0)
     FROM (SELECT * FROM keys LIMIT 1000)"""
 _OLDEST = "SELECT id, crc, length(msg) FROM messages WHERE id <= ? ORDER BY id LIMIT ?"
-_READ = f"SELECT {_MESSAGE}, crc, arrival FROM messages LEFT JOIN incarnations ON number = origin WHERE "  # noqa: S608
+_READ = f"SELECT {MESSAGE}, crc, arrival FROM messages LEFT JOIN incarnations ON number = origin WHERE "  # noqa: S608
 NEWEST = f"SELECT {_RECORD}, crc, arrival FROM messages WHERE arrival < ? ORDER BY arrival DESC"  # noqa: S608
 END_OF_WINDOW = "SELECT id FROM messages WHERE id > ? AND id < ? ORDER BY id {} LIMIT 1 OFFSET ?"
 _NO_TEXT = re.compile(r"true|false|-?[0-9.e+-]+")  # a folded value that may stand for a boolean or a number

@@ -37,6 +37,7 @@ class Message:
         text: its text.
         fields: its fields by name.
         node: host:port of the node that accepted it; "" if unknown.
+        position: the position after it, if it came from `follow(since=…)`; else "".
     """
 
     id: str
@@ -44,12 +45,15 @@ class Message:
     text: str
     fields: Mapping[str, Value] = field(default_factory=dict)
     node: str = ""
+    position: str = ""
 
     @classmethod
     def of(cls, found: Mapping[str, Any]) -> "Message":
         """The message in the JSON of a facade."""
         made = datetime.fromisoformat(found["time"])
-        return cls(found["id"], made, found["msg"], found.get("fields", {}), found.get("node", ""))
+        return cls(
+            found["id"], made, found["msg"], found.get("fields", {}), found.get("node", ""), found.get("position", "")
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,19 +215,43 @@ class Client:
             wanted = dict(parse_qsl(urlsplit(found[1]).query, keep_blank_values=True)) if found else wanted
             wanted["after"] = page["next"]
 
-    def follow(self, *, after: str = "", contains: str = "", **fields: Value) -> Iterator[Message]:
+    def follow(
+        self, *, since: str | None = None, after: str = "", contains: str = "", **fields: Value
+    ) -> Iterator[Message]:
         """Yield new messages as they arrive, without an end; a connection that breaks is made again.
 
         Args:
-            after: the id of a message: begin with those after it; "": with those that come from now on.
+            since: the `position` of a message, "" for the beginning, or "now". Then no message is missed, though one
+                may come twice, and each has its position.
+            after: instead, the id of a message: begin with those after it; "": with those that come from now on.
             contains: a part of their text, in any case.
             fields: values that fields must have.
 
         Raises:
             RefusedError: the facade refuses the request.
             UnavailableError: no facade answers it.
+            ValueError: both `since` and `after` are given.
         """
-        return map(Message.of, self.events(after, _search(contains, fields)))
+        if since is not None and after:
+            raise ValueError("give either since, a position, or after, the id of a message")
+        search = _search(contains, fields)
+        return map(Message.of, self.events(after, search) if since is None else self._events_since(since, search))
+
+    def page_since(self, position: str, query: Mapping[str, str]) -> dict[str, Any]:
+        """The answer of `GET /v1/messages` for a position and further parameters: `messages`, `next` and `more`."""
+        return self._connection.answer("GET", f"/v1/messages?{urlencode({**query, 'since': position})}")[0]
+
+    def _events_since(self, position: str, search: Mapping[str, str]) -> Iterator[dict[str, Any]]:
+        while True:
+            path, announced = f"/v1/messages?{urlencode({**search, 'since': position})}", position
+            for line in self._connection.lines(path, {"Accept": "text/event-stream"}):
+                if line.startswith("id: "):
+                    announced = line[4:]  # it counts with the next line: the connection may break before the message
+                    continue
+                position = announced
+                if line.startswith("data: "):
+                    yield json.loads(line[6:]) | {"position": position}
+            time.sleep(FOLLOW_PAUSE_S)
 
     def events(self, after: str = "", search: Mapping[str, str] | None = None) -> Iterator[dict[str, Any]]:
         """Yield new messages as `follow` does, each as its JSON has it; `search` has parameters of a query."""

@@ -269,7 +269,8 @@ class Records:
     def _load_next(self, peer: Peer) -> bool:
         """Begin to read records of another origin that a peer lacks; False if it lacks none."""
         replica = self.replica
-        for origin in tuple(peer.origins):
+        while peer.origins:
+            origin = min(peer.origins)  # the oldest one, so that the peer receives the log about in its order
             after = peer.sent.get(origin, peer.vector.get(origin, 0))
             if origin != replica.incarnation and after < replica.vector.get(origin, 0):
                 self._load(peer, origin, after)

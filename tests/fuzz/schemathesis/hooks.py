@@ -26,6 +26,15 @@ def keep_wrong_times_wrong(_context, case, _kwargs):
             case.query[name] = "no time"
 
 
+@schemathesis.hook("before_call")
+def keep_positions_valid(_context, case, _kwargs):
+    """A position is one that a facade has given, and excludes the parameters of ids; `wait` needs one."""
+    if case.meta and case.meta.generation.mode.is_positive and {"since", "wait"} & {*(case.query or {})}:
+        for name in ("after", "from", "to", "order"):
+            case.query.pop(name, None)
+        case.query.update(since="", wait=0)
+
+
 @schemathesis.hook
 def before_call(_context, case, _kwargs):
     """Keep positive cases valid: a key belongs to one message (otherwise 422) and to no batch (otherwise 400).

@@ -9,6 +9,7 @@ from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
 from common.protocol.replication import HourDigest, InSyncSet
 from common.protocol.search import NO_SEARCH, matcher
+from nodes.storage import feed
 from nodes.storage.values import (
     ABOVE_ALL,
     KEEP_ALL,
@@ -37,6 +38,7 @@ class MemoryTables:
         self.records = {}
         self.entries = {}
         self.origins = {}  # the incarnation that accepted each message
+        self.holders = {}  # arrival, origin and sequence of the record that stored each message
         self.keys = {}
         self.vector = {}
         self.in_sync = None
@@ -67,7 +69,9 @@ class MemoryTables:
             self._claim(record.key, Claim(record.id, digest(record), record.term))
             if record.id in self.superseded:
                 record = self._of_owner(record)
-        if self.insert(Message(record.id, record.msg, record.fields), origin) or record.id in self.entries:
+        if self.insert(Message(record.id, record.msg, record.fields), origin):
+            self.holders[record.id] = len(self.order), origin, record.sequence
+        if record.id in self.entries:
             stored = self.entries[record.id]
             self.records.setdefault(origin, {})[record.sequence] = record._replace(msg=stored.msg, fields=stored.fields)
 
@@ -125,6 +129,16 @@ class MemoryTables:
                 return Range(origin, after, found[-1].sequence, tuple(found))
             found.append(record)
         return Range(origin, after, upto, tuple(found))
+
+    def rows(self, _slot, origin, after, upto):
+        """See nodes.storage.feed.Rows."""
+        records = self.records.get(origin, {})
+        for number in range(after + 1, upto + 1):
+            if number in records and records[number].id in self.entries:
+                message = self.entry(records[number].id)
+                arrival, *holder = self.holders[message.id]
+                holder = [0, 0] if holder == [origin, number] else holder
+                yield arrival, *holder, origin, number, checksum(message), *message
 
     def ids(self, after="", before=""):
         """The ids between two in ascending order."""
@@ -195,6 +209,10 @@ class MemoryJournal:
             if len(found) == limit or used_bytes >= PAGE_BYTES:
                 return Matches(found, entry.id)
         return Matches(found, None)
+
+    async def since(self, wanted, stored, live):
+        """See SqliteJournal."""
+        return feed.page(self.tables.rows, wanted, stored, live)
 
     async def arrivals(self, after, upto):
         """See SqliteJournal; limited by number only."""

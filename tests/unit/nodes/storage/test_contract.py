@@ -41,7 +41,7 @@ def opening(request, tmp_path, tables):
 
     @contextmanager
     def sqlite():
-        journal = SqliteJournal(tmp_path / "x.sqlite", "test", "a:1", draw=numbers.__next__)
+        journal = SqliteJournal(tmp_path / "x.sqlite", "test", "a:1", draw=lambda _: next(numbers))
         try:
             yield journal
         finally:

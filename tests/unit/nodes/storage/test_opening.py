@@ -105,7 +105,7 @@ async def test_an_adoption_that_a_crash_interrupts_is_repeated(path):
     left = path.parent / "messages.sqlite"
     unpack("db34e4d-embedded", left)
     with pytest.raises(ZeroDivisionError):
-        SqliteJournal(path, "earlier", "a:1", draw=lambda: 1 // 0)
+        SqliteJournal(path, "earlier", "a:1", draw=lambda _: 1 // 0)
     assert left.exists()
     for _ in range(2):
         with opened_then(path) as journal:

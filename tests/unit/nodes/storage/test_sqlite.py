@@ -73,7 +73,7 @@ async def test_each_opening_begins_a_new_incarnation(path):
     assert 3 == len(set(found))
     assert all(0 < incarnation < 2**63 for incarnation in found)
     numbers = iter([found[0], found[1], 99])
-    with closing(SqliteJournal(path, "test", "a:1", draw=numbers.__next__)) as journal:
+    with closing(SqliteJournal(path, "test", "a:1", draw=lambda _: next(numbers))) as journal:
         assert 99 == journal.opened.incarnation
 
 

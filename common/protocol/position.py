@@ -1,0 +1,136 @@
+"""A position in the log: the version vector of what a reader has got, as a short text that every node understands.
+
+A vector has an entry for each start of a node, so it grows for ever. A position names only the origins that were in use
+last. The others are folded: it says "all of every origin up to this one", with a hash of these entries. A node unfolds
+them from its own vector. If the hash differs, such an origin has gained records, and the reader gets the messages of
+that fold again. So a position never covers a record that its reader has not got.
+
+Incarnations begin with their time, so that those which are drawn later fall into no fold.
+"""
+
+import base64
+import bisect
+import hashlib
+import itertools
+import secrets
+import zlib
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Annotated, NamedTuple
+
+import msgspec
+from msgspec import Meta
+
+from common.errors import InvalidMessageError
+from common.protocol import content
+
+BEGINNING, NOW = "", "now"  # stand for the positions before the first message, and after the last one
+PREFIX = "p1."
+CHARACTERS = 8_000  # limit on the text, as on a URL; it has 60 to 400 as a rule
+NAMED = 12  # origins that stay named although they are read whole: those of the last four starts of three nodes
+FOLD_ENDS = (16, 128)  # folds end after so many origins from the newest: a recent change repeats recent messages only
+EPOCH_S = 1_767_225_600  # 2026; an incarnation has 31 bits for the seconds since then
+
+PositionText = Annotated[str, Meta(max_length=CHARACTERS)]
+_CRC_BYTES = 4
+
+
+class Fold(NamedTuple):
+    """The origins after those of the fold before it, except named ones; each is read whole, or not at all.
+
+    Attributes:
+        last: the newest of them.
+        unread: a bit for each of them, from the newest on, which is set if it is not read.
+        digest: the hash of the vector entries of those that are read.
+    """
+
+    last: content.Incarnation
+    unread: bytes
+    digest: bytes
+
+
+class Position(NamedTuple):
+    """The entries of `named` origins, from the least recently used one on, and the `folds` of all others."""
+
+    named: dict[content.Incarnation, content.Sequence]
+    folds: Annotated[tuple[Fold, ...], Meta(max_length=len(FOLD_ENDS) + 1)] = ()
+
+    @classmethod
+    def parse(cls, text: str) -> "Position":
+        """The position in a text; raises InvalidMessageError if the text is none, or was cut or changed."""
+        if text == BEGINNING:
+            return cls({})
+        try:
+            data = base64.urlsafe_b64decode(text.removeprefix(PREFIX) + "==")
+            body, crc = data[:-_CRC_BYTES], data[-_CRC_BYTES:]
+            if text.startswith(PREFIX) and len(text) <= CHARACTERS and zlib.crc32(body) == int.from_bytes(crc):
+                return _DECODER.decode(body)
+        except (ValueError, msgspec.DecodeError):
+            pass
+        raise InvalidMessageError(f"{text[:40]!r} is not a position")
+
+    def text(self) -> str:
+        """The text that a reader keeps; it needs no escapes in a URL."""
+        body = msgspec.msgpack.encode(self)
+        return PREFIX + base64.urlsafe_b64encode(body + zlib.crc32(body).to_bytes(_CRC_BYTES)).decode().rstrip("=")
+
+    @classmethod
+    def of(
+        cls, read: Mapping[int, int], stored: Mapping[int, int], *, recent: Iterable[int], active: Sequence[int]
+    ) -> "Position":
+        """Fold a version vector.
+
+        Args:
+            read: the vector of the reader.
+            stored: the vector of this node.
+            recent: origins that are named while there is room, the most recently used one last.
+            active: origins that are always named, because their entries are about to change.
+        """
+        begun = [origin for origin, upto in read.items() if 0 < upto < stored.get(origin, 0)]
+        needed = dict.fromkeys([*begun, *active])
+        others = [origin for origin in recent if origin not in needed]
+        kept = others[max(len(others) + len(needed) - NAMED, 0) :]
+        named = {origin: read.get(origin, 0) for origin in (*kept, *needed)}
+        newest_first = list(itertools.dropwhile(lambda one: not read.get(one), reversed(_foldable(stored, named))))
+        folds = []
+        for begin, end in itertools.pairwise((0, *FOLD_ENDS, None)):
+            if origins := newest_first[begin:end]:
+                unread = sum(1 << place for place, origin in enumerate(origins) if not read.get(origin))
+                whole = {origin: stored[origin] for origin in origins if read.get(origin)}
+                folds.append(Fold(origins[0], unread.to_bytes((unread.bit_length() + 7) // 8), _digest(whole)))
+        return cls(named, tuple(reversed(folds)))
+
+    def vector(self, stored: Mapping[int, int]) -> dict[int, int]:
+        """What the reader has certainly got, as far as a node with the vector `stored` can tell."""
+        read, origins, begin = dict(self.named), _foldable(stored, self.named), 0
+        for fold in self.folds:
+            end, unread = bisect.bisect(origins, birth(fold.last), key=birth), int.from_bytes(fold.unread)
+            places = enumerate(reversed(origins[begin:end]))
+            whole = {origin: stored[origin] for place, origin in places if not unread >> place & 1}
+            if _digest(whole) == fold.digest:
+                read |= whole
+            begin = end
+        return read
+
+
+def draw_incarnation(known: Iterable[int], now_s: float) -> int:
+    """A new incarnation: 31 bits of seconds, 31 random bits, and a 0. It is born after all `known` ones."""
+    latest = max((origin >> 32 for origin in known if not origin & 1), default=0)
+    seconds = max(int(now_s) - EPOCH_S, latest + 1) % 2**31 or 1
+    return seconds << 32 | secrets.randbits(31) << 1
+
+
+def birth(origin: int) -> int:
+    """Sorts origins by age. Odd ones come first: wire version 4 drew them, without a time."""
+    return origin - 2**63 if origin & 1 else origin
+
+
+def _foldable(stored: Mapping[int, int], named: Mapping[int, int]) -> list[int]:
+    """The origins that have records and are not named, the oldest first."""
+    return sorted([origin for origin, upto in stored.items() if upto and origin not in named], key=birth)
+
+
+def _digest(entries: dict[int, int]) -> bytes:
+    return hashlib.blake2b(msgspec.msgpack.encode(entries), digest_size=8).digest()
+
+
+_DECODER = msgspec.msgpack.Decoder(Position)

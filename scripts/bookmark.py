@@ -1,0 +1,77 @@
+"""`--since FILE`: prints the messages that have arrived since the position in a file, and keeps the next one there."""
+
+import contextlib
+import os
+import sys
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from common import files, times
+from common.errors import FatalError, InvalidMessageError
+from common.protocol.position import BEGINNING, NOW, Position
+from scripts import output
+from scripts.client import Client
+from scripts.client.client import PAGE_MESSAGES
+
+WAIT_S = 5  # of one request while following; with the facade's own 10 s it is within the timeout of the client
+
+
+def print_new(
+    client: Client,
+    file: Path,
+    search: Mapping[str, str],
+    form: output.Format,
+    *,
+    limit: int | None = None,
+    follow: bool = False,
+) -> None:
+    """Print at most `limit` messages, or `follow` without an end. The file is replaced after each page was written.
+
+    Raises:
+        FatalError: the file has no position, or cannot be read or written.
+    """
+    position = saved = _load(file)
+    left, unwritten = limit or sys.maxsize, list[dict[str, Any]]()
+    while True:
+        query = {**search, "limit": str(min(left, PAGE_MESSAGES)), "wait": str(WAIT_S if follow else 0)}
+        page = client.page_since(position, query)
+        position, left = page["next"], left - len(page["messages"])
+        unwritten += page["messages"]
+        is_last = not left or not (follow or page["more"])
+        if is_last or form != "json":  # a JSON array is written as a whole
+            output.messages(unwritten, form)
+            unwritten.clear()
+            if position != saved:
+                _save(file, saved := position)
+        if is_last:
+            return
+
+
+def _load(file: Path) -> str:
+    """The position in a file; the beginning if there is no such file."""
+    if not file.exists():
+        with contextlib.suppress(ValueError, OverflowError):
+            times.ns_of_typed(str(file), time.time_ns(), "local")
+            raise FatalError(f"--since takes a file that keeps a position; for a time, use `read --from {file}`")
+        return BEGINNING
+    if not file.is_file():  # such as /dev/null, which must not be replaced
+        raise FatalError(f"{file} is no regular file: give --since a file of its own, such as log.position")
+    try:
+        text = files.read_text(file).strip()
+        if text != NOW:
+            Position.parse(text)
+    except OSError as error:
+        raise FatalError(f"cannot read {file}: {error.strerror}") from error
+    except (ValueError, InvalidMessageError) as error:
+        raise FatalError(f"{file} has no position: give --since a file of its own, such as log.position") from error
+    return text
+
+
+def _save(file: Path, position: str) -> None:
+    """Replace the file, after the output is on its disk."""
+    sys.stdout.flush()
+    with contextlib.suppress(OSError):  # a pipe or a terminal has no disk
+        os.fsync(sys.stdout.fileno())
+    files.write_private(file.resolve(), f"{position}\n")
