@@ -9,9 +9,20 @@ import structlog
 from msgspec import structs
 
 from common.errors import PeerError, RefusedError, UnavailableError, UnreachableError
-from common.protocol.messages import LEASE_S, RENEWAL_S, Code, Deregister, LookupResult, Register
+from common.protocol.codec import Reply, Request
+from common.protocol.messages import (
+    LEASE_S,
+    OLDEST_WIRE,
+    RENEWAL_S,
+    WIRE,
+    Code,
+    Deregister,
+    Failure,
+    LookupResult,
+    Register,
+)
 from common.protocol.replication import Identity, InSyncSet, RegistryRequest, Renew, Renewed, Standing
-from common.rpc.client import Network, PipelinedTransport
+from common.rpc.client import Network
 
 log = structlog.get_logger()
 
@@ -92,7 +103,7 @@ class Registration:
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        transport: PipelinedTransport,
+        transport: Network,
         registries: Sequence[str],
         *,
         name: str,
@@ -104,35 +115,39 @@ class Registration:
         self._name = name
         self._address = address
         self._timer: asyncio.TimerHandle | None = None
+        self._sending: list[asyncio.Task[None]] = []
 
     def renew(self) -> None:
         """Renew the lease at each registry now, and again every RENEWAL_S."""
         self._send_to_all(Register(name=self._name, address=self._address))
         self._timer = self._loop.call_later(RENEWAL_S, self.renew)
 
-    def deregister(self) -> "list[asyncio.Future[bytes]]":
-        """Stop renewing and give up the lease. Returns the pending replies; each is done within ANSWER_S."""
+    def deregister(self) -> "list[asyncio.Task[None]]":
+        """Stop renewing and give up the lease. Returns the pending requests; each is done within ANSWER_S."""
         if self._timer:
             self._timer.cancel()
-        return self._send_to_all(Deregister(name=self._name, address=self._address))
+        for renewal in self._sending:
+            renewal.cancel()
+        self._send_to_all(Deregister(name=self._name, address=self._address))
+        return self._sending
 
-    def _send_to_all(self, request: Register | Deregister) -> "list[asyncio.Future[bytes]]":
-        answers = []
-        for registry in self._registries:
-            try:
-                answer = self._transport.send_when_connected(registry, request, timeout_s=ANSWER_S)
-            except PeerError as error:
-                log.debug("registry does not answer", registry=registry, reason=error.reason)
-            else:
-                answer.add_done_callback(_log_failure)
-                answers.append(answer)
-        return answers
+    def _send_to_all(self, request: Register | Deregister) -> None:
+        self._sending = [self._loop.create_task(self._send(registry, request)) for registry in self._registries]
+
+    async def _send(self, registry: str, request: Register | Deregister) -> None:
+        try:
+            await _call(self._transport, registry, request, ANSWER_S)
+        except PeerError as error:  # the next renewal follows after RENEWAL_S
+            log.debug("registry does not answer", registry=registry, reason=error.reason)
 
 
-def _log_failure(answer: "asyncio.Future[bytes]") -> None:
-    """Log a failed reply; nobody waits for it, since the next renewal follows after RENEWAL_S."""
-    if not answer.cancelled() and isinstance(error := answer.exception(), PeerError):
-        log.debug("registry does not answer", registry=error.address, reason=error.reason)
+async def _call(network: Network, registry: str, request: Request, timeout_s: float) -> Reply:
+    """Ask a registry. A renewal tells the wire version of this process, unless the registry is too old to take that."""
+    if isinstance(request, Register | Renew):
+        reply = await network.call(registry, structs.replace(request, wire=WIRE), timeout_s=timeout_s)
+        if not (isinstance(reply, Failure) and reply.code is Code.INVALID):
+            return reply
+    return await network.call(registry, request, timeout_s=timeout_s)
 
 
 class InSyncRegistries:
@@ -143,6 +158,9 @@ class InSyncRegistries:
         addresses: host:port of each registry, in the configured order.
         renewal: makes a renewal with an in-sync set that this replica is about to adopt.
         answer_s: timeout for the answer of one registry.
+
+    Attributes:
+        wire: the highest version of the protocol that all processes speak, by the last answers of the registries.
     """
 
     def __init__(
@@ -156,6 +174,7 @@ class InSyncRegistries:
         self._addresses = tuple(addresses)
         self._renewal = renewal
         self._answer_s = answer_s
+        self.wire = OLDEST_WIRE
         self._renewing_s: list[float] = []  # when each renewal in flight was sent
         self._renewed_s = float("-inf")
         self._starts: dict[str, int] = {}  # the start id in the last answer of each registry
@@ -195,6 +214,10 @@ class InSyncRegistries:
     async def _renew_all(self, request: Renew) -> tuple[Renewed | None, list[Renewed]]:
         answers = await asyncio.gather(*(self._renew(address, request) for address in self._addresses))
         replies = [reply for reply, _ in answers if reply is not None]
+        versions = [reply.wire or OLDEST_WIRE for reply in replies if reply.standing is not Standing.STARTING]
+        if versions and min(versions) != self.wire:
+            self.wire = min(versions)
+            log.info("the wire version that all processes speak has changed", wire=self.wire)
         return (replies[0] if replies else None), replies[1:]
 
     async def _renew(self, address: str, request: Renew) -> tuple[Renewed | None, bool]:
@@ -231,7 +254,7 @@ class InSyncRegistries:
 
     async def _ask(self, address: str, request: RegistryRequest) -> tuple[Renewed | None, bool]:
         try:
-            reply = await self._transport.call(address, request, timeout_s=self._answer_s)
+            reply = await _call(self._transport, address, request, self._answer_s)
         except PeerError as error:
             if address not in self._failing:
                 log.warning("registry does not answer", registry=address, reason=error.reason)

@@ -15,7 +15,9 @@ import uvloop
 
 from common import config, hostport, ids, keyring, process
 from common.config import config_option
-from common.errors import FatalError, StoreError
+from common.errors import FailedError, FatalError, StoreError
+from common.protocol.codec import OTHER_VERSION
+from common.protocol.messages import Ping
 from common.registry_client import Registration
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
@@ -29,12 +31,14 @@ from nodes.replication.core.effects import Settings
 from nodes.replication.core.machine import Core
 from nodes.replication.runtime import Replicator
 from nodes.service import LoggingNode
+from nodes.storage.opening import must_be_converted
 from nodes.storage.sqlite import SqliteJournal
 from nodes.storage.values import Retention
 
 log = structlog.get_logger()
 
 LEAVE_S = 3.0  # limit for leaving the in-sync set; accepted records are confirmed within a fraction of it
+PEER_S = 1.0  # timeout of a peer that is asked for its version
 CHECK_PAUSE_S = 60.0  # after a check that failed, although the journal is not damaged
 CHECK_SHARE = 0.1  # of the time in which the journal is checked after the start: 16 s for 1,000,000 messages
 
@@ -136,10 +140,14 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
     loop.set_exception_handler(quiet_abandoned_calls)
     stopping = asyncio.create_task(process.stop_on_signal().wait())
     metrics, configured = NodeMetrics(), settings.service_ips.logging_service
+    peers = [address for address in configured if address != options.address]
+    path = options.directory / f"journal-{hostport.split(options.address)[1]}.sqlite"
     async with contextlib.AsyncExitStack() as stack:
+        transport = stack.enter_context(contextlib.closing(PipelinedTransport(options.keys)))
+        await _refuse_early_conversion(path, transport, peers)
         opening = partial(
             SqliteJournal,
-            options.directory / f"journal-{hostport.split(options.address)[1]}.sqlite",
+            path,
             settings.hazelcast.cluster_name,
             options.address,
             on_commit=metrics.committed,
@@ -148,8 +156,6 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
         )
         journal = await asyncio.to_thread(opening)
         stack.push_async_callback(asyncio.to_thread, journal.close)
-        transport = PipelinedTransport(options.keys)
-        stack.callback(transport.close)
         limits = Settings(assemble_s=storage.assemble_s, min_in_sync=storage.min_in_sync)
         core = Core(options.address, journal.opened, configured, limits, now_s=loop.time())
         replicator = Replicator(core, journal, transport, settings.registry.addresses)
@@ -169,7 +175,6 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
         listening = asyncio.create_task(server.serve(stop))
         broken = [asyncio.create_task(one.wait()) for one in (journal.broken, replicator.broken)]
         mapping = asyncio.create_task(_fill_map(settings, options, node, transport, metrics))
-        peers = [address for address in configured if address != options.address]
         works = anti_entropy.run(), retention.run(journal, transport, peers), _check(journal)
         background = [mapping, *broken, *process.in_background(*works)]
         try:
@@ -188,6 +193,19 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
             await asyncio.wait(background)
             stop.set()
             await listening
+
+
+async def _refuse_early_conversion(path: Path, transport: PipelinedTransport, peers: Sequence[str]) -> None:
+    """Raise FatalError if the journal would be converted while peers run that this version cannot join."""
+    if not must_be_converted(path):
+        return
+    pings = (transport.call(peer, Ping(), timeout_s=PEER_S) for peer in peers)
+    for answer in await asyncio.gather(*pings, return_exceptions=True):
+        if isinstance(answer, FailedError) and OTHER_VERSION in answer.reason:
+            raise FatalError(
+                f"{answer.address} runs a version that this one cannot run beside, so {path} is not converted: "
+                "stop every process, then start them all with this version"
+            )
 
 
 async def _check(journal: SqliteJournal) -> None:

@@ -5,6 +5,8 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
+from msgspec import UNSET, structs
+
 from common.config import Config, ServiceIps
 from common.errors import ConfigError, InvalidMessageError, suggestion
 from common.protocol import admin
@@ -12,6 +14,8 @@ from common.protocol.admin import Inspect, Leases, ListLeases, report
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import (
     LEASE_S,
+    OLDEST_WIRE,
+    WIRE,
     Code,
     Deregister,
     Failure,
@@ -34,10 +38,11 @@ ADDRESSES = 1_000  # limit on the addresses of one service, to bound the memory
 
 @dataclass(frozen=True, slots=True)
 class _Lease:
-    """The lease of an address: when it ends, and when it was last renewed (None: never), by the clock."""
+    """The lease of an address: when it ends, when it was last renewed (None: never), and what its process speaks."""
 
     ends_s: float
     renewed_s: float | None = None
+    wire: int = WIRE
 
 
 class Directory:
@@ -93,12 +98,13 @@ class Directory:
     async def handle(self, request: Request) -> Reply:
         """Answer a request; raises InvalidMessageError if a registry does not handle it."""
         if isinstance(request, Renew | Fence | Admit | Bootstrap):
-            return self.replicas.handle(request)
+            reply = self.replicas.handle(request)
+            return structs.replace(reply, wire=self._wire()) if isinstance(request, Renew) and request.wire else reply
         match request:
             case Lookup(name=name):
                 return self._lookup(name)
-            case Register(name=name, address=address):
-                return self._register(name, address)
+            case Register():
+                return self._register(request)
             case Deregister(name=name, address=address):
                 return self._deregister(name, address)
             case Ping() | Inspect():
@@ -107,6 +113,13 @@ class Directory:
                 return self._list_leases()
             case _:
                 raise InvalidMessageError(f"a registry does not answer {type(request).__name__}")
+
+    def _wire(self) -> int:
+        """The highest version of the protocol that this registry and every process with a lease speaks."""
+        now = self._clock()
+        nodes = [lease.renew.wire or OLDEST_WIRE for lease in self.replicas.leases.values() if lease.ends_s > now]
+        others = [lease.wire for leases in self._leases.values() for lease in leases.values() if lease.ends_s > now]
+        return min([WIRE, *nodes, *others])
 
     def _status(self, request: Ping | Inspect) -> Reply:
         state = State.STARTING if self.replicas.starting else State.READY
@@ -153,7 +166,8 @@ class Directory:
         )
         return alive or tuple(filter(self._is_known, self._configured[name]))
 
-    def _register(self, name: str, address: str) -> Reply:
+    def _register(self, request: Register) -> Reply:
+        name, address = request.name, request.address
         if name not in self._leases:
             known = ", ".join(self._leases)
             return Failure(code=Code.UNKNOWN_NAME, reason=f"nobody registers for {name!r}; known: {known}")
@@ -163,8 +177,8 @@ class Directory:
                 del leases[lapsed]
         if address not in leases and len(leases) >= ADDRESSES:
             return Failure(code=Code.OVERLOADED, reason=f"{name} has {ADDRESSES} addresses already")
-        leases[address] = _Lease(now + LEASE_S, now)
-        return LeaseGranted(seconds=LEASE_S)
+        leases[address] = _Lease(now + LEASE_S, now, request.wire or OLDEST_WIRE)
+        return LeaseGranted(seconds=LEASE_S, wire=self._wire() if request.wire else UNSET)
 
     def _deregister(self, name: str, address: str) -> Reply:
         leases, now = self._leases.get(name, {}), self._clock()

@@ -16,8 +16,10 @@ from common.errors import InvalidMessageError
 from common.protocol.admin import Inspect, Leases, ListLeases, Report
 from common.protocol.content import VECTOR_ENTRIES
 from common.protocol.messages import (
+    OLDEST_WIRE,
     REPLY_BYTES,
     REQUEST_BYTES,
+    WIRE,
     Append,
     Appended,
     Arrived,
@@ -59,7 +61,7 @@ from common.protocol.replication import (
 )
 from common.telemetry.request_context import RequestContext
 
-VERSION = 4
+OTHER_VERSION = "protocol version"  # begins the reason for which a frame of another version is refused
 
 Request = (
     Ping
@@ -123,7 +125,7 @@ _encoder = msgspec.msgpack.Encoder()
 
 def encode(message: Request | Reply, context: RequestContext | None = None) -> bytes:
     """The frame of a message; `context` is the request context of a request."""
-    return _encoder.encode(replace(message, v=VERSION, context=context or UNSET))
+    return _encoder.encode(replace(message, v=OLDEST_WIRE, context=context or UNSET))
 
 
 def decode_request(frame: bytes) -> tuple[Request, RequestContext | None]:
@@ -147,7 +149,7 @@ def _decode(
         message = decoder.decode(frame)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise InvalidMessageError(_reason(_unpack(frame), kinds, error)) from error
-    if message.v != VERSION:
+    if not OLDEST_WIRE <= message.v <= WIRE:
         raise InvalidMessageError(_other_version(message.v or None))
     context = message.context or None
     force_setattr(message, "v", 0)
@@ -175,7 +177,7 @@ def _reason(fields: object, kinds: Mapping[str, type[WireMessage]], error: Excep
     """The reason why a frame with this content is invalid; also tells another protocol version from a wrong message."""
     if not isinstance(fields, dict):
         return f"a frame must be a msgpack map, not {type(fields).__name__}"
-    if (version := fields.get("v")) != VERSION:
+    if (version := fields.get("v")) not in range(OLDEST_WIRE, WIRE + 1):
         return _other_version(version)
     name = fields.get("type")
     kind = kinds.get(name) if isinstance(name, str) else None
@@ -185,7 +187,7 @@ def _reason(fields: object, kinds: Mapping[str, type[WireMessage]], error: Excep
 
 
 def _other_version(version: object) -> str:
-    return f"protocol version {_shown(version)} is not {VERSION}, the only supported one"
+    return f"{OTHER_VERSION} {_shown(version)} is not {OLDEST_WIRE} to {WIRE}, the supported ones"
 
 
 def _shown(value: object) -> str:

@@ -25,6 +25,9 @@ from common.protocol.position import PositionText
 from common.protocol.search import NO_SEARCH, FieldName, Search, Wanted
 from common.telemetry.request_context import RequestContext
 
+OLDEST_WIRE = 4  # the lowest version of the protocol that this process runs beside; it stands in each frame
+WIRE = 5  # the highest one that it speaks
+
 RENEWAL_S = 1.0  # interval between two renewals
 LEASE_S = 3.0  # three renewals: one may be late, and a dead process is listed no longer than this
 
@@ -36,6 +39,8 @@ REQUEST_BYTES = 1_048_576  # limit on one frame to a server; fits a batch of PAG
 REPLY_BYTES = 4_194_304  # limit on one frame to a client: PAGE_BYTES, one more message, 128 bytes for each message
 
 Name = Annotated[str, Meta(min_length=1, max_length=64)]
+# In a renewal, the highest version that its sender speaks; in the answer, the lowest of all. Version 4 leaves it out.
+Wire = Annotated[int, Meta(ge=OLDEST_WIRE)] | UnsetType
 Milliseconds = Annotated[float, Meta(ge=0)]  # the time that a node took for a request
 REASON_CHARACTERS = 1_000  # two sentences with a path and an address; `failure` cuts longer ones
 Reason = Annotated[str, Meta(max_length=REASON_CHARACTERS)]
@@ -73,6 +78,7 @@ class Register(WireMessage, frozen=True, kw_only=True):
 
     name: Name
     address: Name
+    wire: Wire = UNSET
 
 
 class Deregister(WireMessage, frozen=True, kw_only=True):
@@ -186,6 +192,7 @@ class LeaseGranted(WireMessage, frozen=True, kw_only=True):
     """Confirms a lease: lookups return the address for `seconds` from now, and longer if the lease is renewed."""
 
     seconds: Annotated[float, Meta(ge=0)]
+    wire: Wire = UNSET
 
 
 class Appended(WireMessage, frozen=True, kw_only=True):

@@ -3,7 +3,7 @@
 import enum
 from typing import Annotated, NamedTuple
 
-from msgspec import Meta
+from msgspec import UNSET, Meta
 
 from common.protocol.content import (
     Cursor,
@@ -17,7 +17,7 @@ from common.protocol.content import (
     Text,
     Vector,
 )
-from common.protocol.messages import PAGE_MESSAGES, Name, WireMessage
+from common.protocol.messages import PAGE_MESSAGES, Name, Wire, WireMessage
 
 MEMBERS = 100  # limit on the replicas in an in-sync set
 
@@ -214,6 +214,7 @@ class Renew(WireMessage, frozen=True, kw_only=True):
     registry: Incarnation
     in_sync: InSyncSet
     ready: bool
+    wire: Wire = UNSET
 
 
 class Fence(WireMessage, frozen=True, kw_only=True):
@@ -273,6 +274,7 @@ class Renewed(WireMessage, frozen=True, kw_only=True):
     standing: Standing
     in_sync: InSyncSet
     live: Annotated[tuple[Name, ...], Meta(max_length=MEMBERS)]
+    wire: Wire = UNSET
 
 
 RegistryRequest = Renew | Fence | Admit | Bootstrap  # what logging nodes ask the registries

@@ -37,7 +37,8 @@ log = structlog.get_logger()
 
 STEP_S = 0.001  # time for one step: a commit in another thread waits for its end, because Python runs one at a time
 
-FORMAT = "3"  # version of SCHEMA
+# A journal names the lowest format whose programs can read it. New tables and columns alone do not raise it.
+FORMAT = "3"
 _FORMAT_1 = "1"  # messages numbered by arrival, without origins and sequences
 EMBEDDED = "messages.sqlite"  # of format 1: all nodes of a machine shared it with the embedded engine of db34e4d
 ADOPTED = ".adopted"  # is added to its name when a node has its messages
@@ -164,6 +165,22 @@ def _left_records(file: Path) -> Iterator[Range]:
         raise _not_adopted(file, error) from error
 
 
+def must_be_converted(path: Path) -> bool:
+    """True if opening the journal would convert it, so that the version which wrote it could not open it again."""
+    try:
+        with contextlib.closing(sqlite3.connect(f"{path.resolve().as_uri()}?mode=rw", uri=True)) as connection:
+            return _format_of(connection)[0] == _FORMAT_1
+    except sqlite3.Error:  # there is none, or the opening says what is wrong
+        return False
+
+
+def _format_of(connection: sqlite3.Connection) -> tuple[str, dict[str, str]]:
+    """The format of a journal, and its table `meta`."""
+    tables = {row[0] for row in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
+    found = meta(connection) if "meta" in tables else {}
+    return found.get("format") or (_FORMAT_1 if "messages" in tables else FORMAT), found
+
+
 def open_tables(
     connection: sqlite3.Connection,
     path: Path,
@@ -213,9 +230,7 @@ def _number_repaired(connection: sqlite3.Connection, draw: Callable[[Collection[
 
 def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, address: str) -> str:
     """Create missing tables and store whose journal this is; return the name of the journal."""
-    tables = {row[0] for row in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
-    found = meta(connection) if "meta" in tables else {}
-    found_format = found.get("format") or (_FORMAT_1 if "messages" in tables else FORMAT)
+    found_format, found = _format_of(connection)
     if found_format not in (FORMAT, _FORMAT_1):
         raise FatalError(f"{path} is a journal of format {found_format!r}, not {FORMAT!r}")
     if found.get("cluster", cluster_name) != cluster_name:

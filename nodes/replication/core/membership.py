@@ -307,7 +307,7 @@ class Membership:
         replica = self.replica
         for peer in replica.peers.values():
             joins = peer.connected and replica.wants_records(peer) and peer not in replica.members
-            if not joins or not peer.join or not peer.join.can_serve:
+            if not joins or not peer.join or not peer.join.can_serve or peer.address in self._of_other_versions():
                 continue
             lag = sum(max(upto - peer.vector.get(origin, 0), 0) for origin, upto in replica.vector.items())
             may_join = self._is_quick(peer) and replica.now_s >= self.held_down_s(peer.address)

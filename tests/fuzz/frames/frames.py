@@ -148,7 +148,7 @@ def _map_of(draw, kind):
     """A valid message as a map, half of the requests with a request context."""
     with_context = kind in get_args(Request) and draw(st.booleans())
     context = {"context": draw(_contexts)} if with_context else {}
-    return {"v": codec.VERSION, "type": kind.__struct_config__.tag, **context, **draw(fields_of(kind))}
+    return {"v": codec.OLDEST_WIRE, "type": kind.__struct_config__.tag, **context, **draw(fields_of(kind))}
 
 
 @st.composite
