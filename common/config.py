@@ -32,7 +32,7 @@ from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES
 log = structlog.get_logger()
 
 NAME = "config.toml"
-PACKAGED = Path(__file__).with_name("default.toml")  # a link to config.toml in a checkout, a copy of it in a wheel
+PACKAGED = Path(__file__).with_name("default.toml")  # config.toml of the checkout, without the texts in logs
 CHECKOUT = Path(__file__).parents[1] / NAME
 
 PREFIX = "THREEFOLD_"
@@ -168,6 +168,14 @@ class Metrics(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, ren
     ] = ()
 
 
+class Logs(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """What processes write into their own logs."""
+
+    texts: Annotated[bool, Meta(description="true: nodes log the begin of each text, where no erasure reaches it")] = (
+        False
+    )
+
+
 class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Limits on what a facade accepts from clients, which can read them at `/v1/limits`."""
 
@@ -227,6 +235,7 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     facade: Facade = Facade()
     storage: Storage = Storage()
     metrics: Metrics = Metrics()
+    logs: Logs = Logs()
     limits: Limits = Limits()
     security: Security = Security()
 

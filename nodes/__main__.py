@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -160,7 +160,9 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
         core = Core(options.address, journal.opened, configured, limits, now_s=loop.time())
         replicator = Replicator(core, journal, transport, settings.registry.addresses)
         anti_entropy = AntiEntropy(replicator, journal, transport)
-        node = LoggingNode(options.address, options.engine, journal, replicator, anti_entropy)
+        node = LoggingNode(
+            options.address, options.engine, journal, replicator, anti_entropy, logs_texts=settings.logs.texts
+        )
         server = Server(
             options.address,
             metrics.measured(node.handle),
@@ -174,8 +176,8 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
 
         listening = asyncio.create_task(server.serve(stop))
         broken = [asyncio.create_task(one.wait()) for one in (journal.broken, replicator.broken)]
-        mapping = asyncio.create_task(_fill_map(settings, options, node, transport, metrics))
-        works = anti_entropy.run(), retention.run(journal, transport, peers), _check(journal)
+        mapping = asyncio.create_task(_fill_map(settings, options, node, transport, metrics, erased=journal.erased))
+        works = anti_entropy.run(), retention.run(journal, transport, peers), retention.scrub(journal), _check(journal)
         background = [mapping, *broken, *process.in_background(*works)]
         try:
             await asyncio.wait({stopping, listening, mapping, *broken}, return_when=asyncio.FIRST_COMPLETED)
@@ -222,7 +224,13 @@ async def _check(journal: SqliteJournal) -> None:
 
 
 async def _fill_map(
-    settings: config.Config, options: Options, node: LoggingNode, transport: PipelinedTransport, metrics: NodeMetrics
+    settings: config.Config,
+    options: Options,
+    node: LoggingNode,
+    transport: PipelinedTransport,
+    metrics: NodeMetrics,
+    *,
+    erased: Set[str],
 ) -> None:
     """Run the Hazelcast member of the node and fill the map, unless the engine is embedded, until this is cancelled.
 
@@ -245,6 +253,7 @@ async def _fill_map(
         observed=metrics.mapped,
         repairs=node.repairs_map,
         recent=lambda: node.recent(storage.hot_minutes, storage.hot_messages),
+        erased=erased,
     ) as projection:
         node.project_to(projection, own_member=found.own or "")
         metrics.count_missed(lambda: projection.missed)

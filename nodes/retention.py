@@ -1,4 +1,4 @@
-"""The room of a journal: removes messages that are too old or too many, and tells when the disk will be full."""
+"""The room of a journal: removes what is too old, too much or erased, and tells when the disk will be full."""
 
 import asyncio
 from collections import deque
@@ -17,6 +17,7 @@ from nodes.storage.values import HOUR_MS, Size
 log = structlog.get_logger()
 
 EXPIRE_S = 60.0  # pause between two removals
+SCRUB_S = 0.5  # pause between two looks for new erasures
 # A message must be too old at each of the last LOOKS removals. A clock that is wrong for some minutes removes nothing,
 # even if all nodes share it.
 LOOKS = 10
@@ -58,6 +59,19 @@ async def run(
         except StoreError as error:
             log.warning("old messages could not be removed", reason=str(error))
         await asyncio.sleep(pause_s)
+
+
+async def scrub(journal: SqliteJournal, *, pause_s: float = SCRUB_S) -> None:
+    """Scrub the journal after erasures, and once for those before the start, until cancelled."""
+    scrubbed = 0
+    while True:
+        await asyncio.sleep(pause_s)
+        try:
+            if (erased := len(journal.erased)) > scrubbed and await journal.scrub():
+                scrubbed = erased
+        except StoreError as error:
+            log.warning("erased messages could not be removed from the files", reason=str(error))
+            await asyncio.sleep(EXPIRE_S)
 
 
 async def _earliest_ms(journal: SqliteJournal, transport: Network, peers: Sequence[str], now_ms: int) -> int:

@@ -23,6 +23,8 @@ from common.protocol.messages import (
     Code,
     Count,
     Counted,
+    Erase,
+    Erased,
     Failure,
     Lookup,
     LookupResult,
@@ -36,7 +38,7 @@ from common.protocol.messages import (
     Tailed,
     failure,
 )
-from common.protocol.replication import Digest, ListEntries, Verify
+from common.protocol.replication import ERASURE_WIRE, Digest, ListEntries, Verify
 from common.rpc.server import IN_FLIGHT
 from common.telemetry import logs, tracing
 from common.telemetry.request_context import RequestContext
@@ -106,6 +108,7 @@ class LoggingNode:
         journal: the journal of this node.
         replicator: replicates the journal.
         anti_entropy: compares the journal with the journals of other replicas.
+        logs_texts: log lines have the begin of each stored text; an erasure does not reach them.
         now_ms: returns milliseconds since 1970.
     """
 
@@ -117,12 +120,14 @@ class LoggingNode:
         replicator: Replicator,
         anti_entropy: AntiEntropy,
         *,
+        logs_texts: bool = False,
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
         self._address = address
         self._engine = engine
         self._journal = journal
         self._replicator = replicator
+        self._logs_texts = logs_texts
         self._now_ms = now_ms
         self._leaving = False
         self._changed: tuple[State, int] = (State.JOINING, now_ms())
@@ -131,6 +136,7 @@ class LoggingNode:
         self._own_member = ""
         self._answers: dict[type[Request], tuple[Callable[[Any], Awaitable[Reply]], float | None]] = {
             Append: (self._append, STEP_S),
+            Erase: (self._erase, STEP_S),
             Read: (self._read, STEP_S),
             ReadSince: (self._read_since, STEP_S),
             Tail: (self._tail, TAIL_S + STEP_S),
@@ -186,7 +192,7 @@ class LoggingNode:
         if type(request) not in self._answers:
             raise InvalidMessageError(f"a logging node does not answer {type(request).__name__}")
         answer, limit_s = self._answers[type(request)]
-        is_client = isinstance(request, Append | Read | ReadSince | Tail | Count)
+        is_client = isinstance(request, Append | Erase | Read | ReadSince | Tail | Count)
         if is_client and (refusal := self._refusal()):
             return refusal
         self._serving += is_client
@@ -262,10 +268,23 @@ class LoggingNode:
             more = [context.fields() for context in contexts] or [{}]
             with logs.in_one_write():
                 for entry, context in zip(entries, more, strict=True):
-                    text = entry.msg[:LOGGED_CHARACTERS]
-                    log.info("stored", id=entry.id, node=self._address, msg=text, **context)
+                    text = {"msg": entry.msg[:LOGGED_CHARACTERS]} if self._logs_texts else {}
+                    log.info("stored", id=entry.id, node=self._address, **text, **context)
         elif entries:
             log.info("stored", messages=len(entries), node=self._address, first=entries[0].id)
+
+    async def _erase(self, request: Erase) -> Reply:
+        """Erase a message. One that is erased already gets another record, because the first may be unconfirmed."""
+        if self._replicator.wire < ERASURE_WIRE:
+            return failure(Code.INVALID, "a process of an earlier version runs, which cannot erase: upgrade it first")
+        if not await self._covers(dict(request.session)):
+            return self._behind()
+        found, _ = await self._journal.read(ids.previous(request.id), 1, before=f"{request.id}~")
+        if not found and request.id not in self._journal.erased:
+            await self._replicator.may_be_shown({})  # after a standstill this node may have been fenced
+            return self._refusal() or Erased(known=False, node=self._address)
+        finish = await self._replicator.append([Message(request.id, "")], erases=True)
+        return not_stored([finish]) or Erased(known=True, node=self._address, vector=vector_of([finish]))
 
     # Reads
 

@@ -335,6 +335,15 @@ def get(terminal: Terminal, message_id: str) -> None:
 
 
 @main.command()
+@click.argument("message_id", metavar="ID")
+@click.pass_obj
+def erase(terminal: Terminal, message_id: str) -> None:
+    """Erase the message with this ID for good."""
+    terminal.client().erase(message_id)
+    click.echo(f"erased {message_id}")
+
+
+@main.command()
 @form_option
 @click.pass_obj
 def status(terminal: Terminal) -> None:

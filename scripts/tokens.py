@@ -39,7 +39,7 @@ def main() -> None:
 def add(name: str, scopes: Sequence[str], path: Path) -> None:
     """Make a token with the given NAME and print it. It cannot be shown again: the file has only its hash.
 
-    Scopes: read (read messages), write (store messages), admin (both, and status, history and metrics of the cluster).
+    Scopes: read (read messages), write (store messages), admin (both, erase, and status and metrics of the cluster).
     """
     file, known = _known(path)
     if not re.match(NAME, name):

@@ -28,6 +28,8 @@ from common.protocol.messages import (
     Deregister,
     Describe,
     Description,
+    Erase,
+    Erased,
     Failure,
     LeaseGranted,
     Lookup,
@@ -71,6 +73,7 @@ Request = (
     | Register
     | Deregister
     | Append
+    | Erase
     | Read
     | ReadSince
     | Tail
@@ -94,6 +97,7 @@ Reply = (
     | LookupResult
     | LeaseGranted
     | Appended
+    | Erased
     | Page
     | Arrived
     | Tailed

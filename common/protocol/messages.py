@@ -110,6 +110,13 @@ class Append(WireMessage, frozen=True, kw_only=True):
                 raise InvalidMessageError(f"Append: msg is over {MESSAGE_BYTES} bytes of UTF-8")
 
 
+class Erase(WireMessage, frozen=True, kw_only=True):
+    """Asks a logging node to remove a message from all journals for good; `session` as in Read. Answered by Erased."""
+
+    id: MessageId
+    session: Vector = ()
+
+
 class Read(WireMessage, frozen=True, kw_only=True):
     """Asks a logging node for messages in the order of their ids. Answered by Page.
 
@@ -214,6 +221,14 @@ class Appended(WireMessage, frozen=True, kw_only=True):
     conflicts: Annotated[tuple[Annotated[int, Meta(ge=0)], ...], Meta(max_length=PAGE_MESSAGES)] = ()
     expired: Annotated[tuple[Annotated[int, Meta(ge=0)], ...], Meta(max_length=PAGE_MESSAGES)] = ()
     took_ms: Milliseconds = 0.0
+    vector: Vector = ()
+
+
+class Erased(WireMessage, frozen=True, kw_only=True):
+    """Confirms that a message is erased, now or earlier, unless it is not `known`; other fields as in Appended."""
+
+    known: bool
+    node: Name
     vector: Vector = ()
 
 

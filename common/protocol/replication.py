@@ -20,6 +20,10 @@ from common.protocol.content import (
 from common.protocol.messages import PAGE_MESSAGES, Name, Wire, WireMessage
 
 MEMBERS = 100  # limit on the replicas in an in-sync set
+# The term of a record which says that the message with its id is erased. Version 4 of the protocol refuses such a
+# record, so a replica that would keep the message never confirms it.
+ERASURE = -1
+ERASURE_WIRE = 5  # the version that all processes must speak before such a record is made
 
 
 class Identity(NamedTuple):
@@ -82,18 +86,19 @@ class Record(NamedTuple):
         msg, fields: its content.
         key: its idempotency key; None without one.
         term: the term of the replica that decided about the key, or 0; of two messages the higher term is kept.
+            ERASURE: the record has no content, and erases its id.
     """
 
     sequence: Sequence
     id: MessageId
     msg: Text
     key: IdempotencyKey | None = None
-    term: Term = 0
+    term: Annotated[int, Meta(ge=ERASURE)] = 0
     fields: Fields = ""
 
     @classmethod
     def of(cls, message: Message, sequence: int, term: int = 0) -> "Record":
-        """The record of a message with a number; a term only for a message with a key."""
+        """The record of a message with a number; a term only for a message with a key, or an erasure."""
         return cls(sequence, message.id, message.msg, message.key or None, term, message.fields)
 
 
@@ -162,8 +167,8 @@ class ReplicaState(WireMessage, frozen=True, kw_only=True):
 class Replicate(WireMessage, frozen=True, kw_only=True):
     """Asks a logging node to store the records of one origin in (after, upto]. Answered by Replicated.
 
-    A sequence in that range without a record was removed by retention, or replaced by another message with the same
-    idempotency key.
+    A sequence in that range without a record was removed by retention, erased, or replaced by another message with the
+    same idempotency key.
 
     Attributes:
         node, incarnation: the sender.

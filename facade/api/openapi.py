@@ -179,7 +179,10 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
     "/v1/messages/{message_id}": {
         "get": Operation(
             "getMessage", "One message", {200: {JSON: MessageBody}}, (400, 404, 503), response_headers=_NODE
-        )
+        ),
+        "delete": Operation(
+            "eraseMessage", "Erase one message for good", {204: {}}, (400, 404, 503), response_headers=_NODE
+        ),
     },
     "/v1/logs": {
         "post": Operation(

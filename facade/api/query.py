@@ -16,7 +16,7 @@ from facade.api.records import RecordShape
 
 LIMIT = 100  # messages in a page by default
 SEARCH = ("contains", "field.NAME")  # parameters of pages, lines and events
-PARAMETERS = ("after", "limit", "from", "to", "order", "since", *SEARCH)
+PARAMETERS = ("after", "limit", "from", "to", "order", "since", "wait", *SEARCH)
 
 _FIELD = "field."  # begins the name of a parameter that compares a field
 

@@ -5,6 +5,7 @@ from urllib.parse import urlencode
 
 import falcon
 import msgspec
+import structlog
 
 from common import ids
 from common.errors import MissingError, OverloadError, RequestError, ServiceError, TooLargeError
@@ -18,6 +19,8 @@ from facade.client.client import Client
 from facade.client.posts import Acknowledgement
 from facade.client.subscriptions import Subscriptions
 from facade.scheduler import CONNECTION_CLOSED
+
+log = structlog.get_logger()
 
 GZIP_BEGIN = b"\x1f\x8b"  # no text and no JSON begins so: the header was forgotten
 
@@ -229,9 +232,19 @@ class MessageResource:
         if entry is None:
             raise MissingError(f"there is no message {message_id}")
         response.data = _json(responses.message_body(entry))
-        response.cache_control = ["max-age=31536000", "immutable"]
+        response.cache_control = ["no-store"]  # a cache would go on showing it when it is erased
 
     on_head = on_get
+
+    def on_delete(self, request: falcon.Request, response: falcon.Response, message_id: str) -> None:
+        """Erase one message; 404 if there never was one."""
+        message_id = query.message_id(message_id, "the id")
+        erased = self._client.erase(message_id, request.context.timing)
+        response.set_header("X-Logging-Node", erased.node)
+        if not erased.known:
+            raise MissingError(f"there is no message {message_id}")
+        log.info("erased", id=message_id, node=erased.node, client=request.context.client or request.remote_addr)
+        response.status = falcon.HTTP_204
 
 
 class LogsResource:

@@ -105,7 +105,7 @@ def _find_token(tokens: Tokens, authorization: str | None) -> Token:
 
 def _needed(method: str, path: str) -> Scope:
     """The scope that a request needs."""
-    if path in STATUS or path.endswith("?verbose"):
+    if method == "DELETE" or path in STATUS or path.endswith("?verbose"):
         return Scope.ADMIN
     return Scope.WRITE if method == "POST" else Scope.READ
 

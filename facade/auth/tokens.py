@@ -28,7 +28,7 @@ class Scope(enum.StrEnum):
 
     READ = "read"  # read and follow messages
     WRITE = "write"  # store messages
-    ADMIN = "admin"  # both of them, and read the status, history and metrics of the cluster
+    ADMIN = "admin"  # both of them, erase messages, and read the status, history and metrics of the cluster
 
 
 class Token(Struct, frozen=True, forbid_unknown_fields=True):

@@ -37,6 +37,8 @@ from common.protocol.messages import (
     Counted,
     Describe,
     Description,
+    Erase,
+    Erased,
     Lookup,
     LookupResult,
     Page,
@@ -247,6 +249,10 @@ class Client:
         policy = replace(self._policy, deadline_s=max(left_s, self._policy.attempt_timeout_s))
         return self.ask("logging-service", request, Appended, failures=failures, policy=policy, timing=timing)
 
+    def erase(self, message_id: str, timing: Timing) -> Erased:
+        """Erase a message at all nodes; raises UnavailableError, after which it may be erased or not."""
+        return self.ask("logging-service", Erase(id=message_id, session=self.session.vector), Erased, timing=timing)
+
     def page(
         self,
         after: str,
@@ -369,8 +375,10 @@ class Client:
         for step in steps:
             match step:
                 case Pause(seconds=seconds):
-                    if _all_are_behind(last_round := failures[round_begins:]):
+                    if _all_refuse(last_round := failures[round_begins:], Code.AHEAD):
                         raise AheadError(service, [failure.address for failure in last_round])
+                    if _all_refuse(last_round, Code.INVALID):  # as in an upgrade, which takes longer than the deadline
+                        break
                     round_begins = len(failures)
                     self.scheduler.sleep(seconds)
                 case Attempt():
@@ -463,7 +471,7 @@ class Client:
         if not isinstance(request, Tail):  # the wait of a long poll is not latency
             self.statistics.record(attempt.address, timing.clock() - began_s)
         timing.add("store", getattr(reply, "took_ms", 0.0) / 1_000)
-        if isinstance(reply, Appended):
+        if isinstance(reply, Appended | Erased):
             self.session.observe(reply.vector)
         return reply
 
@@ -479,7 +487,7 @@ class Client:
         return reply
 
 
-def _all_are_behind(failures: Sequence[PeerError]) -> bool:
-    """True if the clock of each node that answered is behind the time of a message in the request."""
+def _all_refuse(failures: Sequence[PeerError], code: Code) -> bool:
+    """True if each node that could be reached has refused a request with this code."""
     answers = [failure for failure in failures if not isinstance(failure, UnreachableError)]
-    return bool(answers) and all(isinstance(answer, RefusedError) and answer.code == Code.AHEAD for answer in answers)
+    return bool(answers) and all(isinstance(answer, RefusedError) and answer.code == code for answer in answers)

@@ -162,15 +162,15 @@ class MapClient:
         """Whether a member can be reached."""
         return self._map is not None and not self._away
 
-    async def put(self, entries: Sequence[Message]) -> None:
-        """Put messages, and wait until every member with a copy has answered, or not for 5 s.
+    async def put(self, entries: Sequence[Message], erased: Iterable[str] = ()) -> None:
+        """Put messages, remove the `erased` ids, and wait until every member with a copy has answered, or not for 5 s.
 
         Raises:
             StoreError: the map may lack some of them.
         """
         if self._map is None:
             raise StoreError("no Hazelcast member is connected")
-        outdated = self._large.add(entries)
+        outdated = self._large.add(entries).union(erased)
         kept = [entry for entry in entries if entry.id not in outdated]
         send = self._send_together if self._keep_s is None else self._send_each
         try:

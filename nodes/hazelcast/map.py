@@ -8,7 +8,7 @@ fit into the queue, and what a request has lost, is put again from the journal w
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence, Set
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, Never
@@ -37,6 +37,7 @@ GATHER_S = 0.25  # between two puts while clients post: together, messages take 
 PAUSE_S = 1.0  # at least, after a put that failed
 POLL_S = 0.5  # between two looks at whether the map lacks messages
 QUIET_S = 3.0  # without a change of members, and without a message too many, before messages are put again
+MERGE_S = 30.0  # after a change of the members, within which they have merged their entries
 LACKS = 50_000  # limit of the messages that a node puts again when the map has missed them
 REPAIR_REST = 10  # a repair is followed by a rest of so many times its duration
 SIZE_S = 10.0  # between two counts of the map: each asks all partitions, and facades ask every second
@@ -59,6 +60,7 @@ class Projection:
     Args:
         messages: the map at the members.
         repair_bytes: limit of the messages that one repair reads from the journal.
+        erased: the ids of all erased messages; it grows.
         observed: called with the duration of each successful put, in seconds.
 
     Attributes:
@@ -70,10 +72,12 @@ class Projection:
         messages: MapClient,
         *,
         repair_bytes: int,
+        erased: Set[str] = frozenset(),
         observed: Callable[[float], object] = lambda _seconds: None,
     ) -> None:
         self._messages = messages
         self._repair_bytes = repair_bytes
+        self._erased = erased
         self._observed = observed
         self.missed = 0
         self._queue: deque[_Waiting] = deque()
@@ -163,7 +167,7 @@ class Projection:
             if began_s - self._put_ended_s < 2 * GATHER_S:
                 self._next_put_s = began_s + GATHER_S
             try:
-                await self._messages.put(entries)
+                await self._messages.put([entry for entry in entries if entry.id not in self._erased])
                 self._observed(loop.time() - began_s)
             except StoreError:
                 self._next_put_s = loop.time() + PAUSE_S
@@ -174,6 +178,31 @@ class Projection:
                 busy = took_s > PUT_S or self._queued_bytes > SHORT_BYTES
                 if busy and loop.time() - self._sent_s < QUIET_S:
                     self._next_put_s = max(self._next_put_s, loop.time() + PUT_REST * took_s)
+
+    async def remove_erased(self, keep_s: float) -> Never:
+        """Remove erased messages from a map that keeps messages for `keep_s`, until this is cancelled.
+
+        Each node does it after its own put in flight, which may have the message. It is repeated for MERGE_S after each
+        change of the members, because those that were apart bring back what they had.
+        """
+        removed: set[str] = set()
+        while True:
+            await asyncio.sleep(POLL_S)
+            if asyncio.get_running_loop().time() < self._changed_s + MERGE_S:
+                await asyncio.sleep(PAUSE_S)
+                removed.clear()
+            if len(removed) == len(self._erased) or not self._messages.is_connected:
+                continue
+            new = set(self._erased) - removed
+            oldest = ids.first_id(max(ids.now_ms() - int(2_000 * keep_s), 0))  # a repair renews the time to live
+            recent = [one for one in new if one > oldest]
+            try:
+                for begin in range(0, len(recent), PUT_MESSAGES):
+                    async with self._free:
+                        await self._messages.put((), recent[begin : begin + PUT_MESSAGES])
+                removed |= new
+            except StoreError as error:
+                log.warning("the map may still have erased messages", reason=str(error))
 
     # Repairs
 
@@ -280,6 +309,7 @@ async def opened(
     observed: Callable[[float], object],
     repairs: Callable[[], bool],
     recent: Callable[[], AsyncIterator[Message]],
+    erased: Set[str],
 ) -> AsyncIterator[Projection]:
     """Run the node's own member and fill the map while the block runs, which begins at once.
 
@@ -291,6 +321,7 @@ async def opened(
         observed: called with the duration of each put, in seconds.
         repairs: see `Projection.repair`.
         recent: the same.
+        erased: see `Projection`.
 
     Yields: the map. Whatever happens to it, the block goes on.
     """
@@ -301,8 +332,8 @@ async def opened(
         large_bytes=heap_mb * 1_048_576 // LARGE_PART // len(cluster.members),
         keep_s=None if cluster.own else keep_s,
     )
-    projection = Projection(messages, repair_bytes=heap_mb * 1_048_576 // REPAIR_PART, observed=observed)
-    works = [messages.run(), projection.run(), projection.repair(repairs, recent)]
+    projection = Projection(messages, repair_bytes=heap_mb * 1_048_576 // REPAIR_PART, erased=erased, observed=observed)
+    works = [messages.run(), projection.run(), projection.repair(repairs, recent), projection.remove_erased(keep_s)]
     if cluster.own:
         with contextlib.suppress(OSError):  # if it can be neither removed nor written, no member starts
             log_path.unlink()

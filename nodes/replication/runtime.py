@@ -84,6 +84,11 @@ class Replicator:
         self._due: asyncio.TimerHandle | None = None
         self._seen: tuple[Phase, InSyncSet, str] | None = None
 
+    @property
+    def wire(self) -> int:
+        """The highest version of the protocol that all processes speak."""
+        return self._registries.wire
+
     # Requests
 
     @property
@@ -100,17 +105,20 @@ class Replicator:
             self._end_node(error)
         self._wake()
 
-    async def append(self, entries: Sequence[Message], *, forwarded: bool = False) -> FinishAppend:
+    async def append(
+        self, entries: Sequence[Message], *, forwarded: bool = False, erases: bool = False
+    ) -> FinishAppend:
         """Append messages without keys, or one with a key; return when all in-sync disks have them, or never will.
 
-        `forwarded` is true if another replica forwarded a message to this one, as the owner of its key.
+        `forwarded` is true if another replica forwarded a message to this one, as the owner of its key. With `erases`,
+        the messages with these ids are erased instead.
         """
         token = self._next_token()
         self._finishes[token] = self._loop.create_future()
         if entries[0].key:
             self.core.append_keyed(token, entries[0], digest(entries[0]), self._loop.time(), forwarded=forwarded)
         else:
-            self.core.append(token, entries, self._loop.time())
+            self.core.append(token, entries, self._loop.time(), erases=erases)
         self._wake()
         try:
             finish = await self._finishes[token]

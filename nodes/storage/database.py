@@ -15,6 +15,7 @@ from typing import TypeVar
 from common.errors import FatalError, StoreError
 
 BUSY_MS = 900  # wait for a lock that another program, such as a backup, holds; below the facade's attempt timeout
+READERS_MS = 50  # wait for readers when the log must be emptied; commits wait meanwhile
 FREED_PAGES = 250  # 1 MB: pages freed in one transaction, so that commits get in between
 LOG_PAGES = 1_000  # length of the log at which a checkpoint is due; SQLite's own default
 LOG_BYTES = 16_777_216  # size above which the log is emptied, because opening a journal reads the whole log
@@ -58,6 +59,7 @@ class Database:
             self.connection.execute("PRAGMA journal_mode = WAL").fetchone()
             self.connection.execute("PRAGMA synchronous = FULL")
             self.connection.execute("PRAGMA fullfsync = ON")  # on macOS a plain flush ends in the cache of the disk
+            self.connection.execute("PRAGMA secure_delete = ON").fetchone()  # overwrites what is deleted
             self.connection.execute("PRAGMA wal_autocheckpoint = 0")  # automatic checkpoints hide their errors
         except sqlite3.Error:
             self.connection.close()
@@ -164,6 +166,14 @@ class WriteAheadLog:
         finally:
             set_busy_ms(connection, BUSY_MS)
         self.error = None
+
+    def empty(self, connection: sqlite3.Connection) -> bool:
+        """Copy the log into the file and empty it; False if a reader still uses it. Raises sqlite3.Error."""
+        set_busy_ms(connection, READERS_MS)
+        try:
+            return not connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()[0]
+        finally:
+            set_busy_ms(connection, BUSY_MS)
 
     def require(self, connection: sqlite3.Connection) -> None:
         """Repeat a failed checkpoint, unless its error was final.

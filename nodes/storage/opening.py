@@ -19,6 +19,7 @@ from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.replication import Record
 from nodes.storage.database import UnusableError, in_transaction, snapshot
 from nodes.storage.tables import (
+    ERASURE_FORMAT,
     NEWEST,
     SCHEMA,
     Contents,
@@ -231,8 +232,8 @@ def _number_repaired(connection: sqlite3.Connection, draw: Callable[[Collection[
 def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, address: str) -> str:
     """Create missing tables and store whose journal this is; return the name of the journal."""
     found_format, found = _format_of(connection)
-    if found_format not in (FORMAT, _FORMAT_1):
-        raise FatalError(f"{path} is a journal of format {found_format!r}, not {FORMAT!r}")
+    if found_format not in (_FORMAT_1, FORMAT, ERASURE_FORMAT):
+        raise FatalError(f"{path} is a journal of format {found_format!r}, not {FORMAT!r} or {ERASURE_FORMAT!r}")
     if found.get("cluster", cluster_name) != cluster_name:
         raise FatalError(f"{path} is a journal of cluster {found['cluster']!r}, not {cluster_name!r}")
     if "damage" in found:
@@ -245,7 +246,9 @@ def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, add
     if found.get("address", address) != address:
         log.warning("the journal was made by another node", path=str(path), node=found["address"])
         name = str(uuid.uuid4())
-    set_meta(connection, {"format": FORMAT, "cluster": cluster_name, "journal": name, "address": address})
+    set_meta(
+        connection, {"format": max(found_format, FORMAT), "cluster": cluster_name, "journal": name, "address": address}
+    )
     return name
 
 

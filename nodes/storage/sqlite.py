@@ -7,7 +7,7 @@ import shutil
 import sqlite3
 import sys
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -141,6 +141,7 @@ class SqliteJournal:
         A message whose id is already stored keeps its content; its new record is stored as an alias. Records up to the
         vector are already stored and are ignored. Records that retention would have removed are not stored, but the
         vector includes them. Of two messages with one key and one content, the one that yields is removed permanently.
+        So is a message that a record erases, whichever of the two arrives first.
 
         An in-sync set without records is committed even if there is no room for it: then the journal remembers only
         that its set is outdated, which has no members when it is opened again.
@@ -207,16 +208,29 @@ class SqliteJournal:
 
         Returns: the number that were removed.
         """
-        removed, free = 0, sys.maxsize
+        removed = 0
         if above_bytes:  # keys have a time of their own, and must not displace messages
             above_bytes += await self._run(self._scanner, tables.key_bytes)
         remove = partial(tables.expire, until=until, above_bytes=above_bytes)
         while count := await self._write(lambda connection: self._change(connection, remove)):
             removed += count
-        # A few pages at a time, so that commits get in between. A file that another program made may free none.
-        while removed and 0 < (left := await self._write(partial(self._transact, work=free_pages))) < free:
-            free = left
+        if removed:
+            await self._shrink()
         return removed
+
+    async def scrub(self) -> bool:
+        """Remove what the files still have of erased messages: free pages, and the write-ahead log.
+
+        Returns: False if a long read, such as a backup, keeps the log from being emptied.
+        """
+        await self._shrink()
+        return await self._run(self._writer, self._log.empty)
+
+    async def _shrink(self) -> None:
+        """Return free pages, a few at a time so that commits get in between; a foreign file may free none."""
+        free = sys.maxsize
+        while 0 < (left := await self._write(partial(self._transact, work=free_pages))) < free:
+            free = left
 
     # Reads
 
@@ -224,7 +238,7 @@ class SqliteJournal:
         """The records of an origin in (after, upto]: at most PAGE_MESSAGES, about LOAD_BYTES, and at least one.
 
         The range ends at its last record if it was cut short, else at `upto`. A missing sequence was removed by
-        retention, or because another message owns its key.
+        retention, by an erasure, or because another message owns its key.
         """
         return await self._run(self._reader, lambda connection: tables.load(connection, origin, after, upto))
 
@@ -271,6 +285,7 @@ class SqliteJournal:
 
     async def lacking(self, entries: Sequence[Message]) -> list[Message]:
         """Those of some messages that are neither stored nor were removed here."""
+        entries = [entry for entry in entries if entry.id not in self.erased]
         return await self._run(self._scanner, partial(tables.lacking, floor=self.floor(), entries=entries))
 
     async def arrivals(self, after: int, upto: int) -> tuple[list[Message], int]:
@@ -283,6 +298,11 @@ class SqliteJournal:
     def last_arrival(self) -> int:
         """The arrival number of the last message that was committed."""
         return self._contents.last_arrival
+
+    @property
+    def erased(self) -> Set[str]:
+        """The ids of all erased messages. The writer's thread adds to it, so iterate over a copy."""
+        return self._contents.erased
 
     def floor(self) -> str:
         """The highest id that retention has removed; messages up to it are not stored. "" if there is none."""

@@ -9,7 +9,7 @@ import re
 import sqlite3
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
@@ -18,7 +18,7 @@ from common import ids
 from common.ids import last_id, time_ms
 from common.protocol.content import Message, canonical, content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
-from common.protocol.replication import HourDigest, InSyncSet, Record
+from common.protocol.replication import ERASURE, HourDigest, InSyncSet, Record
 from common.protocol.search import Search, matcher
 from nodes.storage.database import UnusableError
 from nodes.storage.values import HOUR_MS, KEY_S, LOAD_BYTES, Claim, Matches, Range, checksum, decide, digest, hour_of
@@ -31,6 +31,7 @@ KEPT_KEY_S = 7 * KEY_S  # how long a key is kept while a replica is away, whose 
 FIRST_WINDOW = 64  # messages; 64 of the longest texts in another alphabet take 0.1 s
 LARGEST_WINDOW = 8_192  # messages; bounds the time that a sudden change of their lengths can cost
 WINDOW_S = 0.02  # time for one window: between two looks at the clock
+ERASURE_FORMAT = "4"  # of a journal with an erasure: programs of format 3 would store its message again
 
 SCHEMA = (
     "CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID",
@@ -53,6 +54,9 @@ SCHEMA = (
     "CREATE INDEX IF NOT EXISTS keys_by_age ON keys (made_s)",
     # Ids of messages that were removed because another message owns their key.
     "CREATE TABLE IF NOT EXISTS superseded (id TEXT PRIMARY KEY) WITHOUT ROWID",
+    # Records that erase a message. Retention keeps them, because a backup of any age may have the message.
+    """CREATE TABLE IF NOT EXISTS erasures (origin INTEGER, sequence INTEGER, id TEXT NOT NULL,
+        PRIMARY KEY (origin, sequence)) WITHOUT ROWID""",
     # The digest is the sum of the checksums: below 2**63 for up to 2**31 messages.
     """CREATE TABLE IF NOT EXISTS hours (hour INTEGER PRIMARY KEY, messages INTEGER NOT NULL,
         digest INTEGER NOT NULL)""",
@@ -61,6 +65,9 @@ SCHEMA = (
 # Columns in the order of the members of Record, and of Message; readers do not get the key of a message.
 _RECORD = ", ".join(Record._fields)
 _ALIAS = ", ".join(f"a.{name}" if name in ("sequence", "term") else f"m.{name}" for name in Record._fields)
+_ERASURE = ", ".join(
+    {"sequence": "sequence", "id": "id", "key": "NULL", "term": str(ERASURE)}.get(name, "''") for name in Record._fields
+)
 MESSAGE = ", ".join({"key": "''", "node": "coalesce(address, '')"}.get(name, name) for name in Message._fields)
 
 _SET_META = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
@@ -74,12 +81,15 @@ _COMPLETE_KEY = "UPDATE messages SET key = ?, term = ? WHERE id = ? AND key IS N
 _ADD_HOUR = """INSERT INTO hours VALUES (?, ?, ?)
     ON CONFLICT (hour) DO UPDATE SET messages = messages + excluded.messages, digest = digest + excluded.digest"""
 _REMEMBER_KEY = "INSERT OR REPLACE INTO keys VALUES (?, ?, ?, ?, ?)"
+_FORGET_DIGEST = "UPDATE keys SET digest = '' WHERE id = :id AND key = (SELECT key FROM messages WHERE id = :id)"
 _FIND_KEY = "SELECT id, digest, term FROM keys WHERE key = ? AND made_s >= ?"
 _LOAD = f"""WITH found AS (SELECT number FROM incarnations WHERE incarnation = :origin)
     SELECT {_RECORD}, crc FROM messages
     WHERE origin = (SELECT number FROM found) AND sequence > :after AND sequence <= :upto UNION ALL
     SELECT {_ALIAS}, crc FROM aliases AS a JOIN messages AS m USING (id)
-    WHERE a.origin = (SELECT number FROM found) AND a.sequence > :after AND a.sequence <= :upto
+    WHERE a.origin = (SELECT number FROM found) AND a.sequence > :after AND a.sequence <= :upto UNION ALL
+    SELECT {_ERASURE}, NULL FROM erasures
+    WHERE origin = (SELECT number FROM found) AND sequence > :after AND sequence <= :upto
     ORDER BY sequence LIMIT :limit"""  # noqa: S608
 _YIELD_ALIASES = "UPDATE aliases SET id = ?, term = ? WHERE id = ?"
 _YIELD = """INSERT OR IGNORE INTO aliases SELECT origin, sequence, ?, ? FROM messages
@@ -121,6 +131,7 @@ class Change(NamedTuple):
     floor: str = ""
     superseded: str = ""
     in_sync: InSyncSet | None = None
+    erased: frozenset[str] = frozenset()
 
 
 @dataclass(slots=True)
@@ -133,6 +144,7 @@ class Contents:
         floor: the highest id that retention removed.
         superseded: no id in the table `superseded` is higher.
         listed: the number of listed replicas in the last in-sync set that was committed since the opening.
+        erased: the ids of all erased messages.
     """
 
     versions: dict[int, Version]
@@ -140,6 +152,7 @@ class Contents:
     floor: str
     superseded: str = ""
     listed: int = 0
+    erased: set[str] = field(default_factory=set)
 
     def apply(self, change: Change) -> None:
         """Update the cache after a commit."""
@@ -147,6 +160,7 @@ class Contents:
         self.last_arrival = max(change.last_arrival, self.last_arrival)
         self.floor = max(change.floor, self.floor)
         self.superseded = max(change.superseded, self.superseded)
+        self.erased |= change.erased
         if change.in_sync:
             self.listed = len(change.in_sync.listed)
 
@@ -157,7 +171,8 @@ def contents(connection: sqlite3.Connection) -> Contents:
     versions = {incarnation: Version(number, upto) for incarnation, number, upto in rows}
     last = connection.execute("SELECT seq FROM sqlite_sequence WHERE name = 'messages'").fetchone()
     (superseded,) = connection.execute("SELECT coalesce(max(id), '') FROM superseded").fetchone()
-    return Contents(versions, last[0] if last else 0, meta(connection).get("floor", ""), superseded)
+    erased = {message_id for (message_id,) in connection.execute("SELECT id FROM erasures")}
+    return Contents(versions, last[0] if last else 0, meta(connection).get("floor", ""), superseded, erased=erased)
 
 
 def meta(connection: sqlite3.Connection) -> dict[str, str]:
@@ -199,6 +214,9 @@ def store(
         new += [(number, record) for record in part.records if record.sequence > upto]
         versions[part.origin] = Version(number, max(upto, part.upto))
     connection.executemany(_ADVANCE, [(upto, number) for number, upto in versions.values()])
+    erased = frozenset(_erase(connection, number, record) for number, record in new if record.term == ERASURE)
+    if erased or cache.erased:
+        new = [one for one in new if one[1].id not in erased and one[1].id not in cache.erased]
     superseded: dict[str, Claim] = {}
     yielding: list[tuple[int, Record]] = []
     if keyed := [record for _, record in new if record.key]:
@@ -215,7 +233,9 @@ def store(
         connection.executemany(_NAME_NODE, [(one.address, one.incarnation) for one in in_sync.members])
     messages, last_arrival = _insert(connection, cache, new)
     connection.executemany(_ALIAS_OF_OWNER, [(number, record.sequence, record.key) for number, record in yielding])
-    return Change(messages, versions, last_arrival, superseded=max(superseded, default=""), in_sync=in_sync)
+    return Change(
+        messages, versions, last_arrival, superseded=max(superseded, default=""), in_sync=in_sync, erased=erased
+    )
 
 
 def add_incarnation(connection: sqlite3.Connection, incarnation: int, address: str = "") -> Version:
@@ -253,10 +273,27 @@ def _supersede(connection: sqlite3.Connection, message_id: str, owner: Claim) ->
     """Remove a message permanently, because another one owns its key; its records become aliases of that one."""
     connection.execute(_YIELD_ALIASES, (owner.message_id, owner.term, message_id))
     connection.execute(_YIELD, (owner.message_id, owner.term, message_id))
-    found = connection.execute("SELECT id, crc FROM messages WHERE id = ?", (message_id,)).fetchall()
-    _count(connection, found, -1)
-    connection.execute("DELETE FROM messages WHERE id = ?", (message_id,))
+    _remove(connection, message_id)
     connection.execute("INSERT OR IGNORE INTO superseded VALUES (?)", (message_id,))
+
+
+def _erase(connection: sqlite3.Connection, origin: int, record: Record) -> str:
+    """Store an erasure, and remove its message; returns its id.
+
+    The key of the message stays taken, so that a retry stores nothing, but loses the hash from which a short text could
+    be guessed.
+    """
+    connection.execute("INSERT INTO erasures VALUES (?, ?, ?)", (origin, record.sequence, record.id))
+    connection.execute(_FORGET_DIGEST, {"id": record.id})
+    connection.execute("DELETE FROM aliases WHERE id = ?", (record.id,))
+    _remove(connection, record.id)
+    set_meta(connection, {"format": ERASURE_FORMAT})
+    return record.id
+
+
+def _remove(connection: sqlite3.Connection, message_id: str) -> None:
+    _count(connection, connection.execute("SELECT id, crc FROM messages WHERE id = ?", (message_id,)).fetchall(), -1)
+    connection.execute("DELETE FROM messages WHERE id = ?", (message_id,))
 
 
 def _insert(connection: sqlite3.Connection, cache: Contents, new: Sequence[tuple[int, Record]]) -> tuple[int, int]:
@@ -299,7 +336,9 @@ def load(connection: sqlite3.Connection, origin: int, after: int, upto: int) -> 
     records: list[Record] = []
     used_bytes = 0
     for row in connection.execute(_LOAD, bounds):
-        record = checked(Record._make(row[:-1]), row[-1])
+        record = Record._make(row[:-1])
+        if row[-1] is not None:  # an erasure has no checksum
+            checked(record, row[-1])
         used_bytes += content_bytes(record)
         if records and used_bytes > LOAD_BYTES:
             return Range(origin, after, records[-1].sequence, tuple(records))

@@ -171,6 +171,10 @@ class Client:
         """The message with an id, as its JSON has it."""
         return self._connection.answer("GET", f"/v1/messages/{quote(message_id, safe='')}")[0]
 
+    def erase(self, message_id: str) -> None:
+        """Erase a message for good; raises RefusedError with status 404 if there never was one."""
+        self._connection.answer("DELETE", f"/v1/messages/{quote(message_id, safe='')}")
+
     def read(
         self,
         *,

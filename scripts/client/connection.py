@@ -14,6 +14,7 @@ import urllib3
 
 ANSWER_S = 15.0  # timeout of one request; a facade answers within 10 s
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.2, 5.0  # between two rounds of attempts; doubled each time
+NO_CONTENT = 204
 REDIRECT, WRONG = 300, 400  # statuses: the first after the good ones, and that of a batch with wrong messages
 AGAIN = (408, 429, 500, 502, 503, 504)  # after which a request may succeed when it is sent again
 NOT_DONE = (408, 429, 503)  # those that mean that nothing was stored, unless the answer names messages
@@ -108,7 +109,8 @@ class Connection:
 
         def send(url: str) -> tuple[dict[str, Any], Mapping[str, str]]:
             response = self._sent(method, url + path, body, headers or {})
-            return _checked(response.status, _object(response.data)), response.headers
+            found = {} if response.status == NO_CONTENT else _object(response.data)
+            return _checked(response.status, found), response.headers
 
         return self._try(send, is_post=method == "POST", may_repeat=may_repeat)
 

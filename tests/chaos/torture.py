@@ -21,6 +21,7 @@ from tests.chaos import checker, convergence, history
 from tests.chaos.checker import Verdict
 from tests.chaos.faults import disk, network, processes
 from tests.chaos.faults.stage import on_hosts, on_this_machine
+from tests.chaos.readers import Readers
 from tests.chaos.recorder import FULL, Recorder
 from tests.support.http_client import client
 
@@ -67,6 +68,8 @@ class TortureResult:
         reads: reads of the whole log.
         differing: nodes that at the end did not hold exactly the messages of the last read.
         missing: reads of one message, or of the newest page, that did not show an acknowledged message.
+        missed, repeated: messages that a reader by position did not get, and got once more.
+        missed_by_id: messages that a reader did not get who polls after its last id; that is no promise.
         errors: failed requests, without those through facades that may fail (`Stage.excused`).
         first_error: the first of these errors, or "".
         outage_ms: by the name of each mark (`Recorder.mark`), the longest time after it in which a facade acknowledged
@@ -82,6 +85,9 @@ class TortureResult:
     reads: int
     differing: int
     missing: int
+    missed: int
+    repeated: int
+    missed_by_id: int
     errors: int
     first_error: str
     outage_ms: dict[str, float]
@@ -95,7 +101,7 @@ class TortureResult:
         """How often promises were broken; an error counts unless a fault is in UNREACHABLE."""
         broken = asdict(self.verdict.broken)
         excused = not set(UNREACHABLE).isdisjoint(self.faults.split("+"))
-        return sum(broken.values()) + self.differing + self.missing + (0 if excused else self.errors)
+        return sum(broken.values()) + self.differing + self.missing + self.missed + (0 if excused else self.errors)
 
 
 def torture(faults, seed, *, hang_s, least, load=FULL, folder=None, engine=None):
@@ -120,7 +126,8 @@ def torture(faults, seed, *, hang_s, least, load=FULL, folder=None, engine=None)
         staged(Path(home), random.Random(seed), hang_s, load, engine=engine) as stage,
     ):
         recorder = stage.recorder
-        with recorder.running():
+        readers = Readers([one.address for one in (recorder, *stage.host_recorders)])
+        with recorder.running(), readers.running():
             with ExitStack() as stack:
                 for host_recorder in stage.host_recorders:
                     stack.enter_context(host_recorder.running())
@@ -134,6 +141,8 @@ def torture(faults, seed, *, hang_s, least, load=FULL, folder=None, engine=None)
             while len(recorder.reads) == before and time.monotonic() < ends:
                 recorder.read(reader)
         differing = convergence.differing(stage.cluster, set(recorder.reads[-1].texts))
+        missed, missed_by_id = (readers.missed(name, recorder.reads[-1].texts) for name in ("since", "after"))
+    recorder.excused.update(readers.imported)
     writes, reads = recorder.history()
     writes = [*writes, *(replace(write, visible_s=visible_s) for one in stage.host_recorders for write in one.writes)]
     counted = [recorder, *(one for one in stage.host_recorders if one not in stage.excused)]
@@ -147,6 +156,9 @@ def torture(faults, seed, *, hang_s, least, load=FULL, folder=None, engine=None)
         reads=len(reads),
         differing=differing,
         missing=len(stage.recorder.missing),
+        missed=missed,
+        repeated=len(readers.got["since"]) - len(set(readers.got["since"])),
+        missed_by_id=missed_by_id,
         errors=len(errors),
         first_error=errors[0][:300] if errors else "",
         outage_ms=_outages_ms(stage, Recorder.acknowledged_s),
@@ -228,6 +240,7 @@ def _line(result):
     fields = (
         f"{result.verdict.acknowledged} acknowledged",
         f"broken: {broken or 'nothing'}",
+        f"by position {result.missed} missed and {result.repeated} repeated, by id {result.missed_by_id} missed",
         f"{result.errors} errors",
         f"write outage, ms: {_shown(result.outage_ms)}",
         f"outage of the newest page, ms: {_shown(result.page_outage_ms)}",
@@ -267,6 +280,8 @@ def _figures(results):
         },
         "differing nodes": str(sum(result.differing for result in results)),
         "missing from a page or a single read": str(sum(result.missing for result in results)),
+        "missed by position": str(sum(result.missed for result in results)),
+        "missed by id": str(sum(result.missed_by_id for result in results)),
         "errors": str(sum(result.errors for result in results)),
         **_maxima("write outage", [result.outage_ms for result in results]),
         **_maxima("outage of the newest page", [result.page_outage_ms for result in results]),

@@ -2,7 +2,7 @@
 
 import asyncio
 import uuid
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import ClassVar
 
@@ -21,13 +21,17 @@ from common.protocol.content import Message, content_bytes
 from common.protocol.messages import (
     Append,
     Appended,
+    Arrived,
     Code,
+    Erase,
+    Erased,
     Failure,
     Lookup,
     LookupResult,
     Page,
     Ping,
     Read,
+    ReadSince,
     State,
     Status,
 )
@@ -50,6 +54,7 @@ from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 NODES = ("10.0.0.1:5002", "10.0.0.2:5003", "10.0.0.3:5004", "10.0.0.4:5005", "10.0.0.5:5006")
 EPOCH_MS = 1_800_000_000_000  # milliseconds since 1970 at virtual time 0
+SECRET = "to be erased"  # noqa: S105 (the text of such messages)
 POLICY = RetryPolicy(attempt_timeout_s=1.0, deadline_s=10.0)
 
 COMMIT_S = (0.0001, 0.003)  # duration of a commit
@@ -284,12 +289,17 @@ class History:
         reads: of the whole log.
         going_back: number of reads that lacked a record that the same facade had acknowledged or shown before.
         keyed: (message id, start, end, outcome) of each write with an idempotency key, by text.
+        position, polled: where a reader by position is, and the texts that it has got.
+        erased: the ids of messages whose erasure was acknowledged.
     """
 
     writes: list = field(default_factory=list)
     reads: list = field(default_factory=list)
     going_back: int = 0
     keyed: dict = field(default_factory=dict)
+    position: str = ""
+    polled: set = field(default_factory=set)
+    erased: set = field(default_factory=set)
 
 
 class Facade(Host):
@@ -333,6 +343,24 @@ class Facade(Host):
         """Read the whole log, record what it showed, and call `done`."""
         self.begin(self._read(), done)
 
+    async def poll(self):
+        """Let the reader by position read to the end."""
+        history, more = self.simulation.history, True
+        with suppress(UnavailableError):
+            while more:
+                page = await self._ask(ReadSince(position=history.position, limit=50), Arrived, [])
+                history.position, more = page.next, page.more
+                history.polled.update(entry.msg for entry in page.entries)
+
+    async def store_and_erase(self):
+        """Store a message, which reads do not record, and erase it a little later."""
+        message = Message(self.simulation.new_id(), SECRET)
+        with suppress(UnavailableError):
+            await self._ask(Append(entries=(message,)), Appended, [])
+            await asyncio.sleep(0.5)
+            if (await self._ask(Erase(id=message.id), Erased, [])).known:
+                self.simulation.history.erased.add(message.id)
+
     async def _write(self, text, key):
         world, history = self.world, self.simulation.history
         began_s, message_id, failures = world.now_s, self.simulation.new_id(), []
@@ -357,7 +385,7 @@ class Facade(Host):
                 page = await self._ask(Read(after=after, limit=1_000, session=self._session.vector), Page, [])
                 self._session.caught_up()
                 self._session.observe(page.vector)
-                texts += [entry.msg for entry in page.entries]
+                texts += [entry.msg for entry in page.entries if entry.msg != SECRET]
                 after = page.next
         except UnavailableError:
             return

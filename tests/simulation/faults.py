@@ -63,12 +63,15 @@ class Run:
     # Load
 
     def load(self, until_s):
-        """Start writers, one reader per facade, and bursts of writes that share a key; they stop at `until_s`."""
+        """Start writers, readers, erasures, and bursts of writes that share a key; they stop at `until_s`."""
         facades = self.simulation.facades
         for client in range(CLIENTS):
             self._repeat(until_s, 0.05, lambda n, done, c=client: facades[c % 2].write(f"c{c}-{n}", done))
         for facade in facades:
             self._repeat(until_s, 0.08, lambda _, done, facade=facade: facade.read(done))
+
+        self._repeat(until_s, 0.4, lambda n, done: facades[n % 2].begin(facades[n % 2].poll(), done))
+        self._repeat(until_s - 1, 1.0, lambda _, done: facades[0].begin(facades[0].store_and_erase(), done))
 
         def burst(number, done):
             for facade in (*facades, *facades):
@@ -147,6 +150,7 @@ class Run:
         """Read the whole log once more, and record every broken promise as a problem."""
         simulation, history, problems = self.simulation, self.simulation.history, result.problems
         simulation.facades[0].read()
+        simulation.facades[1].begin(simulation.facades[1].poll(), lambda: None)
         if not simulation.until(lambda: self.idle() and self._agree(), AGREE_S):
             problems.append(f"diverged: {[len(node.disk.tables.entries) for node in self.nodes.values()]}")
         reads = [
@@ -158,6 +162,10 @@ class Run:
             problems.append(f"broken: {broken}")
         if hidden := self._hidden_again(reads):
             problems.append(f"records that one facade had shown were missing at another: {hidden} reads")
+        if missed := set(history.reads[-1].texts) - history.polled:
+            problems.append(f"a reader by position missed {sorted(missed)[:3]}")
+        if any(history.erased & node.disk.tables.entries.keys() for node in self.nodes.values()):
+            problems.append("an erased message is stored")
         if history.going_back:
             problems.append(f"a facade went back in time: {history.going_back} reads")
         judged = self._judge_keys(Counter(history.reads[-1].texts), problems)

@@ -4,8 +4,7 @@ from dataclasses import replace
 
 import msgpack
 
-from common.protocol.codec import VERSION
-from common.protocol.messages import LEASE_S
+from common.protocol.messages import LEASE_S, WIRE
 from common.protocol.replication import Record
 from nodes.replication.core.machine import DEFAULT
 from nodes.storage.values import Range
@@ -410,7 +409,7 @@ def test_nobody_founds_a_set_beside_another_version():
     """B and C speak a later version of the protocol, and may be in sync with each other."""
     simulation = started()
     simulation.each(Node.kill, *ALL)
-    later = msgpack.packb({"v": VERSION + 1, "type": "failure", "code": "invalid", "reason": "another version"})
+    later = msgpack.packb({"v": WIRE + 1, "type": "failure", "code": "invalid", "reason": "another version"})
     for address in (B, C):
         process = simulation.nodes[address].process = Process(simulation.world)
         simulation.network.listen(address, process, lambda _frame, back: back(later))

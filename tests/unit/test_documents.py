@@ -117,7 +117,7 @@ def test_links_lead_somewhere(path):
 def test_the_configuration_is_that_of_the_code():
     """docs/configuration.md is what `make docs` writes, and has all keys."""
     assert reference.configuration() == reference.CONFIGURATION.read_text()
-    assert 41 == reference.configuration().count("\n- **`")
+    assert 42 == reference.configuration().count("\n- **`")
 
 
 def test_every_path_and_method_is_documented():

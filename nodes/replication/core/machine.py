@@ -111,13 +111,13 @@ class Core:
 
     # Clients
 
-    def append(self, token: Token, entries: Sequence[Message], now_s: float) -> None:
-        """Store messages; a key is stored without a check."""
+    def append(self, token: Token, entries: Sequence[Message], now_s: float, *, erases: bool = False) -> None:
+        """Store messages, or records that erase their ids; a key is stored without a check."""
         self.replica.now_s = now_s
         if reason := self.why_not_written():
             self.replica.effects.append(FinishAppend(token, AppendOutcome.REFUSED, reason=reason))
         else:
-            self.records.append(token, entries)
+            self.records.append(token, entries, erases=erases)
 
     def append_keyed(self, token: Token, entry: Message, digest: str, now_s: float, *, forwarded: bool) -> None:
         """Store a keyed message, under the id of the first message with its key if there is one.

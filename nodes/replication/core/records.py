@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from common.protocol.content import Message, content_bytes
-from common.protocol.replication import Identity, Record, Replicate, Replicated
+from common.protocol.replication import ERASURE, Identity, Record, Replicate, Replicated
 from nodes.replication.core.effects import AnswerPeer, AppendOutcome, FindKey, FinishAppend, Forward, LoadRecords, Token
 from nodes.replication.core.state import Peer, Phase, Replica, covers, merge
 from nodes.storage.values import Range
@@ -52,15 +52,15 @@ class Records:
 
     # Appends
 
-    def append(self, token: Token, entries: Sequence[Message], message_id: str = "") -> None:
-        """Number, commit and send messages; FinishAppend follows when all in-sync disks have them."""
+    def append(self, token: Token, entries: Sequence[Message], message_id: str = "", *, erases: bool = False) -> None:
+        """Number, commit and send messages or their erasures; FinishAppend follows when all in-sync disks have them."""
         replica = self.replica
         number = replica.pending.get(replica.incarnation, 0)
         size = 0
         for one in entries:
             number += 1
             term = replica.in_sync.term if one.key else 0
-            record = Record.of(one, number, term)
+            record = Record.of(one, number, ERASURE if erases else term)
             self._own_writes.append(record)
             self.recent.append(record)
             size += content_bytes(record)

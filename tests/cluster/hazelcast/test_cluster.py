@@ -61,6 +61,7 @@ async def opened_map(membership, folder):
         observed=lambda _seconds: None,
         repairs=lambda: True,
         recent=running.recent,
+        erased=set(),
     ) as running.projection:
         yield running
 

@@ -7,7 +7,7 @@ import uuid
 from common.errors import StoreError
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
-from common.protocol.replication import HourDigest, InSyncSet
+from common.protocol.replication import ERASURE, HourDigest, InSyncSet
 from common.protocol.search import NO_SEARCH, matcher
 from nodes.storage import feed
 from nodes.storage.values import (
@@ -45,6 +45,7 @@ class MemoryTables:
         self.order = []  # the id of every message, in order of arrival
         self.nodes = {}  # addresses by incarnation
         self.superseded = set()  # ids of messages removed because another message owns their key
+        self.erased = set()
         self.floor = ""  # the highest id that retention removed
 
     def commit(self, ranges, in_sync):
@@ -65,6 +66,14 @@ class MemoryTables:
             self.nodes |= {one.incarnation: one.address for one in in_sync.members}
 
     def _add(self, origin, record):
+        if record.term == ERASURE:
+            self.erased.add(record.id)
+            self.entries.pop(record.id, None)
+            self._drop_records({record.id})
+            self.keys |= {key: one._replace(digest="") for key, one in self.keys.items() if one.message_id == record.id}
+            self.records.setdefault(origin, {})[record.sequence] = record
+        if record.id in self.erased:
+            return
         if record.key:
             self._claim(record.key, Claim(record.id, digest(record), record.term))
             if record.id in self.superseded:
@@ -93,7 +102,9 @@ class MemoryTables:
     def _drop_records(self, ids):
         for origin, records in self.records.items():
             if any(one.id in ids for one in records.values()):
-                self.records[origin] = {number: one for number, one in records.items() if one.id not in ids}
+                self.records[origin] = {
+                    number: one for number, one in records.items() if one.id not in ids or one.term == ERASURE
+                }
 
     def insert(self, entry, origin=0):
         """Add a message unless it is present or was removed; True if it was added."""
@@ -171,6 +182,7 @@ class MemoryJournal:
 
     def __init__(self, tables, draw, retention=KEEP_ALL):
         self.tables = tables
+        self.erased = tables.erased
         self.retention = retention
         self._draw = draw
         self.name = str(uuid.uuid4())
@@ -246,7 +258,7 @@ class MemoryJournal:
     async def lacking(self, entries):
         """See SqliteJournal."""
         tables = self.tables
-        removed = {one.id for one in entries if one.id <= tables.floor} | tables.superseded
+        removed = {one.id for one in entries if one.id <= tables.floor} | tables.superseded | tables.erased
         return [one for one in entries if one.id not in tables.entries and one.id not in removed]
 
     async def expire(self, until, *, above_bytes=0):

@@ -17,6 +17,7 @@ JAVA = "java"  # Java and the Hazelcast jar
 IPV6 = "ipv6"  # the loopback address ::1
 # Requirements that are tried, because a container may have the program and not the right to use it.
 TRIED = {
+    "git": ("git", "cat-file", "-e", "db34e4d"),  # to run earlier versions, which a shallow clone lacks
     "mount": ("unshare", "--mount", "true"),  # to mount a small disk
     "strace": ("strace", "-o", os.devnull, "true"),  # to make a disk fail
 }

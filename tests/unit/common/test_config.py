@@ -43,13 +43,13 @@ def test_the_file_of_todays_users_is_enough(load):
 
 
 def test_the_packaged_file_has_the_ports_that_users_know(load):
-    """It is that of the checkout: the file of users, with the ports of the metrics."""
+    """It is the file of users, with the ports of the metrics. Only that of the checkout has texts logged."""
     metrics = '\n[metrics]\nlogging-service = ["127.0.0.1:5012", "127.0.0.1:5013", "127.0.0.1:5014"]\n'
 
     assert load(USER_CONFIG + metrics) == config.load()
     assert "127.0.0.1:5013" == config.metrics_of(config.load(), "127.0.0.1:5003")
     assert config.CHECKOUT == ROOT / "config.toml"
-    assert config.CHECKOUT.read_text() == config.PACKAGED.read_text()
+    assert load(USER_CONFIG + metrics + "[logs]\ntexts = true\n") == config.load(config.CHECKOUT)
 
 
 @pytest.mark.parametrize(

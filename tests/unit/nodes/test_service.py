@@ -28,7 +28,7 @@ from common.protocol.messages import (
 from common.telemetry.request_context import RequestContext
 from nodes import service
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
-from nodes.service import CLIENT_REQUESTS, LOGGED_CHARACTERS, not_stored
+from nodes.service import CLIENT_REQUESTS, not_stored
 from scripts.launcher.ports import free_addresses
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import messages_in
@@ -184,7 +184,7 @@ async def test_a_message_that_is_sent_twice_is_stored_once():
 
 
 async def test_each_stored_message_is_logged(logged):
-    """A line has the id, the node, the beginning of the text, and the request context of the client."""
+    """A line has the id, the node and the request context of the client, and by default not the text."""
     async with on() as one:
         entry, other = Message(ids.new_id(), "one\ntwo " + "x" * 1_000), Message(ids.new_id(), "another")
         await one.node.handle(Append(entries=(Message(entry.id, entry.msg),)))
@@ -193,7 +193,7 @@ async def test_each_stored_message_is_logged(logged):
         lines = [line for line in logged if line["event"] == "stored"]
         assert [entry.id, entry.id, other.id] == [line["id"] for line in lines]
         assert {one.address} == {line["node"] for line in lines}
-        assert [entry.msg[:LOGGED_CHARACTERS]] * 2 == [line["msg"] for line in lines[:2]]
+        assert "another" not in str(lines)
         assert ["order-7", "order-8"] == [line["request_id"] for line in lines[1:]]
         await one.node.handle(Append(entries=(entry, other)))
         (batch,) = [line for line in logged if line.get("messages")]

@@ -9,6 +9,8 @@ from common.errors import ConfigError, InvalidMessageError
 from common.protocol.admin import Inspect, Leases, ListLeases, Report
 from common.protocol.messages import (
     LEASE_S,
+    OLDEST_WIRE,
+    WIRE,
     Code,
     Deregister,
     Describe,
@@ -242,3 +244,19 @@ def test_the_leases_show_an_operator_every_address():
         ("messages-service", "m:1", True, False, True, -1.0),
     ] == [(*lease[:5], round(lease.renewed_s, 3)) for lease in called.leases]
     assert ("h:1",) == called.members
+
+
+@pytest.mark.parametrize(
+    "earlier",
+    [Register(name="facade", address="a:1"), Renew(node="a:1", incarnation=1, registry=7, in_sync=NO_SET, ready=False)],
+)
+async def test_the_answer_to_a_renewal_has_the_lowest_wire_version_of_all(earlier):
+    """A process that tells none speaks the oldest one, and gets an answer that it can read. It counts for its lease."""
+    now_s = [0.0]
+    directory = Directory({"facade": ()}, {}, clock=lambda: now_s[0], draw=lambda: 7)
+    later = Register(name="facade", address="b:1", wire=WIRE + 1)
+
+    assert not (await directory.handle(earlier)).wire
+    assert OLDEST_WIRE == (await directory.handle(later)).wire
+    now_s[0] += LEASE_S
+    assert WIRE == (await directory.handle(later)).wire

@@ -212,7 +212,7 @@ def test_msgpack_of_something_else_raises_one_error(value):
         (msgpack.packb({"v": 1, "type": "ping"}), "protocol version 1 is not 4"),
         (
             msgpack.packb({"v": 4, "type": "pong"}),
-            "known types: ping, inspect, listleases, lookup, register, deregister, append, read, tail, ",
+            "known types: ping, inspect, listleases, lookup, register, deregister, append, ",
         ),
         (msgpack.packb({"v": 4}), "type"),
         (

@@ -172,7 +172,7 @@ def test_one_message_is_created_and_found(http):
     assert (201, NODES[0]) == (posted.status_code, posted.headers["x-logging-node"])
     assert f"/v1/messages/{posted.json['id']}" == posted.headers["location"]
     assert (200, {**posted.json, "msg": "hi", "node": NODES[0]}) == (found.status_code, found.json)
-    assert "immutable" in found.headers["cache-control"]
+    assert "no-store" == found.headers["cache-control"]
     assert "Z" == posted.json["time"][-1]
     assert 200 == http.simulate_head(posted.headers["location"]).status_code
     assert {"logs": ["hi"], "message": "1 message, the last one 0 s ago"} == http.simulate_get("/facade").json

@@ -36,6 +36,7 @@ def file(tmp_path):
         ("HEAD", "/facade", {"reader", "boss"}),
         ("GET", "/v1/messages/{message_id}", {"reader", "boss"}),
         ("POST", "/facade", {"writer", "boss"}),
+        ("DELETE", "/v1/messages/{message_id}", {"boss"}),
         ("POST", "/v1/messages", {"writer", "boss"}),
         ("GET", "/v1/cluster", {"boss"}),
         ("GET", "/metrics", {"boss"}),

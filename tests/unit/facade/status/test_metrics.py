@@ -14,7 +14,7 @@ from tests.support.servers import metric_values
 def test_labels_are_bounded():
     """All unknown paths are one series, and so are all unknown methods."""
     http = MemorySystem().http()
-    for method in ("PATCH", "DELETE"):
+    for method in ("PATCH", "PUT"):
         http.simulate_request(method, "/facade")
     for path in ("/a", "/b/c", "/v1/messages/not-an-id", "/v1/messages/01a20c21-40b9-743e-8cff-65c316df4a96"):
         http.simulate_get(path)

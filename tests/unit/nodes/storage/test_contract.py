@@ -11,7 +11,7 @@ from common.errors import StoreError
 from common.ids import first_id, last_id
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_BYTES
-from common.protocol.replication import NO_SET, HourDigest, InSyncSet, Member, Record
+from common.protocol.replication import ERASURE, NO_SET, HourDigest, InSyncSet, Member, Record
 from common.protocol.search import Search
 from nodes.storage.sqlite import SqliteJournal
 from nodes.storage.values import HOUR_MS, KEY_S, Claim, Opened, Range, checksum, digest, hour_of
@@ -438,3 +438,22 @@ async def test_the_record_of_a_message_that_yields_has_the_message_of_its_key(jo
     for origin in (ONE, TWO):
         (record,) = (await journal.load(origin, 0, 1)).records
         assert (1, higher, "paid", "order-7", 2) == record[:5]
+
+
+@pytest.mark.parametrize("order", [1, -1])
+async def test_an_erased_message_stays_away_whichever_record_arrives_first(opening, order):
+    """Peers get the erasure, and not the text. Neither a repair nor a later record brings it back."""
+    secret, kept = Message(first_id(1), "secret"), Message(first_id(2), "kept")
+    erasure = Range(TWO, 0, 1, (Record(1, secret.id, "", term=ERASURE),))
+    with opening() as journal:
+        for one in [range_of([secret, kept, secret]), erasure][::order]:
+            await journal.commit([one], None)
+    with opening() as journal:
+        await journal.commit([range_of([secret], after=3)], None)
+
+        assert [kept] == await messages_in(journal)
+        assert [kept.id] == [one.id for one in (await journal.load(ONE, 0, 4)).records]
+        assert {0: HourDigest(0, 1, checksum(kept))} == await journal.hours(0, last_id(2))
+        assert [] == await journal.lacking([secret])
+        await journal.expire(kept.id)
+        assert erasure == await journal.load(TWO, 0, 1)

@@ -11,11 +11,11 @@ import pytest
 
 from common.errors import FatalError, StoreError
 from common.ids import new_id
-from common.protocol.replication import Record
+from common.protocol.replication import ERASURE, Record
 from nodes.storage import opening, sqlite, tables
 from nodes.storage.database import BUSY_MS, Database
 from nodes.storage.sqlite import SqliteJournal
-from nodes.storage.values import Range
+from nodes.storage.values import Range, digest
 from tests.support.nodes.journals import ORIGIN, execute, messages_in, numbered_entries, opened, range_of
 
 QUICK_S = 60.0  # a limit for quick transactions that the disk of every machine meets
@@ -283,3 +283,21 @@ async def test_a_journal_needs_no_new_sqlite(path, monkeypatch):
         assert [(1,), (2,)] == [
             database.connection.execute(f"PRAGMA {one}").fetchone() for one in ("fullfsync", "synchronous")
         ]
+
+
+async def test_no_file_has_an_erased_text_or_its_hash_once_readers_have_ended(path):
+    """A backup holds that up. From the first erasure on, the journal is one that earlier versions refuse."""
+    (message,) = numbered_entries(1, "a password")
+    with opened(path) as journal, closing(sqlite3.connect(path, isolation_level=None)) as backup:
+        await journal.commit([range_of([message], key="k")], None)
+        backup.execute("BEGIN")
+        assert ("format", "3") in backup.execute("SELECT * FROM meta").fetchall()
+        await journal.commit([Range(12, 0, 1, (Record(1, message.id, "", term=ERASURE),))], None)
+        assert not await journal.scrub()
+        backup.rollback()
+        assert await journal.scrub()
+        assert ("format", "4") in backup.execute("SELECT * FROM meta").fetchall()
+        assert message.id == (await journal.find_key("k")).message_id
+        content = b"".join(file.read_bytes() for file in path.parent.iterdir())
+
+    assert [] == [text for text in (message.msg, digest(message)) if text.encode() in content]

@@ -1,0 +1,91 @@
+"""Upgrades of a real cluster under load. EARLIER=COMMIT and ENGINE=hazelcast in the environment try others."""
+
+import os
+from dataclasses import asdict, replace
+
+import psutil
+import pytest
+
+from scripts.client import Client
+from scripts.cluster import Cluster, Part
+from scripts.launcher import processes
+from scripts.launcher.ports import free_addresses, write_config
+from tests.chaos import checker, convergence
+from tests.chaos.recorder import FULL, Recorder
+from tests.support.clusters import quiet, up_until_killed
+from tests.support.http_client import client
+from tests.support.processes import run_program
+from tests.support.versions import unpacked
+from tests.support.waiting import eventually
+from tests.unit.nodes.storage.test_opening import unpack
+
+pytestmark = pytest.mark.needs("git")
+
+LOAD = replace(FULL, writers=2, write_every_s=0.1, look_pause_s=0.2, read_pause_s=1.0, curl=False)
+ORDER = ["registry-1", "registry-2", "logging-1", "logging-2", "logging-3", "messages-1", "facade-2"]
+
+
+class MixedCluster(Cluster):
+    """A cluster with two registries and two facades, whose processes run an earlier version unless they are `new`."""
+
+    def __init__(self, folder, commit, engine):
+        write_config(path := folder / "config.toml", registries=2)
+        earlier, (address,) = unpacked(commit, folder), free_addresses(1)
+        second = Part("facade-2", address, ("facade", "--port", address.rpartition(":")[2], "--config", str(path)))
+        self.new = set()
+        super().__init__(
+            path,
+            engine=engine,
+            more=[second],
+            within=lambda part: () if part.name in self.new else ("env", f"--chdir={earlier}"),
+        )
+
+    def switch(self, *names):
+        """Restart processes with the other version, one after the other."""
+        for name in names:
+            (part,) = [one for one in self.parts if one.name == name]
+            processes.end([self.process(part)], psutil.Process.terminate)
+            self.new ^= {name}
+            self.up(quiet)
+            assert (name in self.new) == (self.process(part).cwd() == str(processes.ROOT))
+
+
+def test_a_cluster_is_upgraded_and_taken_back_without_a_failed_request(tmp_path):
+    """Clients use the facade that is not restarted, as behind a load balancer. Erasing waits for the last process."""
+    mixed = MixedCluster(tmp_path, os.environ.get("EARLIER", "50c0d90"), os.environ.get("ENGINE", "embedded"))
+    first, second = (Recorder(part.address, name, LOAD) for name, part in zip("ab", mixed.parts[-2:], strict=True))
+    with up_until_killed(mixed), client(second.address) as http:
+        with first.running():
+            mixed.switch(*ORDER)
+        with second.running():
+            refused = http.call("DELETE", f"/v1/messages/{first.writes[0].ids[0]}")
+            assert (503, True) == (refused.status, "earlier version" in refused.document["message"])
+            mixed.switch("facade")
+            with Client(second.address) as reader:
+                assert first.writes[0].text in [one["msg"] for one in reader.page_since("", {})["messages"]]
+            mixed.switch("facade", *reversed(ORDER[:-1]))
+        second.read(http)
+        differing = convergence.differing(mixed, set(second.reads[-1].texts))
+    verdict = checker.check(first.writes + second.writes, first.reads + second.reads)
+
+    assert [] == first.errors + second.errors + first.missing + second.missing
+    assert not any([differing, *asdict(verdict.broken).values()]), verdict
+    assert verdict.acknowledged > 50
+
+
+def test_no_journal_is_converted_beside_a_version_that_cannot_be_joined(tmp_path):
+    """A rolling restart from db34e4d ends at the first node, whose journal that version can still open."""
+    mixed = MixedCluster(tmp_path, "db34e4d", "embedded")
+    registry, _, _, own, peer, *_ = mixed.parts
+    unpack("db34e4d-hazelcast", mixed.journal(1))
+    before, earlier = mixed.journal(1).read_bytes(), ("env", f"--chdir={tmp_path / 'db34e4d'}")
+    try:
+        for part in (registry, peer):
+            processes.start(part.arguments, tmp_path / "logs" / part.name, environ=os.environ, within=earlier)
+        # Until the peer answers, the node ends for another reason: the journal is of another cluster.
+        eventually(lambda: "stop every process" in run_program(*own.arguments).stderr)
+    finally:
+        mixed.end()
+        mixed.close()
+
+    assert before[100:] == mixed.journal(1).read_bytes()[100:]  # the header counts openings

@@ -1,0 +1,72 @@
+"""Tests of erasing a message, on real clusters."""
+
+import secrets
+import sqlite3
+from contextlib import closing, suppress
+
+import hazelcast
+import pytest
+
+from common import ids
+from nodes.hazelcast.client import MAP
+from scripts.client import Client, RefusedError
+from tests.cluster.interface.test_cli import run, url
+from tests.support.clusters import quiet
+from tests.support.processes import run_on_cluster
+from tests.support.waiting import eventually
+
+
+def files_with(cluster, text):
+    """The journals and logs that have a text."""
+    found = []
+    for file in filter(lambda one: one.is_file(), cluster.folder.rglob("*")):
+        with suppress(FileNotFoundError):
+            found += [file.name] if text.encode() in file.read_bytes() else []
+    return found
+
+
+def test_nothing_brings_an_erased_message_back(embedded_cluster, tmp_path):
+    """Neither a restored backup, a node with an empty disk, an import nor anti-entropy; and no file has its text."""
+    cluster, secret, backup = embedded_cluster, secrets.token_hex(), tmp_path / "backup"
+    with Client(url(cluster)) as client:
+        begin = client.page_since("now", {})["next"]
+        line = f'{{"_msg":"{secret * 200}","user":"{secret}","_time":{ids.now_ms() - 600_000}}}\n'
+        (stored,) = client.store([line.encode()], are_records=True)
+        client.send("it stays")
+        exported = [one for one in run_on_cluster(cluster, "scripts.export").stdout.splitlines() if secret in one]
+        with closing(sqlite3.connect(f"file:{cluster.journal(1)}?mode=ro", uri=True)) as journal:
+            journal.execute("VACUUM INTO ?", (str(backup),))
+        assert exported
+        assert files_with(cluster, secret)
+
+        assert 0 == run(cluster, "erase", stored["id"]).returncode
+        eventually(lambda: not files_with(cluster, secret))
+        cluster.kill([1, 2])
+        cluster.wipe([1, 2])
+        backup.replace(cluster.journal(1))
+        cluster.start([1, 2], quiet)
+        assert 0 == run_on_cluster(cluster, "scripts.import", stdin=exported[0]).returncode
+        assert [0, 0, 0] == [one.repaired for one in cluster.verify()]
+
+        eventually(lambda: not files_with(cluster, secret))
+        assert ["it stays"] == [one["msg"] for one in client.page_since(begin, {})["messages"]]
+        client.erase(stored["id"])  # it may be repeated
+        with pytest.raises(RefusedError, match="404"):
+            client.get(stored["id"])
+        with pytest.raises(RefusedError, match="404"):
+            client.erase(ids.new_id())
+
+
+def test_an_erased_message_leaves_the_map(cluster):
+    """Other messages stay there."""
+    settings = cluster.settings.hazelcast
+    reader = hazelcast.HazelcastClient(cluster_name=settings.cluster_name, cluster_members=list(settings.clients))
+    try:
+        messages = reader.get_map(MAP).blocking()
+        with Client(url(cluster)) as client:
+            erased, kept = client.send("a password"), client.send("it stays")
+            eventually(lambda: messages.get(erased) and messages.get(kept), timeout_s=180)
+            client.erase(erased)
+        eventually(lambda: (None, "it stays") == (messages.get(erased), messages.get(kept)))
+    finally:
+        reader.shutdown()

@@ -1,0 +1,121 @@
+"""Tests of reading by position on a real cluster: over HTTP, from Python, and on the command line."""
+
+import json
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from itertools import islice
+
+import pytest
+import urllib3
+
+from scripts.client import Client, RefusedError
+from scripts.launcher.processes import ROOT
+from tests.cluster.interface.test_cli import objects, run, url
+from tests.support.clusters import fill, restore
+from tests.support.waiting import eventually
+
+
+@pytest.fixture
+def client(embedded_cluster):
+    """A client of the shared cluster."""
+    with Client(url(embedded_cluster)) as made:
+        yield made
+
+
+def texts(messages):
+    """The texts of messages as their JSON has them."""
+    return [one["msg"] for one in messages]
+
+
+def streamed(cluster, query, **headers):
+    """A streamed answer, closed after the block."""
+    address = f"{url(cluster)}/v1/messages?{query}"
+    return closing(urllib3.request("GET", address, headers=headers, preload_content=False, timeout=60))
+
+
+def test_a_position_has_what_came_since_whatever_its_time(embedded_cluster, client):
+    """A page, a search and lines; each line has the position from which the next one follows."""
+    begin = client.page_since("now", {})["next"]
+    client.send("first")
+    list(client.store([b'{"_msg":"dated back","_time":"2020-01-01T00:00:00Z"}\n'], are_records=True))
+    fill(embedded_cluster, many := [f"line {number}" for number in range(2_500)])
+    page = client.page_since(begin, {"limit": "2"})
+    with streamed(embedded_cluster, f"since={begin}", Accept="application/x-ndjson") as response:
+        lines = objects(response.read())
+
+    assert (2, True) == (len(page["messages"]), page["more"])
+    assert sorted(["first", "dated back", *many]) == sorted(texts(lines))
+    assert texts(lines[-1:]) == texts(client.page_since(lines[-2]["position"], {})["messages"])
+    assert ["line 2499"] == texts(client.page_since(begin, {"contains": "LINE 2499"})["messages"])
+
+
+def test_a_reader_waits_until_something_comes(client):
+    """Or until its time is over; messages that do not match do not end the wait."""
+    began_s = time.monotonic()
+    empty = client.page_since("now", {"wait": "0.3"})
+    assert ([], False, True) == (empty["messages"], empty["more"], time.monotonic() - began_s >= 0.29)
+
+    with ThreadPoolExecutor(12) as threads:
+        pages = [
+            threads.submit(client.page_since, empty["next"], {"wait": "60", "contains": "this"}) for _ in range(12)
+        ]
+        client.send("another one")
+        client.send("this one")
+        assert [["this one"]] * 12 == [texts(page.result()["messages"]) for page in pages]
+
+
+def test_a_follower_misses_nothing_when_nodes_and_its_facade_die(embedded_cluster, client):
+    """And a browser that connects again goes on from the id of its last event."""
+    follower = client.follow(since=client.page_since("now", {})["next"])
+    client.send("before")
+    first = next(follower)
+    embedded_cluster.kill([1, 2])
+    client.send("meanwhile")
+    embedded_cluster.end(embedded_cluster.parts[-1:])
+    restore(embedded_cluster)
+    client.send("after")
+    headers = {"Accept": "text/event-stream", "Last-Event-ID": first.position}
+    with streamed(embedded_cluster, "since=now", **headers) as response:
+        again = next(json.loads(line[6:]) for line in iter(response.readline, b"") if line.startswith(b"data: "))
+
+    assert ["before", "meanwhile", "after"] == [one.text for one in (first, *islice(follower, 2))]
+    assert "meanwhile" == again["msg"]
+
+
+@pytest.mark.parametrize(
+    ("position", "query", "cure"),
+    [("1h", {}, "from=1h"), ("", {"wait": "61"}, "wait=10"), ("", {"order": "desc"}, "since, limit, wait")],
+)
+def test_a_wrong_query_is_told_what_is_right(client, position, query, cure):
+    """It is 400."""
+    with pytest.raises(RefusedError, match=f"400.*{cure}"):
+        client.page_since(position, query)
+
+
+def test_a_file_keeps_the_position_between_commands(embedded_cluster, client, tmp_path):
+    """It moves on only for what was written, and a file with anything else is left alone."""
+    file, word = tmp_path / "position", tmp_path.name
+    read = ("read", "--since", str(file), "--contains", word)
+    program = [sys.executable, "-m", "scripts.cli", "--url", url(embedded_cluster)]
+    client.send_many([f"{word} {number}" for number in range(3)])
+    found = texts(json.loads(run(embedded_cluster, *read, "--limit", "1", "-o", "json").stdout))
+    with open("/dev/full", "w") as full:  # noqa: PTH123
+        assert subprocess.run([*program, *read], cwd=ROOT, stdout=full, stderr=full, check=False).returncode
+    found += texts(objects(run(embedded_cluster, *read, "-o", "ndjson").stdout))
+    assert [f"{word} {number}" for number in range(3)] == sorted(found)
+
+    with subprocess.Popen([*program, "tail", "-f", *read[1:]], cwd=ROOT, stdout=subprocess.PIPE, text=True) as tail:
+        try:
+            client.send(f"{word} new")
+            assert f"{word} new" in tail.stdout.readline()
+            eventually(lambda: not client.page_since(file.read_text(), {})["messages"])
+        finally:
+            tail.kill()
+
+    file.write_text("notes")
+    assert (1, "notes") == (run(embedded_cluster, *read).returncode, file.read_text())
+    assert "--from 1h" in run(embedded_cluster, "read", "--since", "1h").stderr
+    assert 2 == run(embedded_cluster, *read, "--order", "desc").returncode
