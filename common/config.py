@@ -171,7 +171,7 @@ class Metrics(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, ren
 class Logs(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """What processes write into their own logs."""
 
-    texts: Annotated[bool, Meta(description="true: nodes log the begin of each text, where no erasure reaches it")] = (
+    texts: Annotated[bool, Meta(description="true: nodes log the start of each text, where no erasure reaches it")] = (
         False
     )
 

@@ -38,7 +38,7 @@ from nodes.storage.values import Retention
 log = structlog.get_logger()
 
 LEAVE_S = 3.0  # limit for leaving the in-sync set; accepted records are confirmed within a fraction of it
-PEER_S = 1.0  # timeout of a peer that is asked for its version
+PEER_S = 2.0  # for a peer that is asked for its version to connect, and as long to answer
 CHECK_PAUSE_S = 60.0  # after a check that failed, although the journal is not damaged
 CHECK_SHARE = 0.1  # of the time in which the journal is checked after the start: 16 s for 1,000,000 messages
 
@@ -142,9 +142,8 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
     metrics, configured = NodeMetrics(), settings.service_ips.logging_service
     peers = [address for address in configured if address != options.address]
     path = options.directory / f"journal-{hostport.split(options.address)[1]}.sqlite"
+    await _refuse_early_conversion(path, peers, options.keys)
     async with contextlib.AsyncExitStack() as stack:
-        transport = stack.enter_context(contextlib.closing(PipelinedTransport(options.keys)))
-        await _refuse_early_conversion(path, transport, peers)
         opening = partial(
             SqliteJournal,
             path,
@@ -156,6 +155,8 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
         )
         journal = await asyncio.to_thread(opening)
         stack.push_async_callback(asyncio.to_thread, journal.close)
+        transport = PipelinedTransport(options.keys)
+        stack.callback(transport.close)
         limits = Settings(assemble_s=storage.assemble_s, min_in_sync=storage.min_in_sync)
         core = Core(options.address, journal.opened, configured, limits, now_s=loop.time())
         replicator = Replicator(core, journal, transport, settings.registry.addresses)
@@ -197,12 +198,17 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
             await listening
 
 
-async def _refuse_early_conversion(path: Path, transport: PipelinedTransport, peers: Sequence[str]) -> None:
+async def _refuse_early_conversion(path: Path, peers: Sequence[str], keys: keyring.Keyring | None) -> None:
     """Raise FatalError if the journal would be converted while peers run that this version cannot join."""
     if not must_be_converted(path):
         return
-    pings = (transport.call(peer, Ping(), timeout_s=PEER_S) for peer in peers)
-    for answer in await asyncio.gather(*pings, return_exceptions=True):
+    with contextlib.closing(PipelinedTransport(keys)) as transport:
+        for peer in peers:
+            transport.watch(peer, lambda _address, _up: None)
+        await asyncio.sleep(PEER_S)  # a request would wait only briefly for its connection
+        pings = (transport.call(peer, Ping(), timeout_s=PEER_S) for peer in peers)
+        answers = await asyncio.gather(*pings, return_exceptions=True)
+    for answer in answers:
         if isinstance(answer, FailedError) and OTHER_VERSION in answer.reason:
             raise FatalError(
                 f"{answer.address} runs a version that this one cannot run beside, so {path} is not converted: "

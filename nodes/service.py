@@ -108,7 +108,7 @@ class LoggingNode:
         journal: the journal of this node.
         replicator: replicates the journal.
         anti_entropy: compares the journal with the journals of other replicas.
-        logs_texts: log lines have the begin of each stored text; an erasure does not reach them.
+        logs_texts: log lines have the start of each stored text; an erasure does not reach them.
         now_ms: returns milliseconds since 1970.
     """
 
@@ -276,7 +276,7 @@ class LoggingNode:
     async def _erase(self, request: Erase) -> Reply:
         """Erase a message. One that is erased already gets another record, because the first may be unconfirmed."""
         if self._replicator.wire < ERASURE_WIRE:
-            return failure(Code.INVALID, "a process of an earlier version runs, which cannot erase: upgrade it first")
+            return failure(Code.INVALID, "not every process speaks a wire version that can erase")
         if not await self._covers(dict(request.session)):
             return self._behind()
         found, _ = await self._journal.read(ids.previous(request.id), 1, before=f"{request.id}~")

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import sys
 import time
 from collections.abc import Mapping
@@ -10,7 +11,7 @@ from typing import Any
 
 from common import files, times
 from common.errors import FatalError, InvalidMessageError
-from common.protocol.position import BEGINNING, NOW, Position
+from common.protocol.position import BEGINNING, NOW, PREFIX, Position
 from scripts import output
 from scripts.client import Client
 from scripts.client.client import PAGE_MESSAGES
@@ -35,7 +36,8 @@ def print_new(
     position = saved = _load(file)
     left, unwritten = limit or sys.maxsize, list[dict[str, Any]]()
     while True:
-        query = {**search, "limit": str(min(left, PAGE_MESSAGES)), "wait": str(WAIT_S if follow else 0)}
+        wait_s = WAIT_S if follow and position != NOW else 0  # a request that is sent again would have a later "now"
+        query = {**search, "limit": str(min(left, PAGE_MESSAGES)), "wait": str(wait_s)}
         page = client.page_since(position, query)
         position, left = page["next"], left - len(page["messages"])
         unwritten += page["messages"]
@@ -51,7 +53,9 @@ def print_new(
 
 def _load(file: Path) -> str:
     """The position in a file; the beginning if there is no such file."""
-    if not file.exists():
+    if not os.path.exists(file):  # noqa: PTH110 (Path.exists raises for a long text)
+        if str(file) in (NOW, "-") or re.fullmatch(re.escape(PREFIX) + r"[\w-]{20,}", str(file)):
+            raise FatalError("--since takes a file that keeps a position, such as after `echo now > log.position`")
         with contextlib.suppress(ValueError, OverflowError):
             times.ns_of_typed(str(file), time.time_ns(), "local")
             raise FatalError(f"--since takes a file that keeps a position; for a time, use `read --from {file}`")

@@ -287,7 +287,7 @@ def read(
 ) -> None:
     """Print stored messages, sorted by time; with --since, all new ones in the order of their arrival."""
     if file:
-        _refuse_beside_since("after", "since", "until", "order")
+        _refuse_beside_since("--after", "--from", "--to", "--order")
         most = limit if _is_given("limit") and not everything else None
         search = query(fields, contains=given["contains"])
         bookmark.print_new(terminal.client(), expanded(file), search, terminal.form, limit=most)
@@ -312,7 +312,7 @@ def tail(
     # A JSON array would never end.
     form: output.Format = "ndjson" if follow and terminal.form == "json" else terminal.form
     if file:
-        _refuse_beside_since("count")
+        _refuse_beside_since("-n")
         with contextlib.suppress(KeyboardInterrupt):
             bookmark.print_new(terminal.client(FOLLOW_S), expanded(file), search, form, follow=follow)
         return
@@ -415,9 +415,9 @@ def _is_given(name: str) -> bool:
 
 
 def _refuse_beside_since(*names: str) -> None:
-    """Raise UsageError if one of these parameters of the running command is given."""
+    """Raise UsageError if one of these options of the running command is given."""
     for option in click.get_current_context().command.params:
-        if option.name in names and _is_given(option.name):
+        if option.opts[0] in names and _is_given(str(option.name)):
             raise click.UsageError(f"--since reads on from its position, so leave out {option.opts[0]}")
 
 

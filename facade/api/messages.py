@@ -24,7 +24,7 @@ FUTURE_MS = ids.AHEAD_MS // 2  # that the time of a record may be ahead: nodes w
 # Fields that say what did not fit into a record: the names of shortened texts, and the number of left out fields.
 CUT, DROPPED = "threefold.cut", "threefold.dropped"
 NOTES_BYTES = 160  # of JSON for both
-TOO_DEEP = "nested too deeply"  # the text of a value that is
+TOO_DEEP = "nested too deeply"  # replaces such a value
 SHORTEST_BYTES = 16  # to which a text is cut; then fields are left out
 
 

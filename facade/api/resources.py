@@ -11,7 +11,7 @@ from common import ids
 from common.errors import MissingError, OverloadError, RequestError, ServiceError, TooLargeError
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Page
-from common.protocol.position import PREFIX
+from common.protocol.position import NOW, PREFIX
 from facade.api import batch, bodies, coding, counts, feed, middleware, query, records, responses, schema
 from facade.api.messages import MessageMaker
 from facade.api.openapi import EVENTS
@@ -138,6 +138,8 @@ class MessagesResource:
             self._send_events(request, response, reader.events())
             return
         if form == bodies.NDJSON:
+            if params["since"].strip() == NOW:
+                raise RequestError("since=now has no lines: ask for a page, whose `next` is the position of now")
             response.content_type = bodies.NDJSON
             _stream(request, response, reader.lines(), self._streams)
             return

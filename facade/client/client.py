@@ -377,8 +377,9 @@ class Client:
                 case Pause(seconds=seconds):
                     if _all_refuse(last_round := failures[round_begins:], Code.AHEAD):
                         raise AheadError(service, [failure.address for failure in last_round])
-                    if _all_refuse(last_round, Code.INVALID):  # as in an upgrade, which takes longer than the deadline
-                        break
+                    if _all_refuse(last_round, Code.INVALID) and isinstance(request, ReadSince | Erase):
+                        reason = f"finish the upgrade, a process of an earlier version runs ({failures[-1]})"
+                        raise UnavailableError(service, reason)
                     round_begins = len(failures)
                     self.scheduler.sleep(seconds)
                 case Attempt():

@@ -74,6 +74,7 @@ class Replicator:
         self._answers: dict[int, Callable[[Reply], None]] = {}
         self._finishes: dict[int, asyncio.Future[FinishAppend | Forward]] = {}
         self._watched: set[str] = set()  # peers whose connections are reported to the core
+        self._refusing: set[str] = set()  # peers whose other version was logged on their present connection
         self._forwards: dict[str, asyncio.Semaphore] = {}  # by the owners of the keys
         self._forwarding: dict[str, list[tuple[Message, asyncio.Future[FinishAppend]]]] = {}  # those of this turn
         self._waiting: list[tuple[Callable[[], bool], asyncio.Future[None]]] = []
@@ -318,12 +319,16 @@ class Replicator:
                 reply = decoded(effect.address, done.result())
             except PeerError as error:  # of another version of the protocol, for example
                 reply = failure(Code.INVALID, error.reason)
+        if isinstance(reply, Failure) and reply.code is Code.INVALID and effect.address not in self._refusing:
+            self._refusing.add(effect.address)
+            log.warning("a peer runs another version: upgrade the older one", peer=effect.address, reason=reply.reason)
         self.core.answered(effect.address, effect.number, effect.message, reply, self._loop.time())
         self._wake()
 
     def _connection(self, address: str, up: bool) -> None:
         self.core.connection(address, self._loop.time(), up=up)
         if not up:
+            self._refusing.discard(address)
             self._start(self._probe(address))
         self._wake()
 

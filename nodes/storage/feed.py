@@ -66,13 +66,16 @@ def page(rows: Rows, wanted: ReadSince, stored: Mapping[int, int], live: Sequenc
         return FeedPage(
             [], [], Position.of(stored, stored, recent=sorted(stored, key=birth), active=live).text(), False
         )
-    before = Position.parse(wanted.position)
-    got = before.vector(stored)
+    position = Position.parse(wanted.position)
+    got = position.vector(stored)
     lacking = sorted((origin for origin, upto in stored.items() if upto > got.get(origin, 0)), key=birth)
     origins, last_arrival = lacking, math.inf
-    if len(lacking) > MERGED:
+    if len(begun := [origin for origin in lacking if got.get(origin)]) > MERGED:
+        origins = begun[:MERGED]  # a position names each of them, so they are finished before others are begun
+    elif len(lacking) > MERGED:
         origins, last_arrival = _earliest(rows, lacking[:COMPARED], got, stored)
-    position = Position.of(got, stored, recent=before.named, active=[*origins, *live])
+    if not position.named.keys() >= {*lacking, *live} or len(lacking) > MERGED:  # else only its numbers change
+        position = Position.of(got, stored, recent=position.named, active=[*origins, *live])
 
     entries, positions, used_bytes = list[Message](), list[str](), 0
     matches = matcher(wanted.search).matches if wanted.search else None

@@ -20,6 +20,7 @@ from common.protocol.replication import Record
 from nodes.storage.database import UnusableError, in_transaction, snapshot
 from nodes.storage.tables import (
     ERASURE_FORMAT,
+    FORMAT,
     NEWEST,
     SCHEMA,
     Contents,
@@ -38,8 +39,6 @@ log = structlog.get_logger()
 
 STEP_S = 0.001  # time for one step: a commit in another thread waits for its end, because Python runs one at a time
 
-# A journal names the lowest format whose programs can read it. New tables and columns alone do not raise it.
-FORMAT = "3"
 _FORMAT_1 = "1"  # messages numbered by arrival, without origins and sequences
 EMBEDDED = "messages.sqlite"  # of format 1: all nodes of a machine shared it with the embedded engine of db34e4d
 ADOPTED = ".adopted"  # is added to its name when a node has its messages
@@ -241,14 +240,13 @@ def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, add
     name = found.get("journal") or str(uuid.uuid4())
     if found_format == _FORMAT_1:
         _convert(connection, name)
+        found_format = FORMAT
     for statement in SCHEMA:
         connection.execute(statement)
     if found.get("address", address) != address:
         log.warning("the journal was made by another node", path=str(path), node=found["address"])
         name = str(uuid.uuid4())
-    set_meta(
-        connection, {"format": max(found_format, FORMAT), "cluster": cluster_name, "journal": name, "address": address}
-    )
+    set_meta(connection, {"format": found_format, "cluster": cluster_name, "journal": name, "address": address})
     return name
 
 

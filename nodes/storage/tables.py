@@ -31,6 +31,10 @@ KEPT_KEY_S = 7 * KEY_S  # how long a key is kept while a replica is away, whose 
 FIRST_WINDOW = 64  # messages; 64 of the longest texts in another alphabet take 0.1 s
 LARGEST_WINDOW = 8_192  # messages; bounds the time that a sudden change of their lengths can cost
 WINDOW_S = 0.02  # time for one window: between two looks at the clock
+
+# A journal names the lowest format whose programs can read it. A new table does not raise it, nor does a new column,
+# which `opening` has to add to existing journals.
+FORMAT = "3"
 ERASURE_FORMAT = "4"  # of a journal with an erasure: programs of format 3 would store its message again
 
 SCHEMA = (
@@ -81,6 +85,7 @@ _COMPLETE_KEY = "UPDATE messages SET key = ?, term = ? WHERE id = ? AND key IS N
 _ADD_HOUR = """INSERT INTO hours VALUES (?, ?, ?)
     ON CONFLICT (hour) DO UPDATE SET messages = messages + excluded.messages, digest = digest + excluded.digest"""
 _REMEMBER_KEY = "INSERT OR REPLACE INTO keys VALUES (?, ?, ?, ?, ?)"
+_KEY_OF = "SELECT key FROM keys WHERE made_s = ? AND id = ?"
 _FORGET_DIGEST = "UPDATE keys SET digest = '' WHERE id = :id AND key = (SELECT key FROM messages WHERE id = :id)"
 _FIND_KEY = "SELECT id, digest, term FROM keys WHERE key = ? AND made_s >= ?"
 _LOAD = f"""WITH found AS (SELECT number FROM incarnations WHERE incarnation = :origin)
@@ -284,7 +289,10 @@ def _erase(connection: sqlite3.Connection, origin: int, record: Record) -> str:
     be guessed.
     """
     connection.execute("INSERT INTO erasures VALUES (?, ?, ?)", (origin, record.sequence, record.id))
+    made_s = time_ms(record.id) / 1_000
     connection.execute(_FORGET_DIGEST, {"id": record.id})
+    if record.key:
+        connection.execute("INSERT OR IGNORE INTO keys VALUES (?, ?, '', ?, 0)", (record.key, record.id, made_s))
     connection.execute("DELETE FROM aliases WHERE id = ?", (record.id,))
     _remove(connection, record.id)
     set_meta(connection, {"format": ERASURE_FORMAT})
@@ -337,7 +345,10 @@ def load(connection: sqlite3.Connection, origin: int, after: int, upto: int) -> 
     used_bytes = 0
     for row in connection.execute(_LOAD, bounds):
         record = Record._make(row[:-1])
-        if row[-1] is not None:  # an erasure has no checksum
+        if record.term == ERASURE:  # a replica that never gets the message learns its key from this
+            found = connection.execute(_KEY_OF, (time_ms(record.id) / 1_000, record.id)).fetchone()
+            record = record._replace(key=found[0] if found else None)
+        else:
             checked(record, row[-1])
         used_bytes += content_bytes(record)
         if records and used_bytes > LOAD_BYTES:

@@ -238,6 +238,8 @@ class Client:
         """
         if since is not None and after:
             raise ValueError("give either since, a position, or after, the id of a message")
+        if since == "now":  # the moment of this call, not that of the first iteration
+            since = self.page_since(since, {})["next"]
         search = _search(contains, fields)
         return map(Message.of, self.events(after, search) if since is None else self._events_since(since, search))
 

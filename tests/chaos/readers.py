@@ -55,18 +55,18 @@ class Readers:
 
     def missed(self, name, texts):
         """Let a reader read to the end; the number of these texts that it has not got."""
-        eventually(lambda: self._poll(name, self._addresses[0]) == [])
+        eventually(lambda: self._poll(name, self._addresses[0]))
         return len(set(texts) - set(self.got[name]))
 
     def _poll(self, name, address):
-        """Read one page; its messages, or None after an error."""
+        """Read one page; True if it was the last one."""
         with suppress(*CLIENT_ERRORS, KeyError), closing(HttpClient(address)) as http:
             page = http.call("GET", f"/v1/messages?limit=1000&{name}={self._cursors[name]}").document
             self.got[name] += [one["msg"] for one in page["messages"]]
             if name == "since" or page["messages"]:
                 self._cursors[name] = page["next"] if name == "since" else page["messages"][-1]["id"]
-            return page["messages"]
-        return None
+            return not page["more" if name == "since" else "next"]
+        return False
 
     def _import(self, address):
         self.imported.append(text := f"import {len(self.imported)}")

@@ -182,6 +182,7 @@ class Node(Host):
     Attributes:
         disk: outlives its processes.
         ahead_ms: how far its clock is ahead of the true time.
+        refuses: tells which requests its next process does not understand; None: it understands all.
         core, journal: those of the process; None without one.
     """
 
@@ -190,6 +191,7 @@ class Node(Host):
         self._settings = settings
         self.disk = Disk()
         self.ahead_ms = 0
+        self.refuses = None
         self.core = self.service = None
         self._stop = None
 
@@ -222,7 +224,9 @@ class Node(Host):
         self.service = LoggingNode(self.address, "embedded", journal, replicator, anti_entropy, now_ms=self.now_ms)
         self._stop = asyncio.Event()
         async with replicator.running():
-            self.network.listen(self.address, process, serving(process, self.service.handle, replicator.direct))
+            self.network.listen(
+                self.address, process, serving(process, self.service.handle, replicator.direct, self.refuses)
+            )
             peers = [other for other in simulation.nodes if other != self.address]
             works = (
                 retention.run(journal, wire, peers, now_ms=self.now_ms, pause_s=RETENTION_S),
@@ -262,13 +266,15 @@ class Registry(Host):
         return self.directory.replicas.listed() if self.directory else None
 
 
-def serving(process, handler, direct=None):
+def serving(process, handler, direct=None, refuses=None):
     """What a server does with each frame; see `common.rpc.server`."""
 
     def take(frame, back):
         request = request_in(frame)
         if isinstance(request, Failure):
             back(codec.encode(request))
+        elif refuses and refuses(request):
+            back(codec.encode(Failure(code=Code.INVALID, reason="of a later version")))
         elif direct and isinstance(request, direct.kinds):
             direct.take(request, lambda reply: back(codec.encode(reply)))
         else:

@@ -5,12 +5,14 @@ from collections import Counter
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 
+from nodes.replication.core.effects import Settings
 from tests.chaos.checker import WriteOutcome, check
 from tests.simulation.cluster import Disk, Simulation
 from tests.simulation.world import World
 from tests.support.nodes.memory import MemoryTables
 
 CLIENTS = 3
+DRIFT = 0.005  # of clocks: ten times what NTP corrects
 LOAD_S = 7.0  # of virtual time with load and faults
 QUIET_S = 11.0  # after the load, within which every request ends
 AGREE_S = 12.0  # after that, within which the last read ends and all disks have the same messages
@@ -217,7 +219,13 @@ def _end(times, at_s):
 def run(seed):
     """Run the simulator once, with the faults that the seed chooses."""
     result, chance = Result(seed), World(seed).random
-    run = Run(seed, nodes=chance.choice((3, 3, 3, 3, 4, 5)), registries=chance.choice((1, 1, 1, 2)))
+    run = Run(
+        seed,
+        nodes=chance.choice((3, 3, 3, 3, 4, 5)),
+        registries=chance.choice((1, 1, 1, 2)),
+        settings=Settings(min_in_sync=chance.choice((1, 1, 1, 1, 1, 2))),
+    )
+    run.world.drift = chance.choice((0.0, 0.0, DRIFT))
     simulation = run.simulation
     simulation.start()
     ends_s = run.world.now_s + LOAD_S

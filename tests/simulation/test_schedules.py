@@ -5,7 +5,7 @@ from dataclasses import replace
 import msgpack
 
 from common.protocol.messages import LEASE_S, WIRE
-from common.protocol.replication import Record
+from common.protocol.replication import ERASURE, Record
 from nodes.replication.core.machine import DEFAULT
 from nodes.storage.values import Range
 from tests.chaos.checker import WriteOutcome
@@ -420,6 +420,24 @@ def test_nobody_founds_a_set_beside_another_version():
     assert "another version" in simulation.nodes[A].core.membership.why_joining()
 
 
+def test_a_replica_that_cannot_erase_stays_outside_and_stops_nobody():
+    """C was down during an upgrade and an erasure, and returns with its version. Then the others restart."""
+    simulation = started()
+    simulation.nodes[C].kill()
+    simulation.facades[0].begin(simulation.facades[0].store_and_erase(), lambda: None)
+    assert simulation.until(lambda: simulation.history.erased, 5.0)
+    simulation.nodes[C].refuses = lambda request: any(one.term == ERASURE for one in getattr(request, "records", ()))
+    simulation.nodes[C].start()
+    simulation.pass_time(5.0)
+    term = simulation.nodes[A].core.in_sync.term
+    simulation.pass_time(30.0)
+    assert ({A, B}, term) == (simulation.listed(), simulation.nodes[A].core.in_sync.term)
+    simulation.each(Node.kill, A, B)
+    simulation.each(Node.start, A, B)
+
+    assert simulation.written("after", within_s=DEFAULT.assemble_s)
+
+
 def test_a_replica_that_becomes_slow_stays():
     """Its flushes take longer and longer, up to 0.4 s: the others wait for it, because it always answers."""
     simulation = started()
@@ -449,14 +467,18 @@ def test_a_joiner_is_listed_when_the_others_have_its_records():
     simulation.cut_off(C, simulation.facades[1].address)
     simulation.facades[1].write("C alone")
     simulation.pass_time(6.0)
-    assert "C alone" in simulation.nodes[C].disk.tables.texts
+    for number in range(100):  # so that they take longer to arrive than C takes to join
+        simulation.facades[1].write(f"{number} {'x' * 60_000}")
+        simulation.pass_time(0.02)
+    simulation.pass_time(2.0)
+    assert 101 == len(alone := {*simulation.nodes[C].disk.tables.entries})
     for address in (A, B):
         simulation.nodes[address].disk.slow_s = 0.05
     simulation.network.heal()
     while C not in simulation.listed():
         simulation.pass_time(0.001)
 
-    assert all("C alone" in simulation.nodes[address].disk.tables.texts for address in simulation.listed())
+    assert all(alone <= {*simulation.nodes[address].disk.tables.entries} for address in simulation.listed())
 
 
 def test_a_failed_commit_without_a_registry_stops_only_that_replica():

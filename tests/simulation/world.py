@@ -43,6 +43,7 @@ class World:
     def __init__(self, seed):
         self.random = random.Random(seed)
         self.now_s = 0.0
+        self.drift = 0.0  # how much faster or slower the clock of a new process may run, as a share
         self.defects = []
         self._events = []
         self._numbers = count()
@@ -79,6 +80,7 @@ class Process(asyncio.BaseEventLoop):
     def __init__(self, world):
         super().__init__()
         self.world = world
+        self._rate = 1 + world.random.uniform(-world.drift, world.drift) if world.drift else 1.0
         self.hung = False
         self.behind_s = self.busy_s = self.turn_s = self._hung_s = 0.0
         self._wake_s = float("inf")
@@ -86,7 +88,7 @@ class Process(asyncio.BaseEventLoop):
 
     def time(self):
         """The monotonic clock of the process."""
-        return self.world.now_s - self.behind_s
+        return (self.world.now_s - self.behind_s) * self._rate
 
     def call_soon(self, callback, *arguments, context=None):
         """As BaseEventLoop does it, without its checks: this is called more often than anything else."""
@@ -118,8 +120,8 @@ class Process(asyncio.BaseEventLoop):
         self._run_all()
         self.busy_s = max(self.busy_s, self.world.now_s + self.turn_s)
         if self._scheduled and not self.is_closed():
-            rounding_s = 1e-9 if self.behind_s else 0.0
-            self._wake(max(self._scheduled[0]._when + self.behind_s + rounding_s, self.world.now_s))
+            rounding_s = 1e-9 if self.behind_s or self.world.drift else 0.0
+            self._wake(max(self._scheduled[0]._when / self._rate + self.behind_s + rounding_s, self.world.now_s))
 
     def _run_all(self):
         """Run what is ready or due until nothing is; `BaseEventLoop` does the same in twice the time."""

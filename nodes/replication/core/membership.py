@@ -443,7 +443,9 @@ class Membership:
             not replica.able
             or (self._registry and self._registry.standing is Standing.STARTING)
             or any(peer.state.ready for peer in able if peer.state)  # they are in sync, and the registry will list them
-            or self._of_other_versions()
+            or not all(
+                self._is_reachable(replica.peer(one)) for one in self._of_other_versions()
+            )  # its state is unknown
             or not all(peer.complete for peer in reachable)
             or not covers(replica.vector, everything)
         ):
@@ -462,7 +464,7 @@ class Membership:
             self._ask(Bootstrap(node=replica.own, incarnation=replica.incarnation, term=max(terms), members=members))
 
     def _of_other_versions(self) -> list[str]:
-        """The peers that refuse this version of the protocol: they live, and may be in sync with each other."""
+        """The peers that refuse messages of this version: they live, and may be in sync with each other."""
         recent_s = self.replica.now_s - 5 * self.replica.settings.retry_s
         return [peer.address for peer in self.replica.peers.values() if peer.other_version_s > recent_s]
 

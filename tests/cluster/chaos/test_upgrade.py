@@ -6,6 +6,9 @@ from dataclasses import asdict, replace
 import psutil
 import pytest
 
+from common.errors import PeerError
+from common.protocol.messages import Ping
+from nodes.storage.opening import must_be_converted
 from scripts.client import Client
 from scripts.cluster import Cluster, Part
 from scripts.launcher import processes
@@ -14,6 +17,7 @@ from tests.chaos import checker, convergence
 from tests.chaos.recorder import FULL, Recorder
 from tests.support.clusters import quiet, up_until_killed
 from tests.support.http_client import client
+from tests.support.nodes.journals import execute
 from tests.support.processes import run_program
 from tests.support.versions import unpacked
 from tests.support.waiting import eventually
@@ -78,14 +82,21 @@ def test_no_journal_is_converted_beside_a_version_that_cannot_be_joined(tmp_path
     mixed = MixedCluster(tmp_path, "db34e4d", "embedded")
     registry, _, _, own, peer, *_ = mixed.parts
     unpack("db34e4d-hazelcast", mixed.journal(1))
-    before, earlier = mixed.journal(1).read_bytes(), ("env", f"--chdir={tmp_path / 'db34e4d'}")
+    execute(mixed.journal(1), "DELETE FROM meta WHERE name = 'cluster'")
+
+    def peer_answers():
+        with pytest.raises(PeerError) as raised:
+            mixed.transport.call(peer.address, Ping(), timeout_s=0.2)
+        return "protocol version" in str(raised.value)
+
+    earlier = ("env", f"--chdir={tmp_path / 'db34e4d'}")
     try:
         for part in (registry, peer):
             processes.start(part.arguments, tmp_path / "logs" / part.name, environ=os.environ, within=earlier)
-        # Until the peer answers, the node ends for another reason: the journal is of another cluster.
-        eventually(lambda: "stop every process" in run_program(*own.arguments).stderr)
+        eventually(peer_answers)
+        assert "stop every process" in run_program(*own.arguments).stderr
     finally:
         mixed.end()
         mixed.close()
 
-    assert before[100:] == mixed.journal(1).read_bytes()[100:]  # the header counts openings
+    assert must_be_converted(mixed.journal(1))

@@ -47,7 +47,7 @@ def test_a_position_has_what_came_since_whatever_its_time(embedded_cluster, clie
         lines = objects(response.read())
 
     assert (2, True) == (len(page["messages"]), page["more"])
-    assert sorted(["first", "dated back", *many]) == sorted(texts(lines))
+    assert {"first", "dated back", *many} == {*texts(lines)}
     assert texts(lines[-1:]) == texts(client.page_since(lines[-2]["position"], {})["messages"])
     assert ["line 2499"] == texts(client.page_since(begin, {"contains": "LINE 2499"})["messages"])
 
@@ -69,7 +69,7 @@ def test_a_reader_waits_until_something_comes(client):
 
 def test_a_follower_misses_nothing_when_nodes_and_its_facade_die(embedded_cluster, client):
     """And a browser that connects again goes on from the id of its last event."""
-    follower = client.follow(since=client.page_since("now", {})["next"])
+    follower = client.follow(since="now")
     client.send("before")
     first = next(follower)
     embedded_cluster.kill([1, 2])
@@ -81,8 +81,9 @@ def test_a_follower_misses_nothing_when_nodes_and_its_facade_die(embedded_cluste
     with streamed(embedded_cluster, "since=now", **headers) as response:
         again = next(json.loads(line[6:]) for line in iter(response.readline, b"") if line.startswith(b"data: "))
 
-    assert ["before", "meanwhile", "after"] == [one.text for one in (first, *islice(follower, 2))]
-    assert "meanwhile" == again["msg"]
+    assert "before" == first.text
+    assert {"meanwhile", "after"} == {one.text for one in islice(follower, 2)}
+    assert again["msg"] in {"meanwhile", "after"}
 
 
 @pytest.mark.parametrize(
@@ -118,4 +119,5 @@ def test_a_file_keeps_the_position_between_commands(embedded_cluster, client, tm
     file.write_text("notes")
     assert (1, "notes") == (run(embedded_cluster, *read).returncode, file.read_text())
     assert "--from 1h" in run(embedded_cluster, "read", "--since", "1h").stderr
+    assert "echo now" in run(embedded_cluster, "read", "--since", "now").stderr
     assert 2 == run(embedded_cluster, *read, "--order", "desc").returncode

@@ -89,6 +89,17 @@ async def test_a_position_stays_short_after_a_thousand_starts(replicas, old):
         assert ids_of([new]) == (await read_all(replicas[1:], position))[0]
 
 
+async def test_a_position_stays_short_when_each_start_began_with_an_old_message(replicas):
+    """As after an import that was repeated: the first records of all origins come before any second one."""
+    old = numbered_entries(1)
+    ranges = [range_of(old + numbered_entries(2), origin=one.origin) for one in starts(100)]
+    await replicas[0].receive(*ranges)
+    found, positions = await read_all(replicas[:1])
+
+    assert sorted({*ids_of(ranges)}) == sorted(found)
+    assert max(map(len, positions)) < 500
+
+
 @pytest.mark.parametrize("is_known", [False, True])
 async def test_records_of_a_folded_origin_that_come_late_are_not_missed(replicas, is_known):
     """A node returns after many starts of others with what it alone had. Only the starts near its own are repeated."""

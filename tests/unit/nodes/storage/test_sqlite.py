@@ -286,7 +286,7 @@ async def test_a_journal_needs_no_new_sqlite(path, monkeypatch):
 
 
 async def test_no_file_has_an_erased_text_or_its_hash_once_readers_have_ended(path):
-    """A backup holds that up. From the first erasure on, the journal is one that earlier versions refuse."""
+    """A backup delays that. The key stays taken, also at a joiner, and earlier versions refuse the journal."""
     (message,) = numbered_entries(1, "a password")
     with opened(path) as journal, closing(sqlite3.connect(path, isolation_level=None)) as backup:
         await journal.commit([range_of([message], key="k")], None)
@@ -297,7 +297,9 @@ async def test_no_file_has_an_erased_text_or_its_hash_once_readers_have_ended(pa
         backup.rollback()
         assert await journal.scrub()
         assert ("format", "4") in backup.execute("SELECT * FROM meta").fetchall()
-        assert message.id == (await journal.find_key("k")).message_id
+        with opened(path.with_name("joiner")) as joiner:
+            await joiner.commit([await journal.load(origin, 0, 1) for origin in (11, 12)], None)
+            assert [message.id] * 2 == [(await one.find_key("k")).message_id for one in (journal, joiner)]
         content = b"".join(file.read_bytes() for file in path.parent.iterdir())
 
     assert [] == [text for text in (message.msg, digest(message)) if text.encode() in content]

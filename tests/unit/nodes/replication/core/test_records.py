@@ -1,5 +1,7 @@
 """Tests of nodes.replication.core.records: what is stored, sent, confirmed and shown, and who decides about keys."""
 
+import pytest
+
 from common.protocol.content import Message
 from common.protocol.replication import Heartbeat, Record, Replicate, Replicated
 from nodes.replication.core.effects import AppendOutcome, FindKey, Forward, LoadRecords, Send, Settings
@@ -308,3 +310,13 @@ def test_a_key_whose_commit_failed_keeps_its_id():
     driven.run()
 
     assert [(AppendOutcome.STORED, id_of(1))] == stored(driven)
+
+
+@pytest.mark.parametrize(("count", "characters", "most"), [(40, 65_536, 16), (1_200, 1, 500)])
+def test_a_large_batch_is_committed_in_parts(count, characters, most):
+    """No commit holds the disk for long: each has at most 1 MiB and 500 records."""
+    records = DrivenCore.in_sync().core.records
+    records.append(1, [Message(id_of(number), "x" * characters) for number in range(count)])
+    commits = [sum(len(one.records) for one in ranges) for ranges in iter(records.take_writes, ())]
+
+    assert (count, most) == (sum(commits), max(commits))
