@@ -2,7 +2,7 @@
 
 import re
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta, timezone, tzinfo
+from datetime import UTC, datetime, timedelta, tzinfo
 from decimal import Decimal
 from email.utils import parsedate_tz
 from typing import Literal
@@ -19,11 +19,14 @@ _ISO = re.compile(
     re.ASCII,
 )
 # Times with the name of the month: of `date`, of mail and HTTP, and of the logs of web servers.
-_NAMED = re.compile(r"(?=.*\b[A-Z][a-z]{2})(?=.*\b\d{4}\b)(?=.*\d:\d\d)[\w ,:+-]{,60}", re.ASCII)
-_NAMED_OFFSET = re.compile(r" (UTC|GMT|[+-]\d{4})\b", re.ASCII)
-_JAVASCRIPT = re.compile(r" (?:GMT|UTC)([+-]\d{4})( \([^)]*\))?$", re.ASCII)  # GMT+0100 (Central European Time)
-_WEB_SERVER = re.compile(r"(\d\d)/([A-Z][a-z]{2})/(\d{4}):", re.ASCII)
-_AMBIGUOUS = re.compile(r"\b([AP]M|(?!UTC|GMT)[A-Z]{3,5})\b")  # half of a day; CET and the like: zones share names
+_NAMED_DAY = re.compile(
+    r"(?:(?:mon|tue|wed|thu|fri|sat|sun)[a-z]* )?(\d\d? [a-z]{3,9} \d{4}|[a-z]{3,9} \d\d? \d{4})", re.ASCII
+)
+_NAMED_CLOCK = re.compile(r"[ :](?P<hour>\d\d?)(?P<rest>:\d\d(?::\d\d(?:\.\d+)?)?)(?: ?(?P<half>[ap]m))?", re.ASCII)
+_NAMED_OFFSET = re.compile(r" (?:(?:utc|gmt)? ?([+-])(\d\d??):?(\d\d)?|utc?|gmt|z)(?= |$)", re.ASCII)
+# What follows an offset and adds nothing to it: (Central European Time), Java's [Europe/Berlin], Go's m=+0.001.
+_REMARK = re.compile(r"([+-]\d\d:?\d\d|Z)(?: \([^)]*\)|\[[\w/+-]+\]| \S+ m=[+-][\d.]+)$", re.ASCII)
+LONGEST = 200  # characters of a time, with such a remark; longer texts are not searched for one
 _NUMBER = re.compile(r"\d{1,19}(\.\d{1,30})?", re.ASCII)
 # What people type: 1h30m, `90 min ago`, now-2d; 24.11.2026, 20261124 (as a number of seconds it is in 1970); and
 # `today`, `yesterday 8:00`, 14:30Z, 2026-11-24Z.
@@ -67,13 +70,12 @@ def ns_of_text(text: str, zone: Zone | None = None) -> int:
         moment = datetime.fromisoformat(text.replace(" ", "+"))
     if moment:
         return _us_of(moment, zone) * 1_000
-    text = _JAVASCRIPT.sub(r" \1", _WEB_SERVER.sub(r"\1 \2 \3 ", text))
-    parts = parsedate_tz(text) if _NAMED.fullmatch(text) and not _AMBIGUOUS.search(text) else None
-    if parts is None:
+    if len(text) > LONGEST:
         raise ValueError("it is not a time")
-    if _NAMED_OFFSET.search(text):
-        zone = timezone(timedelta(seconds=parts[9] or 0))
-    return _us_of(datetime(*parts[:6]), zone) * 1_000
+    text = _REMARK.sub(r"\1", text)
+    if found := _ISO.fullmatch(text) or _ISO.fullmatch(_iso_of_named(text.lower())):
+        return _ns_of_parts(found, zone)
+    raise ValueError("it is not a time")
 
 
 def ns_of_typed(text: str, now_ns: int, zone: Zone | None = None) -> int:
@@ -115,6 +117,26 @@ def ns_of_number(value: float | Decimal) -> int:
         raise ValueError("the number is no time since 2000")
     unit = next(unit for bound, unit in _UNITS if value < bound)
     return round(value * unit / 1_000) * 1_000 if isinstance(value, float) else int(value * unit)
+
+
+def _iso_of_named(text: str) -> str:
+    """A time with the name of its month, in lower case, as RFC 3339 has it; "" if a part of it is not understood.
+
+    CET and the like are not understood, because zones share such names.
+    """
+    if (clock := _NAMED_CLOCK.search(text)) is None:
+        return ""
+    hour = int(clock["hour"])
+    if clock["half"]:
+        hour = hour % 12 + (12 if clock["half"] == "pm" else 0)
+    offset, after = "", f" {text[clock.end() :]}"
+    if written := _NAMED_OFFSET.search(after):
+        offset = f"{written[1]}{written[2]:>02}:{written[3] or '00'}" if written[1] else "Z"
+        after = after.replace(written[0], "", 1)
+    day = _NAMED_DAY.fullmatch(re.sub("[ ,/-]+", " ", text[: clock.start()] + after).strip())
+    if day is None or (parts := parsedate_tz(f"{day[1]} 00:00")) is None:
+        return ""
+    return f"{day[1][-4:]}-{parts[1]:02}-{parts[2]:02}T{hour:02}{clock['rest']}{offset}"
 
 
 def _ns_of_parts(found: re.Match[str], zone: Zone | None) -> int:

@@ -25,6 +25,15 @@ EAST = timezone(timedelta(hours=2))
         ("2026-11-24T07:59:60Z", "0"),  # a leap second
         ("Tue Nov 24 08:00:00 UTC 2026", "0"),
         ("Tue, 24 Nov 2026 08:00:00 GMT", "0"),
+        ("Tue Nov 24 11:00:00 +03 2026", "0"),  # `date` in Istanbul
+        ("Tue Nov 24 01:45:00 PM +0545 2026", "0"),
+        ("Tue 24 Nov 2026 12:00:00 AM -08", "0"),
+        ("Tue Nov 24 09:00:00 2026 +0100", "0"),  # git
+        ("Tuesday, 24-Nov-2026 08:00:00.25 GMT", "0.25"),
+        ("Nov 24 2026 09:00:00 +01:00", "0"),
+        ("November 24, 2026, 1:30 pm GMT+5:30", "0"),
+        ("2026-11-24T09:00:00+01:00[Europe/Berlin]", "0"),
+        ("2026-11-24 09:00:00.5 +0100 CET m=+0.001", "0.5"),
         ("24/Nov/2026:09:00:00 +0100", "0"),
         ("Tue Nov 24 2026 09:00:00 GMT+0100 (Central European Standard Time)", "0"),
         *(
@@ -56,11 +65,11 @@ def test_a_time_without_an_offset_is_that_of_a_zone(text):
     [
         *("", "yesterday", "24.11.2026", "2026-13-01", "2026-11-24T25:00:00Z", "2026-11-24T08:00:00+99"),
         *("Nov 24 08:00:00", "99/Nov/2026:09:00:00 Z", "Tue Nov 24 08:00:00 CET 2026"),
-        *("Tue 24 Nov 2026 08:00:00 PM UTC", "-5", "1e9", "9" * 30),
+        *("24 Nov 2026 08:00:00 Berlin", "24 Nov 2026 08:00:00 (CET)", "-5", "1e9", "9" * 30),
     ],
 )
 def test_other_texts_are_no_times(text):
-    """Names of zones and halves of a day are not guessed either."""
+    """Names of zones are not guessed either."""
     with pytest.raises(ValueError, match=r"."):
         times.ns_of_text(text, UTC)
 
