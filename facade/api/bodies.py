@@ -12,7 +12,7 @@ import msgspec
 
 from common.config import Limits
 from common.errors import MediaTypeError, RequestError, TooLargeError
-from common.files import why_no_text
+from common.files import MARKS, why_no_text
 from common.protocol.content import Message
 from facade.api.coding import codec_of, text_of, type_and_charset
 from facade.api.messages import MessageMaker, each_message
@@ -35,7 +35,8 @@ Item = Message | RequestError | None  # of a batch: a message, why it is not val
 _EXAMPLE = """{"msg":"disk full"}"""
 _CURL_FLAGS = {JSON: """--json '{"msg":"..."}'""", TEXT: f"-H 'Content-Type: {TEXT}'"}
 _LINE = re.compile(rb"[^\s\x1e][^\n]*")  # a line that is not blank, from its first character
-_HEXADECIMAL = re.compile(r"(?<!\\)((?:\\\\)*)\\x([0-9A-Fa-f]{2})")
+# The escaped bytes of one character; or an escaped backslash, which begins no other escape.
+_HEXADECIMAL = re.compile(r"\\x[0-9A-Fa-f]{2}(?:\\x[89ABab][0-9A-Fa-f]){0,3}|\\\\")
 _BLANK = re.compile(r"[\s\x1e]*")
 
 
@@ -78,10 +79,14 @@ def messages(
         return message_of_record(value, shape, maker) if shape else maker.of_object(value)
 
     if body.lstrip()[:1] == b"[":
-        parts, values = _of_array(body, decoder, most)
+        try:
+            parts, values = _of_array(body, decoder, most)
+        except RequestError:
+            if media_type != NDJSON or b"\n" not in body.strip():
+                raise
+            parts, values = _of_lines(body, decoder, most)  # a first line such as `[INFO] started` costs itself alone
     elif media_type == NDJSON:
-        parts = list(itertools.islice(_LINE.finditer(body), most + 1))
-        values = itertools.chain.from_iterable(decoder.values(line[0]) for line in parts)
+        parts, values = _of_lines(body, decoder, most)
     else:
         found = list(itertools.islice(decoder.values(body), most + 1))
         if len(found) == 1:
@@ -93,6 +98,13 @@ def messages(
     if not 1 <= len(parts) <= most:
         raise RequestError(f"a batch has 1 to {most} messages, not {'more' if parts else 0}")
     return each_message(_limited(values, most), read)
+
+
+def _of_lines(body: bytes, decoder: "_Decoder", most: int) -> tuple[Sequence[Any], Iterator[Any]]:
+    """The lines that are not blank, and the values in them."""
+    body = body.replace(b"\n" + codecs.BOM_UTF8, b"\n")  # files that were joined have a mark at the begin of each
+    lines = list(itertools.islice(_LINE.finditer(body), most + 1))
+    return lines, itertools.chain.from_iterable(decoder.values(line[0]) for line in lines)
 
 
 def _of_array(body: bytes, decoder: "_Decoder", most: int) -> tuple[Sequence[Any], Iterator[Any]]:
@@ -110,9 +122,8 @@ def _of_array(body: bytes, decoder: "_Decoder", most: int) -> tuple[Sequence[Any
 
 
 def _text(body: bytes, charset: str) -> str:
-    """The text of a body, without its last line end. UTF-16 shows itself by its mark."""
-    if not charset and body[:2] in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE):
-        charset = "utf-16"
+    """The text of a body, without its last line end. UTF-16 and UTF-32 show themselves by their marks."""
+    charset = charset or next((encoding for mark, encoding in MARKS.items() if body.startswith(mark)), "")
     if not charset and (reason := why_no_text(body)):
         raise RequestError(f"the body {reason}: name its charset, such as `Content-Type: text/plain; charset=utf-16le`")
     return text_of(body, charset).removesuffix("\n").removesuffix("\r")
@@ -177,10 +188,7 @@ class _Decoder:
     def value(self, part: bytes) -> Any:
         """The only value in `part`; raises RequestError if there is another number of them, or it is not valid."""
         try:
-            text = part.decode("utf-8", self._errors)
-            if self._errors != "strict" and r"\x" in text:  # which nginx writes into its JSON
-                text = _HEXADECIMAL.sub(r"\1\\u00\2", text)
-            return self._decoder.decode(text)
+            return self._decoder.decode(self._decoded(part))
         except UnicodeDecodeError as error:
             cure = "name another charset, such as `Content-Type: application/json; charset=windows-1252`"
             raise RequestError(f"the body is not valid UTF-8: {error.reason} at {error.start}; {cure}") from error
@@ -198,7 +206,7 @@ class _Decoder:
                 return
         else:
             return
-        text = part.decode("utf-8", self._errors)
+        text = self._decoded(part)
         place = _BLANK.match(text).end()  # type: ignore[union-attr]  # it matches everywhere
         while place < len(text):
             try:
@@ -207,6 +215,21 @@ class _Decoder:
                 value, place = RequestError(f"the body is not valid JSON: {str(error)[:200]}"), len(text)
             yield value
             place = _BLANK.match(text, place).end()  # type: ignore[union-attr]
+
+    def _decoded(self, part: bytes) -> str:
+        text = part.decode("utf-8", self._errors)
+        return _HEXADECIMAL.sub(_as_json, text) if self._errors != "strict" and r"\x" in text else text
+
+
+def _as_json(escapes: re.Match[str]) -> str:
+    r"""Escapes of JSON for those of bytes: nginx writes é as \xC3\xA9 (UTF-8), and Python as \xe9 (Latin-1)."""
+    if escapes[0] == r"\\":
+        return escapes[0]
+    encoded = bytes.fromhex(escapes[0].replace(r"\x", ""))
+    try:
+        return json.dumps(encoded.decode())[1:-1]
+    except UnicodeDecodeError:
+        return json.dumps(encoded.decode("latin-1"))[1:-1]
 
 
 def _items(body: bytes, most: int) -> Sequence[msgspec.Raw]:

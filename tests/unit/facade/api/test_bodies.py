@@ -181,6 +181,7 @@ def test_json_is_read_in_its_encoding(content_type, encoding):
         (b'{"log":"","user":"7"}', ('{"log":"","user":"7"}', '{"user":"7"}')),
         (b'{"log":"cut \\ud83d"}', ("cut \N{REPLACEMENT CHARACTER}", "")),
         (b'{"log":"GET \\x22/\\x22 \\\\x22"}', ('GET "/" \\x22', "")),
+        (rb'{"log":"caf\xC3\xA9 caf\xe9 \x5Cx41"}', (r"café café \x41", "")),
         (b"5", "a record must be a JSON object, not a number"),
         (b"{", "the body is not valid JSON"),
     ],
@@ -239,3 +240,21 @@ def test_a_name_with_dots_finds_a_nested_member():
 
     assert ("a", '{"log.level":"x"}') == (found.msg, found.fields)
     assert 1_795_507_200_000 == ids.time_ms(found.id)
+
+
+@pytest.mark.parametrize("first", [b"[INFO] started", b"[1]"])
+def test_a_first_line_that_begins_like_an_array_costs_itself_alone(first):
+    """The lines after it are stored."""
+    assert [("a", "")] == read(bodies.NDJSON, first + b'\n{"log":"a"}', RecordShape("log"))[1:]
+
+
+@pytest.mark.parametrize("body", ['\ufeff{"log":"a"}\r\n\ufeff{"log":"b"}', r'{"log":"\x61"}{"log":"\x62"}'])
+def test_records_that_were_joined_are_read_as_each_alone(body):
+    """Files of Windows after `cat`, and lines of nginx after `curl -d`."""
+    assert [("a", ""), ("b", "")] == read(bodies.NDJSON, body.encode(), RecordShape("log"))
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-be", "utf-32-le", "utf-32-be"])
+def test_a_text_is_read_by_its_mark(encoding):
+    """That of UTF-32 begins like that of UTF-16."""
+    assert ("café", "") == read(bodies.TEXT, "\ufeffcafé".encode(encoding))
