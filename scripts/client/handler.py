@@ -31,6 +31,9 @@ class Handler(logging.Handler):
     A thread sends them in batches, so that logging does not wait for the network. Keys keep a batch that is sent again
     from being stored twice. What is too long is cut, and values that are no JSON are stored as text.
 
+    A process that is killed loses what it has not sent, and cannot say so. The end of `with multiprocessing.Pool()`
+    kills the workers: call `pool.close()` and `pool.join()` before it.
+
     Args:
         client: the client; by default one of the environment.
         wait_s: seconds for which a program waits when WAITING records are not sent yet. Then the record is lost; the
@@ -130,7 +133,9 @@ class Handler(logging.Handler):
         """The next records, after a moment in which others may come; none when this is closed."""
         with self._changed:
             self._changed.wait_for(lambda: self._waiting or self._is_closed)
-        time.sleep(GATHER_S)
+            is_partial = 0 < len(self._waiting) < BATCH
+        if is_partial:
+            time.sleep(GATHER_S)
         with self._changed:
             batch = [self._waiting.popleft() for _ in range(min(len(self._waiting), BATCH))]
             self._waiting_bytes -= sum(map(len, batch))

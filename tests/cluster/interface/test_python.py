@@ -184,3 +184,14 @@ def test_a_full_queue_is_said():
 
     assert handler.lost >= 500
     assert time.monotonic() - began_s < 100  # 1,000 s if each record waited for an attempt
+
+
+def test_a_full_batch_waits_for_no_further_records(client, monkeypatch):
+    """A pause before each batch would lose records of a busy program, though the cluster could store them."""
+    monkeypatch.setattr("scripts.client.handler.BATCH", 1)
+    monkeypatch.setattr("scripts.client.handler.GATHER_S", 3_600.0)
+    handler, text = Handler(client), uuid.uuid4().hex
+    handler.handle(logging.makeLogRecord({"msg": text}))
+
+    eventually(lambda: list(client.read(contains=text)))
+    handler.close()
