@@ -345,6 +345,9 @@ _numbers = click.argument("numbers", type=int, nargs=-1, required=True)
 @click.pass_context
 def main(context: click.Context, path: Path, engine: str | None) -> None:
     """Run a cluster on this machine: registry, messages node, logging nodes and facade."""
+    here = Path(config.NAME)
+    if path == config.CHECKOUT and here.is_file() and not here.samefile(path):
+        click.echo(f"note: this is the cluster of {path}; for the one in this folder, add --config {here}", err=True)
     context.obj = Cluster(path, engine=engine)
     context.call_on_close(context.obj.close)
 
@@ -413,7 +416,7 @@ def wipe(cluster: Cluster, numbers: tuple[int, ...], yes: bool) -> None:
     """Remove the journals of NUMBERS, or of all logging nodes. The nodes must be down."""
     whose = f"of logging node {', '.join(map(str, numbers))}" if numbers else "of this cluster"
     if not yes:
-        click.confirm(f"Remove every message {whose} on this machine?", abort=True)
+        click.confirm(f"Remove every message {whose} in {cluster.folder}?", abort=True)
     removed = cluster.wipe(numbers)
     click.echo(f"removed {len(removed)} file{'' if len(removed) == 1 else 's'}")
 

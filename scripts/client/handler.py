@@ -19,6 +19,7 @@ WAITING_BYTES = 33_554_432  # the same in bytes
 LONGEST = 100_000  # characters of a text that are sent: a facade keeps 65,536 bytes, and says that it cut the text
 BATCH = 500  # records in one request
 GATHER_S = 0.2  # for which the first record of a batch waits for others
+WORKER_S = 1.0  # for which a worker of a pool waits until its record is stored
 CLOSE_S = 10.0  # for which the end of a program waits for what is left
 _USUAL = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime"}  # what each record has
 
@@ -31,8 +32,8 @@ class Handler(logging.Handler):
     A thread sends them in batches, so that logging does not wait for the network. Keys keep a batch that is sent again
     from being stored twice. What is too long is cut, and values that are no JSON are stored as text.
 
-    A process that is killed loses what it has not sent, and cannot say so. The end of `with multiprocessing.Pool()`
-    kills the workers: call `pool.close()` and `pool.join()` before it.
+    The end of `with multiprocessing.Pool()` kills its workers. So there, logging waits until its record is stored: for
+    at most `wait_s`, by default a second, and not at all while earlier records still wait.
 
     Args:
         client: the client; by default one of the environment.
@@ -44,10 +45,11 @@ class Handler(logging.Handler):
         lost: the number of records that were not stored.
     """
 
-    def __init__(self, client: Client | None = None, *, wait_s: float = 0.0, **fields: str | float) -> None:
+    def __init__(self, client: Client | None = None, *, wait_s: float | None = None, **fields: str | float) -> None:
         super().__init__()
         self._client = client or Client()
-        self._wait_s = wait_s
+        self._wait_s = wait_s or 0.0
+        self._worker_s = WORKER_S if wait_s is None else wait_s
         self._fields = fields
         self._begin()
         atexit.register(self.close)
@@ -86,6 +88,8 @@ class Handler(logging.Handler):
                 self._waiting.append(line)
                 self._waiting_bytes += len(line)
                 self._changed.notify_all()
+                if multiprocessing.current_process().daemon and len(self._waiting) + self._sending == 1:
+                    self.flush(self._worker_s)
 
     def flush(self, timeout_s: float = CLOSE_S) -> None:
         """Wait until all records are sent, but not longer than `timeout_s`."""
@@ -134,7 +138,7 @@ class Handler(logging.Handler):
         with self._changed:
             self._changed.wait_for(lambda: self._waiting or self._is_closed)
             is_partial = 0 < len(self._waiting) < BATCH
-        if is_partial:
+        if is_partial and not multiprocessing.current_process().daemon:
             time.sleep(GATHER_S)
         with self._changed:
             batch = [self._waiting.popleft() for _ in range(min(len(self._waiting), BATCH))]

@@ -1,13 +1,22 @@
 """Earlier versions of the product, from the history of this repository."""
 
+import lzma
 import subprocess
 
 from scripts.launcher.processes import ROOT
 
+EARLIER = ROOT / "tests/unit/nodes/storage/earlier"  # journals that earlier versions have made
 
-def unpacked(commit, folder):
+
+def checkout_of(commit, folder):
     """A folder below `folder` with the files of a commit; they run with the libraries of this version."""
     (made := folder / commit).mkdir()
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=True).stdout
     subprocess.run(["tar", "-x"], cwd=made, input=archive, check=True)
     return made
+
+
+def unpack(version, path):
+    """Write a file that a version has left to a path."""
+    path.parent.mkdir(exist_ok=True)
+    path.write_bytes(lzma.decompress((EARLIER / f"{version}.sqlite.xz").read_bytes()))

@@ -19,9 +19,8 @@ from tests.support.clusters import quiet, up_until_killed
 from tests.support.http_client import client
 from tests.support.nodes.journals import execute
 from tests.support.processes import run_program
-from tests.support.versions import unpacked
+from tests.support.versions import checkout_of, unpack
 from tests.support.waiting import eventually
-from tests.unit.nodes.storage.test_opening import unpack
 
 pytestmark = pytest.mark.needs("git")
 
@@ -34,7 +33,7 @@ class MixedCluster(Cluster):
 
     def __init__(self, folder, commit, engine):
         write_config(path := folder / "config.toml", registries=2)
-        earlier, (address,) = unpacked(commit, folder), free_addresses(1)
+        earlier, (address,) = checkout_of(commit, folder), free_addresses(1)
         second = Part("facade-2", address, ("facade", "--port", address.rpartition(":")[2], "--config", str(path)))
         self.new = set()
         super().__init__(

@@ -9,7 +9,7 @@ import uuid
 import pytest
 
 from scripts.client import Client
-from scripts.launcher.processes import ROOT
+from tests.support.versions import checkout_of
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs("git", "curl")
@@ -20,11 +20,7 @@ ODD = 'Zoë\'s "café" \\ 😀'
 @pytest.fixture(scope="module", params=["db34e4d", "50c0d90"])
 def checkout(request, tmp_path_factory):
     """The folder of an earlier release, which runs on today's libraries."""
-    archive = subprocess.run(["git", "archive", request.param], cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode:
-        pytest.skip(f"this copy lacks the history with {request.param}: {archive.stderr.decode().strip()}")
-    folder = tmp_path_factory.mktemp(request.param)
-    subprocess.run(["tar", "-xf", "-"], cwd=folder, input=archive.stdout, check=True)
+    folder = checkout_of(request.param, tmp_path_factory.mktemp("earlier"))
     (folder / ".venv").symlink_to(sys.prefix)
     return folder
 

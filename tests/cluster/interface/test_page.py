@@ -275,7 +275,7 @@ def test_bars_and_ranges_choose_the_time(strict_page, embedded_cluster):
     expect(texts(strict_page)).to_have_text(everything[:3])
 
     ranges.select_option("From … to …")
-    local = "%Y-%m-%dT%H:%M:%S"
+    local = "%Y-%m-%dT%H:%M:30"  # a browser drops the seconds 00, which Playwright takes for an error
     strict_page.get_by_label("From", exact=True).fill((now.astimezone() - timedelta(days=4)).strftime(local))
     strict_page.get_by_label("To", exact=True).fill((now.astimezone() - timedelta(hours=1)).strftime(local))
     strict_page.get_by_role("button", name="Show", exact=True).click()

@@ -195,3 +195,19 @@ def test_a_full_batch_waits_for_no_further_records(client, monkeypatch):
 
     eventually(lambda: list(client.read(contains=text)))
     handler.close()
+
+
+def test_the_records_of_a_pool_are_stored_before_its_workers_are_killed(embedded_cluster, tmp_path):
+    """The end of its block gives them no time to send anything."""
+    url = f"http://{embedded_cluster.settings.facade.address}"
+    program = f"""
+import logging, multiprocessing
+from scripts.client import Client, Handler
+logging.getLogger().addHandler(Handler(Client("{url}"), wait_s=30))
+with multiprocessing.get_context("fork").Pool(2) as pool:
+    pool.map(logging.warning, ["{tmp_path.name}"] * 20)
+"""
+    subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True, timeout=120)
+
+    with Client(url) as client:
+        assert 20 == len(list(client.read(contains=tmp_path.name)))

@@ -10,8 +10,8 @@ import pytest
 from common import ids
 from nodes.hazelcast.client import MAP
 from scripts.client import Client, RefusedError
-from tests.cluster.interface.test_cli import run, url
 from tests.support.clusters import quiet
+from tests.support.commands import run, url
 from tests.support.processes import run_on_cluster
 from tests.support.waiting import eventually
 

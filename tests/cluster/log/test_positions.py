@@ -13,8 +13,8 @@ import urllib3
 
 from scripts.client import Client, RefusedError
 from scripts.launcher.processes import ROOT
-from tests.cluster.interface.test_cli import objects, run, url
 from tests.support.clusters import fill, restore
+from tests.support.commands import objects, run, url
 from tests.support.waiting import eventually
 
 

@@ -1,13 +1,11 @@
 """Tests of nodes.storage.opening: journals of format 1 are converted, and damage is found."""
 
 import asyncio
-import lzma
 import sqlite3
 import subprocess
 import sys
 import zlib
 from contextlib import ExitStack, closing
-from pathlib import Path
 
 import pytest
 
@@ -23,8 +21,8 @@ from scripts.launcher.processes import ROOT
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import execute, messages_in, numbered_entries, opened, range_of
 from tests.support.nodes.replicas import serving_registry
+from tests.support.versions import unpack
 
-EARLIER = Path(__file__).with_name("earlier")  # data of earlier versions, which these have made; see `posted`
 ODD = ["plain", "", "café 😀", "two\nlines\r\n", "a\x00b", "\ufeffmark", '"quoted" \\ %s', "'; DROP TABLE messages; --"]
 ODD += [" spaces ", "שלום e\u0301", "\x7f\x1b[31m", "x" * 2_000]
 
@@ -36,12 +34,6 @@ def posted(version):
         fields = [{"level": "error", "café": f'"{n}', "n": n} for n in range(20)]
         found += [(f"{n} with fields", None, canonical(one)) for n, one in enumerate(fields)]
     return found
-
-
-def unpack(version, path):
-    """Write a file that a version has left to a path."""
-    path.parent.mkdir(exist_ok=True)
-    path.write_bytes(lzma.decompress((EARLIER / f"{version}.sqlite.xz").read_bytes()))
 
 
 async def holds(journal, version):
