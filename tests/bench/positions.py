@@ -17,6 +17,7 @@ from scripts.launcher.ports import write_config
 from tests.bench.load.wrk import cpu_s, processes_of
 from tests.support.clusters import fill, up_until_killed
 from tests.support.nodes.journals import numbered_entries, range_of
+from tests.support.processes import run_on_cluster
 
 PAGES = 500  # of one round
 ROUNDS = 5
@@ -26,7 +27,7 @@ ROUNDS = 5
 @click.option("--messages", default=1_000_000, show_default=True, help="Messages in the log.")
 @click.option("--starts", default=0, show_default=True, help="Earlier starts of a node, each with a message.")
 def main(messages, starts):
-    """Read pages of 100, and the whole log as lines."""
+    """Read pages of 100, and the whole log."""
     with tempfile.TemporaryDirectory() as folder:
         write_config(Path(folder) / "config.toml")
         cluster = Cluster(Path(folder) / "config.toml", engine="embedded")
@@ -38,6 +39,7 @@ def main(messages, starts):
             click.echo(f"a position has {len(urllib3.request('GET', f'{url}?since=now').json()['next'])} characters")
             processes = [one for some in processes_of(cluster).values() for one in some]
             _compare(f"{PAGES} pages", partial(_pages, url, begin), processes)
+            _compare("all pages of 1,000, beside an export", partial(_catch_up, cluster, url), processes)
             _compare("all lines", partial(_lines, url), processes)
 
 
@@ -53,6 +55,15 @@ def _pages(url, begin, name):
     cursor = begin[name]
     for _ in range(PAGES):
         cursor = urllib3.request("GET", f"{url}?{name}={cursor}").json()["next"]
+
+
+def _catch_up(cluster, url, name):
+    if name == "after":
+        run_on_cluster(cluster, "scripts.export").check_returncode()
+        return
+    page = {"next": "", "more": True}
+    while page["more"]:
+        page = urllib3.request("GET", f"{url}?limit=1000&since={page['next']}").json()
 
 
 def _lines(url, name):

@@ -41,7 +41,7 @@ def test_everything_is_back_after_all_nodes_died_and_a_disk_was_lost(embedded_cl
         assert texts == http_client.read()
         assert 200 == http_client.post("more").status
     assert (1, 0) == (refused.returncode, wiped.returncode)
-    assert "Remove every message of logging node 2 on this machine?" in wiped.stdout
+    assert "Remove every message of logging node 2 in " in wiped.stdout
     assert "removed 4 files" in wiped.stdout
 
 

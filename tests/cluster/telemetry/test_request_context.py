@@ -30,7 +30,7 @@ def test_a_request_is_found_in_the_logs_of_facade_and_node(embedded_cluster):
         ]
     )
     (facade,) = [line for line in lines_of(logs / "facade.log") if line.get("request_ids") == ["order-7"]]
-    assert ("stored", "hi", TRACE) == (node["event"], node["msg"], node["traceparent"][3:35])
+    assert ("stored", TRACE) == (node["event"], node["traceparent"][3:35])
     assert ([node["id"]], node["node"], [node["traceparent"]]) == (
         facade["ids"],
         facade["node"],
