@@ -20,12 +20,13 @@ _ISO = re.compile(
 )
 # Times with the name of the month: of `date`, of mail and HTTP, and of the logs of web servers.
 _NAMED_DAY = re.compile(
-    r"(?:(?:mon|tue|wed|thu|fri|sat|sun)[a-z]* )?(\d\d? [a-z]{3,9} \d{4}|[a-z]{3,9} \d\d? \d{4})", re.ASCII
+    r"(?:(?:mon|tue|wed|thu|fri|sat|sun)[a-z]* )?(\d\d? [a-z]{3,9} (?:\d\d){1,2}|[a-z]{3,9} \d\d? \d{4})", re.ASCII
 )
 _NAMED_CLOCK = re.compile(r"[ :](?P<hour>\d\d?)(?P<rest>:\d\d(?::\d\d(?:\.\d+)?)?)(?: ?(?P<half>[ap]m))?", re.ASCII)
 _NAMED_OFFSET = re.compile(r" (?:(?:utc|gmt)? ?([+-])(\d\d??):?(\d\d)?|utc?|gmt|z)(?= |$)", re.ASCII)
 # What follows an offset and adds nothing to it: (Central European Time), Java's [Europe/Berlin], Go's m=+0.001.
-_REMARK = re.compile(r"([+-]\d\d:?\d\d|Z)(?: \([^)]*\)|\[[\w/+-]+\]| \S+ m=[+-][\d.]+)$", re.ASCII)
+_REMARK = re.compile(r"([+-]\d\d:?\d\d|Z)(?: \([^)]*\)|\[[\w/+-]+\]| [A-Z]{3,5}| \S+ m=[+-][\d.]+)$", re.ASCII)
+NOON = 12
 LONGEST = 200  # characters of a time, with such a remark; longer texts are not searched for one
 _NUMBER = re.compile(r"\d{1,19}(\.\d{1,30})?", re.ASCII)
 # What people type: 1h30m, `90 min ago`, now-2d; 24.11.2026, 20261124 (as a number of seconds it is in 1970); and
@@ -127,8 +128,8 @@ def _iso_of_named(text: str) -> str:
     if (clock := _NAMED_CLOCK.search(text)) is None:
         return ""
     hour = int(clock["hour"])
-    if clock["half"]:
-        hour = hour % 12 + (12 if clock["half"] == "pm" else 0)
+    if clock["half"] and hour <= NOON:
+        hour = hour % NOON + (NOON if clock["half"] == "pm" else 0)
     offset, after = "", f" {text[clock.end() :]}"
     if written := _NAMED_OFFSET.search(after):
         offset = f"{written[1]}{written[2]:>02}:{written[3] or '00'}" if written[1] else "Z"
@@ -136,7 +137,8 @@ def _iso_of_named(text: str) -> str:
     day = _NAMED_DAY.fullmatch(re.sub("[ ,/-]+", " ", text[: clock.start()] + after).strip())
     if day is None or (parts := parsedate_tz(f"{day[1]} 00:00")) is None:
         return ""
-    return f"{day[1][-4:]}-{parts[1]:02}-{parts[2]:02}T{hour:02}{clock['rest']}{offset}"
+    year = day[1][-4:] if day[1][-4:].isdigit() else parts[0]  # it would take the year 0001 for 2001
+    return f"{year}-{parts[1]:02}-{parts[2]:02}T{hour:02}{clock['rest']}{offset}"
 
 
 def _ns_of_parts(found: re.Match[str], zone: Zone | None) -> int:

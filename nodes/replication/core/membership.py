@@ -436,6 +436,7 @@ class Membership:
             if peer.address != replica.own and self._is_reachable(peer) and (self._reaches_this(peer) or not gives_up)
         ]
         able = [peer for peer in reachable if peer.state and peer.state.can_serve]
+        not_understood = [one for one in self._of_other_versions() if not self._is_reachable(replica.peer(one))]
         everything = dict(replica.vector)
         for peer in reachable:
             merge(everything, peer.vector.items())
@@ -443,9 +444,7 @@ class Membership:
             not replica.able
             or (self._registry and self._registry.standing is Standing.STARTING)
             or any(peer.state.ready for peer in able if peer.state)  # they are in sync, and the registry will list them
-            or not all(
-                self._is_reachable(replica.peer(one)) for one in self._of_other_versions()
-            )  # its state is unknown
+            or not_understood
             or not all(peer.complete for peer in reachable)
             or not covers(replica.vector, everything)
         ):

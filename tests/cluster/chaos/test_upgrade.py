@@ -65,7 +65,7 @@ def test_a_cluster_is_upgraded_and_taken_back_without_a_failed_request(tmp_path)
             assert (503, True) == (refused.status, "earlier version" in refused.document["message"])
             mixed.switch("facade")
             with Client(second.address) as reader:
-                assert first.writes[0].text in [one["msg"] for one in reader.page_since("", {})["messages"]]
+                assert reader.page_since("", {"contains": first.writes[0].text, "wait": "9"})["messages"]
             mixed.switch("facade", *reversed(ORDER[:-1]))
         second.read(http)
         differing = convergence.differing(mixed, set(second.reads[-1].texts))

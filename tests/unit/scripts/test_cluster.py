@@ -149,7 +149,7 @@ def test_a_wipe_needs_a_yes(config, down):
     refused = run(config, "wipe", "1", answer="n\n")
     assert (1, True) == (refused.exit_code, journal.exists())
     assert "Remove every message of logging node 1 in " in refused.output
-    assert "Remove every message of this cluster on this machine?" in run(config, "wipe", answer="n\n").output
+    assert "Remove every message of this cluster in " in run(config, "wipe", answer="n\n").output
 
     assert "removed 1 file" in run(config, "wipe", "1", answer="y\n").output
     assert not journal.exists()
