@@ -20,6 +20,9 @@ from tests.support.selection.requirements import MissingRequirements
 # Tests whose processes count for coverage. Measuring takes a third of their CPU time, and others show nothing new.
 MEASURED = (
     "tests/unit/",
+    "tests/cluster/interface/test_python.py",
+    "tests/cluster/log/test_erasure.py",
+    "tests/cluster/log/test_positions.py",
     "tests/cluster/test_demo.py",
     "tests/cluster/test_launcher.py",
     "tests/cluster/test_workers.py",
@@ -149,6 +152,13 @@ def embedded_cluster(tmp_path_factory):
     running = shared.get("embedded", tmp_path_factory)
     yield running
     restore(running)
+
+
+@pytest.fixture(scope="module")
+def module_cluster(tmp_path_factory):
+    """A cluster on the embedded engine for one file of tests, so that it counts for coverage if that is in MEASURED."""
+    with running_cluster(tmp_path_factory.mktemp("module"), engine="embedded") as running:
+        yield running
 
 
 @pytest.fixture

@@ -38,7 +38,7 @@ class Twin:
         self.is_connected = True
         self.uuid = "1"
 
-    async def put(self, entries):
+    async def put(self, entries, erased=()):
         """See RecentMessages."""
         self.in_flight += 1
         self.most_in_flight = max(self.most_in_flight, self.in_flight)
@@ -46,6 +46,7 @@ class Twin:
         self.in_flight -= 1
         if self.fails:
             raise StoreError("broken")
+        self.puts = [{key: text for key, text in one.items() if key not in erased} for one in self.puts]
         self.puts.append(map_items(entries))
 
     async def size(self):
@@ -243,3 +244,28 @@ def test_errors_of_abandoned_calls_are_logged_as_debug_lines(logged, caplog):
 
     assert [("debug", "gone")] == [(line["log_level"], line["reason"]) for line in logged]
     assert "a defect" in caplog.text
+
+
+async def test_an_erased_message_is_removed_and_not_put_again(logged):
+    """Also if the map fails at first."""
+    twin, erased, (secret, kept) = Twin(), set(), new_entries("secret", "kept")
+    projection = Projection(twin, repair_bytes=PUT_BYTES, erased=erased)
+
+    async def texts():
+        return list(twin.texts().values())
+
+    async def has_warned():
+        return any("erased" in line["event"] for line in logged)
+
+    async with asyncio.TaskGroup() as group:
+        tasks = [group.create_task(work) for work in (projection.run(), projection.remove_erased(3_600))]
+        await projection.send([secret], ids.now_ms())
+        twin.fails = True
+        erased.add(secret.id)
+        await becomes(True, has_warned)
+        twin.fails = False
+        await becomes([], texts)
+        projection.send([secret, kept], ids.now_ms())
+        await becomes(["kept"], texts)
+        for task in tasks:
+            task.cancel()
