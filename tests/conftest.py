@@ -10,6 +10,7 @@ import greenlet
 import hypothesis
 import pytest
 import structlog
+from coverage import Coverage
 
 from common.rpc.client import SingleTransport
 from scripts.prepare import prepare
@@ -57,6 +58,12 @@ def pytest_xdist_make_scheduler(config, log):
 def pytest_testnodedown(node):
     """Take from a process of pytest-xdist what it left out: each of them collects all tests."""
     missing.left_out.update(getattr(node, "workeroutput", {}).get("missing", {}) if not missing.left_out else {})
+
+
+def pytest_sessionfinish():
+    """Save the coverage of this process now: pytest-xdist kills a process that takes over 10 s to exit."""
+    if measuring := Coverage.current():
+        measuring.save()
 
 
 def pytest_terminal_summary(terminalreporter):
