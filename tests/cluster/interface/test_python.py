@@ -64,8 +64,9 @@ def test_any_number_of_messages_is_sent_and_read(client):
 def test_nothing_is_lost_or_stored_twice_while_the_facade_is_away(embedded_cluster, client):
     """Posts wait for its return, and a follower goes on."""
     host, followed = uuid.uuid4().hex, []
+    begin = client.send("before")  # the thread may connect after the first message
     follower = threading.Thread(
-        target=lambda: followed.extend(itertools.islice(client.follow(host=host), 100)), daemon=True
+        target=lambda: followed.extend(itertools.islice(client.follow(after=begin, host=host), 100)), daemon=True
     )
     follower.start()
 

@@ -125,11 +125,11 @@ def test_the_error_of_a_batch_is_raised_to_all_its_clients(text, error):
 
 def test_a_message_that_no_batch_takes_in_time_is_certainly_not_stored():
     """One that was sent may be stored."""
-    node = Node(deadline_s=0.02)
+    node = Node(deadline_s=2.0)
     sent = node.post(*"ab")  # each deadline is that of the real clock
     node.post(*"cd")
     waiting = node.post("e")
-    node.scheduler.sleep(0.05)
+    node.scheduler.sleep(2.2)
     node.turn()
 
     assert isinstance(sent[0].exception(), OutcomeUnknownError)
