@@ -39,6 +39,7 @@ from common.protocol.messages import (
     failure,
 )
 from common.protocol.replication import ERASURE_WIRE, Digest, ListEntries, Verify
+from common.protocol.versions import for_sender
 from common.rpc.server import IN_FLIGHT
 from common.telemetry import logs, tracing
 from common.telemetry.request_context import RequestContext
@@ -207,7 +208,7 @@ class LoggingNode:
         finally:
             self._serving -= is_client
         self._served += is_client and not isinstance(request, Tail)  # a follower repeats Tail
-        return reply
+        return for_sender(request, reply)
 
     def _refusal(self) -> Failure | None:
         """The refusal of a client's request, if this node is not in sync or has too many of them."""

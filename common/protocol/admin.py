@@ -4,10 +4,10 @@ from functools import cache
 from typing import Annotated, Any, NamedTuple
 
 import psutil
-from msgspec import Meta
+from msgspec import UNSET, Meta
 
 from common import VERSION
-from common.protocol.messages import LookupResult, Name, Reason, State, WireMessage
+from common.protocol.messages import LookupResult, Name, Reason, State, Wire, WireMessage, WireReply
 
 Count = Annotated[int, Meta(ge=0)]
 Since = Annotated[int, Meta(ge=0)]  # milliseconds since 1970, 0 for never
@@ -15,6 +15,8 @@ Since = Annotated[int, Meta(ge=0)]  # milliseconds since 1970, 0 for never
 
 class Inspect(WireMessage, frozen=True, kw_only=True):
     """Asks any server for its status. Answered by Report within a fraction of a second; slower details are left out."""
+
+    wire: Wire = UNSET
 
 
 class ListLeases(WireMessage, frozen=True, kw_only=True):
@@ -29,7 +31,7 @@ class HazelcastMember(NamedTuple):
     partitions: Count
 
 
-class Report(WireMessage, frozen=True, kw_only=True):
+class Report(WireReply, frozen=True, kw_only=True):
     """The status of a server; only logging nodes set the fields from `served` on.
 
     Attributes:
@@ -117,7 +119,7 @@ class LeaseInfo(NamedTuple):
     renewed_s: Annotated[float, Meta(ge=-1)]
 
 
-class Leases(WireMessage, frozen=True, kw_only=True):
+class Leases(WireReply, frozen=True, kw_only=True):
     """All addresses of a registry, up to 1,000, and the Hazelcast members in its configuration."""
 
     leases: Annotated[tuple[LeaseInfo, ...], Meta(max_length=1_000)]

@@ -117,6 +117,11 @@ SCANNED_BYTES = 65_536
 Decoded = TypeVar("Decoded", Request, Reply)
 FRAME_FIELDS = ("v", "context")  # fields that every frame may have; see WireMessage
 
+ADDED_DEFAULTS = {
+    kind: {field.name: field.default for field in msgspec.structs.fields(kind) if field.name in kind.ADDED}
+    for kind in (*get_args(Request), *get_args(Reply))
+}
+
 _REQUEST_TYPES, _REPLY_TYPES = (
     {kind.__struct_config__.tag: kind for kind in get_args(kinds)} for kinds in (Request, Reply)
 )
@@ -129,7 +134,11 @@ _encoder = msgspec.msgpack.Encoder()
 
 def encode(message: Request | Reply, context: RequestContext | None = None) -> bytes:
     """The frame of a message; `context` is the request context of a request."""
-    return _encoder.encode(replace(message, v=OLDEST_WIRE, context=context or UNSET))
+    framed = replace(message, v=OLDEST_WIRE, context=context or UNSET)
+    for name in message.ADDED:
+        if getattr(message, name) == ADDED_DEFAULTS[type(message)][name]:
+            force_setattr(framed, name, UNSET)
+    return _encoder.encode(framed)
 
 
 def decode_request(frame: bytes) -> tuple[Request, RequestContext | None]:
@@ -168,8 +177,7 @@ def _unpack(frame: bytes) -> object:
             frame,
             ext_hook=_no_extension,
             max_array_len=VECTOR_ENTRIES,
-            max_map_len=32,  # more fields than any message has
-            max_bin_len=0,
+            max_map_len=VECTOR_ENTRIES,
             max_ext_len=0,
         )
     except (ValueError, TypeError, RecursionError, msgpack.exceptions.UnpackException) as error:

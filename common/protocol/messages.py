@@ -7,7 +7,7 @@ involve two fields or the length of a text in bytes, and raises InvalidMessageEr
 """
 
 import enum
-from typing import Annotated, NamedTuple
+from typing import Annotated, ClassVar, NamedTuple
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
@@ -26,7 +26,7 @@ from common.protocol.search import NO_SEARCH, FieldName, Search, Wanted
 from common.telemetry.request_context import RequestContext
 
 OLDEST_WIRE = 4  # the lowest version of the protocol that this process runs beside; it stands in each frame
-WIRE = 5  # the highest one that it speaks
+WIRE = 6  # the highest one that it speaks
 
 RENEWAL_S = 1.0  # interval between two renewals
 LEASE_S = 3.0  # three renewals: one may be late, and a dead process is listed no longer than this
@@ -39,7 +39,7 @@ REQUEST_BYTES = 1_048_576  # limit on one frame to a server; fits a batch of PAG
 REPLY_BYTES = 4_194_304  # limit on one frame to a client: PAGE_BYTES, one more message, 128 bytes for each message
 
 Name = Annotated[str, Meta(min_length=1, max_length=64)]
-# In a renewal, the highest version that its sender speaks; in the answer, the lowest of all. Version 4 leaves it out.
+# In a request, the highest version that its sender speaks; in a reply, the lowest of all. Version 4 leaves it out.
 Wire = Annotated[int, Meta(ge=OLDEST_WIRE)] | UnsetType
 Milliseconds = Annotated[float, Meta(ge=0)]  # the time that a node took for a request
 REASON_CHARACTERS = 1_000  # two sentences with a path and an address; `failure` cuts longer ones
@@ -47,17 +47,24 @@ Reason = Annotated[str, Meta(max_length=REASON_CHARACTERS)]
 
 
 class WireMessage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, tag_field="type", tag=str.lower):
-    """The base of all messages.
+    """The base of all messages. A request with an unknown field is refused, because the field may be a condition.
 
     Attributes:
+        ADDED: the fields that wire version 5 does not have; see `common.protocol.versions`.
         v: the protocol version; 0 outside of a frame.
         context: the context of the client request that caused this one; unset outside of a frame.
 
-    Only `common.protocol.codec` sets both.
+    Only `common.protocol.codec` sets `v` and `context`.
     """
+
+    ADDED: ClassVar[tuple[str, ...]] = ()
 
     v: int = 0
     context: RequestContext | UnsetType | None = UNSET
+
+
+class WireReply(WireMessage, frozen=True, kw_only=True, forbid_unknown_fields=False):
+    """The base of all replies. Unknown fields are ignored, so that a later version can add information."""
 
 
 class Ping(WireMessage, frozen=True, kw_only=True):
@@ -150,6 +157,7 @@ class ReadSince(WireMessage, frozen=True, kw_only=True):
     search: Search = NO_SEARCH
     session: Vector = ()
     each: bool = False
+    wire: Wire = UNSET
 
 
 class Tail(WireMessage, frozen=True, kw_only=True):
@@ -188,21 +196,21 @@ class Describe(WireMessage, frozen=True, kw_only=True):
     """Asks the messages node for a sentence about the log. Answered by Description."""
 
 
-class LookupResult(WireMessage, frozen=True, kw_only=True):
+class LookupResult(WireReply, frozen=True, kw_only=True):
     """The values under `name` at the registry: the addresses of a service, or a setting."""
 
     name: Name
     values: Annotated[tuple[str, ...], Meta(max_length=1_000)]
 
 
-class LeaseGranted(WireMessage, frozen=True, kw_only=True):
+class LeaseGranted(WireReply, frozen=True, kw_only=True):
     """Confirms a lease: lookups return the address for `seconds` from now, and longer if the lease is renewed."""
 
     seconds: Annotated[float, Meta(ge=0)]
     wire: Wire = UNSET
 
 
-class Appended(WireMessage, frozen=True, kw_only=True):
+class Appended(WireReply, frozen=True, kw_only=True):
     """Confirms that the messages are stored, except conflicts.
 
     Attributes:
@@ -224,7 +232,7 @@ class Appended(WireMessage, frozen=True, kw_only=True):
     vector: Vector = ()
 
 
-class Erased(WireMessage, frozen=True, kw_only=True):
+class Erased(WireReply, frozen=True, kw_only=True):
     """Confirms that a message is erased, now or earlier, unless it is not `known`; other fields as in Appended."""
 
     known: bool
@@ -232,7 +240,7 @@ class Erased(WireMessage, frozen=True, kw_only=True):
     vector: Vector = ()
 
 
-class Page(WireMessage, frozen=True, kw_only=True):
+class Page(WireReply, frozen=True, kw_only=True):
     """Messages in the requested order.
 
     Attributes:
@@ -250,7 +258,7 @@ class Page(WireMessage, frozen=True, kw_only=True):
     vector: Vector = ()
 
 
-class Arrived(WireMessage, frozen=True, kw_only=True):
+class Arrived(WireReply, frozen=True, kw_only=True):
     """Messages that a position lacks.
 
     Attributes:
@@ -259,7 +267,10 @@ class Arrived(WireMessage, frozen=True, kw_only=True):
         next: the position after all of them.
         more: the node has further records already.
         node, took_ms, vector: as in Page.
+        truncated: retention has removed records that the position had not read.
     """
+
+    ADDED = ("truncated",)
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     positions: Annotated[tuple[PositionText, ...], Meta(max_length=PAGE_MESSAGES)]
@@ -268,9 +279,10 @@ class Arrived(WireMessage, frozen=True, kw_only=True):
     node: Name
     took_ms: Milliseconds = 0.0
     vector: Vector = ()
+    truncated: bool = False
 
 
-class Tailed(WireMessage, frozen=True, kw_only=True):
+class Tailed(WireReply, frozen=True, kw_only=True):
     """New messages of a journal, in the order in which it stored them.
 
     Attributes:
@@ -296,7 +308,7 @@ class StepCount(NamedTuple):
     values: Annotated[tuple[tuple[Wanted, int], ...], Meta(max_length=COUNTED_VALUES)] = ()
 
 
-class Counted(WireMessage, frozen=True, kw_only=True):
+class Counted(WireReply, frozen=True, kw_only=True):
     """The steps that have messages, in the order of time; `next` as in Page. A step may go on in the next answer."""
 
     steps: Annotated[tuple[StepCount, ...], Meta(max_length=PAGE_MESSAGES)]
@@ -304,7 +316,7 @@ class Counted(WireMessage, frozen=True, kw_only=True):
     node: Name
 
 
-class Description(WireMessage, frozen=True, kw_only=True):
+class Description(WireReply, frozen=True, kw_only=True):
     """What the messages node says about the log."""
 
     text: Text
@@ -320,7 +332,7 @@ class State(enum.StrEnum):
     LEAVING = "leaving"  # it is stopping, and finishes the requests that it has accepted
 
 
-class Status(WireMessage, frozen=True, kw_only=True):
+class Status(WireReply, frozen=True, kw_only=True):
     """The kind of server at an address, its state, and the number of Hazelcast members that it sees."""
 
     service: Name
@@ -341,7 +353,7 @@ class Code(enum.StrEnum):
     FAILED = "failed"  # an error while the request was handled; it may have been carried out
 
 
-class Failure(WireMessage, frozen=True, kw_only=True):
+class Failure(WireReply, frozen=True, kw_only=True):
     """The reply of a server that refused a request or failed."""
 
     code: Code

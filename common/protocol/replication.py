@@ -17,7 +17,7 @@ from common.protocol.content import (
     Text,
     Vector,
 )
-from common.protocol.messages import PAGE_MESSAGES, Name, Wire, WireMessage
+from common.protocol.messages import PAGE_MESSAGES, Name, Wire, WireMessage, WireReply
 
 MEMBERS = 100  # limit on the replicas in an in-sync set
 # The term of a record which says that the message with its id is erased. Version 4 of the protocol refuses such a
@@ -148,7 +148,7 @@ class Heartbeat(WireMessage, frozen=True, kw_only=True):
     whole: bool = False
 
 
-class ReplicaState(WireMessage, frozen=True, kw_only=True):
+class ReplicaState(WireReply, frozen=True, kw_only=True):
     """The state of a logging node, in answer to Join or Heartbeat; fields as there.
 
     `ready` is true while it serves clients.
@@ -188,7 +188,7 @@ class Replicate(WireMessage, frozen=True, kw_only=True):
     watermark: Sequence
 
 
-class Replicated(WireMessage, frozen=True, kw_only=True):
+class Replicated(WireReply, frozen=True, kw_only=True):
     """Confirms that the records of `origin` up to `upto` are on the disk of `node`.
 
     `in_sync` is the receiver's in-sync set if its term is above the term of the request, or equal and the sender is not
@@ -265,7 +265,7 @@ class Standing(enum.StrEnum):
     OUTSIDE = "outside"  # not a member: it was fenced, or has not joined
 
 
-class Renewed(WireMessage, frozen=True, kw_only=True):
+class Renewed(WireReply, frozen=True, kw_only=True):
     """The registry's answer to a logging node.
 
     Attributes:
@@ -300,7 +300,7 @@ class HourDigest(NamedTuple):
     digest: int
 
 
-class Digested(WireMessage, frozen=True, kw_only=True):
+class Digested(WireReply, frozen=True, kw_only=True):
     """The digests of the first PAGE_MESSAGES hours in which a journal has any message."""
 
     hours: Annotated[tuple[HourDigest, ...], Meta(max_length=PAGE_MESSAGES)]
@@ -319,7 +319,7 @@ class Verify(WireMessage, frozen=True, kw_only=True):
     until: MessageId
 
 
-class Verified(WireMessage, frozen=True, kw_only=True):
+class Verified(WireReply, frozen=True, kw_only=True):
     """The number of messages in a journal after its repair, the sum of their checksums, and the number it lacked."""
 
     node: Name

@@ -52,6 +52,7 @@ from common.protocol.messages import (
     WireMessage,
 )
 from common.protocol.search import NO_SEARCH, Search
+from common.protocol.versions import negotiate
 from common.registry_client import ANSWER_S, LookupOutcome, RegistryLookup
 from common.rpc.client import Transport, ask
 from common.telemetry.metrics import Timing
@@ -479,7 +480,7 @@ class Client:
     def _try(self, address: str, request: Request, expect: type[ReplyType], timeout_s: float) -> ReplyType:
         """Make one attempt, and tell the failure detector whether the address answered; raises PeerError."""
         try:
-            reply = ask(self.transport, address, request, expect, timeout_s=timeout_s)
+            reply = negotiate(request, lambda sent: ask(self.transport, address, sent, expect, timeout_s=timeout_s))
         except (UnreachableError, TimedOutError, DisconnectedError):
             if self.detector.suspect(address):
                 log.warning("address is suspected", node=address)

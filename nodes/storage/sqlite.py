@@ -70,6 +70,8 @@ class SqliteJournal:
         name: a UUID of this journal; a copy that another node opens gets a new one.
         broken: set when the content cannot be trusted any more.
         why: the reason for `broken`, "" before.
+        on_removed: called after a commit, in the thread that committed, with the ids of the messages that left the log
+            by erasure, retention, or the loss of their key. It may name ids that were never stored here.
 
     Raises:
         FatalError: the file cannot be opened, is not a journal, is damaged, belongs to another cluster or has another
@@ -101,6 +103,7 @@ class SqliteJournal:
         self._check = Check()
         self.broken = asyncio.Event()
         self.why = ""
+        self.on_removed: Callable[[Collection[str]], object] = lambda _ids: None
         try:
             with contextlib.ExitStack() as stack:
                 self._open(stack, cluster_name)
@@ -264,6 +267,14 @@ class SqliteJournal:
             lambda one: tables.search(one, wanted, *bounds, ends_s=ends_s, newest_first=newest_first),
         )
 
+    async def get(self, message_ids: Collection[str]) -> list[Message]:
+        """The messages in the log that have one of up to PAGE_MESSAGES ids, in id order."""
+        return await self._run(self._reader, partial(tables.get, message_ids=list(message_ids)))
+
+    async def newest_bound(self, count: int) -> str:
+        """The id of the message just below the newest `count` ones; "" if the log has no more than those."""
+        return await self._run(self._scanner, partial(tables.newest_bound, count=count))
+
     async def since(self, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> feed.FeedPage:
         """The first messages that a position lacks, in the order of their arrival.
 
@@ -370,6 +381,8 @@ class SqliteJournal:
         """Run a transaction, then update the cache; the number of messages that were inserted or removed."""
         change = self._transact(connection, work)
         self._contents.apply(change)
+        if change.removed:
+            self.on_removed(change.removed)
         return change.messages
 
     def _transact(self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], T]) -> T:

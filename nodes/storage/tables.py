@@ -137,6 +137,7 @@ class Change(NamedTuple):
     superseded: str = ""
     in_sync: InSyncSet | None = None
     erased: frozenset[str] = frozenset()
+    removed: Sequence[str] = ()
 
 
 @dataclass(slots=True)
@@ -239,7 +240,13 @@ def store(
     messages, last_arrival = _insert(connection, cache, new)
     connection.executemany(_ALIAS_OF_OWNER, [(number, record.sequence, record.key) for number, record in yielding])
     return Change(
-        messages, versions, last_arrival, superseded=max(superseded, default=""), in_sync=in_sync, erased=erased
+        messages,
+        versions,
+        last_arrival,
+        superseded=max(superseded, default=""),
+        in_sync=in_sync,
+        erased=erased,
+        removed=[*erased, *superseded],
     )
 
 
@@ -412,7 +419,7 @@ def expire(connection: sqlite3.Connection, until: str, above_bytes: int = 0) -> 
     _count(connection, old, -1)
     connection.execute("DELETE FROM hours WHERE messages = 0")
     set_meta(connection, {"floor": floor})
-    return Change(len(old), floor=floor)
+    return Change(len(old), floor=floor, removed=[message_id for message_id, _ in old])
 
 
 def is_short(ranges: Sequence[Range]) -> bool:
@@ -439,6 +446,18 @@ def read(connection: sqlite3.Connection, after: str, before: str, limit: int, *,
     rows = connection.execute(f"{_READ} id > ? AND id < ? ORDER BY id {order} LIMIT ?", (after, before, limit))
     found, _, full = _page(rows)
     return Matches(found, found[-1].id if full or len(found) == limit else None)
+
+
+def get(connection: sqlite3.Connection, message_ids: Sequence[str]) -> list[Message]:
+    """The stored messages with these ids, in id order."""
+    rows = connection.execute(f"{_READ} id IN ({', '.join('?' * len(message_ids))}) ORDER BY id", message_ids)
+    return [checked(Message._make(row[:-2]), row[-2]) for row in rows]
+
+
+def newest_bound(connection: sqlite3.Connection, count: int) -> str:
+    """The id of the message just below the newest `count` ones, or ""."""
+    row = connection.execute("SELECT id FROM messages ORDER BY id DESC LIMIT 1 OFFSET ?", (count,)).fetchone()
+    return str(row[0]) if row else ""
 
 
 def arrivals(connection: sqlite3.Connection, after: int, upto: int) -> tuple[list[Message], int]:

@@ -234,7 +234,7 @@ def test_msgpack_of_something_else_raises_one_error(value):
         (msgpack.packb({"v": 4, "type": "append", "entries": [], "ttl": 1}), "ttl"),
         (msgpack.packb({"v": 4, "type": "append", "entries": [], "key": "k"}), "unknown field `key`"),
         (msgpack.packb({"v": 4, "type": "read", "after": "", "limit": 0}), "limit"),
-        (msgpack.packb({"v": 4, "type": "append", "entries": [[ID, b"\xff"]]}), "bin"),
+        (msgpack.packb({"v": 4, "type": "append", "entries": [[ID, b"\xff"]]}), "got `bytes`"),
         (msgpack.packb({"v": 4, "type": msgpack.ExtType(5, b"")}), "extension type 5"),
         (b"\x81" * 2_000, "not msgpack"),
         (b"\x82\xa1v\x04\xa4type" + b"\x91" * 1_000 + b"\x90", "list is no type of message"),
