@@ -1,6 +1,8 @@
 """Tests of the structure: who may import whom."""
 
 import ast
+import shutil
+import subprocess
 import sys
 from collections import Counter, defaultdict
 
@@ -96,8 +98,7 @@ def test_what_decides_has_neither_io_nor_clock_nor_chance():
 
 
 def test_the_top_level_is_what_was_agreed():
-    """Nothing but the agreed folders and files lies at the root of the project."""
-    listed = {path.name for path in ROOT.iterdir() if not path.name.startswith(".")} - {"data", "build"}
+    """The agreed folders and files exist, and git tracks no others. Without git, any other file counts as untracked."""
     agreed = {
         *PACKAGES,
         "tests",
@@ -110,4 +111,11 @@ def test_the_top_level_is_what_was_agreed():
         "CHANGELOG.md",
     }
 
-    assert set() == {name for name in listed if not name.endswith(".egg-info")} - agreed
+    tracked = set()
+    if (ROOT / ".git").exists() and shutil.which("git"):
+        command = ["git", "--git-dir", ".git", "ls-files", "-z"]  # works in another user's checkout, too
+        paths = subprocess.check_output(command, cwd=ROOT, text=True).split("\0")
+        tracked = {path.partition("/")[0] for path in paths if path and not path.startswith(".")}
+
+    assert agreed <= {path.name for path in ROOT.iterdir()}
+    assert tracked <= agreed

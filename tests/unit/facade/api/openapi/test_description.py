@@ -1,12 +1,22 @@
 """Tests of facade.api.openapi: the OpenAPI document is valid and complete."""
 
 import json
+import os
 import subprocess
 import sys
 
 import pytest
 
 from facade.api import openapi
+
+# If rfc3987_syntax is installed (the SBOM tool brings it), importing jsonschema compiles 39 grammars for a format that
+# the document does not use. Under coverage that takes 10 s of CPU time, and over a minute on a busy machine.
+VALIDATE = """
+import json, sys
+sys.modules["rfc3987_syntax"] = None
+from openapi_spec_validator import OpenAPIV31SpecValidator
+OpenAPIV31SpecValidator(json.load(sys.stdin)).validate()
+"""
 
 
 @pytest.fixture(scope="module")
@@ -17,9 +27,8 @@ def document():
 
 def test_the_document_is_valid_openapi(document):
     """It is valid OpenAPI 3.1."""
-    command = [sys.executable, "-m", "openapi_spec_validator", "--schema", "3.1", "-"]  # importing it takes seconds
-    ended = subprocess.run(command, input=json.dumps(document), capture_output=True, text=True, timeout=60, check=False)
-    assert (0, "stdin: OK\n") == (ended.returncode, ended.stdout), ended.stdout + ended.stderr
+    environ = {name: value for name, value in os.environ.items() if not name.startswith("COVERAGE_")}
+    subprocess.run([sys.executable, "-c", VALIDATE], input=json.dumps(document).encode(), env=environ, check=True)
     assert "3.1.0" == document["openapi"]
 
 
