@@ -22,7 +22,7 @@ from common.protocol.messages import (
     Register,
 )
 from common.protocol.replication import Identity, InSyncSet, RegistryRequest, Renew, Renewed, Standing
-from common.rpc.client import Network
+from common.rpc.client import AsyncTransport
 
 log = structlog.get_logger()
 
@@ -103,7 +103,7 @@ class Registration:
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        transport: Network,
+        transport: AsyncTransport,
         registries: Sequence[str],
         *,
         name: str,
@@ -141,7 +141,7 @@ class Registration:
             log.debug("registry does not answer", registry=registry, reason=error.reason)
 
 
-async def _call(network: Network, registry: str, request: Request, timeout_s: float) -> Reply:
+async def _call(network: AsyncTransport, registry: str, request: Request, timeout_s: float) -> Reply:
     """Ask a registry. A renewal tells the wire version of this process, unless the registry is too old to take that."""
     if isinstance(request, Register | Renew):
         reply = await network.call(registry, structs.replace(request, wire=WIRE), timeout_s=timeout_s)
@@ -165,7 +165,7 @@ class InSyncRegistries:
 
     def __init__(
         self,
-        transport: Network,
+        transport: AsyncTransport,
         addresses: Sequence[str],
         renewal: Callable[[InSyncSet], Renew],
         answer_s: float,

@@ -1,46 +1,37 @@
-"""The client of our protocol: a Pipeline for each address, for event loops, for greenlets and for scripts."""
+"""The transports of our protocol: pooled REQ sockets for facades and tools, pipelined DEALER sockets for nodes."""
 
 import asyncio
 import contextlib
-import struct
-import time
+import weakref
+from abc import ABC, abstractmethod
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
-from typing import Protocol, TypeVar
-
-import zmq
-from zmq.utils.monitor import recv_monitor_message
+from typing import Any, Generic, Protocol, TypeVar
 
 from common import hostport
-from common.errors import (
-    DisconnectedError,
-    FailedError,
-    InvalidMessageError,
-    PeerError,
-    RefusedError,
-    TimedOutError,
-    UnreachableError,
-)
+from common.errors import DisconnectedError, FailedError, InvalidMessageError, PeerError, RefusedError, UnreachableError
 from common.keyring import Keyring
 from common.protocol import codec, messages
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import Code, Failure
-from common.rpc import sockets
-from common.rpc.sockets import DOWN, UP, endpoint, key_of_server, limited, new_context, prepare_client, readable
+from common.rpc.blocking import BlockingPool
+from common.rpc.channel import (  # noqa: F401 (the constants stay importable from here)
+    CONNECT_WAIT_S,
+    IN_FLIGHT,
+    RECONNECT_MAX_MS,
+    RECONNECT_MS,
+    REPLACE_S,
+    Dialer,
+)
+from common.rpc.pipeline import Pipeline, Watcher
+from common.rpc.pool import RequestPool, lane_of
+from common.rpc.resolver import SYSTEM_RESOLVER, Resolver
+from common.rpc.sockets import new_context
 from common.telemetry import request_context, tracing
 
-IN_FLIGHT = 64  # default limit on the unanswered requests of one connection
-RECONNECT_MS, RECONNECT_MAX_MS = 20, 200  # a restarted server is reached within 0.2 s; at most 50 attempts a second
-CONNECT_WAIT_S = 0.25  # longest wait of a request for the first connection; on a LAN it takes less than 5 ms
-REPLACE_S = (
-    0.5  # a socket is replaced when libzmq has announced no other attempt to connect for once or twice this time
-)
 PROBE_S = 0.5  # timeout for a host to accept or refuse a connection
 
-_NUMBER = struct.Struct(">I")
-
 ReplyType = TypeVar("ReplyType", bound=messages.WireMessage)
-Watcher = Callable[[str, bool], None]
+LinkType = TypeVar("LinkType", Pipeline, RequestPool)
 
 
 class Transport(Protocol):
@@ -55,11 +46,15 @@ class Transport(Protocol):
         """
 
 
-class Network(Protocol):
-    """What a logging node needs of the network; the simulator in tests/simulation has one, too."""
+class AsyncTransport(Protocol):
+    """A Transport for coroutines."""
 
     async def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
         """See Transport.call."""
+
+
+class Network(AsyncTransport, Protocol):
+    """What a logging node needs of the network; the simulator in tests/simulation has one, too."""
 
     def watch(self, address: str, watcher: Watcher) -> None:
         """Connect to an address, and call `watcher` whenever the connection is established or lost."""
@@ -108,13 +103,14 @@ def expected(address: str, reply: Reply, expect: type[ReplyType]) -> ReplyType:
     raise FailedError(address, reason) if reply.code is Code.FAILED else RefusedError(address, reason, reply.code)
 
 
-class PipelinedTransport:
-    """The network of facades and nodes: one Pipeline for each address. It must be used in one event loop only.
+class LoopTransport(ABC, Generic[LinkType]):
+    """A transport that keeps one link (a pool or a pipeline) to each address. It must be used in one event loop only.
 
     Args:
         keyring: the keys of this process and of the servers; None: neither encryption nor authentication.
         loop: the event loop of the process; None: the running asyncio loop.
         in_flight: limit on the unanswered requests to one address.
+        resolver: resolves host names.
     """
 
     def __init__(
@@ -123,31 +119,85 @@ class PipelinedTransport:
         loop: asyncio.AbstractEventLoop | None = None,
         *,
         in_flight: int = IN_FLIGHT,
+        resolver: Resolver = SYSTEM_RESOLVER,
     ) -> None:
-        self._keyring = keyring
-        self._in_flight = in_flight
         self._loop = loop or asyncio.get_running_loop()
-        self._context = new_context()
-        self._pipelines: dict[str, Pipeline] = {}
-        self._watchers: dict[str, Watcher] = {}
+        self._dialer = Dialer(new_context(), keyring, resolver, in_flight)
+        self._links: dict[str, LinkType] = {}
 
     async def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
         """See Transport.call."""
         return decoded(address, await self.send_when_connected(address, request, timeout_s=timeout_s))
 
+    @abstractmethod
     def send_when_connected(self, address: str, request: Request, *, timeout_s: float) -> "asyncio.Future[bytes]":
-        """Send a request with the current request context; unlike `send`, wait for the first connection.
+        """Send a request with the current request context, after waiting for the first connection if necessary.
 
         Returns the frame of the reply as a future.
 
         Raises:
             UnreachableError: nothing was sent.
         """
-        return self._pipeline_to(address).send(codec.encode(request, request_context.current()), timeout_s)
+
+    def abandon(self, address: str) -> None:
+        """Fail the unanswered requests to an address that is no longer listed; they may have been carried out."""
+        if address in self._links:
+            self._links[address].fail(DisconnectedError(address, "it is no longer listed"))
+
+    def close(self) -> None:
+        """Close all sockets."""
+        for link in self._links.values():
+            link.close()
+        self._links.clear()
+        self._dialer.context.term()
+
+    def _link_to(self, address: str) -> LinkType:
+        """The link to an address; a new one if the last one is given up, or the server has a new key."""
+        key, link = self._dialer.key_of(address), self._links.get(address)
+        if link and (link.given_up or link.server_key != key):
+            self._links.pop(address).close()
+            link = None
+        if link is None:
+            link = self._links[address] = self._new_link(address)
+        return link
+
+    @abstractmethod
+    def _new_link(self, address: str) -> LinkType: ...
+
+
+class PooledTransport(LoopTransport[RequestPool]):
+    """The transport of facades, export and import: a bounded pool of REQ sockets for each address."""
+
+    def send_when_connected(self, address: str, request: Request, *, timeout_s: float) -> "asyncio.Future[bytes]":
+        """Send a request on the next free socket; requests may overtake each other."""
+        frame = codec.encode(request, request_context.current())
+        return self._link_to(address).send(frame, timeout_s, lane_of(request))
+
+    def _new_link(self, address: str) -> RequestPool:
+        return RequestPool(self._loop, self._dialer, address)
+
+
+class PipelinedTransport(LoopTransport[Pipeline]):
+    """The Network of nodes: one DEALER socket for each address."""
+
+    def __init__(
+        self,
+        keyring: Keyring | None = None,
+        loop: asyncio.AbstractEventLoop | None = None,
+        *,
+        in_flight: int = IN_FLIGHT,
+        resolver: Resolver = SYSTEM_RESOLVER,
+    ) -> None:
+        super().__init__(keyring, loop, in_flight=in_flight, resolver=resolver)
+        self._watchers: dict[str, Watcher] = {}
+
+    def send_when_connected(self, address: str, request: Request, *, timeout_s: float) -> "asyncio.Future[bytes]":
+        """Send a request behind all earlier ones to this address."""
+        return self._link_to(address).send(codec.encode(request, request_context.current()), timeout_s)
 
     def send(self, address: str, request: Request, *, timeout_s: float) -> "asyncio.Future[bytes]":
         """See Network.send."""
-        pipeline = self._pipeline_to(address)
+        pipeline = self._link_to(address)
         if not pipeline.up:
             raise UnreachableError(address, "no connection")
         return pipeline.send(codec.encode(request), timeout_s)
@@ -156,13 +206,22 @@ class PipelinedTransport:
         """See Network.watch."""
         self._watchers[address] = watcher
         with contextlib.suppress(PeerError):
-            self._pipeline_to(address)
+            self._link_to(address)
 
     async def refuses(self, address: str) -> bool:
         """See Network.refuses; False also if the host does not answer within PROBE_S."""
+        host, port = hostport.split(address)
+        resolver = self._dialer.resolver
         try:
             async with asyncio.timeout(PROBE_S):
-                _, writer = await asyncio.open_connection(*hostport.split(address))
+                if hostport.is_name(host):
+                    lookup = resolver.refresh(host)
+                    if not resolver.known(host):
+                        await asyncio.wrap_future(lookup)
+                    if not (known := resolver.known(host)):
+                        return False
+                    host = known[0]
+                _, writer = await asyncio.open_connection(host, port)
         except ConnectionRefusedError:
             return True
         except (OSError, TimeoutError):
@@ -170,226 +229,34 @@ class PipelinedTransport:
         writer.close()
         return False
 
-    def abandon(self, address: str) -> None:
-        """Fail the unanswered requests to an address that is no longer listed; they may have been carried out."""
-        if address in self._pipelines:
-            self._pipelines[address].fail(DisconnectedError(address, "it is no longer listed"))
-
-    def close(self) -> None:
-        """Close all sockets."""
-        for pipeline in self._pipelines.values():
-            pipeline.close()
-        self._pipelines.clear()
-        self._context.term()
-
-    def _pipeline_to(self, address: str) -> "Pipeline":
-        """The pipeline to an address; a new one if libzmq has given up the last one, or the server has a new key."""
-        key = key_of_server(self._keyring, address) if self._keyring else None
-        pipeline = self._pipelines.get(address)
-        if pipeline and (pipeline.given_up or pipeline.server_key != key):
-            self._pipelines.pop(address).close()
-            pipeline = None
-        if pipeline is None:
-            pipeline = Pipeline(
-                self._loop,
-                self._context,
-                address,
-                self._keyring,
-                in_flight=self._in_flight,
-                watch=self._watchers.get(address, lambda _address, _up: None),
-                replace=self._replace,
-            )
-            self._pipelines[address] = pipeline
-        return pipeline
+    def _new_link(self, address: str) -> Pipeline:
+        return Pipeline(
+            self._loop,
+            self._dialer.context,
+            address,
+            self._dialer.keyring,
+            in_flight=self._dialer.in_flight,
+            watch=self._watchers.get(address, lambda _address, _up: None),
+            replace=self._replace,
+            resolver=self._dialer.resolver,
+        )
 
     def _replace(self, address: str) -> None:
-        """Connect again to a watched address that libzmq has given up; to others, the next request does."""
-        if address in self._pipelines and address in self._watchers:
+        """Reconnect to a watched address whose pipeline is given up; to others, the next request does."""
+        if address in self._watchers:
             with contextlib.suppress(PeerError):
-                self._pipeline_to(address)
-
-
-class Pipeline:
-    """A DEALER socket to one server, for requests that do not wait for earlier replies.
-
-    Each request carries a number, which the server returns with the reply. It must be created and used in one loop.
-
-    Args:
-        loop, context: the event loop and the ZeroMQ context of the process.
-        address: host:port of the server.
-        keyring: the keys of this process and of the server; None: not encrypted.
-        in_flight: limit on unanswered requests; one more is refused at once.
-        watch: called with (address, True) when the connection is established, with (address, False) when it is lost.
-        replace: called with the address when `given_up` may have become true.
-
-    Attributes:
-        up: True while there is a connection; None until the first attempt to connect has ended.
-
-    Raises:
-        UnreachableError: the address is invalid, or there are too many sockets.
-    """
-
-    def __init__(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        context: "zmq.Context[zmq.Socket[bytes]]",
-        address: str,
-        keyring: Keyring | None = None,
-        *,
-        in_flight: int = IN_FLIGHT,
-        watch: Watcher = lambda _address, _up: None,
-        replace: Callable[[str], None] = lambda _address: None,
-    ) -> None:
-        self._loop = loop
-        self._address = address
-        self._watch = watch
-        self._replace = replace
-        self._in_flight = in_flight
-        self._numbers = 0
-        self._waiting: dict[int, asyncio.Future[bytes]] = {}
-        self._unsent: dict[int, bytes] = {}
-        self._idle_since_s = float("inf")  # since when libzmq is neither connected nor has announced another attempt
-        self.server_key = keyring.key_of(address) if keyring else None
-        self.up: bool | None = None
-        try:
-            with contextlib.ExitStack() as undo:
-                self._socket = limited(context.socket(zmq.DEALER), messages.REPLY_BYTES, queued=in_flight)
-                undo.callback(self._socket.close, linger=0)
-                prepare_client(self._socket, (RECONNECT_MS, RECONNECT_MAX_MS))
-                if keyring and self.server_key:
-                    sockets.encrypt_client(self._socket, keyring, self.server_key)
-                self._monitor = self._socket.get_monitor_socket(UP | DOWN)
-                undo.callback(self._monitor.close, linger=0)
-                undo.callback(self._socket.disable_monitor)
-                self._socket.connect(endpoint(self._socket, address))
-                undo.pop_all()
-        except zmq.ZMQError as error:
-            raise UnreachableError(address, f"no connection can be made: {error.strerror}") from error
-        self._descriptors = [int(socket.getsockopt(zmq.FD)) for socket in (self._socket, self._monitor)]
-        self._receive_scheduled = False
-        for descriptor, read in zip(self._descriptors, (self._receive, self._take_events), strict=True):
-            self._loop.add_reader(descriptor, read)
-        self._loop.call_soon(self._take_events)
-
-    def send(self, frame: bytes, timeout_s: float) -> "asyncio.Future[bytes]":
-        """Send a frame, at once or when the first connection is established, and return the reply as a future.
-
-        Frames are sent in the order of the calls. The future raises UnreachableError if the frame was not sent, and
-        DisconnectedError or TimedOutError if it was.
-
-        Raises:
-            UnreachableError: there is no connection, or too many requests are unanswered; nothing was sent.
-        """
-        if self.up is False:
-            raise UnreachableError(self._address, "no connection")
-        if len(self._waiting) >= self._in_flight:
-            raise UnreachableError(self._address, f"{self._in_flight} requests are unanswered")
-        self._numbers = (self._numbers + 1) % 2**32
-        number = self._numbers
-        if self.up:
-            self._transmit(number, frame)
-        else:
-            self._unsent[number] = frame
-            self._loop.call_later(min(CONNECT_WAIT_S, timeout_s), self._fail_unsent, number)
-        self._waiting[number] = reply = self._loop.create_future()
-        timed_out = TimedOutError(self._address, f"no reply in {timeout_s:.3g} s")
-        timer = self._loop.call_later(timeout_s, self._fail, number, timed_out)
-
-        def forget(_reply: "asyncio.Future[bytes]") -> None:
-            timer.cancel()
-            self._waiting.pop(number, None)
-            self._unsent.pop(number, None)
-
-        reply.add_done_callback(forget)
-        return reply
-
-    @property
-    def given_up(self) -> bool:
-        """True if libzmq will not connect again, as after a refused handshake or bytes that are not ZeroMQ's."""
-        return time.monotonic() - self._idle_since_s > REPLACE_S
-
-    def fail(self, error: PeerError) -> None:
-        """Fail all requests: those that were sent with `error`, the others with UnreachableError."""
-        for number in list(self._unsent):
-            self._fail_unsent(number)
-        for number in list(self._waiting):
-            self._fail(number, error)
-
-    def close(self) -> None:
-        """Close the socket; unanswered requests fail with DisconnectedError."""
-        self.fail(DisconnectedError(self._address, "the connection was closed"))
-        for descriptor in self._descriptors:
-            self._loop.remove_reader(descriptor)
-        self._socket.disable_monitor()
-        self._monitor.close(linger=0)
-        self._socket.close(linger=0)
-
-    def _transmit(self, number: int, frame: bytes) -> None:
-        try:
-            self._socket.send_multipart([_NUMBER.pack(number), b"", frame], zmq.NOBLOCK)
-        except zmq.ZMQError as error:
-            raise UnreachableError(self._address, "no connection accepts a request") from error
-        finally:
-            if not self._receive_scheduled:  # the descriptor is edge-triggered, and a send may clear its edge
-                self._receive_scheduled = True
-                self._loop.call_soon(self._receive)
-
-    def _fail_unsent(self, number: int) -> None:
-        """Fail a request that still waits for the first connection."""
-        if self._unsent.pop(number, None) is not None:
-            self._fail(number, UnreachableError(self._address, "no connection"))
-
-    def _fail(self, number: int, error: PeerError) -> None:
-        reply = self._waiting.get(number)
-        if reply and not reply.done():
-            reply.set_exception(error)
-
-    def _receive(self) -> None:
-        """Receive the replies that have arrived, and complete their futures."""
-        self._receive_scheduled = False
-        while not self._socket.closed and readable(self._socket):
-            frames = self._socket.recv_multipart(zmq.NOBLOCK)
-            if len(frames) == 3 and len(frames[0]) == _NUMBER.size:  # noqa: PLR2004 (number, delimiter, frame)
-                reply = self._waiting.get(_NUMBER.unpack(frames[0])[0])
-                if reply and not reply.done():
-                    reply.set_result(frames[2])
-
-    def _take_events(self) -> None:
-        """Read the monitor events; receive replies first, because they arrived before the connection was lost."""
-        self._receive()
-        while not self._monitor.closed and readable(self._monitor):
-            event = recv_monitor_message(self._monitor)["event"]
-            self._idle_since_s = float("inf")
-            if event not in (UP, zmq.EVENT_CONNECT_RETRIED):  # as a rule, the next event announces another attempt
-                self._idle_since_s = time.monotonic()
-                self._loop.call_later(2 * REPLACE_S, self._replace, self._address)
-            was_up, self.up = self.up, event == UP
-            if self.up:
-                self._transmit_unsent()
-            else:
-                self.fail(DisconnectedError(self._address, "the connection broke before the reply"))
-            if self.up or was_up is not False:
-                self._watch(self._address, self.up)
-
-    def _transmit_unsent(self) -> None:
-        """Send the requests that waited for the first connection."""
-        for number, frame in tuple(self._unsent.items()):
-            try:
-                self._transmit(number, frame)
-            except UnreachableError as error:
-                self._fail(number, error)
-        self._unsent.clear()
+                self._link_to(address)
 
 
 class WaitingTransport:
-    """A blocking Transport on top of a PipelinedTransport, for callers such as greenlets.
+    """A blocking Transport on top of a LoopTransport, for callers such as greenlets.
 
     Args:
         pipelines: sends the requests.
         wait: returns the result of a future or raises its error, while the loop continues with other work.
     """
 
-    def __init__(self, pipelines: PipelinedTransport, wait: "Callable[[asyncio.Future[bytes]], bytes]") -> None:
+    def __init__(self, pipelines: LoopTransport[Any], wait: "Callable[[asyncio.Future[bytes]], bytes]") -> None:
         self._pipelines = pipelines
         self._wait = wait
 
@@ -399,34 +266,29 @@ class WaitingTransport:
 
 
 class SingleTransport:
-    """The blocking Transport of scripts: each request has a connection of its own. Threads may share it.
+    """The blocking Transport of tools: a bounded pool of REQ sockets for each address. Threads may share it.
 
     Args:
         keyring: the keys of this process and of the servers; None: neither encryption nor authentication.
+        resolver: resolves host names.
     """
 
-    def __init__(self, keyring: Keyring | None = None) -> None:
-        self._keyring = keyring
-        self._context = new_context()
+    def __init__(self, keyring: Keyring | None = None, *, resolver: Resolver = SYSTEM_RESOLVER) -> None:
+        self._dialer = Dialer(new_context(), keyring, resolver)
+        self._pools: dict[str, BlockingPool] = {}
+        self._close_pools = weakref.finalize(self, _close_all, self._pools)  # also if `close` is never called
 
     def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
         """See Transport.call."""
-        if self._keyring:
-            key_of_server(self._keyring, address)
-        frame = codec.encode(request, request_context.current())
-
-        async def exchange() -> bytes:
-            pipeline = Pipeline(asyncio.get_running_loop(), self._context, address, self._keyring)
-            with contextlib.closing(pipeline):
-                return await pipeline.send(frame, timeout_s)
-
-        try:
-            asyncio.get_running_loop()
-        except RuntimeError:
-            return decoded(address, asyncio.run(exchange()))
-        with ThreadPoolExecutor(1) as thread:  # a thread has one loop at a time; notebooks and Playwright have theirs
-            return decoded(address, thread.submit(asyncio.run, exchange()).result())
+        pool = self._pools.get(address) or self._pools.setdefault(address, BlockingPool(self._dialer, address))
+        return decoded(address, pool.call(codec.encode(request, request_context.current()), timeout_s))
 
     def close(self) -> None:
-        """Release what libzmq keeps; only allowed when no thread uses this any more."""
-        self._context.term()
+        """Close all sockets; only allowed when no thread uses the transport any more."""
+        self._close_pools()
+        self._dialer.context.term()
+
+
+def _close_all(pools: dict[str, BlockingPool]) -> None:
+    for pool in list(pools.values()):
+        pool.close()

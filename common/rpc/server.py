@@ -26,7 +26,7 @@ from common.telemetry.request_context import RequestContext
 log = structlog.get_logger()
 
 Handler = Callable[[Request], Awaitable[Reply]]
-CONNECTIONS = 4_096  # open connections of a server; each facade and node has one, a script one for each thread
+CONNECTIONS = 4_096  # open connections of a server; a node has one, a facade up to 48, a tool up to 16
 IN_FLIGHT = 1_024  # concurrent requests of a server; a logging node keeps a quarter of it for replication
 DRAIN_S = 5.0  # time to finish the requests in flight when a server stops
 DRAIN_PAUSE_S = 0.01  # interval between two checks whether all requests are answered
@@ -211,7 +211,7 @@ class Server:
             if self._stopping or not readable(self._socket):  # takes a third of the time of a failed receive
                 return
             if self._keyring is None:
-                frames, caller = self._socket.recv_multipart(zmq.NOBLOCK), None
+                frames, caller = sockets.receive_frames(self._socket), None
             else:
                 parts = self._socket.recv_multipart(zmq.NOBLOCK, copy=False)
                 frames = [frame.bytes for frame in parts]
@@ -281,7 +281,7 @@ class Server:
     def _send(self, envelope: list[bytes], reply: Reply) -> None:
         """Send a reply, without waiting; drop it if the peer does not receive: its request times out then."""
         try:
-            self._socket.send_multipart([*envelope, codec.encode(reply)], zmq.NOBLOCK)
+            sockets.send_frames(self._socket, [*envelope, codec.encode(reply)])
         except zmq.ZMQError as error:
             log.warning("reply dropped", reason=error.strerror)
         self._schedule_receive()

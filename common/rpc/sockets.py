@@ -1,6 +1,8 @@
 """Options, keys and monitor events that all ZeroMQ sockets of our processes share."""
 
+import itertools
 import logging
+from collections.abc import Sequence
 from types import SimpleNamespace
 
 import structlog
@@ -12,11 +14,13 @@ from common.keyring import Keyring
 
 log = structlog.get_logger()
 
-_POLLIN = int(zmq.POLLIN)  # a plain int, because `&` with the enum is slower than getsockopt
+# Plain ints: arithmetic on pyzmq's enums is slower than the calls that take them.
+_POLLIN, _NOBLOCK, _MORE = int(zmq.POLLIN), int(zmq.NOBLOCK), int(zmq.NOBLOCK | zmq.SNDMORE)
+_monitor_numbers = itertools.count()
 HANDSHAKE_MS = 1_000  # a peer that does not finish the handshake is disconnected after once or twice this time
 HEARTBEAT_MS = 1_000  # detects a lost host on an idle connection ...
 HEARTBEAT_TIMEOUT_MS = 3_000  # ... after three missed heartbeats
-PEER_IN_FLIGHT = 64  # unanswered requests of one connection; a facade sends one in each iteration of its loop
+PEER_IN_FLIGHT = 64  # unanswered requests of one connection
 # Timeout of one attempt to connect. The system's own timeout after a lost packet is seconds long, which would delay the
 # recovery from a network split.
 CONNECT_MS = 500
@@ -53,6 +57,9 @@ def limited(socket: "zmq.Socket[bytes]", frame_bytes: int, *, queued: int = PEER
     socket.setsockopt(zmq.SNDHWM, 2 * queued + 1)
     socket.setsockopt(zmq.RCVHWM, queued)
     socket.setsockopt(zmq.HANDSHAKE_IVL, HANDSHAKE_MS)
+    # Without a ZAP domain, libzmq takes any other protocol for ZMTP 1.0, which has neither handshake nor heartbeats,
+    # and keeps the connection forever. With one, it accepts ZMTP 3 only, even if there is no authenticator.
+    socket.setsockopt_string(zmq.ZAP_DOMAIN, _DOMAIN)
     socket.setsockopt(zmq.HEARTBEAT_IVL, HEARTBEAT_MS)
     socket.setsockopt(zmq.HEARTBEAT_TIMEOUT, HEARTBEAT_TIMEOUT_MS)
     socket.setsockopt(zmq.TCP_KEEPALIVE, 1)
@@ -69,6 +76,26 @@ def endpoint(socket: "zmq.Socket[bytes]", address: str) -> str:
 def readable(socket: "zmq.Socket[bytes]") -> bool:
     """True if a message can be received now."""
     return bool(int(socket.getsockopt(zmq.EVENTS)) & _POLLIN)
+
+
+def send_frames(socket: "zmq.Socket[bytes]", frames: Sequence[bytes]) -> None:
+    """Send a message without waiting, faster than `send_multipart`; raises zmq.ZMQError."""
+    for frame in frames[:-1]:
+        socket.send(frame, _MORE)
+    socket.send(frames[-1], _NOBLOCK)
+
+
+def receive_frames(socket: "zmq.Socket[bytes]") -> list[bytes]:
+    """Receive a message without waiting, faster than `recv_multipart`; raises zmq.Again if there is none."""
+    frames = [socket.recv(_NOBLOCK, copy=False)]
+    while frames[-1].more:
+        frames.append(socket.recv(_NOBLOCK, copy=False))
+    return [frame.bytes for frame in frames]
+
+
+def monitor_of(socket: "zmq.Socket[bytes]", events: int) -> "zmq.Socket[bytes]":
+    """A monitor with a unique name; pyzmq would derive the name from a descriptor, and those are reused."""
+    return socket.get_monitor_socket(events, f"inproc://monitor-{next(_monitor_numbers)}")
 
 
 def key_pair() -> tuple[str, str]:

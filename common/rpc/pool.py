@@ -1,0 +1,230 @@
+"""A bounded pool of REQ sockets to one server, for an event loop. A socket carries one request at a time."""
+
+import asyncio
+import enum
+import time
+from collections import deque
+from dataclasses import dataclass, field
+
+import zmq
+
+from common.errors import DisconnectedError, PeerError, TimedOutError, UnreachableError
+from common.protocol.codec import Request
+from common.protocol.messages import Count, Read, ReadSince
+from common.rpc.channel import BROKEN, CONNECT_WAIT_S, Channel, Dialer
+
+LANE_SOCKETS = 16  # sockets that each of the three lanes may occupy; a socket takes four descriptors
+IDLE_S = 2.0  # a spare socket is closed after once or twice this time without use, because its heartbeats cost CPU
+GROW_PAUSE_S = 0.1  # no socket is added for this time after one has failed: the server may be at its limit
+
+
+class Lane(enum.IntEnum):
+    """A class of requests with its own share of a pool, so that slow requests cannot starve quick ones."""
+
+    CONTROL = 0  # posts, lookups, pings and everything else
+    READ = 1
+    SCAN = 2
+
+
+def lane_of(request: Request) -> Lane:
+    """The lane in which a request travels."""
+    if isinstance(request, (Read, ReadSince)):
+        return Lane.SCAN if request.search else Lane.READ
+    return Lane.SCAN if isinstance(request, Count) else Lane.CONTROL
+
+
+@dataclass(slots=True, eq=False)
+class _PooledCall:
+    frame: bytes
+    lane: Lane
+    reply: "asyncio.Future[bytes]"
+    timer: asyncio.TimerHandle = field(init=False)
+    channel: Channel | None = None  # None while the call is queued
+
+
+class RequestPool:
+    """The REQ sockets to one server. The pool grows while requests are queued, and shrinks when it is idle.
+
+    While the server is down, one socket keeps reconnecting, and requests fail at once.
+
+    Args:
+        loop, dialer: the event loop and the connection settings of the transport.
+        address: host:port of the server.
+
+    Raises:
+        UnreachableError: see ClientSocket.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, dialer: Dialer, address: str) -> None:
+        self._loop = loop
+        self._dialer = dialer
+        self._address = address
+        self._channels: list[Channel] = []  # idle, busy and connecting; empty only after `close`
+        self._idle: dict[Channel, float] = {}  # with the time of the last use, the most recent one last
+        self._busy: dict[Channel, _PooledCall] = {}
+        self._queues = [deque[_PooledCall]() for _ in Lane]
+        self._room = [LANE_SOCKETS for _ in Lane]  # how many more sockets each lane may occupy
+        self._calls = 0
+        self._grow_pause: asyncio.TimerHandle | None = None
+        self._shrinking: asyncio.TimerHandle | None = None
+        self.server_key = dialer.key_of(address)
+        self._open()
+
+    @property
+    def given_up(self) -> bool:
+        """True if the pool must be replaced; see Channel.given_up."""
+        return self._channels[0].given_up
+
+    def send(self, frame: bytes, timeout_s: float, lane: Lane) -> "asyncio.Future[bytes]":
+        """Send a frame as soon as a socket is free, and return the reply as a future.
+
+        The timeout includes the wait for a socket. The future raises UnreachableError if the frame was not sent, and
+        DisconnectedError or TimedOutError if it was.
+
+        Raises:
+            UnreachableError: there is no connection, or too many requests are unanswered; nothing was sent.
+        """
+        if self._channels[0].up is False:
+            raise self._channels[0].unreachable
+        if self._calls >= self._dialer.in_flight:
+            raise UnreachableError(self._address, f"{self._calls} requests are unanswered")
+        call = _PooledCall(frame, lane, self._loop.create_future())
+        call.timer = self._loop.call_later(timeout_s, self._time_out, call, timeout_s)
+        self._calls += 1
+        self._queues[lane].append(call)
+        if not self._connected:
+            self._loop.call_later(CONNECT_WAIT_S, self._fail_if_unconnected, call)
+        self._dispatch()
+        return call.reply
+
+    def fail(self, error: PeerError) -> None:
+        """Fail all requests: those that were sent with `error`, the others with UnreachableError."""
+        self._fail_queued()
+        for call in list(self._busy.values()):
+            self._finish(call, error)
+
+    def close(self) -> None:
+        """Close all sockets; unanswered requests fail with DisconnectedError."""
+        self.fail(DisconnectedError(self._address, "the connection was closed"))
+        for timer in filter(None, (self._grow_pause, self._shrinking)):
+            timer.cancel()
+        for channel in list(self._channels):
+            self._discard(channel)
+
+    # Requests
+
+    def _dispatch(self) -> None:
+        """Send queued requests on idle sockets, and open sockets for the rest. They take whichever is ready first."""
+        missing = 0
+        for lane, queue in enumerate(self._queues):
+            while queue and self._idle and self._room[lane]:
+                self._transmit(queue[0])
+            if queue:
+                missing += min(len(queue), self._room[lane])
+        if missing and self._connected and not self._grow_pause:
+            self._grow(len(self._busy) + missing)
+
+    def _transmit(self, call: _PooledCall) -> None:
+        if call.reply.cancelled():
+            self._finish(call, b"")
+            return
+        self._queues[call.lane].popleft()
+        self._room[call.lane] -= 1
+        call.channel, _ = self._idle.popitem()
+        self._busy[call.channel] = call
+        try:
+            call.channel.send(call.frame)
+        except UnreachableError as error:
+            self._finish(call, error)
+
+    def _finish(self, call: _PooledCall, outcome: bytes | PeerError) -> None:
+        """Complete a call, and release its socket or its place in the queue."""
+        call.timer.cancel()
+        self._calls -= 1
+        if call.channel:
+            del self._busy[call.channel]
+            self._idle[call.channel] = time.monotonic()
+            self._room[call.lane] += 1
+        else:
+            self._queues[call.lane].remove(call)
+        if call.reply.cancelled():
+            return
+        if isinstance(outcome, bytes):
+            call.reply.set_result(outcome)
+        else:
+            call.reply.set_exception(outcome)
+
+    def _on_reply(self, channel: Channel, frames: list[bytes]) -> None:
+        if call := self._busy.get(channel):  # else its request has timed out
+            self._finish(call, frames[0])
+            self._dispatch()
+
+    def _time_out(self, call: _PooledCall, timeout_s: float) -> None:
+        if call.channel:
+            self._finish(call, TimedOutError(self._address, f"no reply in {timeout_s:.3g} s"))
+            self._dispatch()
+        else:
+            self._finish(call, UnreachableError(self._address, f"no connection was available in {timeout_s:.3g} s"))
+
+    def _fail_if_unconnected(self, call: _PooledCall) -> None:
+        if not call.reply.done() and not self._connected:
+            self._finish(call, self._channels[0].unreachable)
+
+    def _fail_queued(self) -> None:
+        for queue in self._queues:
+            while queue:
+                self._finish(queue[0], self._channels[0].unreachable)
+
+    # Sockets
+
+    @property
+    def _connected(self) -> bool:
+        return bool(self._idle or self._busy)
+
+    def _open(self) -> None:
+        channel = Channel(
+            self._loop, self._dialer, zmq.REQ, self._address, on_reply=self._on_reply, on_change=self._on_change
+        )
+        self._channels.append(channel)
+
+    def _on_change(self, channel: Channel) -> None:
+        if channel.up:
+            self._idle[channel] = time.monotonic()
+        else:
+            if call := self._busy.get(channel):
+                self._finish(call, DisconnectedError(self._address, BROKEN))
+            self._idle.pop(channel, None)
+            if self._connected:
+                self._discard(channel)
+                self._pause_growth()
+            else:  # the server is down
+                for other in set(self._channels) - {channel}:
+                    self._discard(other)
+                self._fail_queued()
+        self._dispatch()
+
+    def _grow(self, size: int) -> None:
+        try:
+            while len(self._channels) < size:
+                self._open()
+        except UnreachableError:  # out of descriptors: the requests share the existing sockets
+            self._pause_growth()
+        self._shrinking = self._shrinking or self._loop.call_later(IDLE_S, self._shrink)
+
+    def _pause_growth(self) -> None:
+        def resume() -> None:
+            self._grow_pause = None
+            self._dispatch()
+
+        self._grow_pause = self._grow_pause or self._loop.call_later(GROW_PAUSE_S, resume)
+
+    def _shrink(self) -> None:
+        for channel, used_s in list(self._idle.items())[:-1]:
+            if time.monotonic() - used_s >= IDLE_S:
+                self._discard(channel)
+        self._shrinking = self._loop.call_later(IDLE_S, self._shrink) if len(self._channels) > 1 else None
+
+    def _discard(self, channel: Channel) -> None:
+        self._channels.remove(channel)
+        self._idle.pop(channel, None)
+        channel.close()
