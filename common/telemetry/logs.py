@@ -1,14 +1,16 @@
 """The configuration of logging: readable lines on a terminal, one JSON object per line everywhere else."""
 
+import atexit
 import contextlib
 import json
 import logging
 import os
 import select
+import socket
 import stat
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TextIO
 
 import msgspec
@@ -71,13 +73,13 @@ def in_one_write() -> contextlib.AbstractContextManager[None]:
 class _LineWriter:
     """Writes whole lines. A line that cannot be written (full disk, closed or full pipe) is dropped without an error.
 
-    A pipe that nobody reads never blocks the process: the next line that finds room says how many were dropped.
+    An unread pipe, socket or terminal never blocks the process. Once there is room, a line says how many were dropped.
     """
 
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream.buffer
         self._dropped = 0
-        self._pipe = _poll_of(stream)
+        self._write_now = _non_blocking_write(stream)
         self._lock = threading.Lock()
         self._buffer: list[bytes] | None = None
 
@@ -104,37 +106,54 @@ class _LineWriter:
 
     def _write(self, whole: bytes) -> None:
         with contextlib.suppress(OSError, ValueError):
-            if self._pipe is None:
+            if self._write_now is None:
                 self._stream.write(whole)
                 self._stream.flush()
             else:
-                self._write_to_pipe(self._pipe, whole)
+                self._write_or_drop(self._write_now, whole)
 
-    def _write_to_pipe(self, pipe: select.poll, whole: bytes) -> None:
-        """Write as much as the pipe takes at once. A poll promises room for PIPE_BUF bytes."""
-        if self._dropped and pipe.poll(0):
+    def _write_or_drop(self, write_now: Callable[[bytes], int], whole: bytes) -> None:
+        """Write as much as the stream takes at once, and count the lines of the rest."""
+        if self._dropped:
             note = {"event": "log lines dropped, nobody reads the pipe", "level": "warning", "lines": self._dropped}
-            os.write(self._stream.fileno(), b"\n" + _encoder.encode(note) + b"\n")  # ends a line that was cut
-            self._dropped = 0
-        for begin in range(0, len(whole), select.PIPE_BUF):
-            if not pipe.poll(0):
-                self._dropped += whole.count(b"\n", begin)
+            if _write_some(write_now, b"\n" + _encoder.encode(note) + b"\n"):  # the first byte ends a truncated line
+                self._dropped += whole.count(b"\n")
                 return
-            os.write(self._stream.fileno(), whole[begin : begin + select.PIPE_BUF])
+        self._dropped = _write_some(write_now, whole).count(b"\n")
 
     debug = info = warning = error = critical = exception = msg
 
 
-def _poll_of(stream: TextIO) -> "select.poll | None":
-    """A poll for room in a pipe; None for files and terminals, and for streams of tests."""
+def _write_some(write_now: Callable[[bytes], int], data: bytes) -> bytes:
+    """Write until the stream is full, and return the rest."""
+    done = 0
+    with contextlib.suppress(BlockingIOError):
+        while done < len(data) and (written := write_now(data[done : done + select.PIPE_BUF])):
+            done += written
+    return data[done:]
+
+
+def _non_blocking_write(stream: TextIO) -> Callable[[bytes], int] | None:
+    """A write of up to PIPE_BUF bytes that does not wait for a reader; None for streams without one, such as files.
+
+    O_NONBLOCK is not set on the stream itself, because other processes share its flags.
+    """
     try:
-        if not stat.S_ISFIFO(os.fstat(stream.fileno()).st_mode):
-            return None
+        descriptor = stream.fileno()
+        mode = os.fstat(descriptor).st_mode
     except (OSError, ValueError):
         return None
-    poll = select.poll()
-    poll.register(stream.fileno(), select.POLLOUT)
-    return poll
+    if stat.S_ISSOCK(mode):  # as under systemd
+        duplicate = socket.socket(fileno=os.dup(descriptor))
+        atexit.register(duplicate.close)
+        return lambda data: duplicate.send(data, socket.MSG_DONTWAIT)
+    if not stat.S_ISFIFO(mode) and not os.isatty(descriptor):
+        return None
+    with contextlib.suppress(OSError):  # without a descriptor of its own, the poll has to do
+        descriptor = os.open(f"/proc/self/fd/{descriptor}", os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY)
+    room = select.poll()
+    room.register(descriptor, select.POLLOUT)
+    return lambda data: os.write(descriptor, data) if room.poll(0) else 0
 
 
 # The writer of this process; None before `configure`. Standard error belongs to the process, and so does its writer.
