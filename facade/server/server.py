@@ -43,6 +43,7 @@ class HttpServer:
     Attributes:
         connections: those that are open.
         accepting: False once the server stops.
+        crowded: the limit on connections was exceeded since the last check, which then closes idle ones.
         queue: the connections whose requests wait.
         refused: the number of requests that were refused because too many waited.
         received: the buffer into which all connections read, because each takes its bytes out at once. It bounds the
@@ -66,6 +67,7 @@ class HttpServer:
         self.application = application
         self.connections: set[Connection] = set()
         self.accepting = True
+        self.crowded = False
         self.queue: deque[Connection] = deque()
         self.refused = 0
         self.received = memoryview(bytearray(16_384))
@@ -73,9 +75,9 @@ class HttpServer:
         self._free = requests
         self._limits = limits
         self._connecting: set[asyncio.Task[None]] = set()
+        self._next_check: asyncio.TimerHandle | None = None
         listening.setblocking(False)
         scheduler.loop.add_reader(listening, self._accept)
-        self._check()
 
     # Connections
 
@@ -84,6 +86,7 @@ class HttpServer:
 
         A server that stops accepts the others, too, because their requests may have been sent.
         """
+        self._schedule_check()
         while self._has_room() or not self.accepting:
             try:
                 accepted, _ = self._listening.accept()
@@ -107,12 +110,9 @@ class HttpServer:
     def opened(self, connection: Connection) -> bool:
         """Note a new connection; True if it exceeds the limit."""
         self.connections.add(connection)
-        return self.crowded
-
-    @property
-    def crowded(self) -> bool:
-        """True if there are more connections than the limit; then those without a request are soon closed."""
-        return len(self.connections) > self._limits.connections
+        over_limit = len(self.connections) > self._limits.connections
+        self.crowded |= over_limit
+        return over_limit
 
     def closed(self, connection: Connection) -> None:
         """Note that a connection is closed."""
@@ -122,11 +122,17 @@ class HttpServer:
         """True if responses that nobody reads take much memory; then each of their requests keeps its place."""
         return sum(connection.unsent for connection in self.connections if connection.unread) > UNREAD_BYTES
 
+    def _schedule_check(self) -> None:
+        self._next_check = self._next_check or self.scheduler.loop.call_later(CHECK_S, self._check)
+
     def _check(self) -> None:
         """Close the connections of clients that are too slow, and accept others in their places."""
-        self.scheduler.loop.call_later(CHECK_S, self._check)
+        self._next_check = None
+        if self.connections or self._connecting:  # a server without clients sleeps
+            self._schedule_check()
         for connection in tuple(self.connections):
             connection.check()
+        self.crowded = len(self.connections) > self._limits.connections
         if self.accepting and self._has_room():
             self.scheduler.loop.add_reader(self._listening, self._accept)
 

@@ -131,7 +131,7 @@ def test_idle_connections_make_room_while_there_are_too_many():
             with socket.create_connection(split(running.address), timeout=10.0) as client:
                 return get(client)
 
-        eventually(lambda: answer() == b"hello", timeout_s=5.0)
+        eventually(lambda: answer() == b"hello")
 
 
 def test_an_untested_version_of_waitress_is_refused():
