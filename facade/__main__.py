@@ -14,26 +14,14 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 
 from common import config, hostport, keyring, process
 from common.config import config_option
-from common.registry_client import Registration
-from common.rpc.client import PipelinedTransport, WaitingTransport
 from facade import workers as worker_processes
-from facade.api.documents import client_limits, facade_documents
-from facade.api.messages import MessageMaker
-from facade.api.page.files import page_documents
-from facade.api.responses import StreamSemaphore
-from facade.app import create_app
-from facade.auth.access import Access, Origins
+from facade.assembly import Assembly
 from facade.auth.tokens import Tokens
-from facade.client.client import LATE_S, PROBE_INTERVAL_S, Client, RetryPolicy
-from facade.client.subscriptions import Subscriptions
 from facade.scheduler import Scheduler
 from facade.server.server import HttpServer
-from facade.status.collector import INTERVAL_S, StatusCollector
-from facade.status.metrics import FacadeMetrics
 
 log = structlog.get_logger()
 
-IN_FLIGHT = 512  # requests to one address; a node accepts 768 from all clients (nodes.service.CLIENT_REQUESTS)
 SENDING_S = 2.0  # added to the deadline of a request when the facade stops: time to send its response
 
 
@@ -77,60 +65,18 @@ def _serve(
     stop = scheduler.event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop.set())  # uvloop's own handlers miss a signal before the loop runs
-    policy = RetryPolicy(settings.facade.attempt_timeout_s, settings.facade.deadline_s)
-    pipelines = PipelinedTransport(keys, scheduler.loop, in_flight=IN_FLIGHT)
-    client = Client(
-        scheduler,
-        WaitingTransport(pipelines, scheduler.wait),
-        settings.registry.addresses,
-        policy,
-        reset_after_s=settings.storage.assemble_s,
-        abandon=pipelines.abandon,
-    )
-    subscriptions = Subscriptions(client, max_store_ms=int(2_000 * policy.deadline_s))
-    streams = StreamSemaphore(settings.facade.streams)
-    collector = StatusCollector(client, own=own, warnings=warnings)
-    metrics = FacadeMetrics(collector)
-    documents = facade_documents(client, collector, client_limits(settings), draining=stop.is_set)
-    app = create_app(
-        client,
-        subscriptions,
-        streams,
-        documents | page_documents(),
-        metrics=metrics,
-        access=Access(tokens, settings.limits.client_rate),
-        origins=_origins(settings, own),
-        maker=MessageMaker(settings.limits, retention_days=settings.storage.retention_days),
-    )
+    facade = Assembly(scheduler, settings, stop, own=own, tokens=tokens, keys=keys, warnings=warnings)
     requests = settings.facade.threads + settings.facade.streams
-    serving = HttpServer(scheduler, app, listening, requests=requests, limits=settings.limits)
-    metrics.add(partial(_load, serving, streams))
-    scheduler.repeat(PROBE_INTERVAL_S, client.probe_suspects, stop)
-    scheduler.repeat(LATE_S, client.look_again, stop)
-    scheduler.repeat(INTERVAL_S, collector.status, stop)
-    if hostport.split(own)[0] not in hostport.EVERYWHERE:  # else it has no address to register
-        registration = Registration(scheduler.loop, pipelines, client.registries, name="facade", address=own)
-        registration.renew()
-        stop.then(registration.deregister)
+    serving = HttpServer(scheduler, facade.app, listening, requests=requests, limits=settings.limits)
+    facade.metrics.add(partial(_load, serving))
     # Event streams never end on their own, so `on_stop` ends them.
-    serving.run(stop, drain_s=policy.deadline_s + SENDING_S, on_stop=subscriptions.stop)
+    serving.run(stop, drain_s=settings.facade.deadline_s + SENDING_S, on_stop=facade.subscriptions.stop)
 
 
-def _origins(settings: config.Config, own: str) -> Origins:
-    """Which pages may use this facade. With tokens every host is known, because a page of another site has no token."""
-    host = hostport.split(own)[0]
-    return Origins(
-        None if settings.security.tokens else (host, *settings.facade.hosts),
-        any_address=host in hostport.EVERYWHERE or hostport.is_name(host),
-        allowed=settings.facade.cors_origins,
-    )
-
-
-def _load(serving: HttpServer, streams: StreamSemaphore) -> Iterator[Metric]:
-    """The metrics of the requests that wait, of those that were refused, and of streams."""
+def _load(serving: HttpServer) -> Iterator[Metric]:
+    """The metrics of the requests that are queued or were refused."""
     yield GaugeMetricFamily("threefold_http_queue_length", "Requests that wait for their turn", len(serving.queue))
     yield CounterMetricFamily("threefold_http_refused", "Requests refused because too many waited", serving.refused)
-    yield GaugeMetricFamily("threefold_streams_open", "Open streams", streams.open)
 
 
 if __name__ == "__main__":

@@ -212,7 +212,7 @@ class Parser:
         else:
             self.request_uri = self._url.decode("latin-1")
             self.path = unquote_to_bytes(url.path or b"").decode("latin-1")
-            self.query = _ESCAPED_LETTERS.sub(_in_utf_8, url.query or b"").decode("latin-1")
+            self.query = query_in_utf_8(url.query or b"")
 
     def _take_body(self, piece: bytes) -> int:
         self.on_body(piece)
@@ -297,6 +297,11 @@ class Parser:
     def on_message_complete(self) -> None:
         """Note the end of the request; the end of a body with a Content-Length is counted in `_take_body`."""
         self._ended = True
+
+
+def query_in_utf_8(query: bytes) -> str:
+    """A query string for WSGI, with its percent-escaped letters converted to UTF-8."""
+    return _ESCAPED_LETTERS.sub(_in_utf_8, query).decode("latin-1")
 
 
 def _with_escapes(piece: bytes, *, new: bool) -> bytes:

@@ -3,22 +3,31 @@
 import asyncio
 import contextlib
 import http.client
+import os
 import socket
+import subprocess
+import sys
 import threading
 import urllib.request
 from contextlib import asynccontextmanager, closing, contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 
-from common.errors import PeerError, StoreError
+import psutil
+
+from common.errors import FatalError, PeerError, StoreError
 from common.hostport import split
 from common.protocol.messages import Code, Description, Failure, Lookup, Ping, State, Status
-from common.rpc.client import PipelinedTransport, SingleTransport, WaitingTransport
+from common.rpc.client import PooledTransport, SingleTransport, WaitingTransport
 from common.rpc.server import Server
 from facade import workers
 from facade.scheduler import Scheduler
 from facade.server.parser import DEFAULT
 from facade.server.server import HttpServer
+from scripts.launcher.ping import ask_facade
 from scripts.launcher.ports import free_addresses
+from scripts.launcher.processes import ROOT
+from tests.support.waiting import eventually
 
 READY = Status(service="test", state=State.READY)
 
@@ -68,9 +77,9 @@ def single(ring):
 def piped(ring):
     """The transport of a facade, which keeps its connections, with a scheduler of its own."""
     scheduler = Scheduler()
-    pipelines = PipelinedTransport(ring, scheduler.loop)
-    yield WaitingTransport(pipelines, scheduler.wait)
-    pipelines.close()
+    pools = PooledTransport(ring, scheduler.loop)
+    yield WaitingTransport(pools, scheduler.wait)
+    pools.close()
     scheduler.close()
 
 
@@ -163,6 +172,37 @@ def serving_http(
         scheduler.loop.call_soon_threadsafe(stop.set)
         thread.join()
         scheduler.close()
+
+
+@contextmanager
+def facade_on(server, path, *, stderr=subprocess.DEVNULL, **environ):
+    """The address and the process of a facade with the configuration at `path`, on "built-in" or "waitress"."""
+    (address,) = free_addresses(1)
+    command = {
+        "built-in": [sys.executable, "-m", "facade", "--port", str(split(address)[1])],
+        "waitress": [
+            Path(sys.executable).with_name("waitress-serve"),
+            f"--listen={address}",
+            "--call",
+            "facade.wsgi:create",
+        ],
+    }[server]
+    environ = os.environ | environ | {"THREEFOLD_CONFIG": str(path)}
+
+    def answers():
+        assert process.poll() is None, "the facade has exited"
+        with contextlib.suppress(FatalError):
+            ask_facade(address, "/livez")
+            return True
+
+    with subprocess.Popen(command, cwd=ROOT, env=environ, stderr=stderr) as process:
+        try:
+            eventually(answers)
+            yield address, psutil.Process(process.pid)
+            process.terminate()
+            process.wait(60.0)
+        finally:
+            process.kill()
 
 
 def get(connection):

@@ -1,0 +1,101 @@
+"""Assembles a facade from its configuration, for the built-in server and for WSGI servers."""
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from common import config, hostport, keyring
+from common.registry_client import Registration
+from common.rpc.client import PooledTransport, WaitingTransport
+from facade.api.documents import client_limits, facade_documents
+from facade.api.messages import MessageMaker
+from facade.api.page.files import page_documents
+from facade.api.responses import StreamSemaphore
+from facade.app import create_app
+from facade.auth.access import Access, Origins
+from facade.auth.tokens import Tokens
+from facade.client.client import LATE_S, PROBE_INTERVAL_S, Client, RetryPolicy
+from facade.client.subscriptions import Subscriptions
+from facade.scheduler import Event, Scheduler
+from facade.status.collector import INTERVAL_S, StatusCollector
+from facade.status.metrics import FacadeMetrics
+
+IN_FLIGHT = 512  # requests to one address; a node accepts 768 from all clients (nodes.service.CLIENT_REQUESTS)
+
+
+class Assembly:
+    """The parts of a facade, wired together. Their background work runs on the scheduler until `stop` is set.
+
+    Args:
+        scheduler: runs the requests.
+        settings: the configuration.
+        stop: set when the facade begins to shut down.
+        own: host:port at which it listens; None if a WSGI server decides that.
+        tokens, keys: the credentials of clients and of processes; None: no authentication.
+        warnings: about unprotected interfaces of this facade.
+
+    Attributes:
+        app: the WSGI application, which must be called in a greenlet of the scheduler.
+        metrics: served at `/metrics`.
+        subscriptions: feeds the event streams.
+    """
+
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        settings: config.Config,
+        stop: Event,
+        *,
+        own: str | None,
+        tokens: Tokens | None,
+        keys: keyring.Keyring | None,
+        warnings: Sequence[str],
+    ) -> None:
+        policy = RetryPolicy(settings.facade.attempt_timeout_s, settings.facade.deadline_s)
+        pools = PooledTransport(keys, scheduler.loop, in_flight=IN_FLIGHT)
+        client = Client(
+            scheduler,
+            WaitingTransport(pools, scheduler.wait),
+            settings.registry.addresses,
+            policy,
+            reset_after_s=settings.storage.assemble_s,
+            abandon=pools.abandon,
+        )
+        self.subscriptions = subscriptions = Subscriptions(client, max_store_ms=int(2_000 * policy.deadline_s))
+        streams = StreamSemaphore(settings.facade.streams)
+        collector = StatusCollector(client, own=own or "", warnings=warnings)
+        self.metrics = metrics = FacadeMetrics(collector)
+        documents = facade_documents(client, collector, client_limits(settings), draining=stop.is_set)
+        self.app = create_app(
+            client,
+            subscriptions,
+            streams,
+            documents | page_documents(),
+            metrics=metrics,
+            access=Access(tokens, settings.limits.client_rate),
+            origins=_origins(settings, own),
+            maker=MessageMaker(settings.limits, retention_days=settings.storage.retention_days),
+        )
+        metrics.add(partial(_open_streams, streams))
+        scheduler.repeat(PROBE_INTERVAL_S, client.probe_suspects, stop)
+        scheduler.repeat(LATE_S, client.look_again, stop)
+        scheduler.repeat(INTERVAL_S, collector.status, stop)
+        if own and hostport.split(own)[0] not in hostport.EVERYWHERE:  # else it has no address to register
+            registration = Registration(scheduler.loop, pools, client.registries, name="facade", address=own)
+            registration.renew()
+            stop.then(registration.deregister)
+
+
+def _origins(settings: config.Config, own: str | None) -> Origins:
+    """Which pages may use this facade. With tokens every host is known, because a page of another site has no token."""
+    host = hostport.split(own or settings.facade.address)[0]
+    return Origins(
+        None if settings.security.tokens else (host, *settings.facade.hosts),
+        any_address=own is None or host in hostport.EVERYWHERE or hostport.is_name(host),
+        allowed=settings.facade.cors_origins,
+    )
+
+
+def _open_streams(streams: StreamSemaphore) -> Iterator[Metric]:
+    yield GaugeMetricFamily("threefold_streams_open", "Open streams", streams.open)

@@ -1,0 +1,176 @@
+"""The bridge from the threads of a WSGI server to the facade's event loop, which runs in a thread of its own."""
+
+import atexit
+import io
+import queue
+import threading
+from collections.abc import Callable, Iterable
+from typing import Any, Self
+from wsgiref.types import StartResponse, WSGIEnvironment
+
+from common.config import Limits
+from common.telemetry import request_context
+from facade import problem
+from facade.scheduler import CONNECTION_CLOSED, Scheduler
+from facade.server.parser import Rejection, query_in_utf_8
+
+CHECK_S = 0.5  # while a thread waits for the loop, it checks at this interval that its client is still there
+EXIT_S = 1.0  # for the loop to stop when the process exits
+
+
+class Bridge:
+    """A thread-safe WSGI application that runs each request of another one as a greenlet on the loop.
+
+    Args:
+        scheduler: runs the requests; from now on it belongs to the thread of the bridge.
+        application: the WSGI application of the facade.
+        limits: the limits on URL, headers and body.
+        watch_client: for the environment of a request, returns a function that tells whether its client has left.
+    """
+
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        application: Callable[..., Any],
+        limits: Limits,
+        *,
+        watch_client: Callable[[WSGIEnvironment], Callable[[], bool]],
+    ) -> None:
+        self._scheduler = scheduler
+        self._application = application
+        self._limits = limits
+        self._watch_client = watch_client
+        self._stop = scheduler.event()
+        self._thread = threading.Thread(target=self._stop.wait, name="facade", daemon=True)
+        self._thread.start()
+        atexit.register(self.close)
+
+    def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+        """Answer a request; the calling thread waits meanwhile."""
+        has_left = self._watch_client(environ)
+        body = _read_within(environ, self._limits)  # in this thread, because it may wait for the client
+        if isinstance(body, Rejection):
+            return self._reject(environ, start_response, body)
+        environ = environ | {
+            "wsgi.input": io.BytesIO(body),
+            "CONTENT_LENGTH": str(len(body)),
+            "QUERY_STRING": query_in_utf_8(environ.get("QUERY_STRING", "").encode("latin-1")),
+        }
+        exchange = Exchange(self._scheduler, self._thread, has_left)
+        return exchange.start(self._application, environ, start_response)
+
+    def close(self) -> None:
+        """Stop the loop."""
+        atexit.unregister(self.close)
+        self._scheduler.loop.call_soon_threadsafe(self._stop.set)
+        self._thread.join(EXIT_S)
+
+    def _reject(self, environ: WSGIEnvironment, start_response: StartResponse, rejection: Rejection) -> list[bytes]:
+        source = request_context.from_headers(environ.get("HTTP_X_REQUEST_ID"), environ.get("HTTP_TRACEPARENT"))
+        with request_context.use(source):
+            body = problem.body(rejection.code, rejection.message(self._limits), path=environ.get("PATH_INFO", ""))
+        headers = [*problem.headers(rejection.code), *problem.SECURITY, ("X-Request-ID", source.request_id)]
+        start_response(f"{rejection.code} {rejection.reason}", [*headers, ("Content-Length", str(len(body)))])
+        return [] if environ["REQUEST_METHOD"] == "HEAD" else [body]
+
+
+class Exchange:
+    """One request on its way between a thread of the server and a greenlet, and the iterator of its streamed body.
+
+    The greenlet makes a chunk only when the server asks for it, so the bridge buffers nothing for a slow client.
+    """
+
+    def __init__(self, scheduler: Scheduler, loop_thread: threading.Thread, has_left: Callable[[], bool]) -> None:
+        self._scheduler = scheduler
+        self._loop_thread = loop_thread
+        self._has_left = has_left
+        self._in_loop = scheduler.loop.call_soon_threadsafe
+        self._results: queue.SimpleQueue[Any] = queue.SimpleQueue()  # the head, then chunks, then None; or an error
+        self._wanted, self._client_left = scheduler.event(), scheduler.event()
+        self._closed = False
+
+    # In the thread of the server
+
+    def start(
+        self, application: Callable[..., Any], environ: WSGIEnvironment, start_response: StartResponse
+    ) -> Iterable[bytes]:
+        """Run the application, and return the body: a list, or this object for a stream."""
+        self._in_loop(self._scheduler.begin, self._run, application, environ)
+        try:
+            head, whole_body = self._take()
+            start_response(*head)
+        except BaseException:
+            self.close()
+            raise
+        return self if whole_body is None else list(whole_body)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> bytes:
+        self._in_loop(self._wanted.set)
+        chunk: bytes | None = self._take()
+        if chunk is None:
+            raise StopIteration
+        return chunk
+
+    def close(self) -> None:
+        """End the stream; the server always calls this."""
+        self._closed = True
+        self._in_loop(self._wanted.set)
+
+    def _take(self) -> Any:
+        while self._loop_thread.is_alive():
+            try:
+                result = self._results.get(timeout=CHECK_S)
+            except queue.Empty:
+                if self._has_left():
+                    self._in_loop(self._client_left.set)
+                continue
+            if isinstance(result, Exception):
+                raise result  # the server breaks the connection, so the body does not look complete
+            return result
+        raise RuntimeError("the facade's loop does not run: call facade.wsgi.create() after a fork, without --preload")
+
+    # In the greenlet
+
+    def _run(self, application: Callable[..., Any], environ: WSGIEnvironment) -> None:
+        head: list[Any] = []
+        environ[CONNECTION_CLOSED] = self._client_left
+        try:
+            body = application(environ, lambda status, headers: head.extend((status, headers)))
+            if isinstance(body, list):
+                self._results.put((head, body))
+            else:
+                self._results.put((head, None))
+                self._stream(body)
+        except Exception as error:
+            self._results.put(error)
+
+    def _stream(self, body: Iterable[bytes]) -> None:
+        chunks = iter(body)
+        try:
+            while self._wanted.wait() and not self._closed:
+                self._wanted.clear()
+                self._results.put(next(chunks, None))
+        finally:
+            if hasattr(body, "close"):
+                body.close()
+
+
+def _read_within(environ: WSGIEnvironment, limits: Limits) -> bytes | Rejection:
+    """The body of a request, or its rejection if the request exceeds a limit or is incomplete."""
+    url = environ.get("REQUEST_URI") or f"{environ.get('PATH_INFO', '')}?{environ.get('QUERY_STRING', '')}"
+    headers = (len(name) + len(value) for name, value in environ.items() if name.startswith(("HTTP_", "CONTENT_")))
+    if len(url) + sum(headers) > limits.header_bytes:
+        return Rejection(431)
+    if len(url) > limits.url_bytes:
+        return Rejection(414)
+    length = int(environ.get("CONTENT_LENGTH") or 0)
+    if length > limits.batch_bytes:
+        return Rejection(413)
+    is_chunked = not length and "HTTP_TRANSFER_ENCODING" in environ and environ.get("wsgi.input_terminated")
+    body: bytes = environ["wsgi.input"].read(limits.batch_bytes + 1 if is_chunked else length)
+    if len(body) < length:
+        return Rejection(400, "the body is shorter than its Content-Length")
+    return Rejection(413) if len(body) > limits.batch_bytes else body
