@@ -3,6 +3,7 @@
 import statistics
 import subprocess
 import sys
+import time
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -31,6 +32,8 @@ def with_cpu(parts, run):
 
 def cpu_s(processes):
     """The CPU time that processes have used so far, in seconds."""
+    if sys.platform == "linux":  # the ids of clock_getcpuclockid(3); psutil counts in 10 ms, too coarse for idle CPU
+        return sum(time.clock_gettime(~process.pid << 3 | 2) for process in processes)
     return float(sum(sum(process.cpu_times()[:2]) for process in processes))
 
 
