@@ -281,14 +281,16 @@ class Client:
         self.session.observe(page.vector)
         return page
 
-    def since(self, position: str, limit: int, search: Search, *, each: bool, timing: Timing) -> Arrived:
+    def since(
+        self, position: str, limit: int, search: Search, *, each: bool, timing: Timing, first: str = ""
+    ) -> Arrived:
         """Messages that a position lacks, from any logging node; see ReadSince. Raises ServiceError."""
         try:
             with self._feed_reads.held(self._policy.deadline_s):
                 request = ReadSince(
                     position=position, limit=limit, search=search, session=self.session.vector, each=each
                 )
-                page = self.ask("logging-service", request, Arrived, timing=timing)
+                page = self.ask("logging-service", request, Arrived, timing=timing, first=first)
         except TimeoutError as error:
             raise OverloadError("earlier reads by position still wait for a logging node") from error
         self.session.caught_up()

@@ -19,6 +19,7 @@ from common.protocol.messages import (
     Lookup,
     Ping,
     Read,
+    ReadSince,
     State,
     Tail,
 )
@@ -86,7 +87,7 @@ class MemoryNode:
             case Append():
                 ahead = service.ahead(request.entries, self._now_ms(), self.address)
                 return ahead or await self.append(request)
-            case Read() | Tail() | Count():
+            case Read() | ReadSince() | Tail() | Count():
                 return await getattr(self, type(request).__name__.lower())(request)
         raise InvalidMessageError(f"a node in memory does not answer {type(request).__name__}")
 
@@ -155,6 +156,13 @@ class MemoryNode:
         )
         seen = tuple(VectorEntry(*entry) for entry in vector.items())
         return messages.Page(entries=tuple(entries), next=following, node=self.address, vector=seen)
+
+    async def readsince(self, request):
+        """The messages that a position lacks."""
+        with self.tables.changed:
+            vector = dict(self.tables.vector)
+            page = await self.journal.since(request, vector, sorted(self.tables.nodes))
+        return messages.Arrived(**page._asdict(), node=self.address, vector=tuple(vector.items()))
 
     async def tail(self, request):
         """The messages that this node received after an arrival number; waits for the first one."""
