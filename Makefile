@@ -2,13 +2,14 @@
 PYTHON ?= python3
 BIN := .venv/bin
 INSTALLED := .venv/installed
+CHECKABLE := .venv/checkable
 TESTABLE := .venv/testable
 # Installs the locks in seconds. pip refuses them when a package asks for an extra of another one (`name[extra]`).
 INSTALL = $$(command -v uv || echo $(BIN)/uv) pip install --quiet --python $(BIN)/python --compile-bytecode --require-hashes
 # Some images set this variable. Python then caches no bytecode, and each process of a cluster compiles the project.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: install demo test check static simulate audit sbom torture soak fuzz overload bench docs screenshots lock clean
+.PHONY: install demo test test-all test-rest check static simulate audit sbom torture soak fuzz overload bench docs screenshots lock clean
 
 install: $(INSTALLED)
 
@@ -21,37 +22,57 @@ $(INSTALLED): .ci/requirements.txt pyproject.toml
 	-$(BIN)/python -m scripts.prepare
 	touch $@
 
-# The same and what only tests and developers need.
-$(TESTABLE): $(INSTALLED) .ci/requirements-test.txt
-	@echo 'installing what tests need into .venv, once: up to a minute'
+$(CHECKABLE): $(INSTALLED) .ci/requirements-check.txt
+	@echo 'installing what the quick tests need into .venv, once'
+	$(INSTALL) --requirement .ci/requirements-check.txt
+	touch $@
+
+$(TESTABLE): $(CHECKABLE) .ci/requirements-test.txt
+	@echo 'installing what the other tests need into .venv, once: up to a minute'
 	$(INSTALL) --requirement .ci/requirements-test.txt
 	touch $@
 
 demo: $(INSTALLED)
 	$(BIN)/python -m scripts.demo
 
-# All that CI checks. Tests run in several processes: clusters wait in some of them while others compute.
-PROCESSES ?= 5
-test: $(TESTABLE) static audit
+# Tests run in several processes, because some wait while others compute.
+PROCESSES ?= 4
+PYTEST = $(if $(COVERAGE),$(BIN)/coverage run,$(BIN)/python) -m pytest --numprocesses $(PROCESSES)
+
+# Static checks, unit tests, some simulator seeds and the README's walk. COVERAGE=1 records coverage for test-rest.
+test: static
 	$(BIN)/coverage erase
-	$(BIN)/coverage run -m pytest --numprocesses $(PROCESSES)
+	$(PYTEST) --suite quick
+
+# Everything, with coverage.
+test-all:
+	$(MAKE) test COVERAGE=1
+	$(MAKE) test-rest
+
+# What `make test COVERAGE=1` has left out, and the coverage of both.
+test-rest: COVERAGE = 1
+test-rest: $(TESTABLE) audit
+	$(PYTEST) --suite rest
 	$(BIN)/coverage combine --quiet
 	$(BIN)/coverage report
 
-# What to run while working: format, lint, types and unit tests, in a minute.
-check: $(TESTABLE) static
-	$(BIN)/python -m pytest --numprocesses $(PROCESSES) tests/unit tests/simulation/test_*schedules.py
+# `make test` without the walk, so without Java.
+check: static
+	$(PYTEST) --suite quick tests/unit tests/simulation
 
-static: $(TESTABLE)
-	$(BIN)/ruff format --check .
-	$(BIN)/ruff check .
-	$(BIN)/mypy
-	$(BIN)/bandit --quiet --configfile pyproject.toml --recursive common facade nodes registry scripts
+# Only files that git tracks are checked, so that a scratch file in the checkout does not fail the tests.
+SOURCES := common facade nodes registry scripts
+tracked = $(or $(wildcard $(shell git ls-files $(1:%='%/*.py') 2>/dev/null)),$(1))
+static: $(CHECKABLE)
+	@$(BIN)/ruff format --check $(call tracked,$(SOURCES) tests docs)
+	@$(BIN)/ruff check $(call tracked,$(SOURCES) tests docs)
+	@$(BIN)/mypy $(call tracked,$(SOURCES))
+	@$(BIN)/bandit --quiet --configfile pyproject.toml --recursive $(call tracked,$(SOURCES))
 
 # Replication under simulated faults, so many seeds; a seed that fails is printed, and replays with FIRST=seed SEEDS=1.
 SEEDS ?= 300
 FIRST ?= 0
-simulate: $(TESTABLE)
+simulate: $(CHECKABLE)
 	$(BIN)/python -m tests.simulation.run --seeds $(SEEDS) --first $(FIRST)
 
 # Known vulnerabilities of installed packages. A source of advisories that does not answer is reported, and is no failure.
@@ -90,6 +111,8 @@ LOCK := $(BIN)/uv pip compile --quiet --generate-hashes --no-header --no-emit-in
 lock: $(TESTABLE)
 	$(LOCK) --upgrade --all-extras --output-file .ci/requirements-test.txt pyproject.toml
 	$(LOCK) --constraint .ci/requirements-test.txt --extra cluster --output-file .ci/requirements.txt pyproject.toml
+	$(LOCK) --constraint .ci/requirements-test.txt --extra cluster --extra otel --extra check \
+		--output-file .ci/requirements-check.txt pyproject.toml
 	echo uv | $(LOCK) --constraint .ci/requirements-test.txt --output-file .ci/uv.txt -
 
 # Documents that are generated from the code.

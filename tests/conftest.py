@@ -15,6 +15,7 @@ from coverage import Coverage
 from common.rpc.client import SingleTransport
 from scripts.prepare import prepare
 from tests.support.clusters import restore, running_cluster
+from tests.support.selection import suites
 from tests.support.selection.groups import GroupScheduling, engines_of, sort_key
 from tests.support.selection.requirements import MissingRequirements
 
@@ -40,8 +41,22 @@ hypothesis.settings.register_profile(
 hypothesis.settings.load_profile("steady")
 
 
+def pytest_addoption(parser):
+    """Add `--suite`."""
+    parser.addoption("--suite", choices=["quick", "rest"], help="only the tests of `make test`, or only the others")
+
+
+def pytest_ignore_collect(collection_path, config):
+    """The quick suite does not import other test files, whose libraries may not be installed."""
+    if config.getoption("suite") == "quick" and collection_path.is_file():
+        return not collection_path.relative_to(config.rootpath).as_posix().startswith(suites.QUICK) or None
+    return None
+
+
 def pytest_collection_modifyitems(config, items):
-    """Leave out tests that this machine cannot run, and put the longest groups first."""
+    """Leave out tests of another suite and those that this machine cannot run, and put the longest groups first."""
+    if suite := config.getoption("suite"):
+        items[:] = [item for item in items if suites.suite_of(item) == suite]
     items[:] = missing.select(items)
     if hasattr(config, "workeroutput"):
         config.workeroutput["missing"] = dict(missing.left_out)

@@ -6,8 +6,9 @@ from xdist.scheduler import LoadScopeScheduling
 # cores can take. Tests without a group are spread file by file.
 GROUPS = (
     *((f"tests/cluster/test_{name}.py", "own clusters") for name in ("demo", "hosts", "launcher")),
+    ("tests/cluster/hazelcast/test_split.py", "own clusters"),
     ("tests/cluster/chaos/", "own clusters"),
-    ("tests/cluster/hazelcast/test_nodes.py", "nodes"),
+    ("tests/cluster/hazelcast/test_map.py", "nodes"),
     ("tests/cluster/test_", "nodes"),
     ("tests/cluster/interface/", "interface"),
     ("tests/cluster/telemetry/", "interface"),
