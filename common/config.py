@@ -8,6 +8,7 @@ written `_`, and upper and lower case are the same.
 
 import contextlib
 import functools
+import math
 import os
 import re
 import tempfile
@@ -38,6 +39,7 @@ CHECKOUT = Path(__file__).parents[1] / NAME
 PREFIX = "THREEFOLD_"
 CONFIG_FILE = "THREEFOLD_CONFIG"  # names the configuration file
 ADDRESS = "THREEFOLD_ADDRESS"  # names the process that `scripts.launcher.ping` asks
+MAP_SHARE = 0.4  # of a member's heap; the rest is for Hazelcast itself, migrations and garbage
 SHOWN_CHARACTERS = 80  # of a wrong value
 # Kubernetes sets these in each container for a service whose name begins with `threefold`.
 _SERVICE_LINK = re.compile(r"THREEFOLD_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP)(_\w+)?)?)")
@@ -59,7 +61,7 @@ class ServiceIps(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, 
 
 
 class Hazelcast(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The Hazelcast cluster, whose map holds the recent messages."""
+    """The Hazelcast cluster, whose map holds the messages in memory."""
 
     cluster_name: Annotated[
         str,
@@ -76,9 +78,22 @@ class Hazelcast(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Meta(
             ge=64,
             le=1_048_576,
-            description="Java heap of each member in MiB; for each, the map keeps 250 messages",
+            description="Java heap of each member in MiB",
         ),
     ] = 256
+    map_mb: Annotated[
+        int,
+        Meta(
+            ge=0,
+            le=1_048_576,
+            description="MiB for one copy of the map; a message takes its text and 240 bytes; 0: 40 % of `heap_mb`",
+        ),
+    ] = 0
+
+    @property
+    def map_bytes(self) -> int:
+        """The memory budget of the map."""
+        return int((self.map_mb or self.heap_mb * MAP_SHARE) * 1_048_576)
 
 
 class Registry(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -146,10 +161,11 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         ),
     ] = 0.0
     hot_minutes: Annotated[
-        float, Meta(gt=1, le=525_600, description="minutes for which the Hazelcast map keeps a message")
-    ] = 60.0
+        float,
+        Meta(ge=0, le=525_600, description="age in minutes at which a message leaves the Hazelcast map; 0: never"),
+    ] = 0.0
     hot_messages: Annotated[
-        int, Meta(ge=1_000, description="recent messages that are put into the map again when its members change")
+        int, Meta(ge=1_000, description="accepted for older files and ignored: the whole map is refilled")
     ] = 50_000
     min_in_sync: Annotated[
         int, Meta(ge=1, le=100, description="replicas that must be in sync; with fewer, writes get 503")
@@ -355,6 +371,14 @@ def metrics_of(config: Config, node: str) -> str | None:
     return dict(zip(config.service_ips.logging_service, config.metrics.logging_service, strict=False)).get(node)
 
 
+def _refuse_oversized_map(hazelcast: Hazelcast) -> None:
+    if hazelcast.launch and hazelcast.map_mb > hazelcast.heap_mb * MAP_SHARE:
+        raise ConfigError(
+            f"[hazelcast] map_mb is {hazelcast.map_mb}, over {MAP_SHARE:.0%} of heap_mb: "
+            f"set heap_mb = {math.ceil(hazelcast.map_mb / MAP_SHARE)} or more"
+        )
+
+
 def _refuse_inconsistent(config: Config) -> None:
     nodes, members = config.service_ips.logging_service, config.hazelcast.clients
     name = config.hazelcast.cluster_name
@@ -367,6 +391,7 @@ def _refuse_inconsistent(config: Config) -> None:
             f"[service_ips] logging-service has {len(nodes)} addresses and [hazelcast] hazelcast-clients has "
             f"{len(members)}: each logging node starts the member of the same number, so none may be missing"
         )
+    _refuse_oversized_map(config.hazelcast)
     if 0 < len(config.metrics.logging_service) < len(nodes):
         raise ConfigError(
             f"[service_ips] logging-service has {len(nodes)} addresses and [metrics] logging-service has "

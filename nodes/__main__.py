@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import Sequence, Set
+from collections.abc import Collection, Sequence
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -17,13 +17,15 @@ from common import config, hostport, ids, keyring, process
 from common.config import config_option
 from common.errors import FailedError, FatalError, StoreError
 from common.protocol.codec import OTHER_VERSION
-from common.protocol.messages import Ping
+from common.protocol.messages import Ping, State
 from common.registry_client import Registration
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
 from nodes import retention
-from nodes.hazelcast.map import opened, quiet_abandoned_calls
-from nodes.hazelcast.member import find_cluster
+from nodes.hazelcast.client import MapClient
+from nodes.hazelcast.feeder import Budget, Source
+from nodes.hazelcast.map import MessageMap, feeder_of, quiet_abandoned_calls
+from nodes.hazelcast.member import find_cluster, keep_running, running_member
 from nodes.messages import MessagesNode
 from nodes.metrics import NodeMetrics
 from nodes.replication.anti_entropy import AntiEntropy
@@ -172,12 +174,15 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
             peer_in_flight=IN_FLIGHT,
         )
         metrics.watch(node.report, lambda: retention.health(journal, ids.now_ms()), lambda: server.refused)
+        metrics.count_reads(node.reads)
         stack.enter_context(metrics.served(options.metrics))
         await stack.enter_async_context(replicator.running())
 
         listening = asyncio.create_task(server.serve(stop))
         broken = [asyncio.create_task(one.wait()) for one in (journal.broken, replicator.broken)]
-        mapping = asyncio.create_task(_fill_map(settings, options, node, transport, metrics, erased=journal.erased))
+        mapping = asyncio.create_task(
+            _run_map(settings, options, node, transport, metrics, journal=journal, replicator=replicator)
+        )
         works = anti_entropy.run(), retention.run(journal, transport, peers), retention.scrub(journal), _check(journal)
         background = [mapping, *broken, *process.in_background(*works)]
         try:
@@ -229,16 +234,17 @@ async def _check(journal: SqliteJournal) -> None:
             return
 
 
-async def _fill_map(
+async def _run_map(
     settings: config.Config,
     options: Options,
     node: LoggingNode,
     transport: PipelinedTransport,
     metrics: NodeMetrics,
     *,
-    erased: Set[str],
+    journal: SqliteJournal,
+    replicator: Replicator,
 ) -> None:
-    """Run the Hazelcast member of the node and fill the map, unless the engine is embedded, until this is cancelled.
+    """Run the Hazelcast member of the node and use the map, unless the engine is embedded, until this is cancelled.
 
     Raises:
         FatalError: the configuration has no member for this node.
@@ -246,24 +252,45 @@ async def _fill_map(
     if options.engine == "embedded":
         log.warning("embedded engine: no Hazelcast cluster, messages are in the journals alone")
         await asyncio.Future()
-    storage, registries = settings.storage, settings.registry.addresses
-    found = await find_cluster(
-        transport, registries, options.address, launch=settings.hazelcast.launch, member=options.member
+    cluster = await find_cluster(
+        transport, settings.registry.addresses, options.address, launch=settings.hazelcast.launch, member=options.member
     )
-    port = hostport.split(options.address)[1]
-    async with opened(
-        found,
-        heap_mb=settings.hazelcast.heap_mb,
-        keep_s=int(60 * storage.hot_minutes),
-        log_path=options.directory / "logs" / f"hazelcast-{port}.log",
-        observed=metrics.mapped,
-        repairs=node.repairs_map,
-        recent=lambda: node.recent(storage.hot_minutes, storage.hot_messages),
-        erased=erased,
-    ) as projection:
-        node.project_to(projection, own_member=found.own or "")
-        metrics.count_missed(lambda: projection.missed)
+
+    def is_feeder(visible: Collection[str]) -> bool:
+        listed = [replica.address for replica in replicator.core.in_sync.listed]
+        return node.state() is State.READY and feeder_of(cluster, listed, visible) == options.address
+
+    client = MapClient(cluster.cluster_name, sorted(cluster.members, key=lambda member: member != cluster.own))
+    message_map = MessageMap(
+        client,
+        Source(journal, confirmed=lambda: replicator.may_be_shown(dict(replicator.core.replica.pending))),
+        Budget(settings.hazelcast.map_bytes, age_s=60 * settings.storage.hot_minutes),
+        is_feeder=is_feeder,
+        on_put=metrics.mapped,
+    )
+    node.use_map(message_map, own_member=cluster.own or "")
+    metrics.count_missed(lambda: message_map.missed)
+    works = [client.run(), message_map.run()]
+    if cluster.own:
+        log_path = options.directory / "logs" / f"hazelcast-{hostport.split(options.address)[1]}.log"
+        with contextlib.suppress(OSError):  # if it can be neither removed nor written, no member starts
+            log_path.unlink()
+        start = partial(
+            running_member,
+            address=cluster.own,
+            members=cluster.members,
+            cluster_name=cluster.cluster_name,
+            heap_mb=settings.hazelcast.heap_mb,
+            log_path=log_path,
+        )
+        works.append(keep_running(start))
+    tasks = process.in_background(*works)
+    try:
         await asyncio.Future()
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
 
 
 if __name__ == "__main__":

@@ -20,6 +20,7 @@ from common.rpc.server import DirectHandler, Handler
 from common.telemetry.metrics import new_registry
 
 REPORT_S = 1.0  # timeout for the node's report; after it a scrape has only counters and histograms
+SILENT_S = 3.0  # a client that sends nothing for so long is disconnected, because it holds a thread
 # Upper limits of the histogram buckets; an append is limited to 0.9 s.
 SECONDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0)
 
@@ -127,6 +128,11 @@ class NodeMetrics:
         self._state = _State(report, health, refused)
         self.registry.register(self._state)
 
+    def count_reads(self, reads: Mapping[str, int]) -> None:
+        """Include at each scrape the number of messages that were read, by source."""
+        if self._state:
+            self._state.reads = reads
+
     def count_missed(self, missed: Callable[[], int]) -> None:
         """Include at each scrape the number of messages that the map did not store in time."""
         if self._state:
@@ -147,6 +153,9 @@ class NodeMetrics:
             server, thread = prometheus_client.start_http_server(port, host, self.registry)
         except OSError as error:
             raise FatalError(f"cannot serve metrics at {address}: {error.strerror}") from error
+        handler: Any = server.RequestHandlerClass
+        server.RequestHandlerClass = type("TimedHandler", (handler,), {"timeout": SILENT_S})
+        server.handle_error = lambda *_: None  # type: ignore[method-assign, assignment]  # no traceback for a timeout
         try:
             yield
         finally:
@@ -161,6 +170,7 @@ class _State(Collector):
     def __init__(self, report: AskReport, health: AskHealth, refused: Callable[[], Mapping[str, int]]) -> None:
         self._report, self._health, self._refused = report, health, refused
         self._loop = asyncio.get_running_loop()
+        self.reads: Mapping[str, int] = {}
         self.missed: Callable[[], int] | None = None
 
     def describe(self) -> Iterator[Metric]:
@@ -173,6 +183,10 @@ class _State(Collector):
         for reason, count in self._refused().items():
             refused.add_metric([reason], count)
         yield refused
+        reads = CounterMetricFamily("threefold_reads", "Messages read, by the source of their texts", labels=["source"])
+        for source, count in self.reads.items():
+            reads.add_metric([source], count)
+        yield reads
         if self.missed:
             yield CounterMetricFamily(
                 "threefold_map_appends_missed", "Messages that the map did not take in time", self.missed()

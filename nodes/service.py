@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any
 
 import structlog
@@ -41,10 +41,10 @@ from common.protocol.messages import (
 from common.protocol.replication import ERASURE_WIRE, Digest, ListEntries, Verify
 from common.protocol.versions import for_sender
 from common.rpc.server import IN_FLIGHT
-from common.telemetry import logs, tracing
+from common.telemetry import logs
 from common.telemetry.request_context import RequestContext
 from nodes import retention
-from nodes.hazelcast.map import PUT_S, Projection
+from nodes.hazelcast.map import MessageMap
 from nodes.replication.anti_entropy import ANSWER_S, AntiEntropy
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.state import Phase, Versions, covers
@@ -111,6 +111,9 @@ class LoggingNode:
         anti_entropy: compares the journal with the journals of other replicas.
         logs_texts: log lines have the start of each stored text; an erasure does not reach them.
         now_ms: returns milliseconds since 1970.
+
+    Attributes:
+        reads: the number of messages in pages that were read, by the source of their texts.
     """
 
     def __init__(
@@ -133,7 +136,8 @@ class LoggingNode:
         self._leaving = False
         self._changed: tuple[State, int] = (State.JOINING, now_ms())
         self._served = self._failed = self._serving = 0
-        self._projection: Projection | None = None
+        self.reads = {"map": 0, "disk": 0}
+        self._map: MessageMap | None = None
         self._own_member = ""
         self._answers: dict[type[Request], tuple[Callable[[Any], Awaitable[Reply]], float | None]] = {
             Append: (self._append, STEP_S),
@@ -150,29 +154,13 @@ class LoggingNode:
             Verify: (anti_entropy.handle, None),  # an operator waits for it, and it may copy many messages
         }
 
-    async def recent(self, minutes: float, messages: int) -> AsyncIterator[Message]:
-        """The messages of the last minutes, at most `messages` of them, in descending order."""
-        after = ids.last_id(max(self._now_ms() - int(60_000 * minutes), 0))
-        before: str | None = ""
-        while messages > 0 and before is not None:
-            limit = min(messages, PAGE_MESSAGES)
-            entries, before = await self._journal.read(after, limit, before=before, newest_first=True)
-            for entry in entries:
-                yield entry
-            messages -= len(entries)
-
-    def project_to(self, projection: Projection, *, own_member: str) -> None:
-        """Write messages to the Hazelcast map, too; `own_member` (host:port) is this node's member."""
-        self._projection, self._own_member = projection, own_member
+    def use_map(self, message_map: MessageMap, *, own_member: str) -> None:
+        """Use the Hazelcast map for posts and reads; `own_member` (host:port) is this node's member."""
+        self._map, self._own_member = message_map, own_member
 
     def leave(self) -> None:
         """Refuse new appends and reads."""
         self._leaving = True
-
-    def repairs_map(self) -> bool:
-        """True for the one replica that writes recent messages to the map again: the first listed one."""
-        listed = self._replicator.core.in_sync.listed
-        return bool(listed) and listed[0].address == self._address
 
     def state(self) -> State:
         """The state of this node now."""
@@ -256,11 +244,11 @@ class LoggingNode:
             entries = tuple(entries[place]._replace(id=stored_as[place]) for place in places)
             contexts = tuple(contexts[place] for place in places) if contexts else ()
         self._log_stored(entries, contexts)
-        # The node that forwarded a message sends it to the map.
-        taken = self._projection.send(entries, self._now_ms()) if self._projection and not request.forwarded else None
-        if taken and time.perf_counter() - began_s < STEP_S / 2:  # not after an append that took long
-            with tracing.client_span("wait for the map", "hazelcast"):
-                await asyncio.wait([taken], timeout=PUT_S)
+        # A forwarded message is put by the node that forwarded it. After a slow append there is no time to wait.
+        if self._map and not request.forwarded and time.perf_counter() - began_s < STEP_S / 2:
+            if reply.stored_as:  # the original of a replayed message may have left the log
+                entries = tuple(set(entries).intersection(request.entries))
+            await self._map.put_if_occasional(entries)
         return structs.replace(reply, took_ms=ms_since(began_s))
 
     def _log_stored(self, entries: Sequence[Message], contexts: Sequence[RequestContext]) -> None:
@@ -307,12 +295,25 @@ class LoggingNode:
         if core.phase is Phase.JOINING:
             return self._fenced()
         return Page(
-            entries=tuple(entries),
+            entries=await self._from_map(request, entries),
             next=following,
             node=self._address,
             took_ms=ms_since(began_s),
             vector=core.replica.recent_of(heads),
         )
+
+    async def _from_map(self, request: Read, page: Sequence[Message]) -> tuple[Message, ...]:
+        """Take the newest texts of a page from the map if the whole log is being read, as by `GET /facade`."""
+        mapped = 0
+        if (
+            self._map
+            and request.limit == PAGE_MESSAGES
+            and not (request.search or request.before or request.newest_first)
+        ):
+            page, mapped = await self._map.read(page)
+        self.reads["map"] += mapped
+        self.reads["disk"] += len(page) - mapped
+        return tuple(page)
 
     async def _read_since(self, request: ReadSince) -> Reply:
         """As `_read`, but the messages that a position lacks."""
@@ -324,6 +325,7 @@ class LoggingNode:
         await self._replicator.may_be_shown(stored)
         if replica.phase is Phase.JOINING:
             return self._fenced()
+        self.reads["disk"] += len(page.entries)
         return Arrived(
             entries=tuple(page.entries),
             positions=tuple(page.positions),
@@ -388,7 +390,7 @@ class LoggingNode:
     # Status
 
     async def _ping(self, _request: Ping) -> Status:
-        members = len(self._projection.members()) if self._projection else 0
+        members = len(self._map.members()) if self._map else 0
         return Status(service="logging-service", state=self.state(), members=members)
 
     async def _health(self, request: Lookup) -> LookupResult:
@@ -408,8 +410,9 @@ class LoggingNode:
             failed=self._failed,
             engine=self._engine,
             own_member=self._own_member,
-            members=self._projection.members() if self._projection else (),
-            entries=await self._projection.entries() if self._projection else -1,
+            members=self._map.members() if self._map else (),
+            entries=self._map.entries() if self._map else -1,
+            map=self._map.report() if self._map else None,
             messages=size.messages,
             journal_bytes=size.bytes,
             synced_ms=size.flushed_ms,

@@ -31,6 +31,7 @@ from scripts.prepare import prepare
 
 Progress = Callable[[str], None]
 UP_S = 120.0  # timeout of a start; 5 s measured on 2 cores, 60 s beside several other clusters
+MEET_S = 45.0  # how long a launch waits for the Hazelcast members to form one cluster; it usually takes 5 s
 PING_S = 0.25  # timeout of a ping on this machine
 VERIFY_S = 60.0  # timeout for one node to compare and repair its journal
 VERIFIED_AGE_MS = 30_000  # minimum age of messages that are compared: younger ones may be in flight
@@ -120,6 +121,24 @@ class Cluster:
             FatalError: a port is taken, or a process ended or was not ready within UP_S.
         """
         self._start([part for part in self.parts if self.process(part) is None], progress)
+
+    def wait_for_members(self, progress: Progress, *, timeout_s: float = MEET_S) -> None:
+        """Wait until each logging node sees all Hazelcast members. A timeout is only reported, because nodes serve."""
+        if self.engine != "hazelcast":
+            return
+        nodes = [part for part in self.parts if part.name.startswith("logging-")]
+        expected = len(nodes) if self.settings.hazelcast.launch else 1  # the size of the user's own cluster is unknown
+
+        def seen() -> int:
+            return min(self._status(node).members for node in nodes)
+
+        if processes.wait_until(lambda: seen() >= expected, timeout_s):
+            progress("the Hazelcast members have met")
+        else:
+            progress(
+                f"the Hazelcast members have not met within {timeout_s:.0f} s, so reads use the disk for now: "
+                f"see {self.folder / 'logs'}"
+            )
 
     def start(self, numbers: Iterable[int], progress: Progress) -> None:
         """Start logging nodes by number, 1 to N; raises FatalError if one runs already or does not become ready."""
@@ -361,6 +380,8 @@ def up(cluster: Cluster) -> None:
         prepare(click.echo)
     is_new = any(cluster.process(part) is None for part in cluster.parts)
     cluster.up(click.echo)
+    if is_new:
+        cluster.wait_for_members(click.echo)
     what = f"ready in {time.monotonic() - began_s:.1f} s" if is_new else "the cluster is up already"
     click.echo(f"{what}: {hostport.local_url(cluster.settings.facade.address)}")
 

@@ -18,14 +18,16 @@ from common.errors import FatalError
 from scripts.client import Client, Error
 from scripts.cluster import DEMO, Cluster
 from scripts.launcher.ports import write_config
-from scripts.launcher.processes import ROOT
+from scripts.launcher.processes import ROOT, wait_until
 from scripts.load import Writers
+from scripts.output import map_summary
 from scripts.prepare import prepare
 
 MESSAGES = 10
 WRITERS = 2  # clients that post while a node is killed
 BEFORE_KILL, AFTER_KILL = 200, 400  # messages that the clients post before and after a kill
 TRAFFIC_S = 10.0  # longest wait for these messages
+MAP_S = 30.0  # longest wait for the map to have all messages; the last member needs some seconds after a kill
 
 
 @click.command()
@@ -62,16 +64,19 @@ def run_demo(cluster: Cluster, console: Console) -> str:
     console.rule("1. start a registry, a messages node, three logging nodes with their members, and a facade")
     began_s = time.monotonic()
     cluster.up(console.print)
+    cluster.wait_for_members(console.print)
     console.print(f"ready in {time.monotonic() - began_s:.1f} s")
     with Client(cluster.settings.facade.address) as client:
         console.rule(f"2. post {MESSAGES} messages: which node received which?")
         sent = _post(client, cluster, console, range(1, MESSAGES + 1))
         console.print(f"read back: {[message.text for message in client.read()]}")
+        _show_map(client, len(sent), console)
         for step, (number, which) in enumerate([(1, "the first one started"), (3, "a second one")], 3):
             console.rule(f"{step}. {WRITERS} clients post without pause: kill logging node {number}, {which}")
             sent += _kill(cluster, number, console)
         console.rule(f"5. one node is left: post {MESSAGES} more, and read everything")
         sent += _post(client, cluster, console, range(MESSAGES + 1, 2 * MESSAGES + 1))
+        _show_map(client, len(sent), console)
         return _verdict(sent, [message.text for message in client.read()], console)
 
 
@@ -83,6 +88,13 @@ def _post(client: Client, cluster: Cluster, console: Console, numbers: range) ->
         table.add_row(message.text, f"{nodes.index(message.node) + 1} ({message.node})", "success")
     console.print(table)
     return [f"msg{number}" for number in numbers]
+
+
+def _show_map(client: Client, messages: int, console: Console) -> None:
+    """Print how many messages the map has, once it has all of them or after MAP_S."""
+    if client.cluster()["engine"] == "hazelcast":
+        wait_until(lambda: client.cluster()["hazelcast"]["entries"] == messages, MAP_S)
+        console.print(map_summary(client.cluster()) or "the map does not respond", soft_wrap=True)
 
 
 def _kill(cluster: Cluster, number: int, console: Console) -> list[str]:

@@ -80,12 +80,24 @@ def cluster(found: dict[str, Any], form: Format) -> None:
     click.secho(_safety(found), fg="green" if found["safe"] else "red")
     warnings(found["warnings"])
     rows(_NODE_COLUMNS, [_cells(node, _NODE_COLUMNS) for node in found["logging_nodes"]])
+    if summary := map_summary(found):
+        click.echo(summary, err=not sys.stdout.isatty())  # in a pipe, programs take each further line for a node
+
+
+def map_summary(status: dict[str, Any]) -> str:
+    """The messages in the map and each member's share, from `/v1/cluster`; "" if they are unknown."""
+    hazelcast = status.get("hazelcast", {})
+    if not (summary := hazelcast.get("summary")):
+        return ""
+    members = [member for member in hazelcast["members"] if member["entries"] is not None]
+    shares = ", ".join(f"{member['entries']:,} on {member['address']}" for member in members)
+    return f"{summary}: {shares}" if shares else str(summary)
 
 
 def warnings(found: Iterable[str]) -> None:
-    """Print each warning about a cluster as a line."""
+    """Print each warning about a cluster as a line on standard error."""
     for text in found:
-        click.secho(f"warning: {printable(text, sys.stdout)}", fg="yellow")
+        click.secho(f"warning: {printable(text, sys.stderr)}", fg="yellow", err=True)
 
 
 def top(

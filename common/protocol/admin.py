@@ -4,7 +4,7 @@ from functools import cache
 from typing import Annotated, Any, NamedTuple
 
 import psutil
-from msgspec import UNSET, Meta
+from msgspec import UNSET, Meta, Struct
 
 from common import VERSION
 from common.protocol.messages import LookupResult, Name, Reason, State, Wire, WireMessage, WireReply
@@ -31,6 +31,18 @@ class HazelcastMember(NamedTuple):
     partitions: Count
 
 
+class MapReport(Struct, frozen=True, kw_only=True):
+    """What the node that feeds the Hazelcast map knows about it.
+
+    Attributes:
+        shares: the UUID of each member, and the number of messages that it owns.
+        unverified_s: seconds since the map was last seen to be complete; a few when all is well.
+    """
+
+    shares: Annotated[tuple[tuple[Name, Count], ...], Meta(max_length=1_000)]
+    unverified_s: Annotated[float, Meta(ge=0)]
+
+
 class Report(WireReply, frozen=True, kw_only=True):
     """The status of a server; only logging nodes set the fields from `served` on.
 
@@ -49,7 +61,11 @@ class Report(WireReply, frozen=True, kw_only=True):
         in_sync: host:port of the listed replicas of that set, including its own; empty if it is in no set.
         unconfirmed: the number of records that it accepted and that some other replica has not confirmed.
         reason: why it is not ready or cannot write; empty if it is ready and can write.
+        map: set by the node that feeds the Hazelcast map.
+        key_bytes, retention_bytes: the space that idempotency keys take in its journal, and its size limit (0: none).
     """
+
+    ADDED = ("map", "key_bytes", "retention_bytes")
 
     service: Name
     state: State
@@ -69,6 +85,9 @@ class Report(WireReply, frozen=True, kw_only=True):
     in_sync: Annotated[tuple[Name, ...], Meta(max_length=1_000)] = ()
     unconfirmed: Count = 0
     reason: Reason = ""
+    map: MapReport | None = None
+    key_bytes: Count = 0
+    retention_bytes: Count = 0
 
 
 HEALTH = "health"  # a logging node answers a Lookup of this name with its Health

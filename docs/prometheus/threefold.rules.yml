@@ -42,7 +42,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The nodes see Hazelcast clusters of different sizes"
-          description: "The network is cut between them, or a member hangs. No message is at risk: the map is a projection of the journals, and is repaired."
+          description: "The network is cut between them, or a member hangs. No message is at risk: the map is refilled from the journals."
       - alert: ThreefoldRequestsFail
         expr: sum(rate(threefold_http_requests_total{status=~"5.."}[5m])) / sum(rate(threefold_http_requests_total[5m])) > 0.01
         for: 2m
@@ -70,7 +70,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The map does not take what the journals take"
-          description: "A long flood is more than the map takes; it gets the newest messages afterwards. Without a flood, look at the Hazelcast members."
+          description: "Puts of occasional posts fail or take over 0.1 s. No message is at risk. Check the Hazelcast members."
       - alert: ThreefoldDiskSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(threefold_journal_commit_duration_seconds_bucket[5m]))) > 0.25
         for: 5m

@@ -16,12 +16,23 @@ from common.errors import PeerError
 from common.protocol.admin import HEALTH, Health, Inspect, LeaseInfo, Leases, ListLeases, Report
 from common.protocol.codec import Request
 from common.protocol.messages import Lookup, LookupResult, WireMessage
+from common.protocol.versions import negotiate
 from common.rpc.client import ask
 from common.telemetry.metrics import quantile
 from facade.client.client import Client
 from facade.client.health import NodeCounts
 from facade.scheduler import SingleFlight
-from facade.status.judgement import DOWN, SAFE, changes, clock_warnings, disk_warnings, member_warnings, why_not_safe
+from facade.status.judgement import (
+    DOWN,
+    SAFE,
+    changes,
+    clock_warnings,
+    disk_warnings,
+    key_warnings,
+    map_warnings,
+    member_warnings,
+    why_not_safe,
+)
 from facade.status.schema import (
     ClusterStatus,
     HazelcastStatus,
@@ -127,7 +138,7 @@ class StatusCollector:
         self.client = client
         self._scheduler = client.scheduler
         self._own = own
-        self._warnings = list(warnings)
+        self._warnings = warnings  # not copied: under waitress the first request may add one
         self.request_rate = RequestRate()
         self.last: ClusterStatus | None = None
         self._events: deque[StatusEvent] = deque(maxlen=EVENTS)
@@ -187,7 +198,9 @@ class StatusCollector:
                 *self._warnings,
                 *clock_warnings(nodes, self._own),
                 *disk_warnings(nodes),
+                *key_warnings(reports),
                 *member_warnings(self._steady(reports)),
+                *map_warnings(reports),
             ],
             events=[],
         )
@@ -200,7 +213,9 @@ class StatusCollector:
         def ask_one(address: str) -> TimedReply[ReplyType] | None:
             began_s = self._clock()
             try:
-                reply = ask(self.client.transport, address, request, expect, timeout_s=self._answer_s)
+                reply = negotiate(
+                    request, lambda sent: ask(self.client.transport, address, sent, expect, timeout_s=self._answer_s)
+                )
             except PeerError:
                 return None
             return TimedReply(reply, round(1_000 * (self._clock() - began_s), 2), self._now_ms())
@@ -328,6 +343,8 @@ def _hazelcast(reports: Mapping[str, Report], configured: Sequence[str]) -> Haze
     for report in reports.values():  # after a split each side has its own partition table
         seen |= {member.address: member for member in report.members if member.address == report.own_member}
     owners = {report.own_member: address for address, report in reports.items() if report.own_member}
+    feeders = {address: report.map for address, report in reports.items() if report.map}
+    shares = {uuid: count for fed in feeders.values() for uuid, count in fed.shares}
     members = [
         MemberStatus(
             address=address,
@@ -335,12 +352,18 @@ def _hazelcast(reports: Mapping[str, Report], configured: Sequence[str]) -> Haze
             node=owners.get(address, ""),
             partitions=seen[address].partitions if address in seen else 0,
             seen_by=[node for node, report in reports.items() if address in {one.address for one in report.members}],
+            entries=shares.get(seen[address].uuid) if address in seen else None,
         )
         for address in dict.fromkeys([*configured, *seen])
     ]
-    entries = max((report.entries for report in reports.values()), default=-1)
+    counters = [reports[address] for address in feeders or reports]  # a feeder has the latest count
+    entries = max((report.entries for report in counters), default=-1)
+    messages = max((report.messages for report in counters), default=0)
     return HazelcastStatus(
         partitions=max((sum(one.partitions for one in report.members) for report in reports.values()), default=0),
         entries=entries if entries >= 0 else None,
         members=members if not reports or any(report.members for report in reports.values()) else [],
+        messages=messages,
+        feeder=next(iter(feeders), ""),
+        summary=f"{min(entries, messages):,} of {messages:,} messages in the map" if entries >= 0 else "",
     )

@@ -15,6 +15,7 @@ CLOCKS_S = CLOCKS_MS / 1_000
 SOON_S = 30 * 86_400  # enough to order a disk
 # A node does not tell the size of its disk, so it counts as that of its journal and the free space, or as 5 GiB.
 LOW_BYTES, LOW_SHARE, DISK_BYTES = 1 << 30, 0.05, 5 << 30
+INCOMPLETE_S = 30.0  # refilling a full map takes less
 BURST = 5  # failed attempts at one node between two statuses that make a `retry-burst` event
 _UNITS = (("days", 86_400), ("hours", 3_600), ("minutes", 60))
 
@@ -25,8 +26,8 @@ def why_not_safe(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iter
     """The reasons why the loss of two logging nodes could lose records now, as sentences, the gravest first.
 
     There is no reason if there are at least three nodes, each of them is ready, can write and is listed, and all report
-    the same in-sync set of the same term, with all nodes in it. Hazelcast members do not count, because the map is only
-    a projection.
+    the same in-sync set of the same term, with all nodes in it. Hazelcast members do not count, because the map is
+    refilled from the journals.
     """
     if not registry_answers:
         yield "no registry answers"
@@ -91,7 +92,8 @@ def clock_warnings(nodes: Sequence[NodeStatus], facade: str) -> Iterator[str]:
     wrong = {address: seconds for address, seconds in ahead_s.items() if abs(seconds) > CLOCKS_S}
     if len(ahead_s) > 1 and wrong == ahead_s and max(ahead_s.values()) - min(ahead_s.values()) <= CLOCKS_S:
         seconds = -sum(ahead_s.values()) / len(ahead_s)
-        yield f"the clock of this facade, {facade}, is {_ahead(seconds)} those of all logging nodes"
+        name = f"this facade, {facade}," if facade else "this facade"
+        yield f"the clock of {name} is {_ahead(seconds)} those of all logging nodes"
         return
     for address, seconds in wrong.items():
         yield f"the clock of {address} is {_ahead(seconds)} that of this facade"
@@ -127,6 +129,26 @@ def member_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
             verb = "does" if len(together) == 1 else "do"
             yield f"the Hazelcast map is split: {words(together)} {verb} not see {words(unseen)}"
             return  # the others are not seen either
+
+
+def map_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+    """A map that its feeder has not seen complete for INCOMPLETE_S. One that is merely full is complete."""
+    for address, report in reports.items():
+        if report.map and report.map.unverified_s >= INCOMPLETE_S:
+            yield (
+                f"the Hazelcast map has been incomplete or unresponsive for {_duration(report.map.unverified_s)} "
+                f"({address} feeds it); reads use the disk"
+            )
+
+
+def key_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+    """Journals in which the idempotency keys alone exceed the size limit."""
+    for address, report in reports.items():
+        if report.key_bytes > report.retention_bytes > 0:
+            yield (
+                f"idempotency keys alone take {report.key_bytes / 1e6:.1f} MB at {address}, more than retention_gb "
+                f"({report.retention_bytes / 1e6:.1f} MB): raise the limit, or messages are deleted early"
+            )
 
 
 def _ahead(seconds: float) -> str:

@@ -76,14 +76,18 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
     node: Annotated[str, Meta(description="Logging node that started it (host:port); empty if unknown")]
     partitions: Annotated[int, Meta(description="Partitions of the map that it owns; other members have copies")]
     seen_by: Annotated[list[str], Meta(description="Logging nodes that see it (host:port)")]
+    entries: Annotated[int | None, Meta(description="Messages in the partitions that it owns; null: unknown")] = None
 
 
 class HazelcastStatus(Struct, frozen=True, kw_only=True):
-    """The Hazelcast map: a projection of the recent log in memory. No acknowledged record depends on it."""
+    """The Hazelcast map: the newest messages that fit its memory budget. The journals make them durable."""
 
     partitions: Annotated[int, Meta(description="Number of all partitions of the map")]
     entries: Annotated[int | None, Meta(description="Messages in the map; null: unknown")]
     members: list[MemberStatus]
+    messages: Annotated[int, Meta(description="Messages in the log")] = 0
+    feeder: Annotated[str, Meta(description="Logging node that feeds the map (host:port); empty if none does")] = ""
+    summary: Annotated[str, Meta(description="Such as `10 of 10 messages in the map`; empty if unknown")] = ""
 
 
 class StatusEvent(Struct, frozen=True, kw_only=True):

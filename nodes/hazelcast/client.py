@@ -1,108 +1,152 @@
-"""The map `messages-map` as a Hazelcast client of this node sees it, through a connection that is made again by itself.
+"""The connection of a node to the map `messages-map`, and the requests that it sends. It reconnects automatically.
 
-It uses private parts of hazelcast-python-client 5.7, and tests/cluster/hazelcast/test_client.py checks them: requests
-with several texts for one partition, texts that are serialized ten times as fast, and the limits on what is read.
+It uses private parts of hazelcast-python-client 5.7; tests/cluster/hazelcast/test_client.py checks them.
 """
 
 import asyncio
-import heapq
-import struct
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
-from typing import Any, Never
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from typing import Any, NamedTuple, Never
 
-import mmh3
 import structlog
 from hazelcast.asyncio import HazelcastClient, Map
-from hazelcast.errors import HazelcastError
 from hazelcast.lifecycle import LifecycleState
-from hazelcast.protocol.codec import map_delete_codec, map_put_all_codec, map_set_codec
+from hazelcast.protocol.client_message import InboundMessage
+from hazelcast.protocol.codec import (
+    map_add_entry_listener_codec,
+    map_execute_on_keys_codec,
+    map_get_all_codec,
+    map_put_all_codec,
+    map_size_codec,
+)
+from hazelcast.proxy.base import EntryEventType
 from hazelcast.serialization.data import Data
 
-from common import ids
 from common.errors import StoreError
 from common.protocol.admin import HazelcastMember
 from common.protocol.content import Message
+from nodes.hazelcast.codec import FIRST_PAGE, REMOVE, Text, decode_fetch, encode_fetch, text_of
 
 log = structlog.get_logger()
 
 MAP = "messages-map"
-LARGE_BYTES = 1_024  # of a text in UTF-8; log lines are shorter as a rule
-CONNECT_S = 3.0  # limit of connecting to one member; 0.1 s as a rule, for ever if it hangs
-REPORTED_ATTEMPTS = 12  # a warning after each of so many attempts: some fail while the members start
-AWAY_S = 30.0  # a client that has had no connection for so long is replaced: it may wait for a member that hangs
+CONNECT_S = 3.0  # timeout for connecting to one member, which usually takes 0.1 s
+REQUEST_S = 30.0  # timeout of a request; the client itself waits for a hung member until the connection is closed
+REPORTED_ATTEMPTS = 12  # failed connection attempts for each warning: some fail while the members start
+AWAY_S = 30.0  # a client that was disconnected for so long is replaced, because it may be waiting for a hung member
 PAUSE_S = 1.0  # between two clients, and between two checks of one
-CLOSE_S = 1.0  # limit of closing a client
-
-_HEAD = struct.Struct(">iii")  # partition hash (0: the hash of the content), type, length in bytes
-_STRING = -11  # CONSTANT_TYPE_STRING of the client
-_HASHED_FROM = 8  # the hash does not cover the first two numbers
-_SEED = 0x01000193  # of Hazelcast's MurmurHash3
+CLOSE_S = 1.0  # timeout for closing a client
+SCAN_ENTRIES = 500  # entries in one page of a scan
 
 
-class Text(Data):
-    """A key or value, serialized as by the client, which would not do it again; its own hash is pure Python."""
+class MapEntry(NamedTuple):
+    """An entry of the map. `key` and `value` are None if they are not strings; `raw_key` is for `MapClient.remove`."""
 
-    __slots__ = ()
-
-    def __init__(self, text: str) -> None:
-        encoded = text.encode()
-        self.buffer = _HEAD.pack(0, _STRING, len(encoded)) + encoded
-
-    def get_partition_hash(self) -> int:
-        """The hash from which the client computes the partition of a key."""
-        hashed: int = mmh3.hash(self.buffer[_HASHED_FROM:], _SEED)
-        return hashed
-
-
-class LargeTexts:
-    """The texts over LARGE_BYTES that this node has put: their total size has a limit, and the newest ones stay.
-
-    Hazelcast limits the number of messages, which are short as a rule; only who puts them knows their sizes.
-    """
-
-    def __init__(self, limit_bytes: int) -> None:
-        self._free_bytes = limit_bytes
-        self._sizes: dict[str, int] = {}
-        self._oldest: list[str] = []  # a heap of the ids
-
-    def add(self, entries: Sequence[Message]) -> set[str]:
-        """Note that messages will be put; the ids, also of these, for which there is no room any more."""
-        outdated = set()
-        for entry in entries:
-            if len(entry.msg) * 4 > LARGE_BYTES and entry.id not in self._sizes:
-                size = len(entry.msg.encode())
-                if size > LARGE_BYTES:
-                    self._sizes[entry.id] = size
-                    self._free_bytes -= size
-                    heapq.heappush(self._oldest, entry.id)
-        while self._free_bytes < 0:
-            outdated.add(oldest := heapq.heappop(self._oldest))
-            self._free_bytes += self._sizes.pop(oldest)
-        return outdated
+    key: str | None
+    value: str | None
+    raw_key: Data
 
 
 class MapClient:
-    """The map, as long as a member can be reached.
+    """The map, while `run` runs. Requests raise StoreError when they fail or no member is connected.
 
     Args:
         cluster_name: the name of the Hazelcast cluster.
-        members: host:port of each of its members, in the order in which they are asked.
-        large_bytes: limit of the large texts that this node puts; see `LargeTexts`.
-        keep_s: the time to live of a message, from the time in its id; None if the configuration of the map has it.
+        members: host:port of each of its members, in the order in which they are tried.
+
+    Attributes:
+        on_overwritten: called with the key and the new value (None if it is no string) when any client replaces one.
     """
 
-    def __init__(
-        self, cluster_name: str, members: Sequence[str], *, large_bytes: int, keep_s: float | None = None
-    ) -> None:
+    def __init__(self, cluster_name: str, members: Sequence[str]) -> None:
+        self.on_overwritten: Callable[[str, str | None], object] = lambda _key, _value: None
         self._cluster_name = cluster_name
         self._addresses = list(members)
-        self._keep_s = keep_s
-        self._large = LargeTexts(large_bytes)
         self._client: HazelcastClient | None = None
         self._map: Map[Any, Any] | None = None
         self._away = False
         self._started = object()
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether a member can be reached."""
+        return self._map is not None and not self._away
+
+    async def put(self, messages: Iterable[Message]) -> None:
+        """Store the texts of messages under their ids, and wait for the backups."""
+        proxy, partitions = self._proxy(), self.partitions()
+        groups: dict[int, list[tuple[Text, Text]]] = defaultdict(list)
+        for message in messages:
+            key = Text(message.id)
+            groups[key.partition(partitions)].append((key, Text(message.msg)))
+        await _results(
+            proxy._invoke_on_partition(map_put_all_codec.encode_request(MAP, pairs, False), partition)
+            for partition, pairs in groups.items()
+        )
+
+    async def get(self, keys: Iterable[str], into: dict[str | None, str | None]) -> None:
+        """Add the values of keys to a dict as each partition responds, so that a caller can use a partial result."""
+        proxy, partitions = self._proxy(), self.partitions()
+        groups: dict[int, list[Text]] = defaultdict(list)
+        for key in map(Text, keys):
+            groups[key.partition(partitions)].append(key)
+
+        def received(response: InboundMessage) -> None:
+            into.update((text_of(key), text_of(value)) for key, value in map_get_all_codec.decode_response(response))
+
+        await _results(
+            proxy._invoke_on_partition(map_get_all_codec.encode_request(MAP, group), partition, received)
+            for partition, group in groups.items()
+        )
+
+    async def remove(self, keys: Iterable[str | Data]) -> None:
+        """Remove entries, if they exist."""
+        if encoded := [Text(key) if isinstance(key, str) else key for key in keys]:
+            await _results([self._proxy()._invoke(map_execute_on_keys_codec.encode_request(MAP, REMOVE, encoded))])
+
+    async def scan(self, partition: int) -> AsyncIterator[list[MapEntry]]:
+        """The entries of a partition in pages. Entries that are added or removed meanwhile may be left out."""
+        cursor: tuple[int, ...] = FIRST_PAGE
+        while cursor:
+            request = encode_fetch(MAP, cursor, SCAN_ENTRIES)
+            ((pairs, cursor),) = await _results([self._proxy()._invoke_on_partition(request, partition, decode_fetch)])
+            yield [MapEntry(text_of(key), text_of(value), key) for key, value in pairs]
+
+    async def size(self) -> int:
+        """The number of entries, including those of other programs."""
+        request = map_size_codec.encode_request(MAP)
+        (size,) = await _results([self._proxy()._invoke(request, map_size_codec.decode_response)])
+        return int(size)
+
+    def partitions(self) -> int:
+        """The number of partitions."""
+        return int(self._proxy()._partition_service.partition_count)
+
+    def owners(self) -> list[str]:
+        """The UUID of the member that owns each partition; empty without a connection."""
+        if self._client is None or self._away:
+            return []
+        service = self._client.partition_service
+        return [str(service.get_partition_owner(partition)) for partition in range(service.get_partition_count())]
+
+    def addresses(self) -> dict[str, str]:
+        """The host:port of each member that this node sees, by UUID."""
+        if self._client is None or self._away:
+            return {}
+        members = self._client.cluster_service.get_members()
+        return {str(member.uuid): f"{member.address.host}:{member.address.port}" for member in members}
+
+    def members(self) -> tuple[HazelcastMember, ...]:
+        """The members that this node sees, each with the number of partitions that it owns."""
+        owners = self.owners()
+        return tuple(HazelcastMember(uuid, address, owners.count(uuid)) for uuid, address in self.addresses().items())
+
+    def _proxy(self) -> "Map[Any, Any]":
+        if self._map is None:
+            raise StoreError("no Hazelcast member is connected")
+        return self._map
+
+    # The connection
 
     async def run(self) -> Never:
         """Keep a client connected until this is cancelled.
@@ -114,7 +158,7 @@ class MapClient:
         while True:
             client = HazelcastClient(**self._settings(self._addresses[attempts % len(self._addresses)]))
             attempts += 1
-            opening = asyncio.create_task(_open(client))
+            opening = asyncio.create_task(self._open(client))
             try:
                 await asyncio.wait([opening], timeout=CONNECT_S)
                 if opening.done() and (messages := opening.result()):
@@ -151,97 +195,48 @@ class MapClient:
             "cluster_name": self._cluster_name,
             "cluster_members": [address],
             "async_start": True,  # else it waits for the answers of all members
-            "redo_operation": True,  # safe: repeating a put changes nothing
+            "redo_operation": True,  # safe: all our requests are idempotent
             # Members with a copy would tell this client, which waits 5 s if it does not know a new one yet.
             "backup_ack_to_client_enabled": False,
             "lifecycle_listeners": [changed],
         }
 
-    @property
-    def is_connected(self) -> bool:
-        """Whether a member can be reached."""
-        return self._map is not None and not self._away
+    async def _open(self, client: HazelcastClient) -> "Map[Any, Any] | None":
+        """Start a client and subscribe to overwrites; return the map, or None if no member could be reached."""
 
-    async def put(self, entries: Sequence[Message], erased: Iterable[str] = ()) -> None:
-        """Put messages, remove the `erased` ids, and wait until every member with a copy has answered, or not for 5 s.
+        def updated(key: Data | None, value: Data | None, *_details: object) -> None:
+            if name := text_of(key):
+                self.on_overwritten(name, text_of(value))
 
-        Raises:
-            StoreError: the map may lack some of them.
-        """
-        if self._map is None:
-            raise StoreError("no Hazelcast member is connected")
-        outdated = self._large.add(entries).union(erased)
-        kept = [entry for entry in entries if entry.id not in outdated]
-        send = self._send_together if self._keep_s is None else self._send_each
+        listener = map_add_entry_listener_codec
         try:
-            requests = self._send_removals(self._map, outdated) + send(self._map, kept)
-            answers = await asyncio.gather(*requests, return_exceptions=True)
-        except HazelcastError as error:  # the client has lost its partition table
-            raise StoreError(first_line(error)) from error
-        if failures := [answer for answer in answers if isinstance(answer, BaseException)]:
-            raise StoreError(first_line(failures[0])) from failures[0]
-
-    def _send_removals(self, messages: "Map[Any, Any]", message_ids: Iterable[str]) -> "list[asyncio.Future[Any]]":
-        """Send one request for each message that the map shall not have any more."""
-        return [
-            messages._invoke_on_partition(
-                map_delete_codec.encode_request(MAP, key, 0), messages._partition_service.get_partition_id(key)
+            await client._start()
+            await client._internal_cluster_service.wait_initial_member_list_fetched()
+            proxy: Map[Any, Any] = await client.get_map(MAP)
+            await proxy._register_listener(
+                listener.encode_request(
+                    MAP, include_value=True, listener_flags=EntryEventType.UPDATED, local_only=True
+                ),
+                listener.decode_response,
+                lambda _registration: None,  # it ends with the connection
+                lambda event: listener.handle(event, updated),
             )
-            for key in map(Text, message_ids)
-        ]
-
-    def _send_together(self, messages: "Map[Any, Any]", entries: Sequence[Message]) -> "list[asyncio.Future[Any]]":
-        """Send one request for each partition."""
-        partitions: dict[int, list[tuple[Text, Text]]] = defaultdict(list)
-        for entry in entries:
-            key = Text(entry.id)
-            partitions[messages._partition_service.get_partition_id(key)].append((key, Text(entry.msg)))
-        return [
-            messages._invoke_on_partition(map_put_all_codec.encode_request(MAP, pairs, False), partition)
-            for partition, pairs in partitions.items()
-        ]
-
-    def _send_each(self, messages: "Map[Any, Any]", entries: Sequence[Message]) -> "list[asyncio.Future[Any]]":
-        """Send one request for each message: before Hazelcast 5.4 no other one has a time to live."""
-        requests = []
-        for entry in entries:
-            key, age_ms = Text(entry.id), ids.now_ms() - ids.time_ms(entry.id)
-            left_ms = max(int(1_000 * (self._keep_s or 0)) - age_ms, 1)
-            request = map_set_codec.encode_request(MAP, key, Text(entry.msg), 0, left_ms)
-            requests.append(messages._invoke_on_partition(request, messages._partition_service.get_partition_id(key)))
-        return requests
-
-    async def size(self) -> int:
-        """The number of messages in the map; asks all partitions. Raises StoreError if they do not answer."""
-        if self._map is None:
-            raise StoreError("no Hazelcast member is connected")
-        try:
-            return int(await self._map.size())
-        except (HazelcastError, OSError) as error:
-            raise StoreError(first_line(error)) from error
-
-    def members(self) -> tuple[HazelcastMember, ...]:
-        """The members that this node sees, each with the number of partitions that it owns."""
-        if self._client is None or self._away:
-            return ()
-        partitions = self._client.partition_service
-        owned = Counter(map(partitions.get_partition_owner, range(partitions.get_partition_count())))
-        return tuple(
-            HazelcastMember(str(one.uuid), f"{one.address.host}:{one.address.port}", owned[one.uuid])
-            for one in self._client.cluster_service.get_members()
-        )
+        except Exception as error:  # whatever the client raises, the next one may succeed
+            log.debug("the Hazelcast client did not start", reason=first_line(error))
+            return None
+        return proxy
 
 
-async def _open(client: HazelcastClient) -> "Map[Any, Any] | None":
-    """Start a client; the map, or None if no member could be reached."""
-    try:
-        await client._start()
-        await client._internal_cluster_service.wait_initial_member_list_fetched()
-        read_text_only(client)
-        return await client.get_map(MAP)
-    except Exception as error:  # whatever the client raises, the next one may succeed
-        log.debug("the Hazelcast client did not start", reason=first_line(error))
-        return None
+async def _results(requests: "Iterable[asyncio.Future[Any]]") -> list[Any]:
+    """Wait for requests without ever cancelling one: the client leaks a cancelled request if its connection breaks."""
+    responses = asyncio.gather(*requests, return_exceptions=True)
+    await asyncio.wait([responses], timeout=REQUEST_S)
+    if not responses.done():
+        raise StoreError(f"a Hazelcast member did not respond within {REQUEST_S:.0f} s")
+    for result in responses.result():
+        if isinstance(result, BaseException):
+            raise StoreError(first_line(result)) from result
+    return responses.result()
 
 
 async def _close(client: HazelcastClient) -> None:
@@ -249,18 +244,6 @@ async def _close(client: HazelcastClient) -> None:
         await client.shutdown()
     except Exception as error:  # it is not used any more
         log.debug("the Hazelcast client did not close", reason=first_line(error))
-
-
-def read_text_only(client: HazelcastClient) -> None:
-    """Restrict a client to reading null and text; any other value raises HazelcastSerializationError.
-
-    By default the client unpickles values, also within lists, so anybody who can connect to a member could run code
-    here.
-    """
-    registry = client._serialization_service._registry
-    null, text = 0, 11
-    registry._constant_type_ids = {kind: registry._constant_type_ids[kind] for kind in (null, text)}
-    registry._id_dict = {}
 
 
 def first_line(error: BaseException) -> str:

@@ -28,7 +28,6 @@ FLAGS = (
     "-XX:+UseSerialGC",  # three members share a small machine: one collector thread each, 60 MB less memory
     "-XX:TieredStopAtLevel=1",  # the second compiler costs 30 MB, and half as much CPU again in an idle member
     "-Xms64m",
-    "-Dhazelcast.map.eviction.sample.count=5",  # with the default, 15, a full map doubles the members' CPU time
     "-XX:+ExitOnOutOfMemoryError",  # a member without memory would hang, and the others wait for it
     "-Djava.util.logging.SimpleFormatter.format=%1$tF %1$tT,%1$tL %4$s %5$s%6$s%n",
 )

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import http.client
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any, NamedTuple, Never
@@ -33,7 +33,8 @@ FIRST_PAUSE_S, LONGEST_PAUSE_S = 1.0, 60.0  # before a member is started again; 
 STEADY_S = 300.0  # a member that ran for so long is started again after the first pause
 # A batch is one request for each partition: with Hazelcast's default, 271, batches cost the members twice as much.
 PARTITIONS = 31
-MESSAGES_PER_MB = 250  # limit of the map: with LARGE_BYTES of text each, messages take 36 % of the heap
+# The feeder keeps the map below this. Hazelcast enforces it on other writers, such as nodes of an earlier version.
+ENTRIES_PER_MB = 2_500
 REGISTRY_PAUSE_S = 0.5  # between two attempts to ask a registry
 ERROR_BYTES = 65_536  # of the end of a member's log, in which its last error is searched
 
@@ -118,13 +119,11 @@ async def running_member(
     cluster_name: str,
     heap_mb: int,
     log_path: Path,
-    keep_s: int = 3_600,
     options: Sequence[str] = (),
 ) -> AsyncIterator[MemberProcess]:
     """Start a member at `address` (host:port) in the cluster of `members`; stop it at the end of the block.
 
-    It may not serve yet when the block begins: see `MemberProcess.started`. The map keeps a message for `keep_s`
-    seconds. `options` are further options for Java.
+    It may not serve yet when the block begins: see `MemberProcess.started`. `options` are further options for Java.
 
     Raises:
         FatalError: there is no Java, or it cannot be run, or the log file cannot be written.
@@ -143,9 +142,8 @@ async def running_member(
         f"-Dthreefold.address={address}",
         f"-Dthreefold.port={port}",
         f"-Dthreefold.members={','.join(members)}",
-        f"-Dthreefold.keep_s={keep_s}",
         f"-Dthreefold.partitions={PARTITIONS}",
-        f"-Dthreefold.partition_messages={heap_mb * MESSAGES_PER_MB // PARTITIONS}",
+        f"-Dthreefold.partition_messages={heap_mb * ENTRIES_PER_MB // PARTITIONS}",
     ]
     for warning in hostport.member_warnings(address):
         log.warning(warning)
@@ -190,6 +188,7 @@ class HazelcastCluster(NamedTuple):
     cluster_name: str
     members: tuple[str, ...]
     own: str | None  # the member that this node starts, if it starts one
+    member_of: Mapping[str, str] = {}  # the member that each configured logging node starts
 
 
 async def find_cluster(
@@ -208,12 +207,13 @@ async def find_cluster(
     members = await look_up(transport, registries, "hazelcast-clients")
     if not launch:
         return HazelcastCluster(cluster_name, members, None)
+    member_of = dict(zip(nodes, members, strict=False))
     if member:
-        return HazelcastCluster(cluster_name, (*members, member), member)
-    if node not in nodes[: len(members)]:
+        return HazelcastCluster(cluster_name, (*members, member), member, member_of)
+    if node not in member_of:
         known = ", ".join(nodes)
         raise FatalError(f"the registry knows no logging node {node} with a member; known: {known}; or set --member")
-    return HazelcastCluster(cluster_name, members, members[nodes.index(node)])
+    return HazelcastCluster(cluster_name, members, member_of[node], member_of)
 
 
 async def look_up(transport: Network, registries: Sequence[str], name: str) -> tuple[str, ...]:

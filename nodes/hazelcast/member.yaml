@@ -30,9 +30,10 @@ hazelcast:
       defaults-disabled: false
   map:
     messages-map:
-      time-to-live-seconds: ${threefold.keep_s}
       backup-count: 2 # each of three members has all messages
-      eviction: # the limit on large texts is in nodes/hazelcast/client.py
+      merge-policy: # after a split, the union of both sides could exceed the heap and bring back erased messages
+        class-name: DiscardMergePolicy
+      eviction: # a last resort; the feeder removes the oldest messages before this limit is reached
         eviction-policy: LRU
         max-size-policy: PER_PARTITION
         size: ${threefold.partition_messages}
@@ -42,3 +43,7 @@ hazelcast:
     hazelcast.partition.count: ${threefold.partitions}
     # In a rolling restart, members of an earlier version wait for a heartbeat for 2 s only; the default is 5 s.
     hazelcast.heartbeat.interval.seconds: 1
+    # Look for the other side of a split every 5 s, instead of after 300 s and then every 120 s.
+    hazelcast.merge.first.run.delay.seconds: 5
+    hazelcast.merge.next.run.delay.seconds: 5
+    hazelcast.wait.seconds.before.join: 0 # the default adds 5 s to every launch

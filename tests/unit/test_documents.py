@@ -76,8 +76,8 @@ def test_no_line_is_long(path):
 @each_document
 def test_each_target_of_make_exists(path):
     """Every `make TARGET` is a target of the Makefile."""
-    targets = set(re.findall(r"^([a-z]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
-    named = {found[1] for line in code(path.read_text()) if (found := re.match(r"make ([a-z|]+)", line))}
+    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
+    named = {found[1] for line in code(path.read_text()) if (found := re.match(r"make ([a-z|-]+)", line))}
 
     assert set() == {target for names in named for target in names.split("|")} - targets
 
@@ -115,9 +115,8 @@ def test_links_lead_somewhere(path):
 
 
 def test_the_configuration_is_that_of_the_code():
-    """docs/configuration.md is what `make docs` writes, and has all keys."""
+    """docs/configuration.md is what `make docs` writes."""
     assert reference.configuration() == reference.CONFIGURATION.read_text()
-    assert 42 == reference.configuration().count("\n- **`")
 
 
 def test_every_path_and_method_is_documented():

@@ -8,18 +8,17 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import psutil
 import pytest
 from hazelcast.asyncio import HazelcastClient
-from hazelcast.errors import HazelcastSerializationError
 from hazelcast.predicate import between
 
 from common import ids
 from common.errors import StoreError
 from nodes.hazelcast import client as client_module
-from nodes.hazelcast.client import MAP, MapClient, read_text_only
+from nodes.hazelcast.client import MAP, MapClient
 from nodes.hazelcast.map import quiet_abandoned_calls
 from nodes.hazelcast.member import running_member
 from scripts.launcher.ports import free_addresses
 from tests.support.nodes.entries import map_items
-from tests.support.nodes.projection import LARGE_TEXT, new_entries
+from tests.support.nodes.texts import LARGE_TEXT, new_entries
 from tests.support.waiting import becomes
 
 CLUSTER = "client-test"
@@ -32,19 +31,19 @@ class LoneMember:
         self.runner = runner
         self.address = address
 
-    def on(self, steps, *, keep_s=None):
+    def on(self, steps):
         """Run the steps with our client, and with the map as any other client has it."""
 
         async def run():
-            async with self.client(keep_s=keep_s) as ours, self.other() as other:
+            async with self.client() as ours, self.other() as other:
                 await steps(ours, await other.get_map(MAP))
 
         self.runner.run(run())
 
     @asynccontextmanager
-    async def client(self, *, keep_s=None):
+    async def client(self):
         """Our client, connected."""
-        ours = MapClient(CLUSTER, [self.address], large_bytes=1_048_576, keep_s=keep_s)
+        ours = MapClient(CLUSTER, [self.address])
         task = asyncio.create_task(ours.run())
         try:
             await becomes_connected(ours)
@@ -106,8 +105,7 @@ def member(runtime, tmp_path_factory):
             runner.run(stack.aclose())
 
 
-@pytest.mark.parametrize("keep_s", [None, 3_600])
-def test_any_hazelcast_client_finds_a_message_by_its_id(member, keep_s):
+def test_any_hazelcast_client_finds_a_message_by_its_id(member):
     """`map.get(id)` is what people try first; keys and values are plain text, so ranges of ids can be queried, too."""
 
     async def steps(ours, other):
@@ -120,19 +118,26 @@ def test_any_hazelcast_client_finds_a_message_by_its_id(member, keep_s):
         (seen,) = ours.members()
         assert (member.address, True) == (seen.address, seen.partitions > 0)
 
-    member.on(steps, keep_s=keep_s)
+    member.on(steps)
 
 
-def test_a_message_in_a_cluster_of_the_users_own_has_a_time_to_live(member):
-    """Its configuration may have none; the time begins with that of the id, so that no repair makes it longer."""
+async def scanned(ours):
+    """All entries of the map."""
+    return [entry for partition in range(ours.partitions()) async for page in ours.scan(partition) for entry in page]
+
+
+def test_a_scan_finds_every_entry_once_and_a_removal_takes_many(member):
+    """Each partition has several pages."""
 
     async def steps(ours, other):
-        old, new = ids.first_id(ids.now_ms() - 600_000), ids.new_id()
-        await ours.put([new_entries("x")[0]._replace(id=one) for one in (old, new)])
-        views = [await other.get_entry_view(one) for one in (old, new)]
-        assert [3_000, 3_600] == [round(view.ttl / 1_000, -1) for view in views]
+        await other.clear()
+        entries = new_entries(*map(str, range(40_000)))
+        await ours.put(entries)
+        assert list(map_items(entries).items()) == sorted(entry[:2] for entry in await scanned(ours))
+        await ours.remove([ids.new_id(), *(entry.id for entry in entries[1:])])
+        assert map_items(entries[:1]) == dict(await other.entry_set())
 
-    member.on(steps, keep_s=3_600)
+    member.on(steps)
 
 
 class MakesFolder:
@@ -160,12 +165,9 @@ def test_a_node_never_unpickles_what_an_attacker_put_into_the_map(member, tmp_pa
         assert "a" == await attacked.get(first.id)
 
         await attacked.put(first.id, value)
-        async with member.other() as careful:
-            read_text_only(careful)
-            messages = await careful.get_map(MAP)
-            with pytest.raises(HazelcastSerializationError):
-                await messages.get(first.id)
-            assert "b" == await messages.get(second.id)
+        await ours.get([first.id, second.id], into=(texts := {}))
+        assert {first.id: None, second.id: "b"} == texts
+        assert (first.id, None) in [entry[:2] for entry in await scanned(ours)]
         assert not folder.exists()
         await attacked.get(first.id)  # a client with the default settings unpickles it
         assert folder.exists()
@@ -184,7 +186,7 @@ def test_a_client_waits_for_no_member_that_hangs(member, monkeypatch):
         return [one for one in psutil.Process().net_connections("tcp") if one.raddr and one.raddr.port == port]
 
     async def run():
-        ours = MapClient(CLUSTER, [member.address], large_bytes=0)
+        ours = MapClient(CLUSTER, [member.address])
         process.send_signal(signal.SIGSTOP)
         task = asyncio.create_task(ours.run())
         try:
@@ -225,7 +227,7 @@ def test_a_client_connects_while_another_member_is_frozen(runtime, tmp_path):
             (frozen,) = [child for child in psutil.Process().children() if option in child.cmdline()]
             try:
                 for _ in range(2):
-                    ours = MapClient("frozen", addresses, large_bytes=0)
+                    ours = MapClient("frozen", addresses)
                     task = asyncio.create_task(ours.run())
 
                     async def members(client=ours):

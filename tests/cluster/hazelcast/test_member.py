@@ -12,7 +12,7 @@ from nodes.hazelcast import member
 from nodes.hazelcast.client import MapClient
 from scripts.launcher.ports import free_addresses
 from tests.support.clusters import alive
-from tests.support.nodes.projection import LARGE_TEXT, new_entries
+from tests.support.nodes.texts import LARGE_TEXT, new_entries
 from tests.support.waiting import becomes, eventually
 
 

@@ -52,9 +52,11 @@ def cluster_of_reader(tmp_path, runtime):
     made.close()
 
 
+@pytest.mark.needs("curl")
 def test_the_walk_through_prints_what_the_readme_shows(cluster_of_reader, tmp_path):
     """Each command exits with 0, and prints the documented lines in the same order."""
     facade = cluster_of_reader.settings.facade.address
+    hazelcast = cluster_of_reader.settings.hazelcast
     environ = os.environ | {
         "THREEFOLD_CONFIG": str(tmp_path / "config.toml"),
         "FACADE_URL": f"http://{facade}/facade",
@@ -64,6 +66,7 @@ def test_the_walk_through_prints_what_the_readme_shows(cluster_of_reader, tmp_pa
     assert len(commands) >= 10
     for command, output in commands:
         typed = command.replace("localhost:5000", facade).replace("data/logs", str(tmp_path / "data" / "logs"))
+        typed = typed.replace("microservice localhost:5703", f"{hazelcast.cluster_name} {hazelcast.clients[2]}")
         ended = subprocess.run(
             ["/bin/sh", "-c", typed], cwd=ROOT, env=environ, capture_output=True, text=True, check=False, timeout=120
         )

@@ -1,10 +1,11 @@
 """Tests of nodes.metrics: what Prometheus scrapes from a logging node."""
 
 import asyncio
+import socket
 
 import pytest
 
-from common import ids
+from common import hostport, ids
 from common.errors import FatalError, StoreError
 from common.protocol.admin import Health, report
 from common.protocol.content import Message
@@ -66,3 +67,11 @@ def test_a_node_counts_its_replies_by_outcome_and_shows_its_report():
     assert [5_000.0, 777_600.0] == [first[f"threefold_disk_{name}"] for name in ("free_bytes", "full_seconds")]
     assert "threefold_map_entries" not in second
     assert "threefold_node_requests_in_flight" in second
+
+
+def test_a_client_of_another_protocol_is_disconnected():
+    """It never completes a request line."""
+    (address,) = free_addresses(1)
+    with NodeMetrics().served(address), socket.create_connection(hostport.split(address), timeout=60) as connection:
+        connection.sendall(b"\x00")
+        assert b"" == connection.recv(1)

@@ -148,7 +148,6 @@ async def test_a_report_describes_the_node():
         assert report.term > 0
         assert 0 < report.started_ms < report.since_ms <= before_ms
         assert ((), -1, "") == (report.members, report.entries, report.own_member)
-        assert one.node.repairs_map()
 
 
 async def test_a_request_for_another_service_is_refused():
@@ -331,49 +330,34 @@ async def test_a_failed_commit_is_an_error_until_commits_succeed_again():
 # The map
 
 
-class RecordingProjection:
-    """A projection that takes no message before the test allows it."""
+class RecordingMap:
+    """Remembers what a node puts."""
 
     def __init__(self):
         self.sent = []
-        self.taken = asyncio.get_running_loop().create_future()
 
-    def send(self, entries, _now_ms):
-        """See Projection."""
+    async def put_if_occasional(self, entries):
         self.sent += entries
-        return self.taken
 
 
 async def test_the_map_gets_what_is_stored():
-    """Each message under the id at which it is stored, and none that was refused or that another node sends."""
+    """A node puts new messages, but none that is replayed, refused, or forwarded by another node."""
     journal = FaultyJournal()
 
     async with on(journal=journal) as one:
-        projection = RecordingProjection()
-        projection.taken.set_result(None)
-        one.node.project_to(projection, own_member="")
+        one.node.use_map(recording := RecordingMap(), own_member="")
         plain, first, again = (Message(ids.new_id(), "a", key=key) for key in ("", "k", "k"))
         for entry in (plain, first, again):
             await one.node.handle(Append(entries=(entry,)))
-        assert [plain.id, first.id, first.id] == [entry.id for entry in projection.sent]
-        projection.sent.clear()
+        assert [plain.id, first.id] == [entry.id for entry in recording.sent]
+        recording.sent.clear()
 
         await one.node.handle(Append(entries=(Message(ids.new_id(), "b", key="l"),), forwarded=True))
         assert Code.AHEAD is code_of(await one.node.handle(Append(entries=(Message(ids.first_id(2**47), "b"),))))
         journal.full = True
         with pytest.raises(StoreError, match="no space left on device"):
             await one.node.handle(Append(entries=(Message(ids.new_id(), "b"),)))
-        assert [] == projection.sent
-
-
-async def test_a_map_that_hangs_delays_an_append_by_a_tenth_of_a_second():
-    """The message is stored, and acknowledged."""
-    async with on() as one:
-        projection = RecordingProjection()
-        one.node.project_to(projection, own_member="")
-        (entry,) = await appended(one, "a")
-        assert [entry] == projection.sent
-        assert not projection.taken.done()  # it is the one future of all appends
+        assert [] == recording.sent
 
 
 # Reads
@@ -455,17 +439,6 @@ async def test_a_read_that_hangs_fails_before_the_client_times_out():
         with pytest.raises(StoreError, match=r"read took over 0\.9 s"):
             await one.node.handle(Read(after="", limit=1))
         assert 1 == (await one.node.report()).failed
-
-
-async def test_recent_messages_are_newest_first_and_limited():
-    """They are limited by age and by number, since the map is filled with them."""
-    async with on() as one:
-        old = Message(ids.first_id(ids.now_ms() - 120_000), "old")
-        one.journal.tables.insert_all([old])
-        entries = [*await appended(one, *map(str, range(1_000))), *await appended(one, *map(str, range(500)))]
-        assert entries[::-1] == bare([entry async for entry in one.node.recent(1.0, 5_000)])
-        assert entries[:-1_201:-1] == bare([entry async for entry in one.node.recent(1.0, 1_200)])
-        assert [*entries[::-1], old] == bare([entry async for entry in one.node.recent(10.0, 5_000)])
 
 
 # Followers

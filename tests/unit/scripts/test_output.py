@@ -28,15 +28,17 @@ CLUSTER = {
 
 
 def test_the_state_of_a_cluster_is_a_sentence_and_a_table(capsys):
-    """With its warnings, also if it is safe. Lists are shown by their length, and what is unknown is empty."""
-    output.cluster(CLUSTER, "table")
+    """Warnings and the map go to stderr. Lists are shown by their length, and what is unknown is empty."""
+    members = [{"address": "m:1", "entries": 1_200}, {"address": "m:2", "entries": None}]
+    output.cluster(CLUSTER | {"hazelcast": {"summary": "1,200 of 1,300", "members": members}}, "table")
 
+    printed = capsys.readouterr()
+    assert ["warning: the clock of n:1 is wrong", "1,200 of 1,300: 1,200 on m:1"] == printed.err.splitlines()
     assert [
         "safe: any two nodes may die",
-        "warning: the clock of n:1 is wrong",
         "address\tstate\tin_sync\tterm\tserved\terrors\tp50_ms\tp99_ms",
         "n:1\tready\t2\t3\t50\t0\t1.5\t",
-    ] == capsys.readouterr().out.splitlines()
+    ] == printed.out.splitlines()
 
 
 def test_top_shows_requests_per_second(capsys):

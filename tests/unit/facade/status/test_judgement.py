@@ -3,9 +3,18 @@
 import msgspec
 import pytest
 
-from common.protocol.admin import HazelcastMember, Report
+from common.protocol.admin import HazelcastMember, MapReport, Report
 from common.protocol.messages import State
-from facade.status.judgement import BURST, changes, clock_warnings, disk_warnings, member_warnings, why_not_safe
+from facade.status.judgement import (
+    BURST,
+    changes,
+    clock_warnings,
+    disk_warnings,
+    key_warnings,
+    map_warnings,
+    member_warnings,
+    why_not_safe,
+)
 from facade.status.schema import (
     ClusterStatus,
     HazelcastStatus,
@@ -275,3 +284,17 @@ def test_changes_are_events(before, after, expected):
     assert events == msgspec.convert(msgspec.to_builtins(events), list[StatusEvent])
     assert expected == [(event.kind, event.subject) for event in events]
     assert all(event.text and event.subject in event.text for event in events)
+
+
+def test_a_map_that_stays_incomplete_is_a_warning():
+    """A feeder that is a few seconds behind is none."""
+    maps = {A: None, B: MapReport(shares=(), unverified_s=5.0), C: MapReport(shares=(), unverified_s=40.0)}
+    (warning,) = map_warnings({node: Report(service="x", state=State.READY, map=maps[node]) for node in NODES})
+    assert f"40 seconds ({C} feeds it)" in warning
+
+
+@pytest.mark.parametrize(("limit", "count"), [(0, 0), (2_000_000, 1), (9_000_000, 0)])
+def test_keys_that_alone_exceed_the_size_limit_are_a_warning(limit, count):
+    """0 is no limit."""
+    reports = {A: Report(service="x", state=State.READY, key_bytes=8_000_000, retention_bytes=limit)}
+    assert count == len(list(key_warnings(reports)))

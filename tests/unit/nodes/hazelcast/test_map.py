@@ -1,271 +1,310 @@
-"""Tests of nodes.hazelcast.map, with a map in memory that the test controls."""
+"""Tests of the map's feeder, window, puts and reads in virtual time; tests/cluster/hazelcast has real members."""
 
 import asyncio
-import logging
+import random
+import uuid
 from contextlib import asynccontextmanager
+from itertools import accumulate
 
 import pytest
-from hazelcast.errors import TargetDisconnectedError
 
 from common import ids
 from common.errors import StoreError
-from common.protocol.admin import HazelcastMember
 from common.protocol.content import Message
-from nodes.hazelcast import map as map_module
-from nodes.hazelcast.map import (
-    OLD_MS,
-    PUT_BYTES,
-    PUT_MESSAGES,
-    PUT_S,
-    QUEUE_BYTES,
-    Projection,
-    quiet_abandoned_calls,
-)
+from nodes.hazelcast.client import MapEntry
+from nodes.hazelcast.codec import Text
+from nodes.hazelcast.feeder import ArrivalRate, Budget, Feeder, Source
+from nodes.hazelcast.map import MessageMap, feeder_of
+from nodes.hazelcast.member import HazelcastCluster
+from nodes.hazelcast.window import ENTRY_BYTES
 from tests.support.nodes.entries import map_items
-from tests.support.nodes.projection import LARGE_TEXT, new_entries
-from tests.support.waiting import becomes
+from tests.support.nodes.texts import new_entries
+from tests.support.virtual_time import in_virtual_time
+
+PARTITIONS = 3
+PAGE = 100  # small, so that few messages need several steps
 
 
-class Twin:
-    """A map in memory that keeps what is put, fails, or hangs."""
+def now_s():
+    """The virtual time."""
+    return asyncio.get_running_loop().time()
+
+
+class ListLog:
+    """The reads of a journal that the map uses."""
 
     def __init__(self):
-        self.puts = []
-        self.in_flight = self.most_in_flight = 0
-        self.answers = asyncio.Event()
-        self.answers.set()
-        self.fails = False
-        self.is_connected = True
-        self.uuid = "1"
+        self.texts, self.arrived, self.erased, self.on_removed = {}, [], set(), lambda _ids: None
 
-    async def put(self, entries, erased=()):
-        """See RecentMessages."""
-        self.in_flight += 1
-        self.most_in_flight = max(self.most_in_flight, self.in_flight)
-        await self.answers.wait()
-        self.in_flight -= 1
-        if self.fails:
-            raise StoreError("broken")
-        self.puts = [{key: text for key, text in one.items() if key not in erased} for one in self.puts]
-        self.puts.append(map_items(entries))
+    def add(self, messages):
+        self.texts |= map_items(messages)
+        self.arrived += [message.id for message in messages]
+        return messages
+
+    def remove(self, keys):
+        for key in keys:
+            del self.texts[key]
+        self.on_removed(keys)
+
+    def last_arrival(self):
+        return len(self.arrived)
+
+    async def get(self, keys):
+        messages = [Message(key, self.texts[key]) for key in keys if key in self.texts]
+        await asyncio.sleep(0.005)  # so the result may be outdated when it is returned
+        return messages
+
+    async def arrivals(self, after, upto):
+        upto = min(upto, after + PAGE)
+        return await self.get(self.arrived[after:upto]), upto
+
+    async def read(self, _after, _limit, *, before, newest_first):
+        keys = sorted((key for key in self.texts if key < before), reverse=newest_first)[:PAGE]
+        return await self.get(keys), keys[-1] if len(keys) == PAGE else None
+
+    async def newest_bound(self, count):
+        return ["", *sorted(self.texts)[:-count]][-1]
+
+
+class DictClient:
+    """A MapClient whose requests take `delay_s`."""
+
+    is_connected = True
+
+    def __init__(self):
+        self.texts, self.delay_s, self.failures = {}, 0.01, 0
+        self.busy_s = self.puts = self.most = 0
+
+    async def _request(self):
+        self.busy_s += self.delay_s
+        await asyncio.sleep(self.delay_s)
+        if self.failures:
+            self.failures -= 1
+            raise StoreError("the member has left")
+
+    async def put(self, messages):
+        texts = map_items(messages)
+        await self._request()
+        self.texts |= texts
+        self.puts, self.most = self.puts + len(texts), max(self.most, len(self.texts))
+
+    async def get(self, keys, into):
+        await self._request()
+        into.update((key, self.texts[key]) for key in keys if key in self.texts)
+
+    async def remove(self, keys):
+        if keys:
+            await self._request()
+        for key in keys:
+            self.texts.pop(key, None)
+
+    async def scan(self, partition):
+        page = [MapEntry(key, text, key) for key, text in self.texts.items()]
+        await self._request()
+        yield [entry for entry in page if Text(entry.key).partition(PARTITIONS) == partition]
 
     async def size(self):
-        """See RecentMessages."""
-        await self.answers.wait()
-        return len(self.texts())
+        await self._request()
+        return len(self.texts)
 
-    def members(self):
-        """See RecentMessages."""
-        return (HazelcastMember(self.uuid, "h:1", 7),) if self.is_connected else ()
+    def partitions(self):
+        return PARTITIONS
 
-    def texts(self):
-        """All texts in the map by their ids."""
-        return {key: text for one in self.puts for key, text in one.items()}
+    def owners(self):
+        return ["a", "b", "a"]
 
-
-class Log:
-    """The messages of a journal, as a repair reads them."""
-
-    def __init__(self, entries=()):
-        self.entries = list(entries)
-        self.reads = 0
-
-    async def recent(self):
-        """Yield the newest messages first."""
-        self.reads += 1
-        for entry in sorted(self.entries, reverse=True):
-            yield entry
+    def addresses(self):
+        return {"a": "m:1", "b": "m:2"}
 
 
-@pytest.fixture(autouse=True)
-def _quick(monkeypatch):
-    """Repairs that do not wait for long."""
-    for name, seconds in (("POLL_S", 0.01), ("QUIET_S", 0.1), ("PAUSE_S", 0.05)):
-        monkeypatch.setattr(map_module, name, seconds)
+class Node:
+    """A MessageMap with its log and its client."""
+
+    def __init__(self, budget_bytes, elected):
+        self.log, self.client, self.elected = ListLog(), DictClient(), elected
+        self.confirmed = asyncio.Event()
+        self.confirmed.set()
+        self.source = Source(self.log, self.confirmed.wait)
+        self.map = MessageMap(self.client, self.source, Budget(budget_bytes), is_feeder=lambda _: self.elected)
 
 
 @asynccontextmanager
-async def filling(twin, *, log=None, repairs=lambda: True, observed=lambda _seconds: None):
-    """A projection that fills the twin, and repairs it from the log if there is one."""
-    projection = Projection(twin, repair_bytes=10 * PUT_BYTES, observed=observed)
-    works = projection.run(), projection.repair(repairs, (log or Log()).recent)
-    tasks = [*map(asyncio.create_task, works)]
-    try:
-        yield projection
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.wait(tasks)
+async def running(messages=100_000, *, elected=True):
+    """A node whose budget is so many messages of one character."""
+    node = Node(messages * (ENTRY_BYTES + 1), elected)
+    async with asyncio.TaskGroup() as tasks:
+        task = tasks.create_task(node.map.run())
+        yield node
+        task.cancel()
 
 
-async def has(twin, entries):
-    """Return when the twin has exactly these messages."""
+@pytest.mark.parametrize("seed", range(40))
+@in_virtual_time
+async def test_the_map_ends_with_exactly_the_newest_messages_that_fit(seed):
+    """After any mix of old and new posts, removals, tampering, failed requests and changes of the feeder."""
+    chance = random.Random(seed)
+    async with running(300) as node:
+        log, client = node.log, node.client
+        for step in range(60):
+            some = chance.sample(sorted(log.texts), min(len(log.texts), chance.choice([1, 30])))
+            match chance.randrange(10):
+                case 0:
+                    log.remove(some)
+                case 1:
+                    log.remove(sorted(log.texts)[: chance.randrange(400)])
+                case 2:
+                    for key in some:
+                        client.texts[key] = None
+                        client.on_overwritten(key, None)
+                case 3:
+                    client.texts.clear()
+                case 4:
+                    client.failures, node.elected = chance.randrange(2), chance.random() < 0.7
+                case _:
+                    made_ns = chance.choice([step, chance.randrange(60)]) * 10**9
+                    keys = [ids.id_at(made_ns, chance.getrandbits(62)) for _ in range(chance.choice([1, 150]))]
+                    log.add([Message(key, "é" * chance.choice([0, 10, 300])) for key in keys])
+            await asyncio.sleep(chance.choice([0.003, 0.02, 2]))
+        node.elected = True
+        await asyncio.sleep(70)
 
-    async def equal():
-        return map_items(entries) == twin.texts()
-
-    await becomes(True, equal)
-
-
-async def test_the_map_gets_each_text_under_its_id():
-    """Who stored a message learns when the map has it, and the duration of the put is observed."""
-    twin, observed, entries = Twin(), [], new_entries("a", "b")
-    async with filling(twin, observed=observed.append) as projection:
-        await asyncio.wait_for(projection.send(entries, ids.now_ms()), 5.0)
-        assert [map_items(entries)] == twin.puts
-        assert 1 == len(observed)
-        assert -1 == await projection.entries()
-
-        async def counted():
-            return await projection.entries()
-
-        await becomes(2, counted)
-
-
-async def test_messages_with_old_ids_are_not_put():
-    """Old messages of an import would push the recent ones out of the map."""
-    twin, (recent,) = Twin(), new_entries("recent")
-    old = Message(ids.first_id(ids.now_ms() - OLD_MS - 1_000), "old")
-    async with filling(twin) as projection:
-        assert projection.send([old], ids.now_ms()) is None
-        await projection.send([old, recent], ids.now_ms())
-        assert [{recent.id: "recent"}] == twin.puts
-
-
-async def test_members_get_one_request_at_a_time():
-    """What is stored meanwhile goes together, and no request is larger than a member can hold beside its map."""
-    twin = Twin()
-    entries = new_entries(*["x"] * 3_000, *[LARGE_TEXT] * 40)
-    twin.answers.clear()
-    async with filling(twin) as projection:
-        for entry in entries:
-            projection.send([entry], ids.now_ms())
-        twin.answers.set()
-        await has(twin, entries)
-        assert 1 == twin.most_in_flight
-        assert len(twin.puts) < 10
-        assert max(map(len, twin.puts)) <= PUT_MESSAGES
-        assert max(sum(map(len, one.values())) for one in twin.puts) <= PUT_BYTES
+        newest = sorted(log.texts.items(), reverse=True)
+        used = accumulate(ENTRY_BYTES + len(text.encode()) for _, text in newest)
+        assert dict(newest[: sum(total <= 300 * (ENTRY_BYTES + 1) for total in used)]) == client.texts
+        assert len(client.texts) == node.map.entries() == sum(count for _, count in node.map.report().shares)
+        assert node.map.report().unverified_s < 5
 
 
-async def test_nobody_waits_for_a_map_that_hangs():
-    """The first append waits for PUT_S, as its caller chooses; the later ones get nothing to wait for."""
-    twin = Twin()
-    twin.answers.clear()
-    async with filling(twin) as projection:
-        first = projection.send(new_entries("a"), ids.now_ms())
-        done, _ = await asyncio.wait([first], timeout=2 * PUT_S)
-        assert not done
-        assert projection.send(new_entries("b"), ids.now_ms()) is None
-        twin.answers.set()
-        await asyncio.wait_for(first, 5.0)
-    twin.is_connected = False
-    async with filling(twin) as projection:
-        assert projection.send(new_entries("c"), ids.now_ms()) is None
+@in_virtual_time
+async def test_a_flood_takes_little_of_the_feeder_and_is_caught_up_by_skipping():
+    """Messages that would be evicted again are never put, and the map stays near its budget."""
+    async with running(1_000) as node:
+        for _ in range(20):
+            newest = node.log.add(new_entries(*"x" * 2_000))
+            await asyncio.sleep(1)
+        assert node.client.busy_s < 0.1 * 20
+        await asyncio.sleep(10)
+        assert map_items(newest[1_000:]) == node.client.texts
+        assert node.client.puts < 15_000
+        assert node.client.most < 1_100
 
 
-async def test_what_a_flood_leaves_out_is_put_when_it_has_ended():
-    """A node keeps QUEUE_BYTES of messages for a map that is slower than they come; the journal has the others."""
-    twin, log = Twin(), Log(new_entries("before", *[LARGE_TEXT] * 200))
-    before, *flood = log.entries
-    twin.answers.clear()
-    async with filling(twin, log=log, repairs=lambda: False) as projection:
-        for entry in flood:
-            projection.send([entry], ids.now_ms())
-        assert len(flood) - QUEUE_BYTES // len(LARGE_TEXT) <= projection.missed < len(flood)
-        twin.answers.set()
-        await has(twin, flood)  # `before` is not missing, so it is not put
-        assert 1 == log.reads
-        assert before.id not in twin.texts()
+@in_virtual_time
+async def test_foreign_entries_stay_and_are_not_counted():
+    """They cause no repeated work. Only a key that looks like a message id is taken for a removed message."""
+    async with running() as node:
+        messages, foreign = node.log.add(new_entries("a", "b")), {"note": "x", str(uuid.uuid4()): None}
+        await asyncio.sleep(1)
+        node.client.texts |= {**foreign, ids.new_id(): "removed from the log"}
+        await asyncio.sleep(300)
+        assert map_items(messages) | foreign == node.client.texts
+        assert (2, 2) == (node.map.entries(), node.client.puts)
+        assert node.client.busy_s < 1.5
 
 
-async def test_there_is_no_repair_while_messages_are_missed(monkeypatch):
-    """A repair under load would make the map miss more, and the next repair would follow."""
-    monkeypatch.setattr(map_module, "QUEUE_BYTES", 0)
+@in_virtual_time
+async def test_a_message_that_may_yet_be_lost_is_not_put():
+    """The map shows nothing that a read would not show."""
+    async with running() as node:
+        node.confirmed.clear()
+        messages = node.log.add(new_entries("a"))
+        await asyncio.sleep(40)
+        assert ({}, True) == (node.client.texts, node.map.report().unverified_s > 39)
+        node.confirmed.set()
+        await asyncio.sleep(1)
+        assert map_items(messages) == node.client.texts
 
-    twin, log = Twin(), Log()
-    async with filling(twin, log=log, repairs=lambda: False) as projection:
-        ends_s = asyncio.get_running_loop().time() + 0.5
-        while asyncio.get_running_loop().time() < ends_s:
-            log.entries += (entries := new_entries("x"))
-            projection.send(entries, ids.now_ms())
+
+@in_virtual_time
+async def test_a_map_that_keeps_losing_messages_is_reported_and_refilled_less_and_less_often():
+    """A cluster of the user's own may evict below the configured budget."""
+    async with running() as node:
+        node.log.add(new_entries("a"))
+        node.client.texts = type("Leaky", (dict,), {"__ior__": lambda texts, _: texts})()
+        await asyncio.sleep(300)
+        assert node.map.report().unverified_s > 299
+        assert 5 < node.client.puts < 15
+
+
+@in_virtual_time
+async def test_with_an_age_limit_messages_leave_by_the_time_in_their_ids():
+    """`hot_minutes` also keeps old imports out."""
+    node = Node(0, elected=False)
+    old, young, new = (Message(ids.id_at(second * 10**9, 0), "x") for second in (10, 70, 100))
+    node.log.add([old, young, new])
+    feeder = Feeder(
+        node.client, node.source, Budget(10_000, age_s=60), ArrivalRate(), now_ms=lambda: int(1_000 * (100 + now_s()))
+    )
+    task = asyncio.create_task(feeder.run())
+    for expected in ([young, new], [new], []):
+        await asyncio.sleep(25)
+        assert map_items(expected) == node.client.texts
+    task.cancel()
+
+
+@in_virtual_time
+async def test_occasional_posts_are_put_before_they_are_answered_and_frequent_ones_are_not():
+    """Any node does this, not only the feeder. An erased message is never put."""
+    async with running(elected=False) as node:
+        for message in new_entries(*"x" * 20):
+            await node.map.put_if_occasional([message])
+            assert message.id in node.client.texts
+        for message in new_entries(*"x" * 1_000):
+            await node.map.put_if_occasional([message])
             await asyncio.sleep(0.01)
-        assert 0 == log.reads
-        await has(twin, log.entries)
-        assert 1 == log.reads
+        assert node.client.puts < 50
+        await asyncio.sleep(2)
+        kept, erased = new_entries("kept", "erased")
+        node.log.erased.add(erased.id)
+        await node.map.put_if_occasional([kept, erased])
+        assert {"x", "kept"} == set(node.client.texts.values())
+        assert (-1, None) == (node.map.entries(), node.map.report())
+        await asyncio.sleep(1)
+        assert len(node.client.texts) == node.map.entries()
 
 
-async def test_a_put_that_failed_is_repeated_from_the_journal():
-    """Nothing is lost when a member takes nothing for a while."""
-    twin, log = Twin(), Log(new_entries("a", "b"))
-    twin.fails = True
-    async with filling(twin, log=log, repairs=lambda: False) as projection:
-        await projection.send(log.entries, ids.now_ms())
-        assert (2, {}) == (projection.missed, twin.texts())
-        twin.fails = False
-        await has(twin, log.entries)
+@in_virtual_time
+async def test_a_read_takes_the_newest_thousand_texts_that_are_intact():
+    """The journal answers for older, missing and altered ones, and when the request fails."""
+    async with running(elected=False) as node:
+        messages = node.log.add(new_entries(*map(str, range(2_400))))
+        node.client.texts = map_items(messages[:-1]) | {messages[-2].id: "altered", messages[-3].id: None}
+        pages = [messages[begin : begin + 1_000] for begin in (0, 1_000, 2_000)]
+        assert list(zip(pages, (0, 600, 397), strict=True)) == [await node.map.read(page) for page in pages]
+        node.client.failures = 1
+        assert (pages[2], 0) == await node.map.read(pages[2])
 
 
-async def test_one_replica_fills_the_map_after_a_change_of_members():
-    """The members may have lost everything; the other replicas do the work only when they are chosen later."""
-    twin, log, chosen = Twin(), Log(new_entries("a", "b")), []
-    async with filling(twin, log=log, repairs=lambda: bool(chosen)):
-        await asyncio.sleep(0.3)
-        assert 0 == log.reads
-        chosen.append(True)
-        await has(twin, log.entries)
-        twin.puts.clear()
-        twin.uuid = "2"
-        await has(twin, log.entries)
-        assert 2 == log.reads
+@in_virtual_time
+async def test_a_hung_map_delays_a_read_by_30_ms_and_a_post_by_100_ms_and_then_nothing():
+    """It is used again as soon as it responds."""
+    async with running(elected=False) as node:
+        messages, node.client.delay_s = node.log.add(new_entries("a")), 10
+        for read_s, post_s in ((0.03, 0.1), (0, 0)):
+            began_s = now_s()
+            assert (messages, 0) == await node.map.read(messages)
+            assert pytest.approx(read_s) == now_s() - began_s
+            await node.map.put_if_occasional(messages)
+            assert pytest.approx(read_s + post_s) == now_s() - began_s
+            await asyncio.sleep(1)
+        assert 2 == node.map.missed
+        node.client.delay_s = 0.01
+        await asyncio.sleep(10)
+        assert (messages, 1) == await node.map.read(messages)
 
 
-async def test_a_repair_puts_what_the_map_has_room_for():
-    """The newest messages, in requests of limited size."""
-    twin, log = Twin(), Log(new_entries(*[LARGE_TEXT] * 400))
-    async with filling(twin, log=log):
-
-        async def amount():
-            return sum(map(len, twin.texts().values())) > 9 * PUT_BYTES
-
-        await becomes(True, amount)
-        texts = twin.texts()
-        assert map_items(log.entries[-len(texts) :]) == texts
-        assert max(sum(map(len, one.values())) for one in twin.puts) <= PUT_BYTES
-
-
-def test_errors_of_abandoned_calls_are_logged_as_debug_lines(logged, caplog):
-    """Errors in the client's own tasks are debug lines, and any other error goes to the default handler of the loop."""
-    loop = asyncio.new_event_loop()
-    with caplog.at_level(logging.ERROR):
-        quiet_abandoned_calls(loop, {"message": "never retrieved", "exception": TargetDisconnectedError("gone")})
-        quiet_abandoned_calls(loop, {"message": "a defect", "exception": ZeroDivisionError("oops")})
-    loop.close()
-
-    assert [("debug", "gone")] == [(line["log_level"], line["reason"]) for line in logged]
-    assert "a defect" in caplog.text
-
-
-async def test_an_erased_message_is_removed_and_not_put_again(logged):
-    """Also if the map fails at first."""
-    twin, erased, (secret, kept) = Twin(), set(), new_entries("secret", "kept")
-    projection = Projection(twin, repair_bytes=PUT_BYTES, erased=erased)
-
-    async def texts():
-        return list(twin.texts().values())
-
-    async def has_warned():
-        return any("erased" in line["event"] for line in logged)
-
-    async with asyncio.TaskGroup() as group:
-        tasks = [group.create_task(work) for work in (projection.run(), projection.remove_erased(3_600))]
-        await projection.send([secret], ids.now_ms())
-        twin.fails = True
-        erased.add(secret.id)
-        await becomes(True, has_warned)
-        twin.fails = False
-        await becomes([], texts)
-        projection.send([secret, kept], ids.now_ms())
-        await becomes(["kept"], texts)
-        for task in tasks:
-            task.cancel()
+@pytest.mark.parametrize(
+    ("listed", "visible", "feeder"),
+    [
+        ("123", "abc", "1"),
+        ("23", "abc", "2"),
+        ("123", "bc", "2"),
+        ("123", "c", "3"),
+        ("123", "x", "1"),
+        ("", "a", None),
+    ],
+)
+def test_each_group_of_members_has_one_feeder(listed, visible, feeder):
+    """It is the first listed node whose member is in the group, or the first listed node."""
+    cluster = HazelcastCluster("test", tuple("abc"), "a", dict(zip("123", "abc", strict=True)))
+    assert feeder == feeder_of(cluster, list(listed), set(visible))

@@ -50,13 +50,11 @@ def test_a_node_learns_its_member_from_the_registry():
 
         return asyncio.run(run())
 
-    members = ("h:11", "h:12")
+    members, member_of = ("h:11", "h:12"), {"h:1": "h:11", "h:2": "h:12"}
     with serving(directory.handle) as registry:
-        assert member.HazelcastCluster(cluster_name="name", members=members, own="h:12") == ask("h:2")
+        assert member.HazelcastCluster("name", members, "h:12", member_of) == ask("h:2")
         assert member.HazelcastCluster(cluster_name="name", members=members, own=None) == ask("h:3", launch=False)
-        assert member.HazelcastCluster(cluster_name="name", members=(*members, "h:19"), own="h:19") == ask(
-            "h:9", own="h:19"
-        )
+        assert member.HazelcastCluster("name", (*members, "h:19"), "h:19", member_of) == ask("h:9", own="h:19")
         for unknown in ("h:3", "h:4"):  # one has no member, and the other is not configured
             with pytest.raises(FatalError, match=f"the registry knows no logging node {unknown} with a member"):
                 ask(unknown)

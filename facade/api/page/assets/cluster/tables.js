@@ -53,18 +53,19 @@ export function Nodes({ view }) {
 }
 
 export function Members({ view }) {
-  const { entries, members } = view.hazelcast;
+  const { summary, members } = view.hazelcast;
   if (!members.length) return html`<section class="minor"><h2>Hazelcast members</h2><p>None: the engine is ${view.engine || "unknown"}.</p></section>`;
   const nodes = view.logging_nodes.filter((node) => node.status !== "down").length;
   return html`<section class="minor">
     <h2>Hazelcast members</h2>
-    <p>${entries === null ? "An unknown number of" : number(entries)} recent messages in the map</p>
-    <${Table} caption="As the logging nodes see them" columns=${["address", "state", "seen by", "started by"]}
+    <p>${summary || "The size of the map is not known yet."}</p>
+    <${Table} caption="As the logging nodes see them" columns=${["address", "state", "messages", "seen by", "started by"]}
       rows=${members.map((member) => ({
         key: member.address,
         cells: [
           member.address,
           html`<${Badge} status=${member.seen_by.length === nodes ? "up" : member.seen_by.length ? "suspect" : "down"} />`,
+          member.entries === null ? "unknown" : number(member.entries),
           `${member.seen_by.length} of ${nodes} nodes`,
           member.node || "unknown",
         ],

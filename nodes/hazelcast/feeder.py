@@ -1,0 +1,274 @@
+"""Keeps the map equal to the newest part of a journal. One node runs a feeder; DESIGN.md explains which one.
+
+A feeder loads the `Window` from the journal, audits the map against it, and then follows the journal. It assumes
+nothing about the map at its start, so a new feeder is the answer to every failure. All work is done in steps of about
+one page, so that it neither blocks the event loop nor competes with a flood of posts.
+"""
+
+import asyncio
+import re
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from itertools import islice
+from typing import NamedTuple
+
+from common import ids
+from common.batches import batched
+from common.protocol.content import Message
+from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
+from nodes.hazelcast.client import MapClient, MapEntry
+from nodes.hazelcast.window import ENTRY_BYTES, Window
+from nodes.storage.sqlite import SqliteJournal
+
+POLL_S = 0.5  # pause when there is no work; messages that gather meanwhile are put at a fraction of the cost
+COUNT_S = 4.0  # interval between two counts of the map while nothing changes
+AUDIT_S = 30.0  # shortest interval between two routine audits
+AUDITED_PER_S = 100  # a larger map is audited less often: 300,000 messages every 50 minutes
+LONGEST_BACKOFF_S = 60.0  # between audits that do not correct the size of the map
+FLOOD_MESSAGES, FLOOD_BYTES = 1_000, 2_000_000  # arrivals a second from which the feeder yields fully to ingestion
+FLOOD_REST = 15  # in a flood, each step is followed by a rest of so many times its duration
+LONGEST_REST_S = 5.0  # so that an erasure does not wait long after a step that a hung member has delayed
+RATE_S = 3.0  # period over which the arrival rate is measured; longer than the gaps between large batches
+
+_UUID7 = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
+
+
+class Budget(NamedTuple):
+    """What the map holds: the newest messages up to `size_bytes` of heap and `age_s` of age (0: any age)."""
+
+    size_bytes: int
+    age_s: float = 0.0
+
+
+class Source(NamedTuple):
+    """The log as a feeder reads it; `confirmed` returns when all that the journal has may be shown to readers."""
+
+    journal: SqliteJournal
+    confirmed: Callable[[], Awaitable[None]]
+
+
+class ArrivalRate:
+    """How busy ingestion is. It outlives a feeder, so that a new one does not take a flood for a quiet time.
+
+    Attributes:
+        text_bytes: the mean size of recent texts.
+    """
+
+    def __init__(self) -> None:
+        self.text_bytes = 0.0
+        self._samples: deque[tuple[float, int]] = deque()
+
+    def load(self, now_s: float, last_arrival: int) -> float:
+        """Take a sample of a journal, and return the load: from 0 (no arrivals) to 1 (a flood)."""
+        self._samples.append((now_s, last_arrival))
+        while len(self._samples) > 1 and now_s - self._samples[1][0] >= RATE_S:
+            self._samples.popleft()
+        then_s, first = self._samples[0]
+        rate = (last_arrival - first) / max(now_s - then_s, RATE_S)
+        return min(max(rate / FLOOD_MESSAGES, rate * self.text_bytes / FLOOD_BYTES), 1.0)
+
+
+class Feeder:
+    """Feeds the map while `run` runs.
+
+    Args:
+        client: the map.
+        source: the log.
+        budget: what the map holds.
+        rate: measures ingestion.
+        on_put: called with the duration of each put, in seconds.
+        now_ms: returns milliseconds since 1970.
+
+    Attributes:
+        window: the messages that belong in the map.
+        held: the number of messages in the map at the last count; -1 before the first one.
+        complete_s: the loop time at which the map was last seen to be complete.
+    """
+
+    def __init__(
+        self,
+        client: MapClient,
+        source: Source,
+        budget: Budget,
+        rate: ArrivalRate,
+        *,
+        on_put: Callable[[float], object] = lambda _seconds: None,
+        now_ms: Callable[[], int] = ids.now_ms,
+    ) -> None:
+        self._client, self._budget, self._on_put, self._now_ms = client, budget, on_put, now_ms
+        self._journal, self._confirmed = source
+        self._rate = rate
+        self._clock = asyncio.get_running_loop().time
+        self.window = Window(budget.size_bytes, client.partitions())
+        self.held = -1
+        self.complete_s = self._counted_s = self._audited_s = float("-inf")
+        self._cursor = self._journal.last_arrival()
+        self._dirty: set[str] = set()  # ids to look up in the journal again
+        self._foreign = 0  # entries of other programs at the last audit
+        self._members = client.addresses()
+        self._audit: AsyncIterator[None] | None = None
+        self._backoff_s = 0.0
+
+    async def run(self) -> None:
+        """Feed the map; return when it is so far behind that a new feeder, which skips ahead, is faster.
+
+        Raises:
+            StoreError: a request to the map or the journal failed.
+        """
+        began_s = self._clock()
+        async for is_idle in self._steps():
+            load = self._rate.load(self._clock(), self._journal.last_arrival())
+            lag_bytes = (self._journal.last_arrival() - self._cursor) * (ENTRY_BYTES + self._rate.text_bytes)
+            if self._is_swamped() or (load < 1 and lag_bytes > self._budget.size_bytes):
+                return
+            rest_s = min((self._clock() - began_s) * FLOOD_REST * load, LONGEST_REST_S)
+            await asyncio.sleep(max(rest_s, POLL_S if is_idle else 0))
+            began_s = self._clock()
+            await self._refresh_dirty()
+
+    def removed(self, message_ids: Collection[str]) -> None:
+        """Note that messages have left the log."""
+        if not self._is_swamped():
+            self._dirty.update(message_ids)
+
+    def overwritten(self, key: str, value: str | None) -> None:
+        """Note that a client has replaced a value of the map."""
+        if not self.window.matches(key, value) and (self.window.size(key) or _UUID7.fullmatch(key)):
+            self.removed([key])
+
+    def _is_swamped(self) -> bool:
+        return len(self._dirty) > self._budget.size_bytes // ENTRY_BYTES
+
+    async def _steps(self) -> AsyncIterator[bool]:
+        """Do the work, and yield after each step whether there is nothing more to do for now."""
+        await self._expire()
+        while self.window.has_room:
+            await self._extend()
+            yield False
+        async for _ in self._audit_steps():  # first, because the map may be full of messages that must make room
+            if self._clock() - self._counted_s >= POLL_S:
+                await self._count()
+            yield False
+        while True:
+            before, last = (self._cursor, len(self.window)), self._journal.last_arrival()
+            if self._cursor < last:
+                messages, self._cursor = await self._journal.arrivals(self._cursor, last)
+                await self._add(messages)
+            more_expire = await self._expire()
+            if self.window.has_room:
+                await self._put(await self._extend())
+            if self._audit:
+                await anext(self._audit, None)
+            is_current = not (self._cursor < last or more_expire or self.window.has_room or self._dirty)
+            changed = before != (self._cursor, self.held)
+            if self._clock() - self._counted_s >= (POLL_S if changed else COUNT_S):
+                await self._check(is_current=is_current)
+            yield is_current and not self._audit
+
+    # From the journal to the map
+
+    async def _extend(self) -> list[Message]:
+        """Offer the window the next page of older messages, and return that page."""
+        before = f"{self.window.floor}~"  # includes the floor itself
+        messages, last = await self._journal.read("", PAGE_MESSAGES, before=before, newest_first=True)
+        self.window.extend(messages, ids.previous(last) if last else "")
+        return messages
+
+    async def _expire(self) -> bool:
+        """Remove a page of messages that are too old; return whether there may be more."""
+        if not self._budget.age_s:
+            return False
+        until = ids.last_id(max(self._now_ms() - int(1_000 * self._budget.age_s), 0))
+        await self._client.remove(expired := self.window.expire(until, PAGE_MESSAGES))
+        return len(expired) == PAGE_MESSAGES
+
+    async def _refresh_dirty(self) -> None:
+        """Refresh a page of the ids that were removed or overwritten."""
+        popped = (self._dirty.pop() for _ in range(len(self._dirty)))
+        # Retention mostly removes messages below the window, which are skipped at little cost.
+        relevant = [
+            key for key in islice(popped, 10 * PAGE_MESSAGES) if key >= self.window.floor or key in self._journal.erased
+        ]
+        page = next(batched(relevant, self.window.size, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES), [])
+        self._dirty.update(relevant[len(page) :])
+        if page:
+            await self._refresh(page)
+
+    async def _refresh(self, message_ids: Sequence[str]) -> None:
+        """Make the window and the map agree with the journal about some ids."""
+        messages = await self._journal.get(message_ids)
+        gone = set(message_ids).difference(message.id for message in messages)
+        for message_id in gone:
+            self.window.discard(message_id)
+        await self._client.remove(gone)
+        await self._add(messages)
+
+    async def _add(self, messages: Sequence[Message]) -> None:
+        await self._client.remove(self.window.add(messages))
+        await self._put(messages)
+
+    async def _put(self, messages: Sequence[Message]) -> None:
+        if inside := [message for message in messages if message.id > self.window.floor]:
+            self._rate.text_bytes = sum(len(message.msg) for message in inside) / len(inside)
+            await self._confirmed()
+            began_s = self._clock()
+            await self._client.put(inside)
+            self._on_put(self._clock() - began_s)
+
+    # From the map to the journal
+
+    async def _count(self) -> int:
+        """Count the map; return by how many entries it is larger than expected."""
+        held = await self._client.size() - self._foreign
+        self.held, self._counted_s = min(max(held, 0), len(self.window)), self._clock()
+        return held - len(self.window)
+
+    async def _check(self, *, is_current: bool) -> None:
+        """Count the map, and start an audit if its size is wrong, its members have changed, or a routine one is due."""
+        surplus = await self._count()
+        if is_current and surplus >= 0:
+            self.complete_s = self._clock()
+        if self._audit:
+            return
+        # Nodes put occasional posts themselves, so the map may have messages that the cursor has not reached.
+        if 0 <= surplus <= self._journal.last_arrival() - self._cursor:
+            self._backoff_s, interval_s = 0.0, max(AUDIT_S, len(self.window) / AUDITED_PER_S)
+        else:
+            interval_s = self._backoff_s
+        if self._clock() - self._audited_s >= interval_s or self._members != self._client.addresses():
+            self._members, self._audit = self._client.addresses(), self._audit_steps()
+            self._backoff_s = min(2 * self._backoff_s + 1, LONGEST_BACKOFF_S)
+
+    async def _audit_steps(self) -> AsyncIterator[None]:
+        """Compare each partition with the window: remove what does not belong, then put what is missing or altered."""
+        foreign = 0
+        for partition in range(self._client.partitions()):
+            expected = self.window.ids(partition)
+            missing = set(expected)
+            async for page in self._client.scan(partition):
+                unexpected = []
+                for entry in page:
+                    if entry.key is None or entry.key not in expected:
+                        unexpected.append(entry)
+                    elif self.window.matches(entry.key, entry.value):
+                        missing.discard(entry.key)
+                foreign += await self._remove_stale(unexpected, partition)
+                yield
+            for batch in batched(missing, self.window.size, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
+                await self._refresh(batch)
+                yield
+        self._audit, self._audited_s = None, self._clock()
+        self._foreign, self._counted_s = foreign, float("-inf")  # count again at once
+
+    async def _remove_stale(self, entries: Sequence[MapEntry], partition: int) -> int:
+        """Deal with entries that the window does not have in this partition; return how many are foreign, and stay."""
+        stale, foreign = [], 0
+        for key, _, raw_key in entries:
+            if key is None or not (_UUID7.fullmatch(key) or key in self._journal.erased):
+                foreign += 1
+            elif key <= self.window.floor or self.window.partition(key) != partition:
+                stale.append(raw_key)  # earlier versions chose the partition of a key by its time
+            else:
+                self._dirty.add(key)  # either newer than the cursor, or no longer in the log
+        await self._client.remove(stale)
+        return foreign

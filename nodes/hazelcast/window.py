@@ -1,0 +1,121 @@
+"""Which messages belong in the map: the newest ones by id that fit its memory budget, without holes."""
+
+import heapq
+import zlib
+from collections.abc import Iterable, KeysView
+
+from common.protocol.content import Message
+from nodes.hazelcast.codec import Text
+from nodes.storage.values import ABOVE_ALL
+
+ENTRY_BYTES = 240  # heap that an entry takes in a member in addition to its text
+
+
+class Window:
+    """The ids, sizes and checksums of all messages above `floor`. It does no I/O.
+
+    Args:
+        budget_bytes: limit on the heap that one copy of the messages takes in the members.
+        partitions: the number of partitions of the map.
+
+    Attributes:
+        floor: the highest id that is left out; "" if the whole log fits. It starts above all ids; `extend` lowers it.
+    """
+
+    def __init__(self, budget_bytes: int, partitions: int) -> None:
+        self.floor = ABOVE_ALL
+        self._floor_bytes = 0  # size of the message `floor`, 0 if unknown
+        self._expired = ""  # messages up to this id are too old
+        self._free_bytes = budget_bytes
+        self._fingerprints: list[dict[str, int]] = [{} for _ in range(partitions)]
+        self._oldest: list[str] = []  # a heap of the ids; discarded ones stay until they reach its top
+
+    def __len__(self) -> int:
+        return sum(self.counts())
+
+    def counts(self) -> list[int]:
+        """The number of messages in each partition."""
+        return list(map(len, self._fingerprints))
+
+    def ids(self, partition: int) -> KeysView[str]:
+        """A live view of the ids in a partition."""
+        return self._fingerprints[partition].keys()
+
+    def partition(self, message_id: str) -> int:
+        """The partition in which an id belongs."""
+        return Text(message_id).partition(len(self._fingerprints))
+
+    def size(self, message_id: str) -> int:
+        """The bytes that a message takes; 0 if it is not in the window."""
+        return self._fingerprints[self.partition(message_id)].get(message_id, 0) >> 32
+
+    def matches(self, message_id: str, text: str | None) -> bool:
+        """Whether the window has this message with this text."""
+        return text is not None and self._fingerprints[self.partition(message_id)].get(message_id) == _fingerprint(text)
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the log may have an older message that fits."""
+        return self.floor > self._expired and self._free_bytes >= self._floor_bytes
+
+    def extend(self, messages: Iterable[Message], next_floor: str) -> None:
+        """Take the messages from `floor` downwards while they fit; if all do, the floor becomes `next_floor`."""
+        for message in messages:
+            fingerprint = _fingerprint(message.msg)
+            self.floor, self._floor_bytes = message.id, fingerprint >> 32
+            if not self.has_room:
+                return
+            self._insert(message.id, fingerprint)
+        self.floor, self._floor_bytes = next_floor, 0
+
+    def add(self, messages: Iterable[Message]) -> list[str]:
+        """Take messages in any order; return the ids that no longer fit, which may include these."""
+        evicted = []
+        for message in messages:
+            if message.id > self.floor:
+                self._insert(message.id, _fingerprint(message.msg))
+            else:
+                evicted.append(message.id)
+        while self._free_bytes < 0:
+            evicted.append(self._evict())
+        return evicted
+
+    def expire(self, until: str, limit: int) -> list[str]:
+        """Leave out the messages up to an id; return the ids of the next `limit` of them."""
+        self._expired, evicted = until, list[str]()
+        while self._oldest and self._oldest[0] <= until and len(evicted) < limit:
+            evicted.append(self._evict())
+        return evicted
+
+    def discard(self, message_id: str) -> None:
+        """Forget a message that has left the log."""
+        self._remove(message_id)
+        if message_id == self.floor:
+            self._floor_bytes = 0
+        # Two for each discarded id, so that retention cannot make the heap grow, and no single call takes long.
+        for _ in range(2):
+            if self._oldest and not self.size(self._oldest[0]):
+                heapq.heappop(self._oldest)
+
+    def _insert(self, message_id: str, fingerprint: int) -> None:
+        fingerprints = self._fingerprints[self.partition(message_id)]
+        if not (previous := fingerprints.get(message_id, 0)):
+            heapq.heappush(self._oldest, message_id)
+        fingerprints[message_id] = fingerprint
+        self._free_bytes += (previous >> 32) - (fingerprint >> 32)
+
+    def _evict(self) -> str:
+        self.floor = heapq.heappop(self._oldest)
+        self._floor_bytes = self._remove(self.floor)
+        return self.floor
+
+    def _remove(self, message_id: str) -> int:
+        size = self._fingerprints[self.partition(message_id)].pop(message_id, 0) >> 32
+        self._free_bytes += size
+        return size
+
+
+def _fingerprint(text: str) -> int:
+    """The size of an entry above the 32 bits of its checksum: one integer takes a quarter of the memory of a pair."""
+    encoded = text.encode()
+    return (ENTRY_BYTES + len(encoded)) << 32 | zlib.crc32(encoded)

@@ -1,0 +1,157 @@
+"""Tests of the map of a whole cluster with real members, as a stock Hazelcast client and HTTP clients see it."""
+
+import json
+import struct
+import time
+import uuid
+from functools import partial
+
+import pytest
+from hazelcast.serialization.data import Data
+
+from scripts.client import Client
+from scripts.output import map_summary
+from tests.support.clusters import fill, quiet, running_cluster
+from tests.support.http_client import client
+from tests.support.servers import metric_values, scrape
+from tests.support.stock_client import stock_map, wait_for_members
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.needs("java")
+patiently = partial(eventually, timeout_s=180.0, pause=partial(time.sleep, 0.5))  # for probes that read everything
+
+
+@pytest.fixture(scope="module")
+def own_cluster(runtime, tmp_path_factory):
+    """A cluster with the default configuration."""
+    del runtime
+    with running_cluster(tmp_path_factory.mktemp("map"), engine="hazelcast") as running:
+        yield running
+
+
+@pytest.fixture
+def api(own_cluster):
+    """A client of the whole cluster, whose members have met."""
+    own_cluster.up(quiet)
+    wait_for_members(own_cluster, 3)
+    with Client(own_cluster.settings.facade.address) as made:
+        yield made
+
+
+@pytest.fixture
+def the_map(own_cluster, api):
+    """The map, equal to the log."""
+    with stock_map(own_cluster) as proxy:
+        wait_until_equal(proxy, api)
+        yield proxy
+
+
+def wait_until_equal(the_map, api):
+    """Return the texts of the log by id when the map has exactly those."""
+    log = {message.id: message.text for message in api.read()}
+    patiently(lambda: the_map.size() == len(log) and dict(the_map.entry_set()) == log)
+    return log
+
+
+def metric(cluster, name):
+    """The sum of a metric over all nodes."""
+    return sum(metric_values(scrape(address))[name] for address in cluster.settings.metrics.logging_service)
+
+
+def read_facade(cluster):
+    """The texts of `GET /facade`, and how many of them came from the map."""
+    before = metric(cluster, name := 'threefold_reads_total{source="map"}')
+    with client(cluster.settings.facade.address) as http:
+        return http.read(), metric(cluster, name) - before
+
+
+def member_of(cluster, number):
+    """The Java process of a logging node."""
+    (part,) = (part for part in cluster.parts if part.name == f"logging-{number}")
+    (java,) = cluster.process(part).children()
+    return java
+
+
+def test_a_post_is_in_the_map_when_it_is_answered_and_never_expires(own_cluster, api, the_map):
+    """The only exceptions are the puts that took over 0.1 s, which are counted."""
+    found = [the_map.get(api.send(text)) == text for text in map(str, range(10))]
+    assert sum(found) >= 10 - metric(own_cluster, "threefold_map_appends_missed_total")
+    for key in wait_until_equal(the_map, api):
+        assert 2**63 - 1 == the_map.get_entry_view(key).expiration_time
+
+
+def test_get_facade_reads_the_map(own_cluster, api, the_map):
+    """The nodes count the reads, and the members note their time."""
+    key = api.send("read me")
+    log = wait_until_equal(the_map, api)
+    accessed_ms = the_map.get_entry_view(key).last_access_time
+    eventually(lambda: (list(log.values()), len(log)) == read_facade(own_cluster))
+    eventually(lambda: read_facade(own_cluster) and the_map.get_entry_view(key).last_access_time > accessed_ms + 1_000)
+
+
+def test_records_with_old_times_reach_the_map_and_the_status_counts_them(own_cluster, api, the_map):
+    """The status also has the share of each member."""
+    records = [{"log": f"{age_s} s old", "t": time.time() - age_s} for age_s in (120, 7_200, 10**8)]
+    with client(own_cluster.settings.facade.address) as http:
+        path, headers = "/v1/messages?msg_field=log&time_field=t", {"Content-Type": "application/json"}
+        assert 200 == http.call("POST", path, json.dumps(records).encode(), headers).status
+    count = len(wait_until_equal(the_map, api))
+    eventually(lambda: map_summary(api.cluster()).startswith(f"{count} of {count} messages in the map: "))
+    eventually(lambda: count == sum(member["entries"] or 0 for member in api.cluster()["hazelcast"]["members"]))
+
+
+def test_tampering_changes_no_answer_and_is_undone(own_cluster, api, the_map):
+    """Values that are overwritten, deleted or cleared come back from disk; entries of other programs are ignored."""
+    first, second, third = map(api.send, "abc")
+    log = wait_until_equal(the_map, api)
+    foreign = {"note": "mine", str(uuid.uuid4()): "from outside", 7: [1, 2]}
+    the_map.put_all({first: "forged", second: {"not": "text"}, **foreign})
+    the_map.delete(third)
+    assert list(log.values()) == read_facade(own_cluster)[0]
+    patiently(lambda: log | foreign == dict(the_map.entry_set()))
+    the_map.clear()
+    assert list(log.values()) == read_facade(own_cluster)[0]
+    assert log == wait_until_equal(the_map, api)
+
+
+def test_an_erased_text_goes_under_the_key_form_of_earlier_versions_too(api, the_map):
+    """50c0d90 put a partition hash into each key, so that `map.delete(id)` looks in another partition."""
+    key = api.send("secret")
+    for partition_hash in (1, 2):
+        the_map.set(Data(struct.pack(">iii", partition_hash, -11, len(key)) + key.encode()), "secret")
+    api.erase(key)
+    patiently(lambda: "secret" not in the_map.values())
+
+
+def test_a_paused_member_changes_no_answer(own_cluster, api, the_map):
+    """No request waits for it, and the map catches up when it resumes."""
+    (java := member_of(own_cluster, 2)).suspend()
+    try:
+        with client(own_cluster.settings.facade.address) as http:
+            for text in map(str, range(50)):
+                assert 200 == http.post(text).status
+                assert text == http.read()[-1]
+        eventually(lambda: any("map has been incomplete" in warning for warning in api.cluster()["warnings"]))
+    finally:
+        java.resume()
+    wait_until_equal(the_map, api)
+    eventually(lambda: not any("map" in warning for warning in api.cluster()["warnings"]))
+
+
+def test_the_last_node_takes_over_when_the_feeder_and_another_node_die(own_cluster, api, the_map):
+    """It also restarts its own member when that dies, and refills the map from nothing."""
+    feeder = eventually(lambda: api.cluster()["hazelcast"]["feeder"])
+    number = own_cluster.settings.service_ips.logging_service.index(feeder) + 1
+    other, last = {1, 2, 3} - {number}
+    own_cluster.kill([number, other])
+    api.send_many(map(str, range(500)))
+    wait_until_equal(the_map, api)
+    member_of(own_cluster, last).kill()
+    api.send("without a member")
+    wait_until_equal(the_map, api)
+
+
+def test_the_default_heap_holds_200_000_ordinary_lines(own_cluster, api, the_map):
+    """They arrive as a flood."""
+    fill(own_cluster, (f"line {number} ".ljust(200, "x") for number in range(200_000)))
+    assert len(wait_until_equal(the_map, api)) >= 200_000
