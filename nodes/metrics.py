@@ -155,7 +155,7 @@ class NodeMetrics:
             raise FatalError(f"cannot serve metrics at {address}: {error.strerror}") from error
         handler: Any = server.RequestHandlerClass
         server.RequestHandlerClass = type("TimedHandler", (handler,), {"timeout": SILENT_S})
-        server.handle_error = lambda *_: None  # type: ignore[method-assign, assignment]  # no traceback for a timeout
+        server.handle_error = lambda *_: None  # type: ignore[method-assign]  # no traceback for a timeout
         try:
             yield
         finally:
