@@ -105,7 +105,9 @@ class HttpServer:
 
     async def _connect(self, accepted: socket.socket) -> None:
         with suppress(OSError):  # the client has gone
-            await self.scheduler.loop.connect_accepted_socket(lambda: Connection(self, self._limits), accepted)
+            await self.scheduler.loop.connect_accepted_socket(
+                lambda: Connection(self, self._limits, clock=self.scheduler.time), accepted
+            )
 
     def opened(self, connection: Connection) -> bool:
         """Note a new connection; True if it exceeds the limit."""

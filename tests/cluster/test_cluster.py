@@ -2,7 +2,7 @@
 
 import http.client
 import json
-import re
+import socket
 import time
 from contextlib import ExitStack
 from functools import partial
@@ -14,11 +14,12 @@ from common.hostport import split
 from common.protocol.messages import Lookup, LookupResult, Page, Read, State
 from common.rpc.client import SingleTransport, ask
 from scripts.client import Client
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.ports import free_addresses, is_free
 from scripts.load import Writers
-from tests.support.clusters import alive, fill, quiet
+from tests.support.clusters import fill, quiet
 from tests.support.http_client import client
 from tests.support.processes import started, wait_for
+from tests.support.servers import facade_on
 from tests.support.waiting import eventually
 
 
@@ -161,20 +162,28 @@ def test_a_connection_survives_bad_requests(cluster):
 
 
 def test_a_facade_that_is_stopped_answers_accepted_requests(embedded_cluster):
-    """After SIGTERM under load every accepted request gets its whole answer."""
-    (pid,) = [status.pid for status in embedded_cluster.status() if status.part.name == "facade"]
-    process = psutil.Process(pid)
-    with Writers(partial(Client, facade(embedded_cluster), retry_s=0.0), 4, "w") as writers:
-        writers.wait_for(100, timeout_s=20.0)
+    """Requests that are accepted but cannot finish before SIGTERM are stored and get their whole response."""
+    texts = [f"draining-{number}" for number in range(8)]
+    with facade_on("built-in", embedded_cluster.path) as (address, process), ExitStack() as stack:
+        uploads = [stack.enter_context(socket.create_connection(split(address), timeout=60.0)) for _ in texts]
+        for upload, text in zip(uploads, texts, strict=True):
+            upload.sendall(
+                b"POST /v1/messages HTTP/1.1\r\nHost: x\r\nContent-Type: text/plain\r\n"
+                b"Expect: 100-continue\r\nContent-Length: %d\r\n\r\n" % len(text)
+            )
+            assert b"HTTP/1.1 100 Continue\r\n\r\n" == upload.recv(100)
         process.terminate()
-        eventually(lambda: not alive(process))
-    answered = [text for _, text in writers.acknowledged]
-
-    broken = [failure for failure in writers.failures if not re.search("refused|without response|reset", failure)]
-    assert [] == broken
-    embedded_cluster.up(quiet)
+        eventually(lambda: is_free(address))  # it has stopped listening
+        for upload, text in zip(uploads, texts, strict=True):
+            upload.sendall(text.encode())
+        for upload in uploads:
+            with http.client.HTTPResponse(upload) as response:
+                response.begin()
+                assert (201, "close") == (response.status, response.getheader("Connection"))
+                assert json.loads(response.read())["id"]
+        assert 0 == process.wait(60.0)
     with client(facade(embedded_cluster)) as reader:
-        assert set(answered) <= set(reader.read())
+        assert texts == sorted(text for text in reader.read() if text.startswith("draining-"))
 
 
 def test_all_ports_listen_on_tcp(cluster):

@@ -12,7 +12,7 @@ from common.hostport import split
 from scripts.launcher.ports import free_addresses
 from scripts.launcher.processes import ROOT
 from tests.support.clusters import alive
-from tests.support.http_client import HttpClient, client
+from tests.support.http_client import CLIENT_ERRORS, HttpClient, client
 from tests.support.waiting import eventually
 
 
@@ -38,7 +38,7 @@ def answers(address):
     try:
         with client(address) as http_client:
             return http_client.post("x").status == http.HTTPStatus.OK
-    except (OSError, http.client.HTTPException):
+    except CLIENT_ERRORS:
         return False
 
 
@@ -54,7 +54,7 @@ def test_a_worker_that_dies_is_replaced(facade):
 
 
 def test_a_stop_ends_all_workers(facade):
-    """Each answers what it has accepted; then all are gone, and the exit code is 0."""
+    """Idle connections do not keep them alive, and the exit code is 0."""
     process, address = facade
     workers = process.children()
     kept = [HttpClient(address) for _ in range(12)]

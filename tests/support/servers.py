@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import psutil
+import zmq
+import zmq.asyncio
 
 from common.errors import FatalError, PeerError, StoreError
 from common.hostport import split
@@ -27,7 +29,7 @@ from facade.server.server import HttpServer
 from scripts.launcher.ping import ask_facade
 from scripts.launcher.ports import free_addresses
 from scripts.launcher.processes import ROOT
-from tests.support.waiting import eventually
+from tests.support.waiting import becomes, eventually
 
 READY = Status(service="test", state=State.READY)
 
@@ -125,6 +127,27 @@ async def serving_in_loop(handler, address=None, *, peer_in_flight=100, **option
     finally:
         stop.set()
         await task
+
+
+@asynccontextmanager
+async def raw_server(address):
+    """The ROUTER socket that is bound to an address, which a test reads and answers."""
+    with zmq.asyncio.Context() as context, context.socket(zmq.ROUTER) as router:
+        router.linger, router.rcvtimeo = 0, 60_000
+        router.bind(f"tcp://{address}")
+        yield router
+
+
+async def until_connected(transport, address):
+    """Return as soon as the server answers."""
+
+    async def answers():
+        try:
+            return isinstance(await transport.call(address, Ping(), timeout_s=1.0), Status)
+        except PeerError:  # also the connection to a former server, which breaks only now
+            return False
+
+    await becomes(True, answers)
 
 
 @dataclass(frozen=True, slots=True)

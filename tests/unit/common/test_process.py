@@ -70,7 +70,8 @@ def test_a_closed_stream_is_not_taken_by_the_next_file(tmp_path, closed):
 )
 def test_the_last_output_is_written_before_the_end(output, ended):
     """Whoever reads only the begin, as `head` does, causes no error; a full disk is one."""
-    program = "import time; from common import process\nprocess.entry('test', lambda: (time.sleep(0.2), print(1)))()"
+    until_reader_left = "import select; poll = select.poll(); poll.register(1, 0); poll.poll()" if "|" in output else ""
+    program = f"{until_reader_left}\nfrom common import process\nprocess.entry('test', lambda: print(1))()"
     command = ["bash", "-o", "pipefail", "-c", f'"{sys.executable}" -c "$program" {output}']
     found = subprocess.run(
         command, cwd=ROOT, env=os.environ | {"program": program}, capture_output=True, check=False, timeout=30

@@ -12,7 +12,7 @@ from common.registry_client import ANSWER_S, Found, InSyncRegistries, LookupOutc
 from common.rpc.client import PipelinedTransport
 from registry.directory import Directory
 from scripts.launcher.ports import free_addresses
-from tests.support.servers import serving
+from tests.support.servers import serving, until_connected
 from tests.support.waiting import becomes
 
 NAME = "logging-service"
@@ -62,6 +62,8 @@ async def test_an_address_is_registered_at_all_registries_until_it_leaves():
             replies = [await transport.call(one, Lookup(name=name), timeout_s=10.0) for one in (first, second)]
             return [reply.values for reply in replies if isinstance(reply, LookupResult)]
 
+        for registry in (first, second):
+            await until_connected(transport, registry)
         registries = [*free_addresses(1), first, second]
         registration = Registration(asyncio.get_running_loop(), transport, registries, name=name, address="n:1")
         registration.renew()

@@ -1,7 +1,5 @@
 """Tests of facade.scheduler."""
 
-import contextlib
-import time
 import weakref
 from functools import partial
 
@@ -10,12 +8,13 @@ from greenlet import getcurrent
 
 from common.telemetry import request_context
 from facade.scheduler import Scheduler, SingleFlight
+from tests.support.facade import ManualScheduler
 from tests.support.waiting import ManualClock, eventually
 
 
 def turn_until(scheduler, probe):
     """Turn the loop until `probe` returns something true."""
-    eventually(probe, timeout_s=5.0, pause=partial(scheduler.sleep, 0.01))
+    eventually(probe, pause=partial(scheduler.sleep, 0.01))
 
 
 def test_other_greenlets_run_while_one_waits():
@@ -52,21 +51,15 @@ def test_a_wait_ends_after_its_timeout():
 def test_a_future_that_is_done_at_the_timeout_wakes_its_greenlet_once():
     """A second wake-up would end the next wait of the same greenlet too early."""
     scheduler = Scheduler()
-    slept_s = []
 
     def work():
-        for _ in range(20):
-            future = scheduler.create_future()
-            scheduler.loop.call_later(0.002, future.set_result, None)
-            with contextlib.suppress(TimeoutError):
-                scheduler.wait(future, 0.002)
-            began_s = time.monotonic()
-            scheduler.sleep(0.01)
-            slept_s.append(time.monotonic() - began_s)
+        first, second = scheduler.create_future(), scheduler.create_future()
+        scheduler.loop.call_soon(first.set_result, None)
+        scheduler.wait(first, 0.0)  # result and timeout come in the same turn
+        scheduler.loop.call_soon(second.set_result, "second")
+        return scheduler.wait(second)
 
-    scheduler.wait(scheduler.started(work))
-
-    assert min(slept_s) > 0.008
+    assert "second" == scheduler.wait(scheduler.started(work))
 
 
 def test_calls_run_concurrently():
@@ -132,15 +125,16 @@ def test_a_greenlet_keeps_nothing_of_its_last_call():
 
 def test_a_callback_for_an_idle_loop_waits_until_no_greenlet_runs():
     """But not for longer than it allows."""
-    scheduler = Scheduler()
+    scheduler = ManualScheduler()
     called = []
 
-    def stay_busy(ends_s):
-        while time.monotonic() < ends_s:
+    def stay_busy():
+        for _ in range(100):
+            scheduler.now_s += 0.001
             scheduler.sleep(0.0)
         called.append("busy")
 
-    scheduler.spawn(stay_busy, time.monotonic() + 0.1)
+    scheduler.spawn(stay_busy)
     scheduler.when_idle(lambda: called.append("patient"), 60.0)
     scheduler.when_idle(lambda: called.append("impatient"), 0.01)
     turn_until(scheduler, lambda: len(called) == 3)

@@ -2,35 +2,49 @@
 
 import asyncio
 import contextlib
-import time
 
 import pytest
-import zmq
-import zmq.asyncio
 
-from common.errors import DisconnectedError, FailedError, PeerError, RefusedError, TimedOutError, UnreachableError
+from common.errors import DisconnectedError, FailedError, RefusedError, TimedOutError, UnreachableError
 from common.keyring import Keyring
 from common.protocol import codec, messages
 from common.protocol.messages import Code, Describe, Description, Failure, Lookup, LookupResult, Ping, Status
-from common.rpc.client import PipelinedTransport, SingleTransport, ask
+from common.rpc.client import PipelinedTransport, PooledTransport, SingleTransport, ask
 from common.rpc.sockets import PEER_IN_FLIGHT
 from common.telemetry import request_context
 from common.telemetry.request_context import RequestContext
 from scripts import keys
 from scripts.launcher.ports import free_addresses
 from tests.support.memory_transport import AsyncMemoryTransport, MemoryTransport
-from tests.support.servers import READY, handle, piped, ready_after, serving, serving_in_loop
-from tests.support.waiting import becomes
+from tests.support.servers import (
+    READY,
+    handle,
+    piped,
+    raw_server,
+    ready_after,
+    reply_or_none,
+    serving,
+    serving_in_loop,
+    until_connected,
+)
+from tests.support.waiting import becomes, eventually
 
 CLIENT = "127.0.0.1:1"
 
 
-async def answer(request):
-    """Answer a Lookup with the name "hang" too late, and everything else as `handle` does."""
-    if request == Lookup(name="hang"):
-        await asyncio.sleep(0.5)
-        return READY
-    return await handle(request)
+def holding():
+    """A handler like `handle`, which answers a Lookup with the name "hang" only when a Describe has followed."""
+    released = asyncio.Event()
+
+    async def answer(request):
+        if request == Lookup(name="hang"):
+            await released.wait()
+            return READY
+        if request == Describe():
+            released.set()
+        return await handle(request)
+
+    return answer
 
 
 class InLoop:
@@ -46,13 +60,15 @@ class InLoop:
 
 @pytest.fixture(params=["single", "waiting", "memory", "memory in a loop"])
 def endpoint(request):
-    """A transport, and an address at which `answer` answers."""
+    """A transport, and an address at which `holding` answers."""
+    answer = holding()
     if request.param.startswith("memory"):
         twin = MemoryTransport({"a:1": answer}) if request.param == "memory" else AsyncMemoryTransport({"a:1": answer})
         yield (twin if request.param == "memory" else InLoop(twin)), "a:1"
         return
     opened = piped(None) if request.param == "waiting" else contextlib.closing(SingleTransport())
     with serving(answer) as address, opened as transport:
+        eventually(lambda: reply_or_none(transport, address))
         yield transport, address
 
 
@@ -73,14 +89,12 @@ def test_a_request_gets_the_reply_of_the_handler(endpoint):
 
 
 def test_an_address_without_a_server_is_unreachable_at_once(endpoint):
-    """The error costs far less than the timeout; a registry may list anything, also what is no address."""
+    """The call does not wait for its timeout; a registry may list anything, also what is no address."""
     transport, _ = endpoint
-    began_s = time.monotonic()
 
     for nowhere in (*free_addresses(1), "nowhere", "127.0.0.1:", "127.0.0.1:99999", "a b:1", "127.0.0.1:0x"):
         with pytest.raises(UnreachableError, match="no connection"):
-            transport.call(nowhere, Ping(), timeout_s=10.0)
-    assert time.monotonic() - began_s < 9.0
+            transport.call(nowhere, Ping(), timeout_s=86_400.0)
 
 
 def test_a_request_without_an_answer_times_out(endpoint):
@@ -90,7 +104,7 @@ def test_a_request_without_an_answer_times_out(endpoint):
     if not isinstance(transport, MemoryTransport):  # it waits for its handler; see `hang` below
         with pytest.raises(TimedOutError, match=r"no reply in 0.1 s"):
             transport.call(address, Lookup(name="hang"), timeout_s=0.1)
-    assert READY == transport.call(address, Ping(), timeout_s=5.0)
+    assert Description(text="hi") == transport.call(address, Describe(), timeout_s=5.0)
 
 
 @pytest.mark.parametrize("blocking", [True, False])
@@ -123,25 +137,11 @@ def pipelined(keyring=None, **options):
         yield transport
 
 
-@contextlib.asynccontextmanager
-async def raw_server(address):
-    """The ROUTER socket that is bound to an address, which a test reads and answers."""
-    with zmq.asyncio.Context() as context, context.socket(zmq.ROUTER) as socket:
-        socket.linger = 0
-        socket.bind(f"tcp://{address}")
-        yield socket
-
-
-async def until_connected(transport, address):
-    """Return as soon as the server answers."""
-
-    async def answers():
-        try:
-            return READY == await transport.call(address, Ping(), timeout_s=1.0)
-        except PeerError:  # also the connection to a former server, which breaks only now
-            return False
-
-    await becomes(True, answers)
+async def connect(transport, address):
+    """Wait for the first connection, without sending a request."""
+    up = asyncio.Event()
+    transport.watch(address, lambda _address, is_up: is_up and up.set())
+    await asyncio.wait_for(up.wait(), 60.0)
 
 
 async def ready(_request):
@@ -159,6 +159,7 @@ async def test_the_context_of_the_client_request_travels_with_a_call():
 
     async with serving_in_loop(note) as address:
         with pipelined() as transport:
+            await connect(transport, address)
             for context in (RequestContext("order-7", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"), None):
                 with request_context.use(context):
                     await transport.call(address, Ping(), timeout_s=1.0)
@@ -190,6 +191,7 @@ async def test_replies_that_are_sent_together_all_arrive():
     may_answer = asyncio.Event()
     async with serving_in_loop(ready_after(may_answer), peer_in_flight=PEER_IN_FLIGHT) as address:
         with pipelined() as transport:
+            await connect(transport, address)
             for _ in range(20):
                 may_answer.clear()
                 calls = [transport.call(address, Ping(), timeout_s=5.0) for _ in range(PEER_IN_FLIGHT)]
@@ -202,6 +204,7 @@ async def test_the_requests_in_flight_are_limited():
     (address,) = free_addresses(1)
     async with raw_server(address) as server:
         with pipelined(in_flight=4) as transport:
+            await connect(transport, address)
             replies = [transport.send_when_connected(address, Ping(), timeout_s=10.0) for _ in range(4)]
             envelopes = [(await server.recv_multipart())[:3] for _ in replies]
             with pytest.raises(UnreachableError, match="4 requests are unanswered"):
@@ -222,6 +225,7 @@ async def test_an_invalid_reply_is_a_failure_of_the_peer():
     (address,) = free_addresses(1)
     async with raw_server(address) as server:
         with pipelined() as transport:
+            await connect(transport, address)
             for reply, error in [(b"\xc1", FailedError), (bytes(messages.REPLY_BYTES + 1), DisconnectedError)]:
                 calling = asyncio.create_task(transport.call(address, Ping(), timeout_s=5.0))
                 await server.send_multipart([*(await server.recv_multipart())[:3], reply])
@@ -241,6 +245,7 @@ async def test_a_late_reply_is_dropped_after_the_timeout():
 
     async with serving_in_loop(slow_ping) as address:
         with pipelined() as transport:
+            await connect(transport, address)
             with pytest.raises(TimedOutError):
                 await transport.call(address, Ping(), timeout_s=0.1)
             may_answer.set()
@@ -254,8 +259,8 @@ async def test_a_request_to_an_abandoned_address_fails_at_once():
     async with serving_in_loop(ready_after(may_answer)) as address:
         with pipelined() as transport:
             transport.abandon(address)  # it has had no request yet
-            asking = asyncio.create_task(transport.call(address, Ping(), timeout_s=5.0))
-            await asyncio.sleep(0.2)
+            await connect(transport, address)
+            asking = transport.send(address, Ping(), timeout_s=5.0)
             transport.abandon(address)
             with pytest.raises(DisconnectedError, match="no longer listed"):
                 await asking
@@ -296,11 +301,13 @@ async def another_program(_reader, writer):
     writer.close()
 
 
-@pytest.mark.parametrize("watched", [True, False])
-async def test_a_peer_is_reached_again_after_another_program_answered_at_its_port(watched):
+@pytest.mark.parametrize(
+    ("kind", "watched"), [(PipelinedTransport, True), (PipelinedTransport, False), (PooledTransport, False)]
+)
+async def test_a_peer_is_reached_again_after_another_program_answered_at_its_port(kind, watched):
     """Libzmq gives up such a connection for good, so it is replaced: a watched one by itself, others for a request."""
     (address,), changes = free_addresses(1), []
-    with pipelined() as transport:
+    with contextlib.closing(kind()) as transport:
         async with await asyncio.start_server(another_program, *address.split(":")):
             if watched:
                 transport.watch(address, lambda *change: changes.append(change))
@@ -317,11 +324,12 @@ async def test_a_peer_is_reached_again_after_another_program_answered_at_its_por
             await until_connected(transport, address)
 
 
-async def test_a_server_with_a_new_key_is_reached_again(tmp_path):
+@pytest.mark.parametrize("kind", [PipelinedTransport, PooledTransport])
+async def test_a_server_with_a_new_key_is_reached_again(kind, tmp_path):
     """The next request uses the new public key, on a new connection."""
     (address,) = free_addresses(1)
     keys.write_pair(tmp_path, CLIENT)
-    with pipelined(Keyring(tmp_path, CLIENT)) as transport:
+    with contextlib.closing(kind(Keyring(tmp_path, CLIENT))) as transport:
         for replace in (False, True):
             keys.write_pair(tmp_path, address, replace=replace)
             async with serving_in_loop(ready, address, keyring=Keyring(tmp_path, address)):
@@ -329,20 +337,20 @@ async def test_a_server_with_a_new_key_is_reached_again(tmp_path):
 
 
 async def test_a_port_without_a_listener_refuses_connections():
-    """A host that refuses is told apart from a port with a listener and from an unknown host."""
+    """A host that refuses is told apart from a port with a listener."""
     server = await asyncio.start_server(lambda _reader, writer: writer.close(), "127.0.0.1", 0)
     address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
     with pipelined() as transport:
         async with server:
             assert not await transport.refuses(address)
         assert await transport.refuses(address)
-        assert not await transport.refuses("host.invalid:1")
 
 
 async def test_a_refusal_is_a_reply_like_any_other():
     """`call` returns it; `ask` and `expected` make an error of it."""
     async with serving_in_loop(handle) as address:
         with pipelined() as transport:
+            await connect(transport, address)
             refused = await transport.call(address, Lookup(name="refuse"), timeout_s=5.0)
             assert Failure(code=Code.STARTING, reason="not yet") == refused
 

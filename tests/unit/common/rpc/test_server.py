@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import socket
 import struct
-import threading
 from pathlib import Path
 
 import pytest
@@ -14,14 +13,21 @@ from common.errors import DisconnectedError, FatalError, InvalidMessageError, St
 from common.hostport import split
 from common.keyring import Keyring
 from common.protocol import codec, messages
-from common.protocol.messages import Code, Failure, LeaseGranted, Ping, Register, Status
+from common.protocol.messages import Code, Describe, Failure, LeaseGranted, Ping, Register
 from common.rpc.client import PipelinedTransport, SingleTransport
-from common.rpc.server import Server, answer_request, shut_down
+from common.rpc.server import LAST_REPLIES_S, SURPLUS, Server, answer_request, shut_down
 from scripts import keys
 from scripts.launcher.ports import free_addresses
-from tests.bench.hostile import GREETING
-from tests.bench.hostile import READY as GREETING_READY
-from tests.support.servers import READY, handle, ready_after, reply_or_none, serving, serving_in_loop
+from tests.support.servers import (
+    READY,
+    handle,
+    reply_or_none,
+    running_in_thread,
+    serving,
+    serving_in_loop,
+    single,
+    until_connected,
+)
 from tests.support.waiting import eventually
 
 
@@ -29,16 +35,25 @@ from tests.support.waiting import eventually
 async def test_a_request_over_a_limit_is_refused_at_once(limit):
     """It is answered OVERLOADED instead of being queued, and later ones are served; one peer does not stop others."""
     may_answer = asyncio.Event()
-    async with serving_in_loop(ready_after(may_answer), **{limit: 2}) as address:
+
+    async def hold_pings(request):
+        if request == Ping():
+            await may_answer.wait()
+        return READY
+
+    async with serving_in_loop(hold_pings, **{limit: 2}) as address:
         with contextlib.closing(PipelinedTransport()) as transport, contextlib.closing(PipelinedTransport()) as other:
+            may_answer.set()
+            for client in (transport, other):
+                await until_connected(client, address)
+            may_answer.clear()
             calls = [asyncio.create_task(transport.call(address, Ping(), timeout_s=5.0)) for _ in range(3)]
             (refused,), _ = await asyncio.wait(calls, return_when=asyncio.FIRST_COMPLETED)
             of_whom = "are" if limit == "in_flight" else "of yours are"
             assert Failure(code=Code.OVERLOADED, reason=f"2 requests {of_whom} in flight") == refused.result()
-            of_other = asyncio.create_task(other.call(address, Ping(), timeout_s=5.0))
-            await asyncio.sleep(0.1)
+            of_other = await other.call(address, Describe(), timeout_s=5.0)
             may_answer.set()
-            assert (Code.OVERLOADED if limit == "in_flight" else None) == getattr(await of_other, "code", None)
+            assert (Code.OVERLOADED if limit == "in_flight" else None) == getattr(of_other, "code", None)
             assert 2 == [*await asyncio.gather(*calls)].count(READY)
             assert READY == await transport.call(address, Ping(), timeout_s=5.0)
 
@@ -62,24 +77,54 @@ def test_a_key_speaks_only_for_its_own_address(tmp_path):
             assert expected == getattr(reply, "code", None)
 
 
-def test_a_stopping_server_answers_accepted_requests(transport):
+async def test_a_stopping_server_answers_accepted_requests(transport):
     """A request that is in flight when the server is told to stop gets its reply."""
-    entered, release = threading.Event(), threading.Event()
-    got = []
+    (address,), stop = free_addresses(1), asyncio.Event()
 
-    async def slow(_request):
-        entered.set()
-        await asyncio.to_thread(release.wait, 10.0)
+    async def stop_and_answer(_request):
+        stop.set()
+        await asyncio.sleep(2 * LAST_REPLIES_S)  # a timer of the same loop: without draining, the server closes first
         return READY
 
-    with serving(slow) as address:
-        caller = threading.Thread(target=lambda: got.append(transport.call(address, Ping(), timeout_s=10.0)))
-        caller.start()
-        assert entered.wait(5.0)
-        threading.Timer(0.2, release.set).start()
-    caller.join()
+    calling = asyncio.to_thread(transport.call, address, Ping(), timeout_s=60.0)
+    assert [None, READY] == await asyncio.gather(Server(address, stop_and_answer).serve(stop), calling)
 
-    assert [READY] == got
+
+OTHER_PROTOCOLS = (
+    b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
+    b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",  # TLS
+    b"SSH-2.0-OpenSSH_9.2\r\n",
+    b"*1\r\n$4\r\nPING\r\n",  # Redis
+    b"CP2",  # Hazelcast
+    b"\xff\xfd\x03\xff\xfb\x18\xff\xfb\x1f\xff\xfb\x20",  # telnet
+    b"\xff" + bytes(8) + b"\x7f\x01\x03",  # ZMTP 2
+    b"\n",
+    b"",  # a client that waits for a banner
+)
+
+
+@pytest.mark.parametrize("keyed", [False, True])
+def test_a_client_of_another_protocol_is_disconnected(tmp_path, keyed):
+    """Within 5 s, whatever it sends."""
+    (address,) = free_addresses(1)
+    keys.write_pair(tmp_path, address)
+    ring = Keyring(tmp_path, address) if keyed else None
+    with serving(handle, address=address, keyring=ring), contextlib.ExitStack() as stack:
+        clients = {}
+        for greeting in OTHER_PROTOCOLS:
+            clients[greeting] = stack.enter_context(socket.create_connection(split(address), timeout=5.0))
+            clients[greeting].sendall(greeting)
+        assert [] == [greeting for greeting, client in clients.items() if not is_closed(client)]
+
+
+def is_closed(connection):
+    """True if the server closes a connection before a read times out."""
+    try:
+        while connection.recv(1_000):
+            pass
+    except (ConnectionResetError, TimeoutError) as error:
+        return isinstance(error, ConnectionResetError)
+    return True
 
 
 def test_invalid_frames_get_an_error_and_others_are_served(transport):
@@ -125,28 +170,18 @@ def test_a_taken_port_is_an_error_of_one_sentence():
         Server(address, handle)
 
 
-def test_connections_over_the_limit_are_closed(transport):
+def test_connections_over_the_limit_are_closed():
     """The existing connections stay open, and new ones are accepted once some of them are closed."""
-
-    def closed(connection):
-        with contextlib.suppress(ConnectionResetError):
-            while connection.recv(1_000):
-                pass
-        return True
-
-    with serving(handle, connections=8) as address, contextlib.ExitStack() as held:
-        assert isinstance(transport.call(address, Ping(), timeout_s=2.0), Status)
-        strangers = [held.enter_context(socket.create_connection(split(address), timeout=2.0)) for _ in range(7)]
-        for stranger in strangers:
-            stranger.sendall(GREETING + GREETING_READY)
-            stranger.recv(64)
-        assert closed(held.enter_context(socket.create_connection(split(address), timeout=2.0)))
-        assert isinstance(transport.call(address, Ping(), timeout_s=2.0), Status)
-        for stranger in strangers:
-            stranger.close()
-        other = SingleTransport()
-        held.callback(other.close)
-        assert eventually(lambda: isinstance(reply_or_none(other, address), Status))
+    (address,) = free_addresses(1)
+    server = Server(address, handle, connections=2)
+    with running_in_thread(server), single(None) as first, single(None) as later:
+        with single(None) as second:
+            assert [READY] * 2 == [client.call(address, Ping(), timeout_s=60.0) for client in (first, second)]
+            with zmq.Context() as context, context.socket(zmq.REQ) as surplus:
+                surplus.connect(f"tcp://{address}")
+                eventually(lambda: server.refused[SURPLUS] >= 2)  # it reconnects only after it was closed
+            assert READY == first.call(address, Ping(), timeout_s=60.0)
+        assert READY == eventually(lambda: reply_or_none(later, address))
 
 
 @pytest.mark.parametrize(

@@ -2,10 +2,16 @@
 
 import json
 import os
+import re
+import select
+import socket
 import subprocess
 import sys
 
+import pytest
+
 from scripts.launcher.processes import ROOT
+from tests.support.waiting import eventually
 
 LOGGING = """
 import logging, sys
@@ -108,7 +114,13 @@ with logs.in_one_write():
     assert "written at once" in output_of(script)
 
 
-def test_a_pipe_that_nobody_reads_does_not_stop_the_process():
+def socket_ends():
+    """The descriptors of two connected Unix sockets, as systemd uses them for stderr."""
+    return [end.detach() for end in socket.socketpair()]
+
+
+@pytest.mark.parametrize("ends", [os.pipe, socket_ends, os.openpty])
+def test_a_stream_that_nobody_reads_does_not_stop_the_process(ends):
     """Lines are dropped while it is full; the next line that finds room says how many."""
     script = """
 import logging, os, sys, structlog
@@ -120,24 +132,42 @@ for number in range(5_000):
 log.info("long", text="y" * 20_000)
 logging.getLogger("library").warning("from a library")
 print("done", flush=True)
-sys.stdin.readline()
-log.info("last")
+for _ in sys.stdin:
+    log.info("last")
+    print(flush=True)
 """
-    with subprocess.Popen(
-        [sys.executable, "-c", script], cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE
-    ) as process:
-        assert process.stdin
-        assert process.stdout
-        assert process.stderr
-        assert b"done\n" == process.stdout.readline()
-        received = os.read(process.stderr.fileno(), 1_048_576)
-        process.stdin.write(b"\n")
-        process.stdin.flush()
-        received += process.stderr.read()
+    reading, writing = ends()
+    received, logged_lines = bytearray(), 5_002
 
-    events = [json.loads(line) for line in received.splitlines() if line.endswith(b"}")]
-    dropped = next(line["lines"] for line in events if line["event"].startswith("log lines dropped"))
-    whole = sum(line["event"] == "line" for line in events)
-    assert "last" == events[-1]["event"]
-    assert whole < 5_000
-    assert 5_002 <= whole + dropped <= 5_003  # one may be cut
+    def drain():
+        while select.select([reading], [], [], 0)[0]:
+            received.extend(os.read(reading, 65_536))
+
+    def logs_again():
+        nonlocal logged_lines
+        drain()
+        if b"last" not in received:
+            logged_lines += process.stdin.write(b"\n")
+            process.stdout.readline()
+        return b"last" in received
+
+    command = [sys.executable, "-c", script]
+    with subprocess.Popen(
+        command, cwd=ROOT, bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=writing
+    ) as process:
+        try:
+            assert select.select([process.stdout], [], [], 60.0)[0], "the process hangs"
+            assert b"done\n" == process.stdout.readline()
+            eventually(logs_again)
+            assert os.get_blocking(writing)  # other processes may share it
+        finally:
+            process.kill()
+            os.close(reading)
+            os.close(writing)
+
+    dropped = sum(map(int, re.findall(rb'"lines":(\d+)}', received)))
+    assert dropped > 0
+    if ends is not os.openpty:  # a terminal gets no JSON, and truncates lines
+        assert logged_lines == dropped + sum(
+            b'"service"' in line and line.endswith(b"}") for line in received.splitlines()
+        )

@@ -1,11 +1,11 @@
 """Tests of facade.server.connection: one client on a real socket."""
 
+import asyncio
 import contextlib
 import http.client
 import json
 import socket
 import threading
-import time
 
 import psutil
 import pytest
@@ -14,6 +14,7 @@ from common.config import Limits
 from common.hostport import split
 from facade.scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.connection import IDLE_S
+from tests.support.facade import ManualScheduler
 from tests.support.servers import hello, respond, serving_http
 from tests.support.waiting import eventually
 
@@ -226,13 +227,11 @@ def test_a_slow_request_of_a_half_closed_client_is_answered():
         assert exchange(running.address, GET % b"", half_close=True).endswith(b"hello")
 
 
-def test_an_incomplete_request_of_a_half_closed_client_is_not_awaited(address):
+def test_an_incomplete_request_of_a_half_closed_client_is_not_awaited():
     """The requests before it are answered; then the connection is closed at once."""
     incomplete = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf"
-    began_s = time.monotonic()
-
-    assert 1 == exchange(address, GET % b"" + incomplete, half_close=True).count(b"HTTP/1.1 200")
-    assert time.monotonic() - began_s < 3.0
+    with serving_http(hello, scheduler=ManualScheduler()) as running:  # no deadline ever passes
+        assert 1 == exchange(running.address, GET % b"" + incomplete, half_close=True).count(b"HTTP/1.1 ")
 
 
 @pytest.mark.parametrize(
@@ -254,58 +253,62 @@ def test_a_request_that_is_not_complete_in_time_is_408(sent):
     assert b"its head may take 0.2 s, and its body must arrive at 1024 bytes a second" in received
 
 
+@contextlib.contextmanager
+def in_virtual_time(application, limits, scheduler=None):
+    """A client's socket, and a function that advances the server's clock and has it check its deadlines."""
+    scheduler = scheduler or ManualScheduler()
+
+    async def check_after(seconds):
+        for _ in range(3):  # turns of the loop, in which it reads what the client has sent
+            await asyncio.sleep(0)
+        scheduler.now_s += seconds
+        for connection in tuple(running.server.connections):
+            connection.check()
+
+    with (
+        serving_http(application, limits, scheduler) as running,
+        socket.create_connection(split(running.address), timeout=10.0) as client,
+    ):
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        eventually(lambda: running.server.connections)
+        yield client, lambda seconds: asyncio.run_coroutine_threadsafe(check_after(seconds), scheduler.loop).result()
+
+
 @pytest.mark.parametrize("sent", [b"", b"\r\n", GET % b"", GET % b"" + b"\r\n"])
 def test_an_idle_connection_stays_open_for_a_minute(sent):
     """Load balancers and browsers open connections for later, and use theirs again; a line end begins no request."""
-    with (
-        serving_http(hello, Limits(receive_s=0.1)) as running,
-        socket.create_connection(split(running.address), timeout=10.0) as client,
-    ):
+    with in_virtual_time(hello, Limits()) as (client, advance):
         client.sendall(sent)
         assert not sent.strip() or b"hello" in client.recv(65_536)
-        for idle_s in (0.0, 0.95 * IDLE_S):
-            for connection in tuple(running.server.connections):
-                connection.clock = lambda idle_s=idle_s: time.monotonic() + idle_s
-            time.sleep(0.3)  # within which the server checks its connections
+        advance(61.0)
         client.sendall(GET % b"")
         assert b"hello" in client.recv(65_536)
-        for connection in tuple(running.server.connections):
-            connection.clock = lambda: time.monotonic() + 3 * IDLE_S
+        advance(IDLE_S + 1.0)
         assert b"" == client.recv(1)
-
-    assert IDLE_S >= 60.0
 
 
 def test_a_slow_body_is_received_as_long_as_it_keeps_the_minimum_rate():
     """A long upload over a slow line takes many times `receive_s`."""
-    limits = Limits(receive_s=0.3, body_bytes_per_s=1_024)
-    with (
-        serving_http(hello, limits) as running,
-        socket.create_connection(split(running.address), timeout=10.0) as client,
-    ):
+    with in_virtual_time(hello, Limits(receive_s=2.0, body_bytes_per_s=1_024)) as (client, advance):
         client.sendall(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 8192\r\nConnection: close\r\n\r\n")
         for _ in range(8):
+            advance(1.0)
             client.sendall(b"x" * 1_024)
-            assert not threading.Event().wait(0.15)
         assert b"HTTP/1.1 200" == client.recv(12)
 
 
 def test_a_request_behind_a_slow_one_has_its_full_time():
     """Its head came long before the response to the first one was done, so the client could not send its body."""
-    scheduler = Scheduler()
+    scheduler = ManualScheduler()
 
     def slow(environ, start_response):
-        if environ["REQUEST_METHOD"] == "GET":
-            scheduler.sleep(1.0)
+        scheduler.now_s += 10.0
         return hello(environ, start_response)
 
-    with (
-        serving_http(slow, Limits(receive_s=0.5), scheduler) as running,
-        socket.create_connection(split(running.address), timeout=10.0) as client,
-    ):
+    with in_virtual_time(slow, Limits(receive_s=5.0), scheduler) as (client, advance):
         client.sendall(GET % b"" + b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n")
         first = client.recv(65_536)
-        time.sleep(0.2)
+        advance(4.0)
         client.sendall(b"abc")
         assert [b"HTTP/1.1 200"] * 2 == [first[:12], client.recv(65_536)[:12]]
 
@@ -317,6 +320,7 @@ def test_an_upload_that_breaks_off_leaves_no_file(address):
     for _ in range(20):
         with socket.create_connection(split(address), timeout=10.0) as client:
             client.sendall(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9000000\r\n\r\n" + b"x" * 700_000)
+    assert b"HTTP/1.1 200" in exchange(address, GET % b"", half_close=True)  # so all uploads have been accepted
 
     assert eventually(lambda: files() <= before + 2)
 

@@ -13,6 +13,7 @@ from common.errors import FatalError
 from common.hostport import split
 from facade.scheduler import Scheduler
 from facade.server import server
+from tests.support.facade import ManualScheduler
 from tests.support.servers import get, hello, raw_response, respond, serving_http
 from tests.support.waiting import eventually
 
@@ -86,7 +87,8 @@ def test_health_is_answered_beside_clients_that_do_not_read_it():
 
 def test_health_is_answered_beyond_the_limit_of_connections():
     """A connection beyond the limit gets /livez, or 503 for other paths, and is closed then."""
-    with serving_http(hello, Limits(connections=8)) as running, contextlib.ExitStack() as stack:
+    scheduler = ManualScheduler()
+    with serving_http(hello, Limits(connections=8), scheduler) as running, contextlib.ExitStack() as stack:
         for _ in range(8):
             stack.enter_context(socket.create_connection(split(running.address), timeout=10.0))
         answers = [
@@ -94,6 +96,11 @@ def test_health_is_answered_beyond_the_limit_of_connections():
             for path in ("/livez", "/facade")
         ]
         silent = stack.enter_context(socket.create_connection(split(running.address), timeout=10.0))
+
+        eventually(
+            lambda: silent.getsockname() in [connection.client for connection in tuple(running.server.connections)]
+        )
+        scheduler.now_s += 2.0
         assert b"" == silent.recv(1)  # without a request it is closed soon
 
     assert [200, 503] == [status for status, _, _ in answers]
@@ -123,15 +130,20 @@ def test_accepted_requests_are_answered_before_the_server_stops():
 
 def test_idle_connections_make_room_while_there_are_too_many():
     """So clients that send nothing do not keep others out for long."""
-    with serving_http(hello, Limits(connections=8, receive_s=0.5)) as running, contextlib.ExitStack() as stack:
+    scheduler = ManualScheduler()
+    with serving_http(hello, Limits(connections=8), scheduler) as running, contextlib.ExitStack() as stack:
         for _ in range(8):
             stack.enter_context(socket.create_connection(split(running.address), timeout=10.0))
+        eventually(lambda: len(running.server.connections) == 8)
+        scheduler.now_s += 6.0
 
         def answer():
             with socket.create_connection(split(running.address), timeout=10.0) as client:
                 return get(client)
 
-        eventually(lambda: answer() == b"hello")
+        assert b"too many connections" in answer()
+        eventually(lambda: not running.server.connections)
+        assert b"hello" == answer()
 
 
 def test_an_untested_version_of_waitress_is_refused():

@@ -1,0 +1,120 @@
+"""Tests of facade.server.bridge, called as a WSGI server calls it."""
+
+import contextlib
+import io
+
+import pytest
+from falcon import testing
+
+from common.config import Limits
+from facade.scheduler import CONNECTION_CLOSED, Scheduler
+from facade.server.bridge import Bridge
+from tests.support.servers import hello
+from tests.support.waiting import eventually
+
+
+@contextlib.contextmanager
+def bridged(application, *, has_left=False):
+    """A bridge to an application."""
+    scheduler = Scheduler()
+    bridge = Bridge(scheduler, application, Limits(batch_bytes=1_024), watch_client=lambda _: lambda: has_left)
+    try:
+        yield bridge
+    finally:
+        bridge.close()
+        eventually(lambda: not scheduler.loop.is_running())
+        scheduler.close()
+
+
+def call(bridge, environ=None):
+    """The status of the response, and its body as the bridge returns it."""
+    start_response = testing.StartResponseMock()
+    body = bridge(testing.create_environ() | (environ or {}), start_response)
+    return int(start_response.status[:3]), body
+
+
+def streaming(chunks):
+    """An application whose body is `chunks(environ)`."""
+
+    def application(environ, start_response):
+        start_response("200 OK", [])
+        return chunks(environ)
+
+    return application
+
+
+def test_chunks_are_made_on_demand_and_close_ends_the_stream():
+    """A slow client costs no memory."""
+    made = []
+
+    def chunks(_environ):
+        try:
+            for number in range(100):
+                made.append(number)
+                yield b"x"
+        finally:
+            made.append("closed")
+
+    with bridged(streaming(chunks)) as bridge:
+        _, body = call(bridge)
+        assert [b"x", b"x"] == [next(body), next(body)]
+        body.close()
+        eventually(lambda: "closed" in made)
+    assert [0, 1, "closed"] == made
+
+
+def test_an_aborted_stream_does_not_look_complete():
+    """The server gets the error, and so breaks the connection."""
+
+    def chunks(_environ):
+        yield b"x"
+        raise ConnectionAbortedError
+
+    with bridged(streaming(chunks)) as bridge, pytest.raises(ConnectionAbortedError):
+        list(call(bridge)[1])
+
+
+def test_a_waiting_request_learns_that_its_client_has_left():
+    """It need not write to find out."""
+
+    def chunks(environ):
+        yield b"left" if environ[CONNECTION_CLOSED].wait(60.0) else b"timeout"
+
+    with bridged(streaming(chunks), has_left=True) as bridge, contextlib.closing(call(bridge)[1]) as body:
+        assert [b"left"] == list(body)
+
+
+CHUNKED = {"HTTP_TRANSFER_ENCODING": "chunked", "wsgi.input_terminated": True}
+
+
+@pytest.mark.parametrize(
+    ("environ", "size", "status"),
+    [
+        ({"CONTENT_LENGTH": "1024"}, 1_024, 200),
+        (CHUNKED, 1_024, 200),
+        ({"CONTENT_LENGTH": "1025"}, 1_025, 413),
+        (CHUNKED, 1_025, 413),
+        ({"CONTENT_LENGTH": "10"}, 9, 400),
+        ({"QUERY_STRING": "x" * 9_000}, 0, 414),
+        ({"HTTP_COOKIE": "x" * 17_000}, 0, 431),
+    ],
+)
+def test_only_complete_requests_within_the_limits_reach_the_application(environ, size, status):
+    """Also on servers that pass a body on while it arrives."""
+    received = []
+
+    def application(environ, start_response):
+        received.append(environ["wsgi.input"].read(int(environ["CONTENT_LENGTH"])))
+        return hello(environ, start_response)
+
+    with bridged(application) as bridge:
+        assert status == call(bridge, environ | {"wsgi.input": io.BytesIO(bytes(size))})[0]
+    assert ([bytes(size)] if status == 200 else []) == received
+
+
+def test_a_request_without_a_running_loop_fails_instead_of_hanging():
+    """As in a worker that was forked after `create`."""
+    with bridged(hello) as bridge:
+        bridge.close()
+        with pytest.raises(RuntimeError, match="after a fork"):
+            eventually(lambda: not call(bridge))

@@ -1,0 +1,29 @@
+"""Tests of facade.wsgi without a cluster; tests/cluster/interface/test_servers.py has the HTTP contract."""
+
+import urllib3
+
+from common.hostport import split
+from scripts.launcher.ports import write_config
+from tests.support.processes import run_program
+from tests.support.servers import facade_on
+
+
+def test_waitress_serves_the_facade_with_its_configuration(tmp_path):
+    """The limits are those of the file in THREEFOLD_CONFIG, and pages of unknown hosts are refused."""
+    write_config(tmp_path / "config.toml", more='[limits]\nfields = 7\nclient_rate = "1/day"\n')
+    with (
+        facade_on("waitress", tmp_path / "config.toml") as (address, _),
+        urllib3.HTTPConnectionPool(*split(address), retries=False) as pool,
+    ):
+        assert 7 == pool.request("GET", "/v1/limits").json()["fields"]
+        assert 421 == pool.request("GET", "/facade", headers={"Host": "other.test", "Accept-Language": "en"}).status
+        assert [400, 429] == [pool.request("GET", "/v1/messages?limit=0").status for _ in range(2)]
+
+
+def test_a_missing_configuration_is_one_sentence(tmp_path):
+    """The server does not start."""
+    path = str(tmp_path / "missing.toml")
+    ended = run_program("waitress", "--listen=127.0.0.1:0", "--call", "facade.wsgi:create", THREEFOLD_CONFIG=path)
+    assert 1 == ended.returncode
+    assert path in ended.stderr
+    assert "Traceback" not in ended.stderr
