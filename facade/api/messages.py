@@ -19,6 +19,7 @@ from common.protocol.search import NAME_CHARACTERS
 _KEY = re.compile("[!-~]+")  # visible ASCII
 DAY_MS = 86_400_000
 MARGIN_MS = 60_000  # before the end of retention: a message that old could be removed before it is confirmed
+EARLIEST_S = 100_000_000  # 1973; a smaller number is rather an uptime, a count of days, or a date such as 20261124
 FUTURE_MS = ids.AHEAD_MS // 2  # that the time of a record may be ahead: nodes whose clocks are a bit behind take it
 
 # Fields that say what did not fit into a record: the names of shortened texts, and the number of left out fields.
@@ -74,7 +75,8 @@ class MessageMaker:
             raise RequestError(f"the body must be a JSON object, not {json_type(value)}")
         members: dict[str, Any] = dict(value)
         if "msg" not in members:
-            raise RequestError('No message provided: the text belongs in `msg`, such as {"msg":"disk full"}')
+            hint = "" if is_legacy else ': the text belongs in `msg`, such as {"msg":"disk full"}'
+            raise RequestError(f"No message provided{hint}")  # clients of /facade compare this text
         if not isinstance(text := members.pop("msg"), str):
             raise RequestError(f"msg must be a JSON string, not {json_type(text)}")
         key, fitted = "", ""
@@ -132,8 +134,6 @@ class MessageMaker:
             key = checked_key(header[1:-1] if quoted else header, self.limits, "Idempotency-Key")
             if message.key and message.key != key:
                 raise RequestError("Idempotency-Key and the key in the message differ; give one of them")
-            if self.is_too_old_for_key(message):
-                raise RequestError("a record with an idempotency key must not be older than a day")
         if not key:
             return message
         return message._replace(key=hashlib.sha256(f"{client}\0{key}".encode()).hexdigest() if client else key)
@@ -143,10 +143,6 @@ class MessageMaker:
         key = str(value) if isinstance(value, int) else value
         is_key = isinstance(key, str) and len(key) <= self.limits.key_characters and _KEY.fullmatch(key)
         return str(key) if is_key else ""
-
-    def is_too_old_for_key(self, message: Message) -> bool:
-        """True if nodes would not remember its key: they do so for a day from the time in the id."""
-        return ids.time_ms(message.id) < self._now_ms() - DAY_MS + MARGIN_MS
 
 
 class RecordIds:
@@ -316,6 +312,8 @@ def _ns_of(made: object) -> int | None:
     if made in (None, "", 0):
         return 0
     try:
+        if isinstance(made, int | float) and EARLIEST_S <= made < times.SINCE_S:
+            return round(made * 1_000_000) * 1_000
         if isinstance(made, str):
             return max(times.ns_of_text(made, UTC), 0)
         if isinstance(made, int | float) and not isinstance(made, bool):

@@ -5,6 +5,7 @@ record that a program has written, so what does not fit is made to fit (facade.a
 """
 
 import base64
+import contextlib
 import itertools
 import json
 import re
@@ -28,6 +29,11 @@ JSON, PROTOBUF = "application/json", "application/x-protobuf"
 DEPTH = 32  # limit on values within values
 
 _SEVERITIES = ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL")
+_KINDS = {  # the members of an AnyValue, by both of their spellings
+    kind + suffix: f"{kind}Value"
+    for kind in ("string", "bool", "int", "double", "bytes", "array", "kvlist")
+    for suffix in ("Value", "_value")
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,9 +66,7 @@ def message_of_record(value: object, shape: RecordShape, maker: MessageMaker) ->
         return None
     found, others = _taken(rest, shape.key_field) if shape.key_field else (None, rest)
     if key := maker.key_of_record(found):
-        message = maker.of_record(text, others, made, shape.time_field)
-        if not maker.is_too_old_for_key(message):
-            return message._replace(key=key)
+        return maker.of_record(text, others, made, shape.time_field)._replace(key=key)
     return maker.of_record(text, rest, made, shape.time_field)  # what is no key is a field as any other
 
 
@@ -203,7 +207,7 @@ def _of_json(request: Any) -> Iterator[_LogRecord | RequestError]:
     if not isinstance(request, dict):
         raise ValueError(f"it must be a JSON object, not {json_type(request)}")  # noqa: TRY004 (a wrong value, no defect)
     listed = _member(request, "resourceLogs")
-    if request and listed is None:
+    if request and not request.keys() & {"resourceLogs", "resource_logs"}:
         raise ValueError("it must have resourceLogs")
     if listed not in (None, {}) and not isinstance(listed, list):  # Lua writes {} for an empty list
         raise ValueError(f"resourceLogs must be a list, not {json_type(listed)}")
@@ -222,8 +226,8 @@ def _of_resource(of_resource: Any) -> Iterator[_LogRecord | RequestError]:
             own = {
                 "severity": _member(one, "severityText") or _severity(_member(one, "severityNumber")),
                 "event": _member(one, "eventName"),
-                "trace_id": _member(one, "traceId"),
-                "span_id": _member(one, "spanId"),
+                "trace_id": _json_id(_member(one, "traceId")),
+                "span_id": _json_id(_member(one, "spanId")),
             }
             times = _member(one, "timeUnixNano"), _member(one, "observedTimeUnixNano")
             attributes = _json_attributes(_list(one, "attributes"))
@@ -242,6 +246,10 @@ def _list(value: Any, name: str) -> list[Any]:
     return found if isinstance(found, list) else []
 
 
+def _json_id(value: Any) -> Any:
+    return value.lower() if isinstance(value, str) and re.fullmatch("[0-9A-Fa-f]+", value) else value
+
+
 def _json_attributes(pairs: Iterable[Any], depth: int = 0) -> dict[str, Any]:
     return {str(_member(pair, "key") or "unnamed"): _json_value(_member(pair, "value"), depth) for pair in pairs}
 
@@ -249,18 +257,27 @@ def _json_attributes(pairs: Iterable[Any], depth: int = 0) -> dict[str, Any]:
 def _json_value(value: Any, depth: int = 0) -> Any:
     if depth > DEPTH:
         return TOO_DEEP
-    if not isinstance(value, dict) or len(value) != 1:
+    if not isinstance(value, dict):
         return value or None
-    ((kind, inner),) = value.items()
-    match kind.replace("_v", "V"):
+    # OTLP ignores null and unknown members. An object without any known member is kept as it is.
+    known = [(_KINDS[name], inner) for name, inner in value.items() if name in _KINDS]
+    given = [(kind, inner) for kind, inner in known if inner is not None]
+    if len(given) != 1:
+        return None if known and not given else value or None
+    ((kind, inner),) = given
+    value = inner
+    match kind:
         case "arrayValue":
             value = [_json_value(one, depth + 1) for one in _list(inner, "values")]
         case "kvlistValue":
             value = _json_attributes(_list(inner, "values"), depth + 1)
         case "intValue" if isinstance(inner, str) and re.fullmatch("-?[0-9]{1,19}", inner):
             value = int(inner)
-        case "stringValue" | "boolValue" | "intValue" | "doubleValue" | "bytesValue":
-            value = inner
+        case "intValue" if isinstance(inner, float) and inner.is_integer():
+            value = int(inner)
+        case "doubleValue":
+            with contextlib.suppress(TypeError, ValueError, OverflowError):
+                value = float(inner)
     return value
 
 
@@ -274,8 +291,10 @@ def _scope(name: str) -> dict[str, Any]:
 
 def _severity(number: object) -> str:
     """The name of a severity: four numbers have one name, from 1 on; in JSON, it may also be SEVERITY_NUMBER_ERROR2."""
+    if isinstance(number, str | float) and re.fullmatch(r"[0-9]{1,9}(\.0)?", str(number)):
+        number = int(float(number))
     if isinstance(number, str):
-        return number.removeprefix("SEVERITY_NUMBER_").rstrip("234")
+        return number.removeprefix("SEVERITY_NUMBER_").rstrip("234").removeprefix("UNSPECIFIED")
     return _SEVERITIES[(number - 1) // 4] if isinstance(number, int) and 1 <= number <= 4 * len(_SEVERITIES) else ""
 
 

@@ -95,6 +95,7 @@ def test_only_json_is_accepted(content_type):
 @pytest.mark.parametrize(
     ("content_type", "item", "between"), [(JSON, b"1", b","), (JSON, b"[]", b","), (bodies.NDJSON, b"1", b"\n")]
 )
+@pytest.mark.slow
 def test_a_batch_with_too_many_items_costs_little_memory(content_type, item, between):
     """The items are counted before they are decoded: 10 MiB of the smallest ones would take hundreds of MiB."""
     joined = between.join([item] * (bodies.DEFAULT.batch_bytes // 3))

@@ -128,6 +128,7 @@ json_values = st.recursive(
 
 
 @given(st.text(st.characters(), min_size=1), st.dictionaries(st.text(st.characters()), json_values), st.booleans())
+@pytest.mark.slow
 def test_every_record_becomes_a_message_that_nodes_take(text, fields, is_small):
     """Whatever its values are."""
     limits = SMALL if is_small else Limits()
@@ -189,10 +190,8 @@ def test_keys_of_two_clients_are_different_keys():
         maker().with_key(message._replace(key="k"), "other", "")
 
 
-def test_a_record_with_a_key_must_be_younger_than_the_key():
-    """A key is remembered for a day from the time in the id: then the record could be stored twice."""
-    old, young = (maker().of_record("a", {}, NOW_MS - age_ms) for age_ms in (DAY_MS, DAY_MS // 2))
+def test_a_record_of_any_age_keeps_its_key():
+    """A key counts from its arrival."""
+    maker = MessageMaker()
 
-    with pytest.raises(RequestError, match="a record with an idempotency key must not be older than a day"):
-        maker().with_key(old, "k", "")
-    assert "k" == maker().with_key(young, "k", "").key
+    assert "order-7" == maker.with_key(maker.of_record("paid", {}, "2020-01-01T00:00:00Z"), "order-7", "").key

@@ -202,3 +202,30 @@ def test_an_error_is_a_status_in_the_encoding_of_the_request(http, content_type)
     of_protobuf = ExportLogsPartialSuccess.FromString
     message = refused.json["message"] if content_type == records.JSON else of_protobuf(refused.content).error_message
     assert message.startswith("the body is not an OTLP request for logs")
+
+
+@pytest.mark.parametrize(
+    ("record", "fields"),
+    [
+        ({"traceId": "AB" * 16, "spanId": "CD" * 8}, {"trace_id": "ab" * 16, "span_id": "cd" * 8}),
+        ({"severityNumber": "13"}, {"severity": "WARN"}),
+        ({"severityNumber": 9.0}, {"severity": "INFO"}),
+        ({"severityNumber": "SEVERITY_NUMBER_UNSPECIFIED"}, {"severity": None}),
+        ({"body": {"stringValue": "a", "later": 1, "intValue": None}}, {}),
+        ({"attributes": [{"key": "n", "value": {"doubleValue": 1}}]}, {"n": 1.0}),
+        ({"attributes": [{"key": "n", "value": {"doubleValue": "1.5"}}]}, {"n": 1.5}),
+        ({"attributes": [{"key": "n", "value": {"intValue": 2.0}}]}, {"n": 2}),
+        ({"attributes": [{"key": "n", "value": {"intValue": None, "boolValue": None}}]}, {"n": None}),
+    ],
+)
+def test_every_json_spelling_of_protobuf_has_the_same_meaning(record, fields):
+    """Numbers may be strings, ids may be in upper case, and null or unknown members are ignored."""
+    (message,) = read(request({"body": {"stringValue": "a"}} | record))
+
+    assert "a" == message.msg
+    assert repr(fields) == repr({name: json.loads(message.fields).get(name) for name in fields})
+
+
+def test_a_null_list_is_an_empty_request():
+    """Go encodes an empty list so."""
+    assert [] == list(read({"resourceLogs": None}))

@@ -394,14 +394,14 @@ def test_records_of_a_shipper_are_stored(http):
 
 
 def test_a_record_with_a_key_is_stored_once(http):
-    """A number is a key, too. What is none becomes a field like any other, as does one that is too old."""
+    """A number is a key, too. What is none becomes a field. The age of the record does not matter."""
     keys = ["k1", "k2", "k1", "two words", 5]
-    records = [{"log": "a", "id": key} for key in keys] + [{"log": "a", "id": "k1", "date": 1_795_507_200}]
+    records = [{"log": "a", "id": key} for key in keys] + [{"log": "a", "id": "old", "date": 1_795_507_200}]
     path = "/v1/messages?msg_field=log&key_field=id&time_field=date"
     for _ in range(2):
         assert 200 == http.simulate_post(path, json=records).status_code
 
-    assert 3 + 2 * 2 == len(http.simulate_get("/facade").json["logs"])
+    assert 4 + 2 == len(http.simulate_get("/facade").json["logs"])
 
 
 @pytest.mark.parametrize(
@@ -433,3 +433,15 @@ def test_a_wrong_parameter_of_a_post_is_refused(http, query, reason):
     response = http.simulate_post(f"/v1/messages?{query}", json={"log": "a"})
 
     assert (400, reason) == (response.status_code, response.json["detail"])
+
+
+def test_the_error_for_a_missing_text_at_facade_never_changes(http):
+    """Existing clients compare it."""
+    assert "No message provided" == http.simulate_post("/facade", json={}).json["message"]
+
+
+def test_a_record_may_be_dated_before_2000_in_seconds(http):
+    """Its id has that time."""
+    stored = http.simulate_post("/v1/messages?msg_field=log&time_field=at", json={"log": "a", "at": 900_000_000})
+
+    assert "1998-07-09T16:00:00.000Z" == stored.json["time"]
