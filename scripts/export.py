@@ -24,7 +24,7 @@ from common.errors import FatalError, InvalidMessageError, RequestError, Service
 from common.files import arriving_lines, why_no_text
 from common.protocol.content import Message, MessageId, Text, canonical, content_bytes
 from common.protocol.search import fields_of
-from common.rpc.client import PipelinedTransport, WaitingTransport
+from common.rpc.client import PooledTransport, WaitingTransport
 from facade.client.client import Client, RetryPolicy
 from facade.client.posts import Outcome
 from facade.scheduler import Scheduler
@@ -75,12 +75,12 @@ def import_command(path: Path) -> None:
 def connected(settings: config.Config, folder: Path) -> Iterator[Client]:
     """A client of a cluster; `folder` has the config.toml, to which the paths in `settings` are relative."""
     scheduler = Scheduler()
-    pipelines = PipelinedTransport(process.keyring_of(settings, folder, keyring.OPERATOR), scheduler.loop)
-    transport = WaitingTransport(pipelines, scheduler.wait)
+    pools = PooledTransport(process.keyring_of(settings, folder, keyring.OPERATOR), scheduler.loop)
+    transport = WaitingTransport(pools, scheduler.wait)
     try:
         yield Client(scheduler, transport, settings.registry.addresses, POLICY)
     finally:
-        pipelines.close()
+        pools.close()
         scheduler.close()
 
 
