@@ -1,4 +1,4 @@
-"""Reading by position (`?since=`): as a page, as lines, or as server-sent events."""
+"""Reading by position (`?position=`): a page, lines, or the batches behind an event stream."""
 
 import re
 import time
@@ -9,20 +9,21 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import InvalidMessageError, RequestError, ServiceError
-from common.protocol.messages import PAGE_MESSAGES, Arrived
+from common.protocol.messages import PAGE_MESSAGES, Arrived, Tailed
 from common.protocol.position import NOW, PREFIX, Position
-from common.protocol.search import Search
+from common.protocol.search import Search, matcher
 from common.telemetry.metrics import Timing
 from facade.api import query
-from facade.api.responses import KEEP_ALIVE_S, SEARCH_S, aborting, is_full, joined, message_body
+from facade.api.responses import SEARCH_S, aborting, is_full, joined, message_body
 from facade.client.client import Client
-from facade.client.subscriptions import Signal, Subscriptions
+from facade.client.subscriptions import Batch, Subscription, Subscriptions
 from facade.scheduler import Event
 
 WAIT_S = 60  # limit of the parameter `wait`: proxies close a connection that is silent for longer
 POLL_S = 2.0  # a reader that waits asks again after this time, because its signal is lost when a node dies
-PAGE_PARAMETERS = ("since", "limit", "wait", *query.SEARCH)
-STREAM_PARAMETERS = ("since", *query.SEARCH)
+OLD_NODES = "finish the upgrade"  # in the error of a read by position that no node understands
+PAGE_PARAMETERS = ("position", "since", "limit", "wait", *query.SEARCH)
+STREAM_PARAMETERS = ("position", "since", *query.SEARCH)
 
 
 class Feed:
@@ -49,11 +50,11 @@ class Feed:
         closed: Event | None,
         timing: Timing,
     ) -> None:
-        self._client = client
-        self._subscriptions = subscriptions
+        self.client = client
+        self.subscriptions = subscriptions
         self._position = position
-        self._search = search
-        self._must_end = must_end
+        self.search = search
+        self.must_end = must_end
         self._closed = closed
         self._timing = timing
 
@@ -63,69 +64,92 @@ class Feed:
         with suppress(ServiceError):  # what was read until then is a page, too
             while page.more and not is_full(page.entries, limit) and time.monotonic() < ends_s:
                 rest = self._read(limit - len(page.entries))
-                page = replace(rest, entries=page.entries + rest.entries)
+                page = replace(rest, entries=page.entries + rest.entries, truncated=page.truncated or rest.truncated)
         return page
 
     def awaited_page(self, limit: int, wait_s: float) -> Arrived:
-        """The next page that has a message; an empty one after `wait_s`."""
+        """The next page that has a message or is truncated; an empty one after `wait_s`."""
         ends_s = time.monotonic() + wait_s
-        with self._watching() as signal:
+        with self._subscribed() as subscription:
             page = self.page(limit)
-            while not page.entries and (left_s := ends_s - time.monotonic()) > 0 and self._wait(signal, page, left_s):
+            while not (page.entries or page.truncated) and (left_s := ends_s - time.monotonic()) > 0:
+                if not self._wait(subscription, 0.0 if page.more else min(left_s, POLL_S)):
+                    break
                 page = self.page(limit)
         return page
 
-    def lines(self) -> Generator[bytes, None, None]:
-        """All messages that have come so far as NDJSON, each with its position."""
+    def lines(self, on_truncated: Callable[[], object]) -> Generator[bytes, None, None]:
+        """All messages so far as NDJSON, each with its position. The first line after a gap says `truncated`.
+
+        `on_truncated` is called before the first chunk if the position is in a gap already, since no line may follow.
+        """
         page = self._read(PAGE_MESSAGES, each=True)
+        if is_truncated := page.truncated:
+            on_truncated()
         while True:
-            pairs = zip(page.entries, page.positions, strict=True)
-            yield from joined(msgspec.json.encode(message_body(*pair)) + b"\n" for pair in pairs)
+            yield from joined(
+                msgspec.json.encode(message_body(*pair, truncated=is_truncated and not index)) + b"\n"
+                for index, pair in enumerate(zip(page.entries, page.positions, strict=True))
+            )
             if not page.more:
                 return
-            if self._search and not page.entries:
+            if self.search and not page.entries:
                 yield b"\n"  # the client gets the headers, and it is noticed if it leaves
+            is_truncated = is_truncated and not page.entries
             with aborting():
                 page = self._read(PAGE_MESSAGES, each=True)
+            is_truncated = is_truncated or page.truncated
 
-    def events(self) -> Generator[bytes, None, None]:
-        """Server-sent events without an end; the id of each is its position.
+    def batches(self, interval_s: float, *, needs_positions: bool = True) -> Generator[Batch, None, None]:
+        """Messages as they arrive, and an empty batch after `interval_s` without any.
 
-        An id without data keeps the connection open, and the position of a client to which nothing is sent up to date.
+        The call itself makes the first read, so that "now" is fixed and an error can still set the status.
         """
-        with self._watching() as signal:
-            page, sent_s = self._read(PAGE_MESSAGES, each=True), float("-inf")
-            yield b"retry: 1000\n\n"
+        try:
+            return self._following(self._read(PAGE_MESSAGES, each=True), interval_s)
+        except ServiceError as error:
+            if needs_positions or OLD_NODES not in str(error):
+                raise
+            return self._tailing(self.client.tail("", 0, ""))
+
+    def _following(self, page: Arrived, interval_s: float) -> Generator[Batch, None, None]:
+        with self._subscribed() as subscription, aborting():
             while True:
-                if page.entries:
-                    yield from joined(
-                        b"id: %b\ndata: %b\n\n" % (position.encode(), msgspec.json.encode(message_body(entry)))
-                        for entry, position in zip(page.entries, page.positions, strict=True)
-                    )
-                    sent_s = time.monotonic()
-                elif time.monotonic() - sent_s > KEEP_ALIVE_S - POLL_S:
-                    yield b"id: %b\n\n" % page.next.encode()
-                    sent_s = time.monotonic()
-                if not self._wait(signal, page, POLL_S):
+                yield Batch(page.entries, page.positions, page.next, page.truncated)
+                read = Position.parse(page.next).named
+                while not page.more and subscription.is_attached and self._wait(subscription, interval_s):
+                    shared = subscription.take()
+                    batch = shared.after(read).matching(self.search) if shared else Batch((), (), self._position)
+                    self._position = batch.next
+                    yield batch
+                if not self._wait(subscription, 0.0):
                     return
-                with aborting():
-                    page = self._read(PAGE_MESSAGES, each=True)
+                subscription.attach()
+                page = self._read(PAGE_MESSAGES, each=True)
+
+    def _tailing(self, tailed: Tailed) -> Generator[Batch, None, None]:
+        """Follow one journal of nodes that are too old for positions. If it goes away, the client must reconnect."""
+        journal, matches = tailed.journal, matcher(self.search).matches
+        with aborting():
+            while tailed.journal == journal and not (self.must_end() or self.subscriptions.stopped):
+                yield Batch(list(filter(matches, tailed.entries)), (), "")
+                tailed = self.client.tail(journal, tailed.next, tailed.node)
 
     def _read(self, limit: int, *, each: bool = False) -> Arrived:
-        page = self._client.since(self._position, limit, self._search, each=each, timing=self._timing)
+        page = self.client.since(self._position, limit, self.search, each=each, timing=self._timing)
         self._position = page.next
         return page
 
     @contextmanager
-    def _watching(self) -> Iterator[Signal]:
-        """A signal of new messages, which ends when the client leaves."""
-        closed = self._closed or self._client.scheduler.event()
-        with self._subscriptions.signalled() as signal, closed.calling(signal.end):
-            yield signal
+    def _subscribed(self) -> Iterator[Subscription]:
+        """A subscription that ends when the client leaves."""
+        closed = self._closed or self.client.scheduler.event()
+        with self.subscriptions.subscribed() as subscription, closed.calling(subscription.end):
+            yield subscription
 
-    def _wait(self, signal: Signal, last: Arrived, most_s: float) -> bool:
-        """Wait until there may be messages after the last page; False if the request must end."""
-        return signal.wait(0.0 if last.more else min(most_s, POLL_S)) and not self._must_end()
+    def _wait(self, subscription: Subscription, timeout_s: float) -> bool:
+        """Wait until there may be new messages; False if the request must end."""
+        return subscription.wait(timeout_s) and not self.must_end()
 
 
 def position(text: str, name: str) -> str:

@@ -143,11 +143,15 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
                 "after": (_Cursor, "Only messages after this id; also for server-sent events"),
                 "contains": (_Wanted, "Only messages whose text contains this, in any case; also for events"),
                 "field.NAME": (_Wanted, "Only messages whose field NAME has this value, in any case; also for events"),
-                "since": (
+                "position": (
                     _Position,
                     "What this position lacks, in the order of arrival: empty, `now`, or an earlier `next`",
                 ),
-                "wait": (Annotated[float, Meta(ge=0, le=WAIT_S)], "Seconds to wait for a message; only with `since`"),
+                "since": (_Position, "The earlier name of `position`"),
+                "wait": (
+                    Annotated[float, Meta(ge=0, le=WAIT_S)],
+                    "Seconds to wait for a message; only with `position`",
+                ),
                 "order": (Literal["asc", "desc"], "Ascending or descending order of the ids"),
                 "from": (_Moment, "Only messages whose ids were made at or after this time"),
                 "to": (_Moment, "Only messages whose ids were made before this time"),

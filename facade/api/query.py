@@ -16,7 +16,7 @@ from facade.api.records import RecordShape
 
 LIMIT = 100  # messages in a page by default
 SEARCH = ("contains", "field.NAME")  # parameters of pages, lines and events
-PARAMETERS = ("after", "limit", "from", "to", "order", "since", "wait", *SEARCH)
+PARAMETERS = ("after", "limit", "from", "to", "order", "position", "since", "wait", *SEARCH)
 
 _FIELD = "field."  # begins the name of a parameter that compares a field
 
@@ -57,7 +57,7 @@ def parse(given: Mapping[str, str], now_ns: int | None = None) -> Query:
         RequestError: a parameter is unknown or not valid; the error names it and what is allowed.
     """
     if "wait" in given:
-        raise RequestError("wait needs a position, such as since=now&wait=10")
+        raise RequestError("wait needs a position, such as position=now&wait=10")
     refuse_unknown(given, PARAMETERS)
     if (order := given.get("order", "asc").lower()) not in ("asc", "desc"):
         raise RequestError(f"order must be asc or desc, not {order[:40]!r}")

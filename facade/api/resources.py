@@ -12,7 +12,7 @@ from common.errors import MissingError, OverloadError, RequestError, ServiceErro
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Page
 from common.protocol.position import NOW, PREFIX
-from facade.api import batch, bodies, coding, counts, feed, middleware, query, records, responses, schema
+from facade.api import batch, bodies, coding, counts, events, feed, middleware, query, records, responses, schema
 from facade.api.messages import MessageMaker
 from facade.api.openapi import EVENTS
 from facade.client.client import Client
@@ -59,7 +59,7 @@ class MessagesResource:
 
     Args:
         client, subscriptions, streams, maker: see `facade.app.create_app`.
-        check_interval_s: see `facade.api.responses.events`.
+        check_interval_s: see `facade.api.events.by_id`.
     """
 
     def __init__(
@@ -104,7 +104,9 @@ class MessagesResource:
         last = request.get_header("Last-Event-ID")
         response.append_header("Vary", "Accept, Accept-Encoding")
         match form := request.client_prefers((falcon.MEDIA_JSON, bodies.NDJSON, EVENTS)):
-            case _ if "since" in request.params or (form == EVENTS and last and last.startswith(PREFIX)):
+            case _ if request.params.keys() & {"position", "since"} or (
+                form == EVENTS and last and last.startswith(PREFIX)
+            ):
                 self._since(request, response, form, last if form == EVENTS else None)
             case "text/event-stream":
                 self._follow(request, response, last)
@@ -120,40 +122,48 @@ class MessagesResource:
     def _since(self, request: falcon.Request, response: falcon.Response, form: str | None, last: str | None) -> None:
         """Answer with what a position lacks; that of a client which reconnects is `last`."""
         params = query.single(request.params)
+        name = "since" if "since" in params else "position"
+        if params.keys() >= {"position", "since"}:
+            raise RequestError("since is the earlier name of position: give one of them, such as position=now")
         if form in (EVENTS, bodies.NDJSON):
-            query.refuse_unknown(params, feed.STREAM_PARAMETERS, f" beside since for {form}")
+            query.refuse_unknown(params, feed.STREAM_PARAMETERS, f" beside {name} for {form}")
         else:
-            query.refuse_unknown(params, feed.PAGE_PARAMETERS, " beside since")
-        reader = feed.Feed(
-            self._client,
-            self._subscriptions,
-            feed.position(last, "Last-Event-ID") if last else feed.position(params["since"], "since"),
-            query.search(params),
-            must_end=request.context.must_end,
-            closed=request.env.get(CONNECTION_CLOSED),
-            timing=request.context.timing,
-        )
+            query.refuse_unknown(params, feed.PAGE_PARAMETERS, f" beside {name}")
+        position = feed.position(last, "Last-Event-ID") if last else feed.position(params[name], name)
+        reader = self._feed(request, position, params)
         response.cache_control = ["no-store"]
         if form == EVENTS:
-            self._send_events(request, response, reader.events())
+            self._send_events(request, response, events.by_position(reader, check_interval_s=self._check_interval_s))
             return
         if form == bodies.NDJSON:
-            if params["since"].strip() == NOW:
-                raise RequestError("since=now has no lines: ask for a page, whose `next` is the position of now")
+            if position == NOW:
+                raise RequestError(f"{name}=now has no lines: ask for a page, whose `next` is the position of now")
             response.content_type = bodies.NDJSON
-            _stream(request, response, reader.lines(), self._streams)
+            _stream(request, response, reader.lines(lambda: response.set_header("X-Truncated", "true")), self._streams)
             return
         limit, wait_s = query.limit(params), feed.wait_s(params)
         page = reader.page(limit)
-        if wait_s and not page.entries:
+        if wait_s and not (page.entries or page.truncated):
             _acquire(self._streams)  # else readers that wait could take the place of all posts
             try:
                 page = reader.awaited_page(limit, wait_s)
             finally:
                 self._streams.release()
         response.set_header("X-Logging-Node", page.node)
-        response.append_link(f"/v1/messages?{urlencode({**params, 'since': page.next})}", "next")
-        response.data = _json(schema.MessagePage(list(map(responses.message_body, page.entries)), page.next, page.more))
+        response.append_link(f"/v1/messages?{urlencode({**params, name: page.next})}", "next")
+        messages = list(map(responses.message_body, page.entries))
+        response.data = _json(schema.MessagePage(messages, page.next, page.more, page.truncated or msgspec.UNSET))
+
+    def _feed(self, request: falcon.Request, position: str, params: dict[str, str]) -> feed.Feed:
+        return feed.Feed(
+            self._client,
+            self._subscriptions,
+            position,
+            query.search(params),
+            must_end=request.context.must_end,
+            closed=request.env.get(CONNECTION_CLOSED),
+            timing=request.context.timing,
+        )
 
     def _page(self, request: falcon.Request, response: falcon.Response, wanted: query.Query) -> None:
         page = self._read(request, response, wanted, wanted.limit)
@@ -173,25 +183,19 @@ class MessagesResource:
         query.refuse_unknown(params, ("after", *query.SEARCH), f" for {EVENTS}")
         given = last or params.get("after")
         after = query.message_id(given, "Last-Event-ID" if last else "after") if given else None
-        events = responses.events(
-            self._client,
-            self._subscriptions,
-            after=after,
-            reconnected=last is not None,
-            search=query.search(params),
-            must_end=request.context.must_end,
-            closed=request.env.get(CONNECTION_CLOSED),
-            check_interval_s=self._check_interval_s,
+        reader = self._feed(request, NOW, params)
+        chunks = events.by_id(
+            reader, after=after, reconnected=last is not None, check_interval_s=self._check_interval_s
         )
-        self._send_events(request, response, events)
+        self._send_events(request, response, chunks)
 
     def _send_events(
-        self, request: falcon.Request, response: falcon.Response, events: Generator[bytes, None, None]
+        self, request: falcon.Request, response: falcon.Response, chunks: Generator[bytes, None, None]
     ) -> None:
         response.content_type = EVENTS
         response.cache_control = ["no-store"]
         response.set_header("X-Accel-Buffering", "no")  # else nginx holds events back until 4 KiB have come
-        _stream(request, response, events, self._streams)
+        _stream(request, response, chunks, self._streams)
 
     def _read(self, request: falcon.Request, response: falcon.Response, wanted: query.Query, limit: int) -> Page:
         page = self._client.page(

@@ -1,4 +1,4 @@
-"""Streamed responses: all messages as JSON or NDJSON, and new messages as server-sent events."""
+"""Streamed responses: all messages as JSON or NDJSON."""
 
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
@@ -14,12 +14,10 @@ from common import ids
 from common.errors import ServiceError
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, Page
-from common.protocol.search import NO_SEARCH, Search, fields_of, matcher
+from common.protocol.search import fields_of
 from facade.api.query import Query
 from facade.api.schema import MessageBody
 from facade.client.client import Client
-from facade.client.subscriptions import Subscriptions
-from facade.scheduler import Event
 
 log = structlog.get_logger()
 
@@ -28,14 +26,15 @@ KEEP_ALIVE_S = 10.0  # without a message until a comment is sent: proxies close 
 CHECK_INTERVAL_S = 0.5  # between two checks of the client's token
 CHUNK_BYTES = 262_144  # of a streamed body; a page of control characters is 6 MiB of JSON
 SEARCH_S = 3.0  # for a page of a search: then it has what was found until then, and a cursor to go on
-OVERLAP_MS = 60_000  # messages of at most this age may be in the history and be delivered again
 
 
-def message_body(entry: Message, position: str = "") -> MessageBody:
+def message_body(entry: Message, position: str = "", *, truncated: bool = False) -> MessageBody:
     """A message in the form of the HTTP interface."""
     is_valid = bool(fields_of(entry.fields))
     fields = cast("dict[str, Any]", msgspec.Raw(entry.fields.encode())) if is_valid else UNSET  # it is JSON already
-    return MessageBody(entry.id, ids.time_text(entry.id), entry.msg, fields, entry.node or UNSET, position or UNSET)
+    return MessageBody(
+        entry.id, ids.time_text(entry.id), entry.msg, fields, entry.node or UNSET, position or UNSET, truncated or UNSET
+    )
 
 
 class StreamSemaphore:
@@ -177,93 +176,3 @@ def ndjson(client: Client, first: Page, query: Query) -> Generator[bytes, None, 
         if not page.entries and page.next:
             yield b"\n"  # while a search finds nothing: the client gets the headers, and it is noticed if it leaves
         yield from joined(msgspec.json.encode(message_body(entry)) + b"\n" for entry in page.entries)
-
-
-def events(
-    client: Client,
-    subscriptions: Subscriptions,
-    *,
-    after: str | None,
-    reconnected: bool,
-    search: Search = NO_SEARCH,
-    must_end: Callable[[], bool],
-    closed: Event | None = None,
-    keep_alive_s: float = KEEP_ALIVE_S,
-    check_interval_s: float = CHECK_INTERVAL_S,
-    clock: Callable[[], float] = time.monotonic,
-    now_ms: Callable[[], int] = ids.now_ms,
-) -> Generator[bytes, None, None]:
-    """Server-sent events: the messages after an id, then new messages as they arrive.
-
-    Args:
-        client: reads the history.
-        subscriptions: delivers new messages.
-        after: the id after which to begin; None for new messages only.
-        reconnected: the client was connected before. A message that took long to store may have a lower id than the
-            last one that the client received. So the messages of `subscriptions.max_store_ms` before `after` are sent
-            again.
-        search: what the messages must have.
-        must_end: returns True if the client has left, or its token is not valid any more.
-        closed: set when the client has left.
-        keep_alive_s: seconds without a message after which a comment is sent.
-        check_interval_s: seconds between two calls of `must_end`; it may be long if there are no tokens, because
-            `closed` ends the stream at once.
-        clock: seconds from any start.
-        now_ms: milliseconds since 1970.
-    """
-    with subscriptions.subscribed() as subscription:
-        if closed:
-            closed.then(subscription.end)
-        cursor = EventCursor(after or ids.first_id(now_ms()), subscriptions.max_store_ms, now_ms)
-        yield b"retry: 1000\n\n"
-        sent: set[str] = set()
-        found = matcher(search)
-        if after is not None:
-            overlap_ms = now_ms() - OVERLAP_MS
-            begin = ids.last_id(max(ids.time_ms(after) - subscriptions.max_store_ms, 1)) if reconnected else after
-            for page in pages(client, Page(entries=(), next=begin, node="-"), Query(after=begin, search=search)):
-                if must_end():
-                    return
-                sent |= {entry.id for entry in page.entries if ids.time_ms(entry.id) > overlap_ms}
-                if page.entries:
-                    yield from _events(page.entries, cursor)
-                elif page.next not in (None, begin):  # a search that finds nothing for long
-                    yield cursor.line(page.next) + b"\n"
-        idle_since_s = clock()
-        while not must_end() and (entries := subscription.take(check_interval_s)) is not None:
-            new = [entry for entry in entries if entry.id not in sent and found.matches(entry)]
-            sent.difference_update(entry.id for entry in entries)
-            if new or clock() - idle_since_s > keep_alive_s:
-                yield from _events(new, cursor) if new else [b": still here\n\n"]
-                idle_since_s = clock()
-
-
-class EventCursor:
-    """The ids of events, from which a client that reconnects goes on.
-
-    An event has no id if its own is far behind, as that of a record with an old time, or in the future.
-
-    Args:
-        newest: the id from which on events are sent.
-        late_ms: milliseconds that an id may be behind; after a reconnect, so many are repeated.
-        now_ms: milliseconds since 1970.
-    """
-
-    def __init__(self, newest: str, late_ms: int, now_ms: Callable[[], int]) -> None:
-        self._newest_ms = ids.time_ms(newest)
-        self._late_ms = late_ms
-        self._now_ms = now_ms
-
-    def line(self, message_id: str) -> bytes:
-        """The line with an id, or nothing if the message is too old or in the future."""
-        made_ms = ids.time_ms(message_id)
-        if not self._newest_ms - self._late_ms <= made_ms <= self._now_ms():
-            return b""
-        self._newest_ms = max(made_ms, self._newest_ms)
-        return b"id: %b\n" % message_id.encode()
-
-
-def _events(entries: Iterable[Message], cursor: EventCursor) -> Iterator[bytes]:
-    return joined(
-        b"%bdata: %b\n\n" % (cursor.line(entry.id), msgspec.json.encode(message_body(entry))) for entry in entries
-    )

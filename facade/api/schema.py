@@ -43,6 +43,7 @@ Key = Annotated[
     str,
     Meta(description="Idempotency key: a message with the same key is stored once", pattern="^[!-~]{1,255}$"),
 ]
+Truncated = Annotated[bool, Meta(description="With `position`: retention removed unread messages before this point")]
 
 
 class NewMessage(Struct, frozen=True):
@@ -89,7 +90,10 @@ class MessageBody(Struct, frozen=True):
     node: Annotated[str, Meta(description="host:port of the node that accepted it; missing if unknown")] | (
         UnsetType
     ) = UNSET
-    position: Annotated[str, Meta(description="The position after it; only in lines with `since`")] | UnsetType = UNSET
+    position: Annotated[str, Meta(description="The position after it; only in lines with `position`")] | UnsetType = (
+        UNSET
+    )
+    truncated: Truncated | UnsetType = UNSET
 
 
 class MessagePage(Struct, frozen=True):
@@ -98,11 +102,10 @@ class MessagePage(Struct, frozen=True):
     messages: Annotated[list[MessageBody], Meta(description="At most `limit` messages, with about 1 MiB of text")]
     next: Annotated[
         str | None,
-        Meta(
-            description="Cursor of the next page, for `after`, null on the last page; with `since`, the next position"
-        ),
+        Meta(description="Cursor of the next page, for `after`, null on the last page; with `position`, the next one"),
     ]
-    more: Annotated[bool, Meta(description="With `since`: false if everything was read")] | UnsetType = UNSET
+    more: Annotated[bool, Meta(description="With `position`: false if everything was read")] | UnsetType = UNSET
+    truncated: Truncated | UnsetType = UNSET
 
 
 class CountedStep(Struct, frozen=True):
@@ -224,7 +227,7 @@ Lines = Annotated[Any, Meta(description="One MessageBody as JSON in each line")]
 Events = Annotated[
     Any,
     Meta(
-        description="Server-sent events: `id` is the id of a message, or with `since` its position, `data` the "
+        description="Server-sent events: `id` is the id of a message, or with `position` its position, `data` the "
         "message as JSON; to resume, a client sends `Last-Event-ID`"
     ),
 ]

@@ -1,212 +1,244 @@
-"""Subscriptions to new messages: one long poll at a node serves all subscribed clients."""
+"""Shares one reader by position between all followers of a facade.
+
+A follower attaches its subscription, and reads by itself until it reaches the end of the log. Its position then covers
+that of the shared reader at the time of attaching, so the shared batches continue it without a gap. A follower that is
+too slow is detached, and catches up by itself again.
+"""
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
-from typing import TypeVar
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import cached_property
 
 import structlog
 
-from common import ids
-from common.errors import ServiceError, UnavailableError
+from common.errors import ServiceError
 from common.protocol.content import Message, content_bytes
+from common.protocol.messages import PAGE_MESSAGES, Arrived
+from common.protocol.position import NOW, Position
+from common.protocol.search import NO_SEARCH, Search, matcher
+from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.scheduler import Event
 
 log = structlog.get_logger()
 
-RETRY_S = 0.05  # pause after a long poll that no node answered
-SEEN_MESSAGES = 100_000  # limit on the remembered ids of delivered messages, for a change of node
-BACKLOG_MESSAGES = 10_000  # limit for one slow client; one more ends its subscription
+RETRY_S = 0.05  # pause after a request that no node answered
+GATHER_S = 0.02  # pause after a batch, so that a busy log costs each follower at most 50 writes a second
+BUSY_MESSAGES = 2  # after a batch of this size the next message is not worth a long poll
+BACKLOG_MESSAGES = 10_000  # limit for one slow follower; one more detaches it
 BACKLOG_BYTES = 8_388_608  # the same in bytes of texts and fields
-TAKEN_BYTES = 262_144  # of texts and fields that a client takes at once, or one larger message
 DELIVERIES_PER_TURN = 50  # 1 to 2 ms of work; then other requests run
-READY_TIMEOUT_S = 5.0  # for the first answer from a node
+
+
+@dataclass
+class Batch:
+    """Messages in the order of arrival. Followers that share a batch also share the work of filtering and encoding it.
+
+    Attributes:
+        entries, positions, next, truncated: as in Arrived.
+        start: the position before the first message; "" if the batch is not shared.
+    """
+
+    entries: Sequence[Message]
+    positions: Sequence[str]
+    next: str
+    truncated: bool = False
+    start: str = ""
+    _matches: dict[Search, "Batch"] = field(default_factory=dict)
+    _encodings: dict[object, list[bytes]] = field(default_factory=dict)
+
+    @cached_property
+    def content_bytes(self) -> int:
+        """The size of all texts and fields."""
+        return sum(map(content_bytes, self.entries))
+
+    def encoded(self, encode: Callable[["Batch"], Iterable[bytes]]) -> Iterable[bytes]:
+        """The result of `encode`, which is called once for a shared batch."""
+        if not self.start:
+            return encode(self)
+        if encode not in self._encodings:
+            self._encodings[encode] = list(encode(self))
+        return self._encodings[encode]
+
+    def matching(self, search: Search) -> "Batch":
+        """The part that a search finds."""
+        if not search:
+            return self
+        if search not in self._matches:
+            matches = matcher(search).matches
+            kept = [index for index, entry in enumerate(self.entries) if matches(entry)]
+            entries, positions = [self.entries[index] for index in kept], [self.positions[index] for index in kept]
+            self._matches[search] = Batch(entries, positions, self.next, start=self.start)
+        return self._matches[search]
+
+    def after(self, read: Mapping[int, int]) -> "Batch":
+        """The part that a follower lacks which has `read` this version vector. Its positions cover the vector, too."""
+        previous = self._start_vector
+        if all(read.get(origin, 0) <= upto for origin, upto in previous.items()):
+            return self
+
+        def merged(position: Position) -> str:
+            named = {origin: max(upto, read.get(origin, 0)) for origin, upto in position.named.items()}
+            return position._replace(named=named).text()
+
+        entries, positions = [], []
+        for entry, position in zip(self.entries, map(Position.parse, self.positions), strict=True):
+            if any(upto > max(previous.get(origin, 0), read.get(origin, 0)) for origin, upto in position.named.items()):
+                entries.append(entry)
+                positions.append(merged(position))
+            previous = position.named
+        return Batch(entries, positions, merged(Position.parse(self.next)))
+
+    @cached_property
+    def _start_vector(self) -> dict[int, int]:
+        """The sequence number before this batch, for each origin that may have a message in it."""
+        named = Position.parse(self.start).named
+        return {origin: named.get(origin, 0) for origin in Position.parse(self.next).named if origin}
 
 
 class Subscription:
-    """The backlog of new messages of one client.
+    """The backlog of one follower. While it is detached, it only signals that messages have arrived.
 
     Args:
         changed: an event that only this subscription uses.
-        backlog_messages: limit on the messages in the backlog; one more ends the subscription.
+        backlog_messages: limit on the messages in the backlog; one more detaches the subscription.
         backlog_bytes: the same for the bytes of their texts and fields.
     """
 
     def __init__(
         self, changed: Event, backlog_messages: int = BACKLOG_MESSAGES, backlog_bytes: int = BACKLOG_BYTES
     ) -> None:
+        self.is_attached = False
         self._limit = backlog_messages
         self._limit_bytes = backlog_bytes
-        self._bytes = 0
+        self._messages = self._bytes = 0
         self._changed = changed
-        self._backlog: deque[Message] = deque()
+        self._backlog: deque[Batch] = deque()
         self._ended = False
 
-    def put(self, messages: Sequence[Message]) -> None:
-        """Add new messages to the backlog; end the subscription if they exceed its limit."""
-        size = sum(map(content_bytes, messages))
-        if self._ended or len(self._backlog) + len(messages) > self._limit or self._bytes + size > self._limit_bytes:
-            self._ended = True
-        else:
-            self._backlog.extend(messages)
-            self._bytes += size
+    def attach(self) -> None:
+        """Keep every batch from now on, and none from before."""
+        self._clear()
+        self.is_attached = True
+
+    def detach(self) -> None:
+        """Drop the backlog, and wake the follower."""
+        self._clear()
+        self.is_attached = False
         self._changed.set()
 
-    def end(self) -> None:
-        """End the subscription: accept no further messages, and wake the client."""
-        self._ended = True
+    def put(self, batch: Batch) -> None:
+        """Add a batch to the backlog, and wake the follower."""
+        if self._ended:
+            return
+        self._backlog.append(batch)
+        self._messages += len(batch.entries) or 1
+        self._bytes += batch.content_bytes
         self._changed.set()
+        if not self.is_attached or self._messages > self._limit or self._bytes > self._limit_bytes:
+            self.detach()
 
-    def take(self, timeout_s: float) -> list[Message] | None:
-        """Wait at most `timeout_s` for new messages, and take about TAKEN_BYTES. None if the subscription has ended."""
-        self._changed.wait(timeout_s)
-        messages: list[Message] = []
-        taken_bytes = 0
-        while self._backlog and taken_bytes < TAKEN_BYTES:
-            messages.append(self._backlog.popleft())
-            taken_bytes += content_bytes(messages[-1])
-        self._bytes -= taken_bytes
-        if not self._ended and not self._backlog:
-            self._changed.clear()
-        return None if self._ended and not messages else messages
-
-
-class Signal:
-    """A subscription that only tells that messages have arrived, for a client that reads them by its position."""
-
-    def __init__(self, changed: Event) -> None:
-        self._changed = changed
-        self._ended = False
-
-    def put(self, _messages: Sequence[Message]) -> None:
-        """Wake the client."""
-        self._changed.set()
-
-    def end(self) -> None:
-        """Wake the client for the last time."""
-        self._ended = True
-        self._changed.set()
+    def take(self) -> Batch | None:
+        """Remove the oldest batch from the backlog; None if it is empty."""
+        if not self._backlog:
+            return None
+        batch = self._backlog.popleft()
+        self._messages -= len(batch.entries) or 1
+        self._bytes -= batch.content_bytes
+        return batch
 
     def wait(self, timeout_s: float) -> bool:
-        """Wait at most `timeout_s` unless messages have arrived since the last call. False if the signal has ended."""
-        self._changed.wait(timeout_s)
+        """Wait at most `timeout_s` for a change, unless there is a backlog. False if nothing more will come."""
+        if not (self._backlog or self._ended):
+            self._changed.wait(timeout_s)
         self._changed.clear()
-        return not self._ended
+        return bool(self._backlog) or not self._ended
 
+    def end(self) -> None:
+        """Wake the follower for the last time."""
+        self._ended = True
+        self._changed.set()
 
-Subscriber = Subscription | Signal
-Kind = TypeVar("Kind", Subscription, Signal)
+    def _clear(self) -> None:
+        self._backlog.clear()
+        self._messages = self._bytes = 0
 
 
 class Subscriptions:
-    """Delivers new messages to all subscriptions; polls a node only while there are subscriptions.
-
-    A journal numbers messages in the order in which it received them, so that a message that was stored late is not
-    missed. The journal of another node has another order. When its node does not answer any more, the messages of the
-    last `max_store_ms` are read once by id, and those that were delivered already are skipped.
+    """Delivers new messages to all subscriptions; asks the nodes only while there are subscriptions.
 
     Args:
-        client: sends the long polls to the nodes.
-        retry_s: seconds after a long poll that no node answered.
+        client: reads from the nodes.
+        retry_s: seconds after a request that no node answered.
         max_store_ms: milliseconds within which a message can be read after its id was made: twice the deadline of a
-            write.
-        ready_timeout_s: seconds for the first answer from a node.
-        now_ms: milliseconds since 1970.
+            write. Streams that resume by id repeat this much.
     """
 
-    def __init__(
-        self,
-        client: Client,
-        *,
-        retry_s: float = RETRY_S,
-        max_store_ms: int = 20_000,
-        ready_timeout_s: float = READY_TIMEOUT_S,
-        now_ms: Callable[[], int] = ids.now_ms,
-    ) -> None:
+    def __init__(self, client: Client, *, retry_s: float = RETRY_S, max_store_ms: int = 20_000) -> None:
         self._scheduler = client.scheduler
         self._client = client
         self._retry_s = retry_s
         self.max_store_ms = max_store_ms
-        self._ready_timeout_s = ready_timeout_s
-        self._now_ms = now_ms
-        self._open: set[Subscriber] = set()  # a new one for each time that somebody subscribes after a pause
-        self._ready = self._scheduler.event()  # set when a node has told where its journal ends
-        self._stopped = False
-
-    def subscribed(self) -> AbstractContextManager[Subscription]:
-        """Subscribe for the duration of the block; raises UnavailableError if no node answers."""
-        return self._added(Subscription(self._scheduler.event()))
-
-    def signalled(self) -> AbstractContextManager[Signal]:
-        """As `subscribed`, but without the messages."""
-        return self._added(Signal(self._scheduler.event()))
+        self._open: set[Subscription] = set()
+        self._is_reading = self.stopped = False
 
     @contextmanager
-    def _added(self, subscription: Kind) -> Iterator[Kind]:
-        if not self._open:
-            self._open, self._ready = set(), self._scheduler.event()
-            self._scheduler.spawn(self._follow, self._open, self._ready)
-        together, ready = self._open, self._ready
-        together.add(subscription)
-        if self._stopped:
-            subscription.end()
+    def subscribed(self) -> Iterator[Subscription]:
+        """A subscription for the duration of the block; it starts detached."""
+        subscription = Subscription(self._scheduler.event())
+        self._open.add(subscription)
         try:
-            if not ready.wait(self._ready_timeout_s):
-                raise UnavailableError("logging-service", "no node delivers new messages")
+            if self.stopped:
+                subscription.end()
+            elif not self._is_reading:
+                self._is_reading = True
+                self._scheduler.spawn(self._follow)
             yield subscription
         finally:
-            together.discard(subscription)
+            self._open.discard(subscription)
 
     def stop(self) -> None:
         """End all subscriptions, including later ones."""
-        self._stopped = True
+        self.stopped = True
         for subscription in self._open:
             subscription.end()
 
-    def _follow(self, subscriptions: set[Subscriber], ready: Event) -> None:
-        """Poll the journal of a node until there are no more subscriptions."""
-        journal, after, node, polled_ms = "", 0, "", self._now_ms()
-        delivered: dict[str, int] = {}  # when, by message id
-        while subscriptions:
-            began_ms = self._now_ms()
+    def _follow(self) -> None:
+        """Read until there are no subscriptions. A long poll at one journal tells when there is something to read."""
+        position, resets, is_busy = NOW, self._client.session.resets, False
+        journal, arrival, node = "", 0, ""
+        while self._open:
             try:
-                tailed = self._client.tail(journal, after, node)
-                if journal and tailed.journal != journal:
-                    log.info("following another journal", node=tailed.node)
-                    cursor: str | None = ids.last_id(polled_ms - self.max_store_ms)
-                    while cursor is not None:
-                        page = self._client.page(cursor)
-                        self._deliver(page.entries, subscriptions, delivered, forget=False)
-                        cursor = page.next
-                self._deliver(tailed.entries, subscriptions, delivered)
+                if is_busy:
+                    journal = ""  # the next poll only asks where the journal ends
+                else:
+                    tailed = self._client.tail(journal, arrival, node)
+                    journal, arrival, node = tailed.journal, tailed.next, tailed.node
+                page = self._client.since(position, PAGE_MESSAGES, NO_SEARCH, each=True, timing=Timing(), first=node)
+                if resets != self._client.session.resets:  # the position may cover records that new followers lack
+                    position, resets, is_busy = NOW, self._client.session.resets, True
+                    continue
+                self._deliver(position, page)
+                position, node, is_busy = page.next, page.node, page.more or len(page.entries) >= BUSY_MESSAGES
+                if page.entries and not page.more:
+                    self._scheduler.sleep(GATHER_S)
             except ServiceError as error:
                 log.warning("no node delivers new messages", reason=error)
                 self._scheduler.sleep(self._retry_s)
             except Exception:
-                log.exception("unexpected exception while following")  # a defect of ours; the next poll may succeed
+                log.exception("unexpected exception while following")  # a defect of ours; the next read may succeed
                 self._scheduler.sleep(self._retry_s)
-            else:
-                journal, after, node, polled_ms = tailed.journal, tailed.next, tailed.node, began_ms
-                ready.set()
+        self._is_reading = False
 
-    def _deliver(
-        self,
-        messages: Sequence[Message],
-        subscriptions: set[Subscriber],
-        delivered: dict[str, int],
-        *,
-        forget: bool = True,
-    ) -> None:
-        """Put messages that were not delivered before into all subscriptions; then forget what is long ago."""
-        new, now_ms = [message for message in messages if message.id not in delivered], self._now_ms()
-        delivered |= {message.id: now_ms for message in new}
-        forgotten_ms = now_ms - 2 * self.max_store_ms
-        while (
-            forget and delivered and (len(delivered) > SEEN_MESSAGES or next(iter(delivered.values())) < forgotten_ms)
-        ):
-            del delivered[next(iter(delivered))]
-        for number, subscription in enumerate(tuple(subscriptions) if new else (), 1):
-            subscription.put(new)
+    def _deliver(self, position: str, page: Arrived) -> None:
+        """Pass on the page after a position. After a jump, each follower must find out for itself what it lacks."""
+        batch = Batch(page.entries, page.positions, page.next, start=position)
+        for number, subscription in enumerate(tuple(self._open), 1):
+            if position == NOW or page.truncated:
+                subscription.detach()
+            elif page.next != position:
+                subscription.put(batch)
             if number % DELIVERIES_PER_TURN == 0:
                 self._scheduler.sleep(0.0)  # other requests run

@@ -54,8 +54,8 @@ export async function jsonOf(url, options, decode = JSON.parse) {
   return decode(await (await ask(url, options)).text());
 }
 
-/** Read server-sent events until the stream ends; the browser's EventSource cannot send a token. */
-export async function follow(url, signal, { onOpen, onMessages }) {
+/** Read server-sent events until the stream ends, and pass them on like pages. EventSource cannot send a token. */
+export async function follow(url, signal, { onOpen, onPage }) {
   const answer = await ask(url, { headers: { Accept: "text/event-stream" }, signal, cache: "no-store" });
   onOpen();
   const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -64,10 +64,11 @@ export async function follow(url, signal, { onOpen, onMessages }) {
     if (done) return;
     const events = (rest + value).split("\n\n");
     rest = events.pop();
-    const data = events.map((event) => event.slice(event.indexOf("data: ") + 6)).filter((text) => text.startsWith("{"));
-    for (let at = 0; at < data.length; at += PART) {
+    for (let at = 0; at < events.length; at += PART) {
       if (at) await new Promise((resume) => setTimeout(resume)); // so that the page answers its user meanwhile
-      onMessages(data.slice(at, at + PART).map(decoded));
+      const lines = events.slice(at, at + PART).flatMap((event) => event.split("\n"));
+      const values = (name) => lines.filter((line) => line.startsWith(name)).map((line) => line.slice(name.length));
+      onPage({ messages: values("data: ").map(decoded), next: values("id: ").at(-1), truncated: values("event: ").includes("truncated") });
     }
   }
 }

@@ -1,7 +1,6 @@
-"""Tests of facade.api.responses: events for clients, over the in-memory system."""
+"""Tests of facade.api.responses, and of event streams with message ids, over the in-memory system."""
 
 import json
-import time
 from functools import partial
 from itertools import islice
 
@@ -12,8 +11,10 @@ from common import ids
 from common.errors import UnavailableError
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Page
-from common.protocol.search import Search
-from facade.api import responses
+from common.protocol.search import NO_SEARCH, Search
+from common.telemetry.metrics import Timing
+from facade.api import events, responses
+from facade.api.feed import Feed
 from facade.api.query import Query
 from facade.api.responses import Stream, StreamSemaphore
 from nodes.storage.values import Matches
@@ -27,16 +28,18 @@ def system():
     return MemorySystem(partial(MemoryNode, tail_s=0.05), threaded=True)
 
 
+def events_by_id(client, subscriptions, *, must_end, search=NO_SEARCH, closed=None, **options):
+    """The stream of a client that gives no position."""
+    feed = Feed(client, subscriptions, "now", search, must_end=must_end, closed=closed, timing=Timing())
+    return events.by_id(feed, **options)
+
+
 def test_events_after_an_id_are_history_and_then_new_messages(system, subscriptions):
     """A message that is in both is sent once."""
     entries = [system.store_message(str(number)) for number in range(5)]
-    chunks = responses.events(
-        system.client, subscriptions, after=entries[1].id, reconnected=False, must_end=lambda: False
-    )
+    chunks = events_by_id(system.client, subscriptions, after=entries[1].id, reconnected=False, must_end=lambda: False)
     assert next(chunks).startswith(b"retry: ")  # it has subscribed, and not read the history yet
-    with subscriptions.subscribed() as witness:
-        both = system.store_message("both")
-        assert [both.id] == [message.id for message in witness.take(5.0) or []]
+    both = system.store_message("both")
     found = read_events(chunks, 4)
     new = system.store_message("new")
 
@@ -50,7 +53,7 @@ def test_a_client_that_reconnects_gets_messages_that_arrived_late(system, subscr
     older_id = ids.new_id()
     seen = system.store_message("seen")
     slow = system.store_message("slow", older_id)
-    chunks = responses.events(system.client, subscriptions, after=seen.id, reconnected=True, must_end=lambda: False)
+    chunks = events_by_id(system.client, subscriptions, after=seen.id, reconnected=True, must_end=lambda: False)
 
     assert [slow, seen] == read_events(chunks, 2)
     chunks.close()
@@ -59,7 +62,7 @@ def test_a_client_that_reconnects_gets_messages_that_arrived_late(system, subscr
 def test_a_silent_stream_sends_comments_until_its_client_has_left(system, subscriptions):
     """A comment keeps the connection open."""
     left = []
-    chunks = responses.events(
+    chunks = events_by_id(
         system.client,
         subscriptions,
         after=None,
@@ -77,21 +80,19 @@ def test_a_silent_stream_sends_comments_until_its_client_has_left(system, subscr
 def test_a_stream_ends_at_once_when_its_client_leaves(system, subscriptions):
     """The event of the connection ends the wait: nothing polls for it."""
     closed_event = system.scheduler.event()
-    chunks = responses.events(
+    chunks = events_by_id(
         system.client,
         subscriptions,
         after=None,
         reconnected=False,
         must_end=lambda: False,
         closed=closed_event,
-        check_interval_s=60.0,
+        check_interval_s=86_400.0,
     )
     assert next(chunks).startswith(b"retry: ")
     system.scheduler.loop.call_later(0.01, closed_event.set)
-    began_s = time.monotonic()
 
     assert [] == list(chunks)
-    assert time.monotonic() - began_s < 5.0
 
 
 def test_a_stream_ends_between_two_pages_of_history_when_its_token_is_removed(system, subscriptions):
@@ -99,7 +100,7 @@ def test_a_stream_ends_between_two_pages_of_history_when_its_token_is_removed(sy
     first = system.store_message("first")
     system.store([Message(ids.new_id(), str(number)) for number in range(PAGE_MESSAGES + 1)])
     revoked = []
-    chunks = responses.events(
+    chunks = events_by_id(
         system.client, subscriptions, after=first.id, reconnected=False, must_end=lambda: bool(revoked)
     )
 
@@ -146,7 +147,7 @@ def read_events(chunks, count):
 def test_events_can_be_searched(system, subscriptions):
     """Both the history and new messages."""
     first, _, third = (system.store_message(text) for text in ("Disk 1", "cpu", "disk 2"))
-    chunks = responses.events(
+    chunks = events_by_id(
         system.client,
         subscriptions,
         after=ids.previous(first.id),
@@ -177,7 +178,7 @@ def test_a_page_of_a_search_is_filled_until_its_deadline(system):
 
 def test_an_event_with_an_old_time_has_no_id(system, subscriptions):
     """Else a client that reconnects after it would get everything since then again."""
-    chunks = responses.events(system.client, subscriptions, after=None, reconnected=False, must_end=lambda: False)
+    chunks = events_by_id(system.client, subscriptions, after=None, reconnected=False, must_end=lambda: False)
     next(chunks)
     system.store_message("old", ids.first_id(ids.now_ms() - 86_400_000))
     new = system.store_message("new")
@@ -197,7 +198,7 @@ def test_a_long_search_without_a_match_sends_its_progress(system, subscriptions)
     assert b"" == b"".join(Stream(nothing, lambda: None))
     for node in system.nodes.values():
         node.journal.read = partial(ended_scan, second.id)  # type: ignore[method-assign]
-    chunks = responses.events(
+    chunks = events_by_id(
         system.client,
         subscriptions,
         after=first.id,

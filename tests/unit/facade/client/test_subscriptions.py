@@ -1,219 +1,246 @@
-"""Tests of facade.client.subscriptions over the in-memory system."""
+"""Tests of the shared reader and its followers, over the in-memory system."""
 
-import itertools
-import threading
+import asyncio
+import json
+import random
 from functools import partial
 
 import pytest
+from msgspec.structs import replace
 
 from common import ids
 from common.errors import UnavailableError
 from common.protocol.content import Message
-from common.protocol.messages import Tail
-from facade.client.client import Client, RetryPolicy
-from facade.client.subscriptions import (
-    DELIVERIES_PER_TURN,
-    TAKEN_BYTES,
-    Subscription,
-    Subscriptions,
-)
-from facade.scheduler import Scheduler
-from tests.support.facade import NODES, InstantScheduler, MemorySystem
+from common.protocol.messages import Code, Failure, ReadSince
+from common.protocol.position import Position
+from common.protocol.search import NO_SEARCH, Search
+from common.telemetry.metrics import Timing
+from facade.api import events
+from facade.api.feed import Feed
+from facade.client.subscriptions import BACKLOG_MESSAGES, Batch, Subscription
+from tests.support.facade import NODES, MemorySystem
 from tests.support.memory_node import MemoryNode
 from tests.support.waiting import eventually
 
-TAIL_S = 0.05  # for which the nodes of these tests keep a long poll waiting
+
+@pytest.fixture
+def edits():
+    """Functions that change the replies to reads by position; each gets the request and the reply."""
+    return []
 
 
 @pytest.fixture
-def system():
+def system(edits):
     """A whole system in memory with short long polls."""
-    return MemorySystem(partial(MemoryNode, tail_s=TAIL_S), threaded=True)
+
+    class Node(MemoryNode):
+        async def handle(self, request):
+            reply = await super().handle(request)
+            for edit in edits if isinstance(request, ReadSince) else ():
+                reply = edit(request, reply)
+            return reply
+
+    return MemorySystem(partial(Node, tail_s=0.05), threaded=True)
 
 
-def take(subscription, count):
-    """Take messages until there are at least so many."""
-    found = []
+@pytest.fixture
+def feed(system, subscriptions):
+    """Makes the feed of a request."""
 
-    def taken_enough():
-        found.extend(Message(message.id, message.msg) for message in subscription.take(0.05) or [])
-        return len(found) >= count
+    def make(position="now", search=NO_SEARCH):
+        return Feed(system.client, subscriptions, position, search, must_end=bool, closed=None, timing=Timing())
 
-    eventually(taken_enough)
-    return found
+    return make
 
 
-def long_polls(system, begin):
-    """The addresses of all long polls after the first `begin` requests."""
-    return [address for address, request in system.transport.called[begin:] if isinstance(request, Tail)]
+@pytest.fixture
+def follow(feed, subscriptions):
+    """Makes a follower that has caught up with the shared reader, which is running."""
+
+    def make(**options):
+        batches = feed(**options).batches(0.005)
+        assert not any(next(batches).entries for _ in range(2))
+        return batches
+
+    with subscriptions.subscribed() as first:
+        first.attach()
+        eventually(lambda: first.wait(0.05) and not first.is_attached, pause=bool)
+        yield make
 
 
-def turn_until(system, probe):
-    """Turn the loop of the facade until `probe` returns something true."""
-    eventually(probe, pause=partial(system.scheduler.sleep, 0.02))
+def until(batches, last):
+    """The texts of the next batches, up to the one that has the text `last`."""
+    texts = []
+    eventually(lambda: texts.extend(entry.msg for entry in next(batches).entries) or last in texts, pause=bool)
+    return texts
 
 
-def test_all_subscriptions_get_the_messages_that_arrive_from_then_on(system, subscriptions):
-    """Messages come in the order in which a node received them, also one with an older id."""
-    system.store_message("before")
-    with subscriptions.subscribed() as one, subscriptions.subscribed() as two:
-        older_id = ids.new_id()
-        entries = [system.store_message("a"), system.store_message("slow", older_id), system.store_message("b")]
-        assert entries == take(one, 3) == take(two, 3)
-    with subscriptions.subscribed() as later:
-        assert [] == later.take(0.05)
-        assert [system.store_message("c")] == take(later, 1)
+def text_until(chunks, part):
+    """The next chunks of a stream, up to the one that has a text."""
+    seen = []
+    eventually(lambda: seen.append(next(chunks).decode()) or part in seen[-1], pause=bool)
+    return "".join(seen)
 
 
-def test_a_long_poll_waits_at_the_node_until_a_message_arrives():
-    """The node is polled again only after it has answered, and it answers as soon as it has a message."""
-    system = MemorySystem(partial(MemoryNode, tail_s=30.0), threaded=True)
-    subscriptions = Subscriptions(system.client)
-    with subscriptions.subscribed() as subscription:
-        turn_until(system, lambda: len(long_polls(system, 0)) == 2)  # the first poll asks where the journal ends
-        assert [] == subscription.take(0.05)
-        assert 2 == len(long_polls(system, 0))
-        assert [entry := system.store_message("a")] == take(subscription, 1)
-        assert entry.id == system.client.page("").entries[-1].id
-        turn_until(system, lambda: len(long_polls(system, 0)) == 3)
-        assert [] == subscription.take(0.05)
-        assert 3 == len(long_polls(system, 0))
-        for node in system.nodes.values():
-            node.stop()
+def test_followers_share_one_read(system, follow, edits):
+    """A node sends each message once, however many followers and searches there are."""
+    sent = []
+    edits.append(lambda _request, reply: sent.extend(reply.entries) or reply)
+    followers = [follow() for _ in range(60)]
+    searching = follow(search=Search("DISK"))
+    system.store_message("cpu")
+    system.store_message("disk")
+
+    assert [["cpu", "disk"]] * 60 == [until(follower, "disk") for follower in followers]
+    assert ["disk"] == until(searching, "disk")
+    assert 2 == len(sent)
 
 
-def test_other_requests_have_their_turn_while_many_subscriptions_are_served(system):
-    """The delivery pauses after a number of subscriptions, and reaches all of them."""
-    pauses = []
-    client = Client(InstantScheduler(pauses.append), system.transport, [], RetryPolicy(1.0, 10.0))
-    together = {Subscription(system.scheduler.event()) for _ in range(3 * DELIVERIES_PER_TURN)}
-    message = Message(ids.new_id(), "a")
-    Subscriptions(client)._deliver([message], together, {})
+def test_followers_that_join_a_busy_log_get_each_message_once(system, feed):
+    """Their own reads overlap the shared ones. Reading from any of their positions gives exactly the rest."""
+    chance, followers, texts = random.Random(1), [], [str(number) for number in range(80)]
+    for number, text in enumerate(texts):
+        if number % 8 == 0:
+            followers.append((feed("").batches(0.0), []))
+        asyncio.run(system.nodes[chance.choice(NODES)].store([Message(ids.new_id(), text)]))
+        batches, taken = chance.choice(followers[-3:])
+        taken.append(next(batches))
+    system.store_message("end")
 
-    assert 3 == len(pauses)
-    assert all([message] == subscription.take(0.0) for subscription in together)
-
-
-def test_another_node_is_followed_when_one_dies(system, subscriptions):
-    """Its journal has another order, so the messages that it received before are read by id, once."""
-    with subscriptions.subscribed() as subscription:
-        first = system.store_message("a")
-        assert [first] == take(subscription, 1)
-        for node in NODES:
-            system.transport.kill(node)
-        begin = len(system.transport.called)
-        turn_until(system, lambda: NODES[1] in long_polls(system, begin))  # the last poll of the first node has ended
-        second = system.store_message("b", ids.first_id(ids.now_ms() - 9_000))
-        system.transport.revive(NODES[1])
-        assert [second] == take(subscription, 1)
-        third = system.store_message("c")
-        assert [third] == take(subscription, 1)
+    for batches, taken in followers:
+        seen = []
+        for batch in taken:
+            seen += [entry.msg for entry in batch.entries]
+            assert [*texts, "end"] == seen + [entry.msg for entry in feed(batch.next).page(100).entries]
+        assert [*texts, "end"] == seen + until(batches, "end")
 
 
-def test_one_journal_is_followed_while_its_node_answers(system, subscriptions):
-    """The other nodes are not polled when they are back."""
-    for node in NODES[:2]:
-        system.transport.kill(node)
-    with subscriptions.subscribed() as subscription:
-        for node in NODES[:2]:
-            system.transport.revive(node)
-            system.client.detector.clear(node)
-        begin = len(system.transport.called)
-        system.store_message("a")
-        take(subscription, 1)
-        turn_until(system, lambda: long_polls(system, begin))
-        assert {NODES[2]} == set(long_polls(system, begin))
+def test_a_follower_that_is_ahead_skips_the_start_of_a_shared_batch(system, feed):
+    """Its position never moves back."""
+    start = feed().page(1).next
+    for text in "abc":
+        system.store_message(text)
+    page = system.client.since(start, 10, NO_SEARCH, each=True, timing=Timing())
+    read = Position.parse(page.positions[1]).named
+    rest = Batch(page.entries, page.positions, page.next, start=start).after(read)
+    nothing = Batch(page.entries[:1], page.positions[:1], page.positions[0], start=start).after(read)
+
+    assert (["c"], [page.next]) == ([entry.msg for entry in rest.entries], rest.positions)
+    assert ([], page.positions[1]) == (nothing.entries, nothing.next)
 
 
-@pytest.mark.parametrize(("text", "limit"), [("x", {"backlog_messages": 3}), ("x" * 1_000, {"backlog_bytes": 3_999})])
-def test_a_slow_subscription_ends_after_its_backlog(text, limit):
-    """The backlog is limited in messages and in bytes, and no message is left out silently."""
-    subscription = Subscription(Scheduler().event(), **limit)
-    messages = [Message(ids.new_id(), text) for _ in range(4)]
-    subscription.put(messages[:3])
-    subscription.put(messages[3:])
-    subscription.put([])
-    assert messages[:3] == subscription.take(0.0)
-    subscription.put(messages[3:])
-
-    assert subscription.take(0.0) is None
-
-
-def test_a_defect_while_polling_does_not_end_the_subscriptions(system, logged):
-    """It is logged, and the next poll delivers the messages."""
-    calls = itertools.count(1)
-
-    def failing_once():
-        if next(calls) == 5:
-            raise ZeroDivisionError
-        return ids.now_ms()
-
-    subscriptions = Subscriptions(system.client, retry_s=0.005, now_ms=failing_once)
-    with subscriptions.subscribed() as subscription:
-        turn_until(system, lambda: [line for line in logged if line["log_level"] == "error"])
-        assert [system.store_message("a")] == take(subscription, 1)
-    assert ["unexpected exception while following"] == [
-        line["event"] for line in logged if line["log_level"] == "error"
-    ]
-
-
-class SlowNode(MemoryNode):
-    """A node whose first answer to a follower waits until a test lets it go.
-
-    Args:
-        polled: set by the node when it has the first poll.
-        may_answer: set by the test.
-    """
-
-    def __init__(self, address, tables, polled, may_answer):
-        super().__init__(address, tables, tail_s=TAIL_S)
-        self._polled, self._may_answer = polled, may_answer
-
-    async def tail(self, request):
-        """See MemoryNode."""
-        reply = await super().tail(request)
-        if request.journal and not self._polled.is_set():
-            self._polled.set()
-            assert self._may_answer.wait(10.0)
-        return reply
-
-
-def test_a_subscription_that_begins_when_the_last_one_ends_gets_all_messages_from_then_on():
-    """A long poll in flight for the ended subscription is not the first answer for the new one."""
-    polled, may_answer = threading.Event(), threading.Event()
-    system = MemorySystem(partial(SlowNode, polled=polled, may_answer=may_answer), threaded=True)
-    subscriptions = Subscriptions(system.client)
-    with subscriptions.subscribed():
-        turn_until(system, polled.is_set)
-    with subscriptions.subscribed() as subscription:
-        may_answer.set()
-        entry = system.store_message("a")
-        assert [entry] == take(subscription, 1)
-        assert [] == subscription.take(0.05)
-
-
-def test_a_stop_ends_all_subscriptions(subscriptions):
-    """Subscriptions that begin later end at once."""
-    with subscriptions.subscribed() as one:
-        assert [] == one.take(0.0)
-        subscriptions.stop()
-        assert one.take(1.0) is None
-    with subscriptions.subscribed() as two:
-        assert two.take(1.0) is None
-
-
-def test_a_subscription_fails_if_no_node_answers_in_time(system):
-    """The error says that no node delivers new messages."""
-    subscriptions = Subscriptions(system.client, ready_timeout_s=0.05)
+def test_a_back_dated_message_is_delivered_after_a_failover(system, follow, logged):
+    """The follower outlasts a time without any node."""
+    follower = follow()
     for node in NODES:
         system.transport.kill(node)
-    with pytest.raises(UnavailableError, match="no node delivers new messages"), subscriptions.subscribed():
-        raise AssertionError
+    eventually(lambda: next(follower) and any("no node delivers" in line["event"] for line in logged), pause=bool)
+    system.store_message("old", ids.first_id(ids.now_ms() - 86_400_000))
+    system.transport.revive(NODES[1])
+
+    assert ["old"] == until(follower, "old")
 
 
-def test_a_client_takes_a_few_large_messages_at_a_time():
-    """No client gets all of them at once."""
-    subscription = Subscription(Scheduler().event())
-    subscription.put([Message(str(number), "x" * (TAKEN_BYTES // 4)) for number in range(8)])
+def test_a_slow_follower_catches_up_by_itself(system, follow):
+    """It misses nothing when its backlog overflows, and does not hold back others."""
+    slow, fast = follow(), follow()
+    texts = [str(number) for number in range(BACKLOG_MESSAGES + 1)]
+    system.store([Message(ids.new_id(), text) for text in texts])
 
-    assert ["0123", "4567", ""] == ["".join(one.id for one in subscription.take(0.0)) for _ in range(3)]
+    assert texts == until(fast, texts[-1]) == until(slow, texts[-1])
+
+
+@pytest.mark.parametrize("limit", [{"backlog_messages": 3}, {"backlog_bytes": 3_999}])
+def test_a_backlog_is_limited(system, limit):
+    """In messages and in bytes."""
+    subscription, batch = Subscription(system.scheduler.event(), **limit), Batch([Message("", "x" * 1_000)], [], "")
+    subscription.attach()
+    attached = [subscription.put(batch) or subscription.is_attached for _ in range(4)]
+
+    assert ([True, True, True, False], None) == (attached, subscription.take())
+
+
+def test_followers_outlast_a_defect_and_a_session_reset(system, follow, edits, logged):
+    """The defect is logged. After a reset the shared reader starts anew, and followers fill the gap themselves."""
+    follower = follow()
+    edits.append(lambda *_: edits.clear() or 1 / 0)
+    eventually(lambda: next(follower) and any(line["log_level"] != "info" for line in logged), pause=bool)
+    system.client.session.resets += 1
+    system.store_message("a")
+
+    assert ["a"] == until(follower, "a")
+
+
+def test_a_stop_ends_all_followers(follow, feed, subscriptions):
+    """Those that begin later end after their first read."""
+    follower = follow()
+    subscriptions.stop()
+
+    assert not any(batch.entries for batch in follower)
+    assert 1 == len(list(feed().batches(60.0)))
+
+
+def test_nodes_without_positions_still_serve_streams_by_id(system, feed, edits):
+    """A facade may be upgraded first. The stream ends with its node, so that the client resumes by id."""
+    edits.append(lambda *_: Failure(code=Code.INVALID, reason="unknown request"))
+    with pytest.raises(UnavailableError, match="upgrade"):
+        next(events.by_position(feed()))
+    chunks = events.by_id(feed(), after=None, reconnected=False)
+    next(chunks)
+    stored = system.store_message("new")
+
+    assert f"id: {stored.id}" in text_until(chunks, "new")
+    system.transport.kill(NODES[0])
+    assert b"data" not in b"".join(chunks)
+
+
+@pytest.fixture
+def overtaken(system, feed, edits):
+    """A position whose next page is empty and truncated."""
+    system.store_message("read")
+    position = feed().page(1).next
+
+    def truncate(request, reply):
+        is_gap = any(entry.msg == "removed" for entry in reply.entries) and request.position
+        return replace(reply, entries=(), positions=(), next=after, truncated=True, more=True) if is_gap else reply
+
+    system.store_message("removed")
+    after = feed().page(1).next
+    edits.append(truncate)
+    return position
+
+
+@pytest.mark.parametrize("name", ["position", "since"])
+def test_pages_and_lines_tell_of_a_gap(system, http, overtaken, name):
+    """Also if no message follows it. Every line is still a message, and other pages have no new member."""
+    get = partial(http.simulate_get, "/v1/messages")
+    page = get(params={name: overtaken, "wait": "60"})
+    assert ([], True) == (page.json["messages"], page.json["truncated"])
+    assert f"{name}={page.json['next']}" in page.headers["Link"]
+    assert {"messages", "next", "more"} == get(params={name: page.json["next"]}).json.keys()
+
+    system.store_message("a")
+    system.store_message("b")
+    lines = get(params={name: overtaken}, headers={"Accept": "application/x-ndjson"})
+    assert "true" == lines.headers["X-Truncated"]
+    assert [True, None] == [json.loads(line).get("truncated") for line in lines.text.splitlines()]
+    assert 400 == get(params={"position": "now", "since": "now"}).status_code
+
+
+def test_events_tell_of_a_gap(system, feed, overtaken):
+    """At once, and in the next message. Until then the client keeps its position, so a reconnect tells it again."""
+    chunks = events.by_position(feed(overtaken), keep_alive_s=0.01)
+    assert "retry: 1000\n\nevent: truncated\n\n: still here\n\n" == text_until(chunks, "still here")
+    system.store_message("a")
+    assert '"truncated":true' in text_until(chunks, "data")
+    system.store_message("b")
+    assert "truncated" not in text_until(chunks, "data")
+
+
+def test_followers_are_told_when_the_shared_reader_is_overtaken(system, follow, edits):
+    """Each finds the gap by its own position."""
+    follower = follow()
+    edits.append(lambda _request, reply: replace(reply, truncated=bool(reply.entries)))
+    system.store_message("a")
+
+    assert eventually(lambda: (batch := next(follower)).entries and batch, pause=bool).truncated

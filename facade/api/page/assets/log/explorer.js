@@ -110,7 +110,7 @@ function Range({ view, onRange }) {
   const [editing, setEditing] = useState(false);
   const first = useRef(null);
   const own = view.id ? "Around one message" : !view.range && (view.from || view.to) && between(view);
-  useEffect(() => setEditing(false), [view]);
+  useLayoutEffect(() => setEditing(false), [view]); // at once: later it could close a form that was opened since
   useEffect(() => first.current?.focus(), [editing]);
   function choose({ target }) {
     if (target.value === "edit") {
@@ -145,7 +145,7 @@ function Range({ view, onRange }) {
 function Live({ feed, onTurn }) {
   const waits = feed.paused || feed.held;
   const [kind, text] = !feed.live ? ["", "Go live"]
-    : !feed.connected ? ["warn", feed.loaded ? "Not connected" : "Connecting"]
+    : !feed.connected ? ["warn", feed.reconnecting || feed.error ? "Not connected" : "Connecting"]
     : waits ? ["warn", feed.waiting ? `${number(feed.waiting)} new` : "Paused"] : ["good", "Live"];
   const title = !feed.live || waits ? "Show new messages as they arrive" : "Pause: new messages are only counted";
   return html`<button type="button" class="live ${kind}" title=${title} aria-keyshortcuts="p" onClick=${onTurn}>${text}</button>`;
@@ -208,6 +208,7 @@ export function Explorer({ state }) {
       </div>
     </header>
     <main class="log">
+      ${feed.truncated && html`<p class="notice" role="alert">Retention removed some messages before this page could show them.</p>`}
       ${isEmpty
         ? html`<section class="empty"><h1>No messages yet</h1><p>Send the first one. It appears here at once.</p><${Send} /></section>`
         : feed.locked ? html`<${SignIn} error=${feed.error} />`

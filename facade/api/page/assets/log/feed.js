@@ -13,7 +13,7 @@ const SEARCH_MS = 3000; // after which what was found until then is shown
 const TIRED_MS = 30000; // of a search that finds nothing; then the user has to ask for more
 const RETRY_MS = 2000; // after the stream ended, or messages could not be read
 const FLUSH_MS = 200; // from a new message until it is shown, so that a burst is drawn at once
-const WAITING = 3000; // new messages that are kept until they are shown; of more, only the newest
+const WAITING = 6000; // new messages that are kept until they are shown; after more, the newest ones are read again
 const LIVE = 5000; // messages in the list while new ones come in at its top
 
 /**
@@ -37,6 +37,9 @@ export class Feed {
     this.older = null;
     this.newer = null;
     this.live = !view.id && !view.to;
+    this.position = ""; // from which the stream continues
+    this.truncated = false; // retention has overtaken the position
+    this.replacing = false; // the list is being read again
     this.connected = false;
     this.connections = 0; // so far
     this.paused = false; // by the user
@@ -58,12 +61,21 @@ export class Feed {
   }
 
   start() {
-    this.begin();
-    if (this.live) this.connect();
+    this.load(async () => {
+      if (this.live) await this.locate(); // before the first page, so that nothing falls between the two
+      await (this.view.id ? this.around(this.view.id) : this.newest());
+      if (this.live) this.connect();
+    });
   }
 
-  begin() {
-    this.queue = this.load(() => (this.view.id ? this.around(this.view.id) : this.newest()));
+  /** Take the current end of the log as the position. If that fails, the list is still shown, and `connect` retries. */
+  async locate() {
+    this.position = await jsonOf(this.urlAt("now"), { signal: this.stopped.signal }).then(({ next }) => next, () => "");
+  }
+
+  /** With `since`, the earlier name of `position`: during an upgrade, an older facade may answer. */
+  urlAt(position) {
+    return `v1/messages?${new URLSearchParams([...parameters(this.view.search), ["since", position]])}`;
   }
 
   stop() {
@@ -85,7 +97,7 @@ export class Feed {
       if (!this.loaded) this.pages = new Pages();
       if (!this.loaded && !isFinal(error)) {
         clearTimeout(this.retrying);
-        this.retrying = setTimeout(() => this.begin(), RETRY_MS);
+        this.retrying = setTimeout(() => this.start(), RETRY_MS);
       }
     }
     this.loading = false;
@@ -119,15 +131,9 @@ export class Feed {
     return to < before ? { to: new Date(to).toISOString() } : {};
   }
 
-  /** The newest messages. Once there are some, only what was missed, such as between the first answer and the stream. */
+  /** Replace the list with the newest messages. */
   async newest() {
     const { messages, next } = await this.read({ order: "desc", limit: FIRST });
-    if (this.loaded) {
-      const waiting = new Set(this.arrived.map((message) => message.id));
-      const fresh = messages.filter(({ id }) => !waiting.has(id) && this.pages.indexOf(id) < 0);
-      this.arrive(fresh, Boolean(next) && messages.length > 0 && fresh.length === messages.length);
-      return;
-    }
     this.pages = new Pages(messages);
     this.older = next && { after: next };
     this.loaded = true;
@@ -191,37 +197,51 @@ export class Feed {
     this.pages.fill(page, this.keep ? found.filter(this.keep) : found);
   }
 
-  /** Follow the log until the feed is stopped. What came before the stream was open is read again. */
+  /** Follow the log from the position until the feed is stopped. */
   async connect() {
+    const { signal } = this.stopped;
     const onOpen = () => {
       this.connected = true;
       this.connections += 1;
-      this.queue = this.queue.then(() => this.loaded && this.load(() => this.newest()));
       this.changed();
     };
-    const onMessages = (messages) => this.arrive(messages.filter(this.isFound));
+    const onPage = (page) => this.arrive(page);
     try {
-      await follow(`v1/messages?${new URLSearchParams(parameters(this.view.search))}`, this.stopped.signal, { onOpen, onMessages });
+      if (!this.position) {
+        await this.locate();
+        this.missed = true;
+        this.flush();
+      }
+      if (this.position) await follow(this.urlAt(this.position), signal, { onOpen, onPage });
     } catch (error) {
-      if (this.stopped.signal.aborted || isFinal(error)) return; // the first request says why
-      if (this.loaded) await this.load(() => this.newest()); // a facade has a limit on its streams, not on this
+      if (isFinal(error)) {
+        this.connected = false;
+        await this.load(() => Promise.reject(error));
+        return;
+      }
+      // A facade limits its streams, but not pages.
+      if (error.status) await jsonOf(`${this.urlAt(this.position)}&limit=${PAGE}`, { signal }, decoded).then(onPage, () => {});
     }
+    if (signal.aborted) return;
     this.connected = false;
     this.changed();
     this.reconnecting = setTimeout(() => this.connect(), RETRY_MS);
   }
 
-  /** Take new messages; `missed` is true if there were more before them. */
-  arrive(messages, missed = false) {
-    if (!messages.length) return;
-    this.onArrived(messages);
+  /** Take the messages after the position. The first page of the list may have had some of them. */
+  arrive({ messages, next, truncated }) {
+    if (this.stopped.signal.aborted) return;
+    this.position = next || this.position;
+    this.truncated ||= Boolean(truncated);
+    const found = messages.filter((message) => this.isFound(message) && this.pages.indexOf(message.id) < 0);
+    if (!found.length && !truncated) return;
+    this.onArrived(found);
     this.flushing ??= setTimeout(() => this.flush(), FLUSH_MS);
-    const shown = this.keep ? messages.filter(this.keep) : messages;
+    const shown = this.keep ? found.filter(this.keep) : found;
     this.arrived.push(...shown);
     this.waiting += shown.length;
-    this.missed ||= missed;
-    if (this.arrived.length > 2 * WAITING) {
-      this.arrived = this.arrived.slice(-WAITING);
+    if (this.arrived.length > WAITING) {
+      this.arrived = [];
       this.missed = true;
     }
   }
@@ -230,16 +250,28 @@ export class Feed {
   flush() {
     clearTimeout(this.flushing);
     this.flushing = undefined;
-    if (this.loaded && this.waiting && !this.paused && !this.held) {
-      if (this.missed) this.pages = new Pages();
-      const oldest = this.older && this.pages.oldest; // what is older still, such as an import, comes with its page
-      this.pages.insert(oldest ? this.arrived.filter(({ id }) => id > oldest.id) : this.arrived);
-      if (this.pages.shorten(LIVE) || this.missed) this.older = { after: this.pages.oldest.id };
+    if ((this.waiting || this.missed) && !this.paused && !this.held && !this.replacing) {
+      if (this.missed) {
+        this.replace();
+      } else {
+        const oldest = this.older && this.pages.oldest; // what is older still, such as an import, comes with its page
+        this.pages.insert(oldest ? this.arrived.filter(({ id }) => id > oldest.id) : this.arrived);
+        if (this.pages.shorten(LIVE)) this.older = { after: this.pages.oldest.id };
+      }
       this.arrived = [];
       this.waiting = 0;
-      this.missed = false;
     }
     this.changed();
+  }
+
+  /** Read the list again, because more has arrived than was kept. */
+  async replace() {
+    [this.replacing, this.missed] = [true, false];
+    const before = this.pages;
+    await this.load(() => this.newest());
+    this.replacing = false;
+    this.missed ||= this.pages === before;
+    if (!this.stopped.signal.aborted) this.flushing ??= setTimeout(() => this.flush(), this.error ? RETRY_MS : FLUSH_MS);
   }
 
   /** Keep new messages back while the user reads. */

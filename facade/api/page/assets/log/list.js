@@ -88,8 +88,8 @@ export function List({ feed, top, onNarrow, onAnyTime }) {
     const row = pages.between(first, first + 2).find((one) => one?.time);
     anchor.current = row ? { pages, id: row.id, at: pages.indexOf(row.id) } : null;
   });
+  useLayoutEffect(() => feed.hold(Boolean(open) || seen.top > READING * seen.row)); // at once: the next key depends on it
   useEffect(() => {
-    feed.hold(Boolean(open) || seen.top > READING * seen.row);
     if (end + NEAR >= pages.size) feed.more("older");
     feed.see(first);
   });

@@ -1,0 +1,132 @@
+"""Server-sent events. Both kinds of stream follow by position; they differ in the ids of their events."""
+
+import time
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import closing
+
+import msgspec
+
+from common import ids
+from common.protocol.messages import Page
+from facade.api.feed import Feed
+from facade.api.query import Query
+from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, joined, message_body, pages
+from facade.client.subscriptions import Batch
+
+RETRY = b"retry: 1000\n\n"
+TRUNCATED = b"event: truncated\n\n"  # without data, which existing clients would take for a message
+TIMER_S = 0.01  # by which a timer may fire early
+OVERLAP_MS = 60_000  # messages of at most this age may be in the history and arrive, too
+
+
+def by_position(
+    feed: Feed, *, check_interval_s: float = CHECK_INTERVAL_S, keep_alive_s: float = KEEP_ALIVE_S
+) -> Generator[bytes, None, None]:
+    """Events whose ids are positions.
+
+    An id without data keeps the connection open, and the position of a client to which nothing is sent up to date.
+
+    Args:
+        feed: the messages.
+        check_interval_s: seconds between two checks of the client's token.
+        keep_alive_s: longest silence.
+    """
+    interval_s, sent_s, is_truncated = min(check_interval_s, keep_alive_s / 2), float("-inf"), False
+    with closing(feed.batches(interval_s)) as batches:
+        yield RETRY
+        for batch in batches:
+            if batch.truncated and not is_truncated:
+                is_truncated = True  # until a message has carried the mark: browsers ignore an event without data
+                yield TRUNCATED
+            if batch.entries:
+                yield from _positioned(batch, truncated=True) if is_truncated else batch.encoded(_positioned)
+                sent_s, is_truncated = time.monotonic(), False
+            elif time.monotonic() - sent_s >= keep_alive_s - interval_s:
+                yield b": still here\n\n" if is_truncated else b"id: %b\n\n" % batch.next.encode()
+                sent_s = time.monotonic()
+
+
+def by_id(
+    feed: Feed,
+    *,
+    after: str | None,
+    reconnected: bool,
+    check_interval_s: float = CHECK_INTERVAL_S,
+    keep_alive_s: float = KEEP_ALIVE_S,
+) -> Generator[bytes, None, None]:
+    """Events whose ids are those of the messages: the messages after an id, then new messages as they arrive.
+
+    Args:
+        feed: the new messages.
+        after: the id after which to begin; None for new messages only.
+        reconnected: the client was connected before. A message that took long to store may have a lower id than the
+            last one that the client received, so those of `Subscriptions.max_store_ms` before `after` are repeated.
+        check_interval_s: seconds between two checks of the client's token.
+        keep_alive_s: seconds without a message after which a comment is sent.
+    """
+    late_ms = feed.subscriptions.max_store_ms
+    with closing(feed.batches(check_interval_s, needs_positions=False)) as batches:
+        cursor = EventCursor(after or ids.first_id(ids.now_ms()), late_ms, ids.now_ms)
+        yield RETRY
+        sent: set[str] = set()
+        if after is not None:
+            overlap_ms = ids.now_ms() - OVERLAP_MS
+            begin = ids.last_id(max(ids.time_ms(after) - late_ms, 1)) if reconnected else after
+            history = Query(after=begin, search=feed.search)
+            for page in pages(feed.client, Page(entries=(), next=begin, node="-"), history):
+                if feed.must_end():
+                    return
+                sent |= {entry.id for entry in page.entries if ids.time_ms(entry.id) > overlap_ms}
+                if page.entries:
+                    yield from _identified(Batch(page.entries, (), ""), cursor, set())
+                elif page.next not in (None, begin):  # a search that finds nothing for long
+                    yield cursor.line(page.next) + b"\n"
+        sent_s = time.monotonic()
+        for batch in batches:
+            if batch.truncated:
+                yield TRUNCATED
+            if batch.entries or time.monotonic() - sent_s > keep_alive_s - TIMER_S:
+                yield from _identified(batch, cursor, sent) if batch.entries else [b": still here\n\n"]
+                sent_s = time.monotonic()
+
+
+class EventCursor:
+    """The ids of events, from which a client that reconnects goes on.
+
+    An event has no id if its own is far behind, as that of a record with an old time, or in the future.
+
+    Args:
+        newest: the id from which on events are sent.
+        late_ms: milliseconds that an id may be behind; after a reconnect, so many are repeated.
+        now_ms: milliseconds since 1970.
+    """
+
+    def __init__(self, newest: str, late_ms: int, now_ms: Callable[[], int]) -> None:
+        self._newest_ms = ids.time_ms(newest)
+        self._late_ms = late_ms
+        self._now_ms = now_ms
+
+    def line(self, message_id: str) -> bytes:
+        """The line with an id, or nothing if the message is too old or in the future."""
+        made_ms = ids.time_ms(message_id)
+        if not self._newest_ms - self._late_ms <= made_ms <= self._now_ms():
+            return b""
+        self._newest_ms = max(made_ms, self._newest_ms)
+        return b"id: %b\n" % message_id.encode()
+
+
+def _positioned(batch: Batch, *, truncated: bool = False) -> Iterator[bytes]:
+    return joined(
+        b"id: %b\ndata: %b\n\n"
+        % (position.encode(), msgspec.json.encode(message_body(entry, truncated=truncated and not index)))
+        for index, (entry, position) in enumerate(zip(batch.entries, batch.positions, strict=True))
+    )
+
+
+def _identified(batch: Batch, cursor: EventCursor, skipped: set[str]) -> Iterator[bytes]:
+    pairs = zip(batch.entries, batch.encoded(_data), strict=True)
+    return joined(cursor.line(entry.id) + data for entry, data in pairs if entry.id not in skipped)
+
+
+def _data(batch: Batch) -> Iterable[bytes]:
+    return (b"data: %b\n\n" % msgspec.json.encode(message_body(entry)) for entry in batch.entries)
