@@ -2,16 +2,24 @@
 
 import contextlib
 import json
+import os
+import time
 import uuid
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any, AnyStr
 
-from common import files
+from common import batches, files
 from common.errors import FatalError
 from scripts.client import Client, Error
+from scripts.client import client as defaults
 
+BATCH_MESSAGES, BATCH_BYTES = defaults.BATCH_MESSAGES, defaults.BATCH_BYTES
+PAUSE_S = 0.5  # before the first retry
 LINE_BYTES = 262_144  # four times the longest message: a longer line is not sent
 TRIES_S = 10.0  # for which `follow` waits for a facade
+
+Message = dict[str, Any]  # id, time, msg, and perhaps fields and node
 
 
 class ApiError(FatalError):
@@ -19,18 +27,25 @@ class ApiError(FatalError):
 
 
 class Api:
-    """Messages as dictionaries with `id`, `time` and `msg`.
+    """Messages as dictionaries with `id`, `time` and `msg`. The arguments are those of `Client`."""
 
-    Args:
-        url: of a facade, or of each of several.
-        token: a bearer token; "" for none.
-    """
-
-    def __init__(self, url: str | Sequence[str], token: str = "", **_earlier: Any) -> None:
-        self._url, self._token = url, token
+    def __init__(
+        self,
+        urls: str | Sequence[str] = "",
+        token: str = "",
+        *,
+        url: str | Sequence[str] = "",
+        ca_file: str | os.PathLike[str] | None = None,
+        pause_s: float = PAUSE_S,
+        sleep: Callable[[float], object] = time.sleep,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._new_client = partial(
+            Client, urls or url, token, ca_file=ca_file, proxy_loopback=False, pause_s=pause_s, sleep=sleep, clock=clock
+        )
         with own_errors():
-            self._client = Client(url, token, retry_s=0.0)
-            self._follower = Client(url, token, retry_s=TRIES_S)
+            self._client = self._new_client(retry_s=0.0)
+            self._follower = self._new_client(retry_s=TRIES_S * pause_s / PAUSE_S)
 
     def close(self) -> None:
         """Close the connections."""
@@ -39,8 +54,9 @@ class Api:
 
     def send(
         self,
-        texts: Sequence[str | bytes],
+        lines: Sequence[str | bytes] = (),
         *,
+        texts: Sequence[str | bytes] = (),
         first: int = 0,
         fields: Mapping[str, str] | None = None,
         retry_s: float = 0.0,
@@ -48,14 +64,15 @@ class Api:
         """Store messages. The result of each has its id and time, or a `message` if it is not stored.
 
         Args:
-            texts: the messages, as bytes in UTF-8.
+            lines: the messages, as text or in UTF-8.
+            texts: another name of `lines`.
             first: the number of the first one in the whole input, for the `index` of those that are not stored.
             fields: of each message.
             retry_s: how long to send a request again, with keys, so that none is stored twice.
         """
-        lines = [text if isinstance(text, bytes) else text.encode() for text in texts]
-        with own_errors(), Client(self._url, self._token, retry_s=retry_s) as client:
-            results = stored(client, lines, fields or {}, may_repeat=retry_s > 0)
+        encoded = [line.encode(errors="surrogatepass") if isinstance(line, str) else line for line in lines or texts]
+        with own_errors(), self._new_client(retry_s=retry_s) as client:
+            results = stored(client, encoded, fields or {}, may_repeat=retry_s > 0)
             return [one | {"index": first + at} if "message" in one else one for at, one in enumerate(results)]
 
     def page(self, query: Mapping[str, str]) -> list[dict[str, Any]]:
@@ -74,7 +91,13 @@ class Api:
         """Yield the messages after the id `after`, except those in `shown`, and then new ones as they arrive."""
         left_out = set(shown)
         with own_errors():
-            yield from (one for one in self._follower.events(after, search) if one["id"] not in left_out)
+            events = self._follower.events(after, search)  # takes the position now
+
+        def messages() -> Iterator[Message]:
+            with own_errors():
+                yield from (message for message in events if message["id"] not in left_out)
+
+        return messages()
 
     def get(self, message_id: str) -> dict[str, Any]:
         """The message with an id."""
@@ -85,6 +108,28 @@ class Api:
         """The state of the cluster."""
         with own_errors():
             return self._client.cluster()
+
+
+def query(fields: Iterable[str] = (), **given: str | None) -> dict[str, str]:
+    """Query parameters from `fields` (each NAME=VALUE) and the others; `since` and `until` become `from` and `to`."""
+    names = {"since": "from", "until": "to"}
+    parameters = {names.get(name, name): value for name, value in given.items() if value is not None}
+    return parameters | {f"field.{name}": value for name, value in field_options(fields).items()}
+
+
+def field_options(given: Iterable[str]) -> dict[str, str]:
+    """Fields by name, each given as NAME=VALUE; raises ApiError if one has another form."""
+    found: dict[str, str] = {}
+    for field in given:
+        name, equals, found[name] = field.partition("=")
+        if not (name and equals):
+            raise ApiError(f"--field must be NAME=VALUE, not {field}")
+    return found
+
+
+def batched(lines: Iterable[AnyStr]) -> Iterator[list[AnyStr]]:
+    """Yield the lines in batches of at most BATCH_MESSAGES and BATCH_BYTES."""
+    return batches.batched(lines, len, max_bytes=BATCH_BYTES, max_items=BATCH_MESSAGES)
 
 
 def stored(

@@ -1,4 +1,4 @@
-"""`--since FILE`: prints the messages that have arrived since the position in a file, and keeps the next one there."""
+"""`--position-file`: prints the messages that have arrived after the position in a file, and saves the next one."""
 
 import contextlib
 import os
@@ -55,13 +55,15 @@ def _load(file: Path) -> str:
     """The position in a file; the beginning if there is no such file."""
     if not os.path.exists(file):  # noqa: PTH110 (Path.exists raises for a long text)
         if str(file) in (NOW, "-") or re.fullmatch(re.escape(PREFIX) + r"[\w-]{20,}", str(file)):
-            raise FatalError("--since takes a file that keeps a position, such as after `echo now > log.position`")
+            raise FatalError(
+                "--position-file takes the name of a file; to start now, first run `echo now > log.position`"
+            )
         with contextlib.suppress(ValueError, OverflowError):
             times.ns_of_typed(str(file), time.time_ns(), "local")
-            raise FatalError(f"--since takes a file that keeps a position; for a time, use `read --from {file}`")
+            raise FatalError(f"--position-file (--since) takes a file; for a time, use `read --from {file}`")
         return BEGINNING
     if not file.is_file():  # such as /dev/null, which must not be replaced
-        raise FatalError(f"{file} is no regular file: give --since a file of its own, such as log.position")
+        raise FatalError(f"{file} is no regular file: use a separate file, such as log.position")
     try:
         text = files.read_text(file).strip()
         if text != NOW:
@@ -69,7 +71,7 @@ def _load(file: Path) -> str:
     except OSError as error:
         raise FatalError(f"cannot read {file}: {error.strerror}") from error
     except (ValueError, InvalidMessageError) as error:
-        raise FatalError(f"{file} has no position: give --since a file of its own, such as log.position") from error
+        raise FatalError(f"{file} has no position: use a separate file, such as log.position") from error
     return text
 
 

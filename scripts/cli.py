@@ -26,9 +26,9 @@ from rich.live import Live
 from common import VERSION, config, files, hostport, ids, process, times
 from common.config import expanded
 from scripts import bookmark, load, output
-from scripts.api import LINE_BYTES, ApiError, own_errors, stored
+from scripts.api import LINE_BYTES, ApiError, field_options, own_errors, stored
 from scripts.client import Client
-from scripts.client.client import BATCH_MESSAGES
+from scripts.client.client import BATCH_MESSAGES, TRUNCATED
 
 NAME = "threefold"
 SHELLS = ("bash", "zsh", "fish")
@@ -118,20 +118,21 @@ def query(fields: Iterable[str] = (), **given: str | None) -> dict[str, str]:
     return found | {f"field.{name}": value for name, value in field_options(fields).items()}
 
 
-def field_options(given: Iterable[str]) -> dict[str, str]:
-    """Fields by name, each given as NAME=VALUE; raises ApiError if one has another form."""
-    found: dict[str, str] = {}
-    for field in given:
-        name, equals, found[name] = field.partition("=")
-        if not (name and equals):
-            raise ApiError(f"--field must be NAME=VALUE, not {field}")
-    return found
-
-
 def configured_url() -> str:
-    """The URL of the facade of the configuration that `cluster up` uses."""
-    path = Path(os.environ.get(config.CONFIG_FILE) or config.default_path(os.environ))
+    """The URL of the facade that `cluster up` starts. Another program's config.toml in this folder is ignored."""
+    named = os.environ.get(config.CONFIG_FILE)
+    path = Path(named or config.default_path(os.environ))
+    if not named and path == Path(config.NAME) and _is_foreign(path):
+        path = config.state_folder(os.environ) / config.NAME
     return hostport.local_url(config.load(path, os.environ).facade.address)
+
+
+def _is_foreign(path: Path) -> bool:
+    """True if a file names none of the tables that only Threefold has. A mistake in one of ours stays an error."""
+    try:
+        return not re.search(r"""(?m)^[\s\["']*(service_ips|hazelcast|facade)[\s"']*[\].=]""", files.read_text(path))
+    except (OSError, ValueError):
+        return True
 
 
 def searchable(command: Callable[..., None]) -> Callable[..., None]:
@@ -153,7 +154,8 @@ form_option = click.option(
 )
 
 
-since_option = click.option(
+position_option = click.option(
+    "--position-file",
     "--since",
     "file",
     metavar="FILE",
@@ -225,6 +227,8 @@ def main(context: click.Context, urls: tuple[str, ...], ca_file: Path | None, to
             token,
             ca_file=str(expanded(ca_file)) if ca_file else None,
             retry_s=retry_s,
+            proxy_loopback=False,
+            on_truncated=lambda: click.echo(f"warning: {TRUNCATED}", err=True),
         )
 
     context.obj = Terminal(new_client, form)
@@ -273,7 +277,7 @@ def send(terminal: Terminal, texts: tuple[str, ...], retry_s: float, fields: tup
 @click.option("--limit", type=click.IntRange(1, 1_000), default=100, show_default=True, help="Maximum number.")
 @click.option("--all", "everything", is_flag=True, help="Print all, without a limit.")
 @click.option("--after", help="Only messages after the one with this id.")
-@since_option
+@position_option
 @searchable
 @click.option("--from", "since", metavar="TIME", help="Only messages from 1h ago, 14:30 or 2026-11-24 on.")
 @click.option("--to", "until", metavar="TIME", help="Only messages before this time.")
@@ -285,9 +289,9 @@ def send(terminal: Terminal, texts: tuple[str, ...], retry_s: float, fields: tup
 def read(
     terminal: Terminal, /, limit: int, everything: bool, fields: tuple[str, ...], file: Path | None, **given: str | None
 ) -> None:
-    """Print stored messages, sorted by time; with --since, all new ones in the order of their arrival."""
+    """Print stored messages, sorted by time; with --position-file, all new ones in the order of their arrival."""
     if file:
-        _refuse_beside_since("--after", "--from", "--to", "--order")
+        _refuse_beside_position("--after", "--from", "--to", "--order")
         most = limit if _is_given("limit") and not everything else None
         search = query(fields, contains=given["contains"])
         bookmark.print_new(terminal.client(), expanded(file), search, terminal.form, limit=most)
@@ -300,7 +304,7 @@ def read(
     "-n", "count", type=click.IntRange(0, 1_000), default=10, show_default=True, help="Number of newest messages."
 )
 @click.option("-f", "--follow", is_flag=True, help="Print new messages as they arrive, until Ctrl-C.")
-@since_option
+@position_option
 @searchable
 @form_option
 @click.pass_obj
@@ -312,17 +316,17 @@ def tail(
     # A JSON array would never end.
     form: output.Format = "ndjson" if follow and terminal.form == "json" else terminal.form
     if file:
-        _refuse_beside_since("-n")
+        _refuse_beside_position("-n")
         with contextlib.suppress(KeyboardInterrupt):
             bookmark.print_new(terminal.client(FOLLOW_S), expanded(file), search, form, follow=follow)
         return
-    started = ids.first_id(ids.now_ms())  # before a search, which may take long
-    newest = list(terminal.client().find({"order": "desc"} | search, max(count, 1)))[::-1]
-    shown = newest if count else []
-    begin = newest[-1]["id"] if newest else started
-    followed = terminal.client(FOLLOW_S).events(begin, search) if follow else iter(())
+    client = terminal.client()
+    position = client.position() if follow else ""  # before the search, which may take long
+    newest = list(client.find({"order": "desc"} | search, count if follow else max(count, 1)))[:count][::-1]
+    shown = {message["id"] for message in newest}
+    followed = terminal.client(FOLLOW_S).events(search=search, position=position) if follow else ()
     with contextlib.suppress(KeyboardInterrupt):
-        output.messages(itertools.chain(shown, followed), form)
+        output.messages(itertools.chain(newest, (new for new in followed if new["id"] not in shown)), form)
 
 
 @main.command()
@@ -414,11 +418,13 @@ def _is_given(name: str) -> bool:
     return click.get_current_context().get_parameter_source(name) is not ParameterSource.DEFAULT
 
 
-def _refuse_beside_since(*names: str) -> None:
+def _refuse_beside_position(*names: str) -> None:
     """Raise UsageError if one of these options of the running command is given."""
     for option in click.get_current_context().command.params:
         if option.opts[0] in names and _is_given(str(option.name)):
-            raise click.UsageError(f"--since reads on from its position, so leave out {option.opts[0]}")
+            raise click.UsageError(
+                f"--position-file (--since) continues from its position, so leave out {option.opts[0]}"
+            )
 
 
 @contextlib.contextmanager

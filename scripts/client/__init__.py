@@ -11,7 +11,7 @@
 """
 
 from .client import Client, Message, Sent
-from .connection import Error, RefusedError, UnavailableError
+from .errors import Error, RefusedError, TruncatedWarning, UnavailableError
 from .handler import Handler
 
-__all__ = ["Client", "Error", "Handler", "Message", "RefusedError", "Sent", "UnavailableError"]
+__all__ = ["Client", "Error", "Handler", "Message", "RefusedError", "Sent", "TruncatedWarning", "UnavailableError"]

@@ -1,5 +1,15 @@
-"""Another name of `scripts.api`, which programs of an earlier release import."""
+"""An alias of `scripts.api`, which programs of an earlier release import. It is not part of `threefold-client`."""
 
-from scripts.api import Api, ApiError
+from scripts.api import BATCH_BYTES, BATCH_MESSAGES, LINE_BYTES, Api, ApiError, Message, batched, field_options, query
 
-__all__ = ["Api", "ApiError"]
+__all__ = [
+    "BATCH_BYTES",
+    "BATCH_MESSAGES",
+    "LINE_BYTES",
+    "Api",
+    "ApiError",
+    "Message",
+    "batched",
+    "field_options",
+    "query",
+]

@@ -1,28 +1,31 @@
 """The client: sends, reads and follows messages."""
 
+import contextlib
+import itertools
 import json
 import math
 import os
 import re
 import time
 import uuid
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import warnings
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta
 from typing import Any
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
-from .connection import Connection, UnavailableError
+from .connection import EVENTS, FIRST_PAUSE_S, LINES, Connection
+from .errors import BrokenStreamError, TruncatedWarning, UnavailableError
+from .records import KEY, MSG, TIME, text_of
+from .urls import split_urls
 
-MSG, TIME, KEY = "_msg", "_time", "_key"  # members of records, beside those of any name that a program gives
 URL = "http://localhost:5000"
 RETRY_S = 30.0  # for which a request is sent again: longer than the restart of a facade
 BATCH_MESSAGES, BATCH_BYTES = 1_000, 1_048_576  # of one request: what a facade stores within a second
 PAGE_MESSAGES = 1_000  # the most that a facade has in one page
-REPEATED_MS = 60_000  # age of messages that `follow` knows again: after a break a facade repeats the last 20 s
-KNOWN_IDS = 10_000  # ids between two removals of older ones
-LOWEST = "00000000-0000-0000-0000-000000000000"  # no message has a lower id
-FOLLOW_PAUSE_S = 0.2  # before a connection that broke is made again
+NOW = "now"  # the position at the end of the log
+TRUNCATED = "retention removed messages before they were read; reading continues with those that are left"
 
 Value = str | int | float | bool
 
@@ -37,7 +40,8 @@ class Message:
         text: its text.
         fields: its fields by name.
         node: host:port of the node that accepted it; "" if unknown.
-        position: the position after it, if it came from `follow(since=…)`; else "".
+        position: the position after it, if it was read by position or followed; else "".
+        truncated: retention removed unread messages before this one.
     """
 
     id: str
@@ -46,14 +50,14 @@ class Message:
     fields: Mapping[str, Value] = field(default_factory=dict)
     node: str = ""
     position: str = ""
+    truncated: bool = False
 
     @classmethod
     def of(cls, found: Mapping[str, Any]) -> "Message":
         """The message in the JSON of a facade."""
         made = datetime.fromisoformat(found["time"])
-        return cls(
-            found["id"], made, found["msg"], found.get("fields", {}), found.get("node", ""), found.get("position", "")
-        )
+        optional = {name: found[name] for name in ("fields", "node", "position", "truncated") if name in found}
+        return cls(found["id"], made, found["msg"], **optional)
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +84,13 @@ class Client:
         token: a bearer token; by default that in FACADE_TOKEN.
         ca_file: certificates that an https server is checked against; by default those of this machine.
         retry_s: seconds for which a request is sent again before it fails.
+        url: another name of `urls`. A user and password in a URL are sent as Basic authentication, unless there is a
+            token.
+        proxy_loopback: HTTP_PROXY and its relatives also apply to a URL on loopback, if the proxy is on loopback, too.
+            They never apply to the default URL.
+        on_truncated: called when retention has overtaken a reader; by default a TruncatedWarning is issued.
+        pause_s: seconds before the first retry; later pauses are longer.
+        sleep, clock: replace `time.sleep` and `time.monotonic`.
 
     Raises:
         ValueError: a URL is not valid.
@@ -90,15 +101,34 @@ class Client:
         urls: str | Sequence[str] = "",
         token: str | None = None,
         *,
-        ca_file: str | None = None,
+        ca_file: str | os.PathLike[str] | None = None,
         retry_s: float = RETRY_S,
+        url: str | Sequence[str] = "",
+        proxy_loopback: bool = True,
+        on_truncated: Callable[[], object] | None = None,
+        pause_s: float = FIRST_PAUSE_S,
+        sleep: Callable[[float], object] = time.sleep,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        urls = urls or os.environ.get("FACADE_URL") or URL
-        listed = urls.replace(",", " ").split() if isinstance(urls, str) else urls
+        urls = urls or url or os.environ.get("FACADE_URL", "")
+        listed = split_urls(urls or URL) if isinstance(urls, str) else list(urls)
         token = (os.environ.get("FACADE_TOKEN", "") if token is None else token).strip()
         if not token.isascii() or not token.isprintable():  # the error of a library would show it
             raise ValueError("the token has characters that no token has")
-        self._connection = Connection(listed, token, ca_file=ca_file, retry_s=retry_s)
+        self._connection = Connection(
+            listed,
+            token,
+            ca_file=ca_file,
+            retry_s=retry_s,
+            proxy_loopback=proxy_loopback and bool(urls),
+            pause_s=pause_s,
+            sleep=sleep,
+            clock=clock,
+        )
+        self._on_truncated = on_truncated or _warn_truncated
+
+    def __repr__(self) -> str:
+        return f"Client({self._connection!r})"
 
     def __enter__(self) -> "Client":
         return self
@@ -139,24 +169,30 @@ class Client:
         return [Sent(one.get("id", ""), one.get("message", "")) for one in self.store(lines)]
 
     def store(
-        self, lines: Iterable[bytes], *, are_records: bool = False, may_repeat: bool = True
+        self,
+        lines: Iterable[bytes],
+        *,
+        are_records: bool = False,
+        may_repeat: bool = True,
+        retry_s: float | None = None,
     ) -> Iterator[dict[str, Any]]:
         """Store messages that are lines of JSON already, and yield the result of each as `POST /v1/messages` has it.
 
         Args:
             lines: the messages.
-            are_records: nobody can mend them, so what is too long is cut, and other members become fields. Each has its
+            are_records: they are log records: long values are truncated, and other members become fields. Each has its
                 text under MSG, and perhaps a time under TIME and an idempotency key under KEY.
             may_repeat: a request may be sent again after a failure, because each message has a key.
+            retry_s: overrides that of the client.
 
         Raises: see `send_many`.
         """
         query = f"?msg_field={MSG}&time_field={TIME}&key_field={KEY}&results=all" if are_records else ""
         for body in _batches(lines):
-            headers = {"Content-Type": "application/x-ndjson"}
+            headers = {"Content-Type": LINES}
             try:
                 answer, _ = self._connection.answer(
-                    "POST", f"/v1/messages{query}", body, headers, may_repeat=may_repeat
+                    "POST", f"/v1/messages{query}", body, headers, may_repeat=may_repeat, retry_s=retry_s
                 )
             except UnavailableError as error:
                 yield from error.results  # it tells which messages are stored
@@ -183,7 +219,9 @@ class Client:
         until: str | date | timedelta = "",
         newest_first: bool = False,
         limit: int | None = None,
-        **fields: Value,
+        position: str | None = None,
+        fields: Mapping[str, Value] | None = None,
+        **more: Value,
     ) -> Iterator[Message]:
         """Yield the messages of the log, the oldest first.
 
@@ -194,13 +232,23 @@ class Client:
             until: the end, which is not included.
             newest_first: the newest one first.
             limit: the most messages.
-            fields: values that fields must have: `client.read(level="error")`.
+            position: instead of times, read what arrived after this position, in the order of arrival; see `follow`.
+            fields: values that fields must have.
+            more: further fields, each as an argument: `client.read(level="error")`.
 
         Raises:
             RefusedError: the facade refuses the request.
             UnavailableError: no facade answers it.
+            ValueError: `position` is combined with a time or an order.
         """
-        query = _search(contains, fields) | ({"order": "desc"} if newest_first else {})
+        if position is not None and not _is_position(position):  # earlier releases took it for a field
+            more["position"], position = position, None
+        query = _search(contains, fields, more)
+        if position is not None:
+            if since or until or newest_first:
+                raise ValueError("a position chooses the start and the order: leave out since, until and newest_first")
+            return map(Message.of, itertools.islice(self._lines_since(position, query), limit))
+        query |= {"order": "desc"} if newest_first else {}
         query |= {name: _time(value) for name, value in (("from", since), ("to", until)) if value}
         return map(Message.of, self.find(query, limit))
 
@@ -220,75 +268,126 @@ class Client:
             wanted["after"] = page["next"]
 
     def follow(
-        self, *, since: str | None = None, after: str = "", contains: str = "", **fields: Value
+        self,
+        *,
+        position: str | None = None,
+        after: str = "",
+        contains: str = "",
+        fields: Mapping[str, Value] | None = None,
+        since: str | None = None,
+        **more: Value,
     ) -> Iterator[Message]:
-        """Yield new messages as they arrive, without an end; a connection that breaks is made again.
+        """Yield every message that arrives after this call, whatever its time, and reconnect after a failure.
+
+        No message is missed; after a failover one may be repeated.
 
         Args:
-            since: the `position` of a message, "" for the beginning, or "now". Then no message is missed, though one
-                may come twice, and each has its position.
-            after: instead, the id of a message: begin with those after it; "": with those that come from now on.
+            position: start after the message that had this `position`; "" is the beginning of the log.
+            after: instead, first yield the stored messages with higher ids than this one. These have no position.
             contains: a part of their text, in any case.
             fields: values that fields must have.
+            since: the earlier name of `position`.
+            more: further fields, each as an argument.
 
         Raises:
             RefusedError: the facade refuses the request.
             UnavailableError: no facade answers it.
-            ValueError: both `since` and `after` are given.
+            ValueError: more than one start is given.
         """
-        if since is not None and after:
-            raise ValueError("give either since, a position, or after, the id of a message")
-        if since == "now":  # the moment of this call, not that of the first iteration
-            since = self.page_since(since, {})["next"]
-        search = _search(contains, fields)
-        return map(Message.of, self.events(after, search) if since is None else self._events_since(since, search))
+        if (position is not None) + (since is not None) + bool(after) > 1:
+            raise ValueError("give either position (or since, its earlier name), or after, the id of a message")
+        start = next(given for given in (position, since, NOW) if given is not None)
+        return map(Message.of, self._follow(start, after, _search(contains, fields, more)))
+
+    def events(
+        self, after: str = "", search: Mapping[str, str] | None = None, *, position: str = NOW
+    ) -> Iterator[dict[str, Any]]:
+        """As `follow`, but yield the JSON objects that a page would have; `search` has query parameters."""
+        return (
+            {name: value for name, value in message.items() if name not in ("position", "truncated")}
+            for message in self._follow(position, after, search or {})
+        )
+
+    def position(self) -> str:
+        """The position at the current end of the log."""
+        return str(self._page(NOW, {})["next"])
 
     def page_since(self, position: str, query: Mapping[str, str]) -> dict[str, Any]:
-        """The answer of `GET /v1/messages` for a position and further parameters: `messages`, `next` and `more`."""
-        return self._connection.answer("GET", f"/v1/messages?{urlencode({**query, 'since': position})}")[0]
+        """The response of `GET /v1/messages` for a position and further parameters: `messages`, `next` and `more`."""
+        page = self._page(position, query)
+        if page.get("truncated"):
+            self._on_truncated()
+        return page
+
+    def _page(self, position: str, query: Mapping[str, str]) -> dict[str, Any]:
+        return self._connection.answer("GET", _path(position, query))[0]
+
+    def _follow(self, position: str, after: str, search: Mapping[str, str]) -> Iterator[dict[str, Any]]:
+        """Not a generator, because "now" is the moment of the call, not that of the first iteration."""
+        position = self.position() if str(position).strip() == NOW else position
+        history = self._history(after, position, search) if after else ()
+        return (message for part in (history, self._events_since(position, search)) for message in part)
+
+    def _history(self, after: str, position: str, search: Mapping[str, str]) -> Iterator[dict[str, Any]]:
+        """Yield the messages after an id, except those that arrived after `position`: the stream will bring them."""
+        newest = max((message["id"] for message in self.find({"order": "desc"}, 1)), default="")
+        stored = itertools.takewhile(lambda message: message["id"] <= newest, self.find({**search, "after": after}))
+        arrived: set[str] = set()
+        while messages := list(itertools.islice(stored, PAGE_MESSAGES)):
+            has_more = True
+            while has_more:
+                page = self._page(position, {**search, "limit": str(PAGE_MESSAGES)})
+                arrived.update(new["id"] for new in page["messages"] if messages[0]["id"] <= new["id"] <= newest)
+                position, has_more = page["next"], page["more"]
+            yield from (message for message in messages if message["id"] not in arrived)
 
     def _events_since(self, position: str, search: Mapping[str, str]) -> Iterator[dict[str, Any]]:
         while True:
-            path, announced = f"/v1/messages?{urlencode({**search, 'since': position})}", position
-            for line in self._connection.lines(path, {"Accept": "text/event-stream"}):
-                if line.startswith("id: "):
-                    announced = line[4:]  # it counts with the next line: the connection may break before the message
-                    continue
-                position = announced
-                if line.startswith("data: "):
-                    yield json.loads(line[6:]) | {"position": position}
-            time.sleep(FOLLOW_PAUSE_S)
+            event: dict[str, str] = {}
+            with contextlib.suppress(BrokenStreamError):
+                for line in self._connection.lines(_path(position, search), {"Accept": EVENTS}):
+                    if line:  # an event counts only when it is complete
+                        name, _, event[name] = line.partition(": ")
+                        continue
+                    position = event.get("id", position)
+                    if event.get("event") == "truncated":
+                        self._on_truncated()
+                    elif "data" in event:
+                        yield json.loads(event["data"]) | {"position": position}
+                    event = {}
+            self._connection.pause()
 
-    def events(self, after: str = "", search: Mapping[str, str] | None = None) -> Iterator[dict[str, Any]]:
-        """Yield new messages as `follow` does, each as its JSON has it; `search` has parameters of a query."""
-        newest = [] if after else list(self.find({"order": "desc"}, 1))
-        begin = after or (newest[0]["id"] if newest else LOWEST)  # nothing is missed if the first connection breaks
-        path = f"/v1/messages?{urlencode({**(search or {}), 'after': begin})}"
-        seen: set[str] = set()
-        last = ""
-        while True:
-            headers = {"Accept": "text/event-stream"} | ({"Last-Event-ID": last} if last else {})
-            for line in self._connection.lines(path, headers):
-                if line.startswith("id: "):
-                    last = max(last, line[4:])
-                if not line.startswith("data: ") or (found := json.loads(line[6:]))["id"] in seen:
-                    continue
-                seen.add(found["id"])
-                if len(seen) % KNOWN_IDS == 0:
-                    seen = {one for one in seen if _ms_of(last) - _ms_of(one) < REPEATED_MS}
-                # After a break a facade also repeats what was there before the begin.
-                if "Last-Event-ID" not in headers or not 0 <= _ms_of(begin) - _ms_of(found["id"]) < REPEATED_MS:
-                    yield found
-            time.sleep(FOLLOW_PAUSE_S)
+    def _lines_since(self, position: str, search: Mapping[str, str]) -> Iterator[dict[str, Any]]:
+        is_told = False
+
+        def check(is_truncated: object) -> None:
+            nonlocal is_told
+            if is_truncated and not is_told:
+                is_told = True
+                self._on_truncated()
+
+        path = _path(position, search)
+        lines = self._connection.lines(path, {"Accept": LINES}, lambda headers: check(headers.get("X-Truncated")))
+        for message in map(json.loads, filter(None, lines)):
+            check(message.get("truncated"))
+            yield message
 
     def cluster(self) -> dict[str, Any]:
         """The state of the cluster, as `GET /v1/cluster` has it."""
         return self._connection.answer("GET", "/v1/cluster")[0]
 
 
-def _ms_of(message_id: str) -> int:
-    """The time in an id, in milliseconds since 1970; 0 for ""."""
-    return int(message_id[:8] + message_id[9:13] or "0", 16)
+def _is_position(value: object) -> bool:
+    return isinstance(value, str) and bool(re.match(r"(now)?$|p\d+\.", value.strip()))
+
+
+def _path(position: str, query: Mapping[str, str]) -> str:
+    return f"/v1/messages?{urlencode({**query, 'since': position})}"  # earlier facades do not know `position`
+
+
+def _warn_truncated() -> None:
+    # Without a registry: `warnings.warn` would show only the first gap in the life of a program.
+    warnings.warn_explicit(TRUNCATED, TruncatedWarning, "threefold", 0)
 
 
 def _line(text: str, fields: Mapping[str, Value] | None = None, key: str = "") -> bytes:
@@ -302,17 +401,15 @@ def _field(value: object) -> Value:
     if isinstance(value, str | int) or (isinstance(value, float) and math.isfinite(value)):
         return value
     return (
-        json.dumps(value, default=_text, ensure_ascii=False) if isinstance(value, list | dict | tuple) else _text(value)
+        json.dumps(value, default=text_of, ensure_ascii=False)
+        if isinstance(value, list | dict | tuple)
+        else text_of(value)
     )
-
-
-def _text(value: object) -> str:
-    return value.decode("utf-8", "replace") if isinstance(value, bytes) else str(value)
 
 
 def encoded(value: object) -> bytes:
     """A line of JSON; what is no JSON value becomes text."""
-    return json.dumps(value, default=_text).encode() + b"\n"
+    return json.dumps(value, default=text_of).encode() + b"\n"
 
 
 def _batches(lines: Iterable[bytes]) -> Iterator[bytes]:
@@ -328,8 +425,13 @@ def _batches(lines: Iterable[bytes]) -> Iterator[bytes]:
         yield b"".join(batch)
 
 
-def _search(contains: str, fields: Mapping[str, Value]) -> dict[str, str]:
-    values = {name: value if isinstance(value, str) else json.dumps(value) for name, value in fields.items()}
+def _search(contains: str, fields: Mapping[str, Value] | Value | None, more: Mapping[str, Value]) -> dict[str, str]:
+    """Query parameters that find what `send` stores for the same fields."""
+    given = {**(fields if isinstance(fields, Mapping) else {"fields": fields}), **more}
+    stored = {name: _field(value) for name, value in given.items() if value is not None}
+    values = {
+        name: str.__str__(value) if isinstance(value, str) else json.dumps(value) for name, value in stored.items()
+    }
     return ({"contains": contains} if contains else {}) | {f"field.{name}": value for name, value in values.items()}
 
 

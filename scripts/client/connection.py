@@ -1,93 +1,86 @@
-"""Requests to one of several facades, with retries."""
+"""HTTP requests with retries and failover between facades."""
 
 import contextlib
+import http.client
 import json
 import os
 import random
 import ssl
+import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from http import HTTPStatus
+from typing import Any, NamedTuple, TypeVar
 from urllib.parse import urlsplit
 
 import urllib3
+from urllib3 import exceptions
 
-ANSWER_S = 15.0  # timeout of one request; a facade answers within 10 s
+from .errors import BrokenStreamError, Error, RefusedError, UnavailableError
+from .urls import checked_url, proxy_for, redacted, split_credentials
+
+__all__ = ["Connection", "Error", "RefusedError", "UnavailableError", "checked_url"]
+
+ANSWER_S = 15.0  # timeout of one attempt; a facade answers within 10 s
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.2, 5.0  # between two rounds of attempts; doubled each time
-NO_CONTENT = 204
-REDIRECT, WRONG = 300, 400  # statuses: the first after the good ones, and that of a batch with wrong messages
-AGAIN = (408, 429, 500, 502, 503, 504)  # after which a request may succeed when it is sent again
-NOT_DONE = (408, 429, 503)  # those that mean that nothing was stored, unless the answer names messages
-EVENTS = "text/event-stream"
-NO_OBJECT = "\0"  # no facade has a member of this name
-PART_BYTES = 65_536  # limit of one read of a streamed answer
+AGAIN = (408, 429, 500, 502, 503, 504)  # statuses that are worth a retry
+NOT_DONE = (408, 429, 503)  # those that mean that nothing was stored, unless the response names messages
+EVENTS, LINES = "text/event-stream", "application/x-ndjson"
+PART_BYTES = 65_536  # limit of one read of a streamed response
 
 Result = TypeVar("Result")
 
 
-class Error(Exception):
-    """The root of the errors of this client; its text is one sentence.
+class Endpoint(NamedTuple):
+    """A facade: its URL without credentials, the headers that authenticate there, and its proxy or ""."""
 
-    Attributes:
-        may_be_stored: a message was sent, and nobody said what became of it. Sending it again may store it twice,
-            unless it has the same `key`.
-    """
+    url: str
+    headers: dict[str, str]
+    proxy: str
 
-    def __init__(self, reason: str, *, may_be_stored: bool = False) -> None:
-        super().__init__(reason)
-        self.may_be_stored = may_be_stored
-
-
-class RefusedError(Error):
-    """Raised when a facade refuses a request, so that sending it again cannot help; `status` is that of HTTP."""
-
-    def __init__(self, status: int, reason: str) -> None:
-        super().__init__(f"{status}: {reason}")
-        self.status = status
-
-
-class UnavailableError(Error):
-    """Raised when no facade has answered well until the time for retries was over.
-
-    `results` has what a facade said about each message of the last batch, if it did.
-    """
-
-    def __init__(self, reason: str, *, may_be_stored: bool, results: Sequence[dict[str, Any]] = ()) -> None:
-        super().__init__(reason, may_be_stored=may_be_stored)
-        self.results = results
+    def __repr__(self) -> str:
+        return redacted(self.url) + (f" (through the proxy {redacted(self.proxy)})" if self.proxy else "")
 
 
 class Connection:
-    """Sends requests to one of some facades, until it cannot be reached, then to the next.
-
-    Args:
-        urls: of each facade: `http://HOST:PORT` or `https://HOST:PORT`, perhaps with a path before that of the request.
-        token: a bearer token; "" for none.
-        ca_file: certificates that an https server is checked against; None: those of this machine.
-        retry_s: seconds for which a request is sent again.
-        sleep, clock: wait some seconds, and seconds from any start.
-    """
+    """Sends requests to one facade until it fails, then to the next. See `Client` for the arguments."""
 
     def __init__(
         self,
         urls: Sequence[str],
         token: str = "",
         *,
-        ca_file: str | None = None,
+        ca_file: str | os.PathLike[str] | None = None,
         retry_s: float,
+        proxy_loopback: bool = True,
+        pause_s: float = FIRST_PAUSE_S,
         sleep: Callable[[float], object] = time.sleep,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._urls = [checked_url(url) for url in urls]
-        if not self._urls:
+        bearer = {"Authorization": f"Bearer {token}"} if token else {}
+        self._endpoints = [
+            Endpoint(url, bearer or basic, proxy_for(url, loopback=proxy_loopback))
+            for url, basic in (split_credentials(checked_url(given), "Authorization") for given in urls)
+        ]
+        if not self._endpoints:
             raise ValueError("give the URL of a facade, such as http://localhost:5000")
-        self._headers = {"Authorization": f"Bearer {token}"} if token else {}
-        self._context = _context(ca_file) if ca_file else None
+        self._ca_file = os.path.realpath(ca_file) if ca_file else None
+        self._context = _context(self._ca_file)
         self._retry_s = retry_s
+        self._pause_s = pause_s
         self._sleep = sleep
         self._clock = clock
-        self._current = 0  # the place of the facade that answered last
-        self._pools: tuple[int, urllib3.PoolManager] | None = None  # with the process that opened its connections
+        self._current = 0  # the index of the facade that answered last
+        self._pools: dict[tuple[int, str], urllib3.PoolManager] = {}  # by process id and proxy
+
+    def __repr__(self) -> str:
+        return ", ".join(map(repr, self._endpoints))
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self) | {"_pools": {}, "_context": None}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state, _context=_context(state["_ca_file"]))
 
     def answer(
         self,
@@ -97,154 +90,204 @@ class Connection:
         headers: Mapping[str, str] | None = None,
         *,
         may_repeat: bool = True,
+        retry_s: float | None = None,
     ) -> tuple[dict[str, Any], Mapping[str, str]]:
         """The JSON object and the headers of a response.
 
-        Unless it `may_repeat`, a request is not sent again once a facade may have received it.
+        Unless it `may_repeat`, a request is not retried once a facade may have received it. `retry_s` overrides that of
+        the connection.
 
         Raises:
             RefusedError: the facade refuses the request.
             UnavailableError: no facade answers it.
         """
 
-        def send(url: str) -> tuple[dict[str, Any], Mapping[str, str]]:
-            response = self._sent(method, url + path, body, headers or {})
-            found = {} if response.status == NO_CONTENT else _object(response.data)
-            return _checked(response.status, found), response.headers
+        def send(endpoint: Endpoint) -> tuple[dict[str, Any], Mapping[str, str]]:
+            response = self._request(endpoint, method, path, body, headers or {})
+            return _document(response), response.headers
 
-        return self._try(send, is_post=method == "POST", may_repeat=may_repeat)
+        retry_s = self._retry_s if retry_s is None else retry_s
+        return self._retry(send, retry_s, is_post=method == "POST", may_repeat=may_repeat)
 
-    def lines(self, path: str, headers: Mapping[str, str]) -> Iterator[str]:
-        """The lines of a streamed answer as they arrive, until the connection ends or breaks.
+    def lines(
+        self, path: str, headers: Mapping[str, str], on_headers: Callable[[Mapping[str, str]], object] = lambda _: None
+    ) -> Iterator[str]:
+        """Yield the lines of a streamed response as they arrive, after passing its headers to `on_headers`.
 
         Raises:
             RefusedError: the facade refuses the request.
-            UnavailableError: no facade answers it.
+            UnavailableError: no facade answers it, or (BrokenStreamError) the response is incomplete.
         """
 
-        def send(url: str) -> urllib3.BaseHTTPResponse:
-            response = self._sent("GET", url + path, None, headers, preload_content=False)
-            if response.status >= REDIRECT or not response.headers.get("Content-Type", "").startswith(EVENTS):
+        def send(endpoint: Endpoint) -> urllib3.BaseHTTPResponse:
+            response = self._request(endpoint, "GET", path, None, headers, preload_content=False)
+            is_stream = response.headers.get("Content-Type", "").startswith((EVENTS, LINES))
+            if response.status != HTTPStatus.OK or not is_stream:
                 with response:
-                    found = _object(response.data)
-                    _checked(response.status, found)
-                    raise _FailedError(str(found.get("message") or "the answer is no stream of events"))
+                    raise UnavailableError(str(_document(response).get("message") or "the response is not a stream"))
             return response
 
-        with self._try(send) as response, contextlib.suppress(urllib3.exceptions.HTTPError):
+        with self._retry(send, self._retry_s) as response:
+            on_headers(response.headers)
             rest = b""
-            while part := response.read1(PART_BYTES):
-                *lines, rest = (rest + part).split(b"\n")
-                yield from (line.decode().removesuffix("\r") for line in lines)
+            try:
+                while part := response.read1(PART_BYTES):
+                    *lines, rest = (rest + part).split(b"\n")
+                    yield from (line.decode().removesuffix("\r") for line in lines)
+            except exceptions.HTTPError as error:
+                raise BrokenStreamError(f"the response is incomplete: {_failure(error)}") from error
+
+    def pause(self) -> None:
+        """Wait before reconnecting."""
+        self._sleep(self._pause_s)
 
     def close(self) -> None:
         """Close the connections; the next request opens new ones."""
-        if self._pools:
-            self._pools[1].clear()
+        self._pools.clear()  # urllib3 closes a pool when its last request has ended
 
-    def _try(self, send: Callable[[str], Result], *, is_post: bool = False, may_repeat: bool = True) -> Result:
-        """What `send` returns for the URL of a facade; each is tried, then all again after a pause, for `retry_s`."""
-        ends_s, pause_s, may_be_stored = self._clock() + self._retry_s, FIRST_PAUSE_S, False
-        first = self._current
+    def _retry(
+        self, send: Callable[[Endpoint], Result], retry_s: float, *, is_post: bool = False, may_repeat: bool = True
+    ) -> Result:
+        """Call `send` for each facade until one succeeds, in rounds with pauses; the last round is after `retry_s`."""
+        now_s, count, first = self._clock(), len(self._endpoints), self._current
+        ends_s, pause_s, may_be_stored = now_s + retry_s, self._pause_s, False
+        not_before_s = {(first + step) % count: now_s for step in range(count)}  # by facade, in the order of attempts
         while True:
-            for place in range(first, first + len(self._urls)):
-                url = self._urls[place % len(self._urls)]
+            for index in [index for index, due_s in not_before_s.items() if due_s <= now_s]:
                 try:
-                    result = send(url)
-                except _FailedError as error:
-                    failure = error
-                except urllib3.exceptions.HTTPError as error:
-                    not_sent = urllib3.exceptions.NewConnectionError, urllib3.exceptions.ConnectTimeoutError
-                    failure = _FailedError(_reason(error), may_be_stored=not isinstance(error, not_sent))
+                    result = send(self._endpoints[index])
+                except RefusedError as error:
+                    error.may_be_stored = may_be_stored  # by an earlier attempt
+                    raise
+                except (UnavailableError, exceptions.HTTPError) as error:
+                    failure = error if isinstance(error, UnavailableError) else _failure(error)
+                    not_before_s[index] = self._clock() + failure.retry_after_s
+                    if _is_untrusted(error) or failure.retry_after_s > retry_s:
+                        del not_before_s[index]
                 else:
-                    self._current = place % len(self._urls)
+                    self._current = index
                     return result
-                may_be_stored = may_be_stored or (is_post and failure.may_be_stored)
+                failure.args = (f"{self._endpoints[index]}: {failure}",)
+                failure.may_be_stored = may_be_stored = may_be_stored or (is_post and failure.may_be_stored)
                 if may_be_stored and not may_repeat:
-                    break
-            if (may_be_stored and not may_repeat) or self._clock() + pause_s > ends_s:
-                raise UnavailableError(f"{url}: {failure}", may_be_stored=may_be_stored, results=failure.results)
-            self._sleep(pause_s * random.uniform(0.5, 1.0))  # so that clients that failed together spread
-            pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+                    raise failure
+            now_s = max(now_s, self._clock())
+            if now_s >= ends_s or not not_before_s:
+                raise failure
+            jittered_s = pause_s * random.uniform(0.5, 1.0)  # so that clients that failed together spread
+            next_s = min(max(now_s + jittered_s, min(not_before_s.values())), ends_s)
+            self._sleep(next_s - now_s)
+            now_s, pause_s = next_s, min(2 * pause_s, LONGEST_PAUSE_S)
 
-    def _sent(
-        self, method: str, url: str, body: bytes | None, headers: Mapping[str, str], *, preload_content: bool = True
+    def _request(
+        self,
+        endpoint: Endpoint,
+        method: str,
+        path: str,
+        body: bytes | None,
+        headers: Mapping[str, str],
+        *,
+        preload_content: bool = True,
     ) -> urllib3.BaseHTTPResponse:
-        return self._pool().request(
+        if sys.is_finalizing() and not endpoint.proxy:
+            return self._last_request(endpoint.url, method, path, body, endpoint.headers | dict(headers))
+        return self._pool(endpoint.proxy).request(
             method,
-            url,
+            endpoint.url + path,
             body=body,
-            headers=self._headers | dict(headers),
+            headers=endpoint.headers | dict(headers),
             preload_content=preload_content,
             redirect=False,
         )
 
-    def _pool(self) -> urllib3.PoolManager:
-        """The connections of this process: two must not share one. Without a lock, which a fork could copy."""
-        if self._pools is None or self._pools[0] != os.getpid():
-            pools = urllib3.PoolManager(timeout=ANSWER_S, retries=False, maxsize=8, ssl_context=self._context)
-            self._pools = os.getpid(), pools
-        return self._pools[1]
+    def _last_request(
+        self, url: str, method: str, path: str, body: bytes | None, headers: dict[str, str]
+    ) -> urllib3.BaseHTTPResponse:
+        """A request of a `__del__` at exit. Imports fail by then, and urllib3 has one in its code for responses."""
+        parts = urlsplit(url)
+        connection = http.client.HTTPConnection(parts.netloc, timeout=ANSWER_S)
+        if parts.scheme == "https":
+            connection = http.client.HTTPSConnection(parts.netloc, timeout=ANSWER_S, context=self._context)
+        try:
+            with contextlib.closing(connection):
+                connection.request(method, parts.path + path, body, headers)
+                response = connection.getresponse()
+                return urllib3.HTTPResponse(response.read(), dict(response.headers), response.status)
+        except (OSError, http.client.HTTPException) as error:
+            raise UnavailableError(str(error), may_be_stored=True) from error
+
+    def _pool(self, proxy: str) -> urllib3.PoolManager:
+        """The connections of this process. There is no lock, because a fork could copy it while it is held."""
+        if (pool := self._pools.get(key := (os.getpid(), proxy))) is None:
+            options: dict[str, Any] = {
+                "timeout": ANSWER_S,
+                "retries": False,
+                "maxsize": 8,
+                "ssl_context": self._context,
+            }
+            if proxy:
+                url, headers = split_credentials(proxy, "Proxy-Authorization")
+                pool = urllib3.ProxyManager(url, proxy_headers=headers, **options)
+            else:
+                pool = urllib3.PoolManager(**options)
+            self._pools[key] = pool
+        return pool
 
 
-class _FailedError(Exception):
-    """Raised for an answer after which another attempt may help; `results` are those of a batch."""
-
-    def __init__(self, reason: str, *, may_be_stored: bool = False, results: Sequence[dict[str, Any]] = ()) -> None:
-        super().__init__(reason)
-        self.may_be_stored = may_be_stored
-        self.results = results
-
-
-def _checked(status: int, found: dict[str, Any]) -> dict[str, Any]:
-    """The same answer if it is good, or has the results of a batch of which some messages are wrong.
+def _document(response: urllib3.BaseHTTPResponse) -> dict[str, Any]:
+    """The JSON object of a successful response, or of a batch in which only some messages are invalid.
 
     Raises:
         RefusedError: the request is wrong.
-        _FailedError: another attempt may help.
+        UnavailableError: a retry may help.
     """
-    if (status < REDIRECT and NO_OBJECT not in found) or (status == WRONG and "results" in found):
-        return found
-    reason = str(found.get(NO_OBJECT) or found.get("message") or "the facade gave no reason")
-    if status >= REDIRECT and status not in AGAIN:
+    status, is_success = response.status, response.status < HTTPStatus.MULTIPLE_CHOICES
+    try:
+        document = {} if status == HTTPStatus.NO_CONTENT else json.loads(response.data)
+    except ValueError:
+        document = None
+    if not isinstance(document, dict):  # a proxy may answer with anything
+        document = {"message": f"the response has no JSON object: {response.data[:80]!r}"}
+    elif is_success or (status == HTTPStatus.BAD_REQUEST and "results" in document):
+        return document
+    reason = str(document.get("message") or "the facade gave no reason")
+    if location := response.get_redirect_location():
+        reason = f"the server redirects to {redacted(location)}; give the client the new URL"
+    if not is_success and status not in AGAIN:
         raise RefusedError(status, reason)
-    certain = status in NOT_DONE and not found.keys() & {"uuid", "results"}
-    raise _FailedError(f"{status}: {reason}", may_be_stored=not certain, results=found.get("results", ()))
-
-
-def checked_url(url: str) -> str:
-    """The URL of a facade without a slash at its end, and without `/facade`; raises ValueError."""
-    whole = url if "//" in url else f"http://{url}"
     try:
-        parts = urlsplit(whole)
-        is_valid = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
-    except ValueError:  # a port over 65,535, or half a pair of brackets
-        is_valid = False
-    if not is_valid or parts.query or parts.fragment:
-        raise ValueError(f"the URL of a facade is such as http://localhost:5000, not {url}")
-    return whole.rstrip("/").removesuffix("/facade")
+        retry_after_s = urllib3.Retry().get_retry_after(response) or 0.0
+    except (exceptions.InvalidHeader, ValueError, OverflowError):
+        retry_after_s = 0.0
+    raise UnavailableError(
+        f"{status}: {reason}",
+        may_be_stored=status not in NOT_DONE or bool(document.keys() & {"uuid", "results"}),
+        results=document.get("results", ()),
+        retry_after_s=retry_after_s,
+    )
 
 
-def _context(ca_file: str) -> ssl.SSLContext:
+def _context(ca_file: str | None) -> ssl.SSLContext | None:
     try:
-        return ssl.create_default_context(cafile=ca_file)
-    except (OSError, ssl.SSLError) as error:
+        return ssl.create_default_context(cafile=ca_file) if ca_file else None
+    except OSError as error:
         raise ValueError(f"the file {ca_file} has no certificates: {error}") from error
 
 
-def _object(body: bytes) -> dict[str, Any]:
-    """The JSON object of an answer; a proxy may answer with anything, which is then under NO_OBJECT."""
-    try:
-        found = json.loads(body)
-    except ValueError:
-        found = None
-    return found if isinstance(found, dict) else {NO_OBJECT: f"the answer is no JSON object: {body[:80]!r}"}
+def _is_untrusted(error: Exception) -> bool:
+    """True if the certificate of the server was rejected, which no retry changes."""
+    return any(isinstance(cause, ssl.SSLCertVerificationError) for cause in error.args)
 
 
-def _reason(error: BaseException) -> str:
-    """What an error of urllib3 says, without the names of its objects."""
-    if isinstance(error, urllib3.exceptions.ReadTimeoutError):
-        return f"there was no answer within {ANSWER_S:g} s"
-    if isinstance(error.__cause__, ConnectionRefusedError):
-        return "connection refused: no facade runs there; `threefold cluster up` starts a cluster"
-    return str(error.__cause__ or (error.args[-1] if error.args else error))
+def _failure(error: Exception) -> UnavailableError:
+    """Translate an error of urllib3, whose text has the names of its objects."""
+    is_proxy = isinstance(error, exceptions.ProxyError)
+    error = getattr(error, "original_error", error)
+    reason = str(error.__cause__ or (error.args[-1] if error.args else error))
+    if isinstance(error, exceptions.ReadTimeoutError):
+        reason = f"there was no answer within {ANSWER_S:g} s"
+    elif isinstance(error.__cause__, ConnectionRefusedError) and not is_proxy:
+        reason = "connection refused: no facade runs there; `threefold cluster up` starts a cluster"
+    is_unsent = isinstance(error, exceptions.ConnectTimeoutError | exceptions.NewConnectionError)
+    is_unsent = is_unsent or _is_untrusted(error) or "WRONG_VERSION_NUMBER" in reason  # https at a port without TLS
+    return UnavailableError(reason, may_be_stored=not is_unsent)

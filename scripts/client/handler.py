@@ -1,163 +1,213 @@
-"""Stores the records of Python's `logging`."""
+"""A handler for Python's `logging`."""
 
 import atexit
-import collections
+import codecs
 import contextlib
 import logging
+import multiprocessing
 import multiprocessing.util
 import os
 import sys
 import threading
 import time
-import uuid
+import weakref
+from collections.abc import Mapping, Sequence
+from typing import Any
 
-from .client import KEY, MSG, TIME, Client, encoded
-from .connection import RefusedError, UnavailableError
+from .client import Client
+from .exits import ExitHooks
+from .records import LONGEST, line_of, text_of
+from .sender import BATCH, GATHER_S, STALLED_S, WAITING, WAITING_BYTES, Sender, is_sending, report
 
-WAITING = 10_000  # limit on the records that wait
-WAITING_BYTES = 33_554_432  # the same in bytes
-LONGEST = 100_000  # characters of a text that are sent: a facade keeps 65,536 bytes, and says that it cut the text
-BATCH = 500  # records in one request
-GATHER_S = 0.2  # for which the first record of a batch waits for others
-WORKER_S = 1.0  # for which a worker of a pool waits until its record is stored
-CLOSE_S = 10.0  # for which the end of a program waits for what is left
-_USUAL = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime"}  # what each record has
+__all__ = ["BATCH", "CLOSE_S", "GATHER_S", "LONGEST", "WAITING", "WAITING_BYTES", "Handler"]
+
+CLOSE_S = 10.0  # for which the end of a program waits for queued records: longer than the restart of a facade
+REATTACH_S = 0.1  # after a new logging configuration, in which a program may add a handler again
 
 
 class Handler(logging.Handler):
     """Stores log records as messages, with the fields `level`, `logger` and those in `extra`.
 
-        logging.getLogger().addHandler(threefold.Handler(client))
+        logging.getLogger().addHandler(threefold.Handler("http://localhost:5000"))
 
-    A thread sends them in batches, so that logging does not wait for the network. Keys keep a batch that is sent again
-    from being stored twice. What is too long is cut, and values that are no JSON are stored as text.
-
-    The end of `with multiprocessing.Pool()` kills its workers. So there, logging waits until its record is stored: for
-    at most `wait_s`, by default a second, and not at all while earlier records still wait.
+    A thread sends the records in batches, with idempotency keys. Failures are reported on stderr. Like a FileHandler,
+    the handler keeps working after `close`, which every `dictConfig` calls.
 
     Args:
-        client: the client; by default one of the environment.
-        wait_s: seconds for which a program waits when WAITING records are not sent yet. Then the record is lost; the
-            handler stores how many were, as soon as it can, and says so on stderr at the end of the program.
-        fields: of every message, each as an argument: `Handler(client, service="shop")`.
+        client: a Client, or the URLs for a new one.
+        token, url, urls, ca_file: arguments of a new Client; by default it uses FACADE_URL and FACADE_TOKEN.
+        level: records below this level are ignored.
+        wait_s: seconds for which a log call waits for room in the queue, and in a daemon process until its record is
+            stored. By default it waits only while the facade responds.
+        retry_s: seconds for which `flush`, `close` and the end of the program wait for queued records.
+        exit_hooks: also send queued records before `os._exit`, `os.exec*` and a fatal SIGTERM.
+        fields: fields of every message.
+        more: further fields, each as an argument: `Handler(url, service="shop")`.
 
-    Attributes:
-        lost: the number of records that were not stored.
+    Raises:
+        ValueError: an argument is invalid, or contradicts another one.
     """
 
-    def __init__(self, client: Client | None = None, *, wait_s: float | None = None, **fields: str | float) -> None:
-        super().__init__()
-        self._client = client or Client()
-        self._wait_s = wait_s or 0.0
-        self._worker_s = WORKER_S if wait_s is None else wait_s
-        self._fields = fields
-        self._begin()
-        atexit.register(self.close)
+    def __init__(
+        self,
+        client: Client | str | Sequence[str] | Mapping[str, Any] | None = None,
+        token: str | None = None,
+        *,
+        url: str | Sequence[str] = "",
+        urls: str | Sequence[str] = "",
+        ca_file: str | os.PathLike[str] | None = None,
+        level: int | str = logging.NOTSET,
+        wait_s: float | None = None,
+        retry_s: float = CLOSE_S,
+        exit_hooks: bool = True,
+        fields: Mapping[str, object] | None = None,
+        **more: object,
+    ) -> None:
+        if isinstance(client, Mapping):  # dictConfig does not call a nested factory
+            client = Client(**{name: client[name] for name in client if name != "()"})
+        if sum(map(bool, (client, url, urls))) > 1 or (isinstance(client, Client) and (token or ca_file)):
+            raise ValueError('give either a client or its arguments, such as Handler(url="http://localhost:5000")')
+        if client is None or isinstance(client, Sequence):
+            client = Client(client or url or urls, token, ca_file=ca_file)
+        elif not hasattr(client, "store"):
+            raise ValueError(
+                'expected a client or a URL first, such as Handler("http://localhost:5000", level="ERROR")'
+            )
+        self._client = client
+        self._wait_s = None if wait_s is None else float(wait_s)
+        self._retry_s = float(retry_s)
+        self._exit_hooks = exit_hooks
+        self._fields = {**(fields or {}), **more}
+        self._senders: dict[int, Sender] = {}  # by process id: a fork copies the queue of its parent, but no thread
+        self._flushed_in_vain = False
+        super().__init__(level.upper() if isinstance(level, str) else level)
+        for module in ("connection", "connectionpool", "response", "util.retry"):
+            logging.getLogger(f"urllib3.{module}").addFilter(_is_foreign)
+        self._sender()
 
-    def _begin(self) -> None:
-        """Start with nothing in the process that calls: a fork copies the records of its parent, but no thread."""
-        self._process = os.getpid()
-        self._changed = threading.Condition()
-        self._waiting: collections.deque[bytes] = collections.deque()
-        self._waiting_bytes = self._sending = 0  # records that are on their way
-        self.lost = self._told = 0
-        self._is_closed = False
-        self._thread = threading.Thread(target=self._run, name="threefold", daemon=True)
-        self._thread.start()
-        multiprocessing.util.Finalize(None, self.close, exitpriority=100)  # its processes end without atexit
+    @property
+    def lost(self) -> int:
+        """The number of records of this process that were not stored."""
+        return self._sender().lost
 
     def handle(self, record: logging.LogRecord) -> bool:
-        """Queue a record, unless it is about the requests of this handler: each would cause another one."""
-        return threading.current_thread() is not self._thread and bool(super().handle(record))
+        """Filter and queue a record, without the handler's lock: a call that waits must not block other threads."""
+        if is_sending() and (record.levelno < logging.WARNING or record.name.startswith(("urllib3", "py.warnings"))):
+            return False  # a record about a request would cause the next request
+        if passed := self.filter(record):
+            self.emit(passed if isinstance(passed, logging.LogRecord) else record)
+        return bool(passed)
 
     def emit(self, record: logging.LogRecord) -> None:
         """Queue a record."""
-        if self._process != os.getpid():
-            self._begin()
         try:
-            line = self._line(record)
+            sender, line = self._sender(), self._line(record)
+            self._flushed_in_vain = False
+            if _process.is_exiting or sys.is_finalizing():
+                sender.send_now(line, self._retry_s)
+            elif not _may_wait():
+                sender.put(line, 0.0)
+            else:
+                sender.put(line, self._wait_s)
+                if multiprocessing.current_process().daemon:  # such as the worker of a pool, which is killed unwarned
+                    sender.flush(sender.patience_s(STALLED_S if self._wait_s is None else self._wait_s))
         except Exception:
             self.handleError(record)
-            return
-        with self._changed:
-            if not self._has_room():
-                self._changed.wait_for(self._has_room, self._wait_s)
-            if self._is_closed or not self._has_room():
-                self.lost += 1
-            else:
-                self._waiting.append(line)
-                self._waiting_bytes += len(line)
-                self._changed.notify_all()
-                if multiprocessing.current_process().daemon and len(self._waiting) + self._sending == 1:
-                    self.flush(self._worker_s)
 
-    def flush(self, timeout_s: float = CLOSE_S) -> None:
-        """Wait until all records are sent, but not longer than `timeout_s`."""
-        if self._process != os.getpid():
-            return  # the records are those of the parent
-        with self._changed:
-            self._changed.wait_for(lambda: self._is_closed or not (self._waiting or self._sending), timeout_s)
+    def flush(self, timeout_s: float | None = None) -> None:
+        """Wait until the records logged so far are sent, for at most `timeout_s`, by default `retry_s`."""
+        if _may_wait():
+            is_sent = self._sender().flush(self._retry_s if timeout_s is None else timeout_s)
+            self._flushed_in_vain = not is_sent and timeout_s is None
 
     def close(self) -> None:
-        """Send what is left, for at most CLOSE_S, and end."""
-        if not self._is_closed and self._process == os.getpid():
-            self.flush()
-            with self._changed:
-                self._is_closed = True
-                self.lost += len(self._waiting) + self._sending
-                self._waiting.clear()
-                self._changed.notify_all()
-            if self.lost:
-                print(f"threefold: {self.lost} log records were not stored", file=sys.stderr)  # noqa: T201
+        """Flush, and report lost records. When a new logging configuration calls this, sending simply continues."""
+        if _may_wait():
+            self._sender().finish(0.0 if self._flushed_in_vain else self._retry_s)  # logging.shutdown calls both
+        elif self in _attached():
+            with contextlib.suppress(RuntimeError):
+                threading.Timer(REATTACH_S, _report_removal).start()
         super().close()
 
-    def _has_room(self) -> bool:
-        return len(self._waiting) < WAITING and self._waiting_bytes < WAITING_BYTES
+    def _sender(self) -> Sender:
+        if (sender := self._senders.get(pid := os.getpid())) is None:
+            sender = self._senders.setdefault(pid, Sender(self._client, self._fields))
+            _process.add(sender, self._retry_s, exit_hooks=self._exit_hooks)
+        return sender
 
     def _line(self, record: logging.LogRecord) -> bytes:
-        own = {"level": record.levelname.lower(), "logger": record.name}
-        extra = {
-            f"extra.{name}" if name in own else name: value[:LONGEST] if isinstance(value, str) else value
-            for name, value in vars(record).items()
-            if name not in _USUAL and value is not None
-        }
-        text = self.format(record)[:LONGEST] or "-"
-        return encoded({MSG: text, TIME: record.created, KEY: uuid.uuid4().hex, **own, **self._fields, **extra})
+        try:
+            return line_of(record, text_of(self.format(record)), self._fields)
+        except Exception as error:  # such as arguments that do not fit the format
+            text = text_of(record.msg) + (f" {text_of(record.args)}" if record.args else "")
+            if record.exc_info:
+                with contextlib.suppress(Exception):
+                    text += "\n" + logging.Formatter().formatException(record.exc_info)
+            return line_of(record, text, self._fields | {"threefold.format_error": error})
 
-    def _run(self) -> None:
-        """Send batch after batch, until this is closed."""
-        while batch := self._next_batch():
-            stored = self._store(batch)
-            with self._changed:
-                self.lost += 0 if self._is_closed else len(batch) - stored
-                self._sending = 0
-                self._changed.notify_all()
 
-    def _next_batch(self) -> list[bytes]:
-        """The next records, after a moment in which others may come; none when this is closed."""
-        with self._changed:
-            self._changed.wait_for(lambda: self._waiting or self._is_closed)
-            is_partial = 0 < len(self._waiting) < BATCH
-        if is_partial and not multiprocessing.current_process().daemon:
-            time.sleep(GATHER_S)
-        with self._changed:
-            batch = [self._waiting.popleft() for _ in range(min(len(self._waiting), BATCH))]
-            self._waiting_bytes -= sum(map(len, batch))
-            self._sending = len(batch)
-            if batch and self.lost > self._told:
-                text = f"{self.lost - self._told} log records before this one were lost"
-                self._told = self.lost
-                own = {MSG: text, KEY: uuid.uuid4().hex, "level": "warning", "logger": "threefold"}
-                batch.append(encoded(own | self._fields))
-            self._changed.notify_all()
-        return batch
+class _Process:
+    """Empties the queues of this process before it ends, including those of handlers that were discarded."""
 
-    def _store(self, batch: list[bytes]) -> int:
-        """Send a batch until it is stored or refused; the number of records that are stored."""
-        while not self._is_closed:
-            with contextlib.suppress(UnavailableError):
-                try:
-                    return sum("message" not in one for one in self._client.store(batch, are_records=True))
-                except RefusedError:
-                    break
-        return 0
+    def __init__(self) -> None:
+        self.is_exiting = False
+        self._senders = weakref.WeakKeyDictionary[Sender, tuple[int, float]]()  # with its process id and `retry_s`
+        self._hooks = ExitHooks(self._finish)
+        codecs.lookup("idna")  # sockets import it on first use, which fails while the interpreter exits
+        atexit.register(self._exit)
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(after_in_child=self._hooks.release_sigterm)
+
+    def add(self, sender: Sender, retry_s: float, *, exit_hooks: bool) -> None:
+        self._senders[sender] = os.getpid(), retry_s
+        if exit_hooks:
+            self._hooks.install()
+        else:
+            self._add_finalizer()
+
+    def _add_finalizer(self) -> None:
+        """Children of multiprocessing end with os._exit, and drop the finalizers that were added before their start."""
+        if multiprocessing.parent_process():
+            multiprocessing.util.Finalize(None, self._finish, exitpriority=0)
+        else:
+            multiprocessing.util.register_after_fork(self, _Process._add_finalizer)
+
+    def _finish(self) -> None:
+        began_s = time.monotonic()
+        for sender, (pid, retry_s) in list(self._senders.items()):
+            if pid == os.getpid():
+                sender.finish(began_s + retry_s - time.monotonic())
+
+    def _exit(self) -> None:
+        self.is_exiting = True  # other exit functions may still log
+        self._finish()
+
+
+def _may_wait() -> bool:
+    """False if the sending thread cannot proceed until the caller does.
+
+    `dictConfig` flushes and closes handlers while it holds the lock of the logging module, which urllib3 needs, too.
+    """
+    holds_lock = getattr(getattr(logging, "_lock", None), "_is_owned", bool)()
+    return not (holds_lock or is_sending() or sys.is_finalizing())
+
+
+def _is_foreign(_record: logging.LogRecord) -> bool:
+    """Hide urllib3's records about our requests from all handlers: a QueueHandler would pass them back to ours."""
+    return not is_sending()
+
+
+def _attached() -> list[Handler]:
+    loggers = [logging.root, *logging.root.manager.loggerDict.copy().values()]
+    return [
+        handler for logger in loggers for handler in getattr(logger, "handlers", ()) if isinstance(handler, Handler)
+    ]
+
+
+def _report_removal() -> None:
+    logging.getLogger("threefold")  # takes the lock of the logging module, so the configuration is complete
+    if not _attached():
+        report("a new logging configuration removed the handler: add threefold.Handler to it, or attach it afterwards")
+
+
+_process = _Process()

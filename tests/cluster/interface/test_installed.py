@@ -10,10 +10,12 @@ import zipfile
 from pathlib import Path
 
 import pytest
+import urllib3
 
 from common import VERSION
 from scripts.launcher.ports import free_addresses
 from scripts.launcher.processes import ROOT
+from tests.support.collector import collecting
 
 LONGEST_S = 120
 NEEDED = {  # beside modules
@@ -29,7 +31,11 @@ NEEDED = {  # beside modules
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory):
     """The wheel of this checkout; the build backend is in this environment, so nothing is downloaded."""
-    folder = tmp_path_factory.mktemp("wheel")
+    return build(ROOT, tmp_path_factory.mktemp("wheel"), "--wheel")
+
+
+def build(source, folder, *options):
+    """Build a wheel; without options, from a source distribution."""
     uv = Path(sysconfig.get_path("scripts")) / "uv"
     run(
         [
@@ -40,10 +46,10 @@ def wheel(tmp_path_factory):
             "--no-build-isolation",
             "--python",
             sys.executable,
-            "--wheel",
+            *options,
             "--out-dir",
             str(folder),
-            str(ROOT),
+            str(source),
         ],
         folder,
         {},
@@ -163,7 +169,7 @@ def test_the_packaged_configuration_is_the_default(threefold, tmp_path):
 
 @pytest.mark.usefixtures("running")
 def test_a_cluster_runs_without_a_checkout(threefold, environ, tmp_path):
-    """Messages are sent, read, exported and imported; the data lies in the state folder."""
+    """Messages are sent, read, exported and imported; another program's config.toml does not stop a read."""
     run([threefold, "send", "one", "two"], tmp_path, environ)
     exported = run([threefold, "export"], tmp_path, environ)
     run([threefold, "import"], tmp_path, environ, stdin=exported)
@@ -171,4 +177,38 @@ def test_a_cluster_runs_without_a_checkout(threefold, environ, tmp_path):
 
     assert ["one", "two"] == [json.loads(line)["msg"] for line in shown.splitlines()]
     assert ["one", "two"] == [json.loads(line)["msg"] for line in exported.splitlines()]
+    for foreign in (b'title = "blog"\n[storage]\npath = 1\n', b"\xff not TOML"):
+        (tmp_path / "config.toml").write_bytes(foreign)
+        try:
+            assert shown == run([threefold, "-o", "ndjson", "read"], tmp_path, environ | {"FACADE_URL": ""})
+        finally:
+            (tmp_path / "config.toml").unlink()
     assert 3 == len(list((tmp_path / "state" / "threefold" / "data").glob("journal-*.sqlite")))
+
+
+WITHOUT_UNIX = """
+import os, sys
+sys.modules.update(dict.fromkeys(["fcntl", "pwd", "grp", "resource", "termios", "common", "scripts"]))
+del os.fork, os.register_at_fork
+import logging, threefold
+logging.getLogger().addHandler(threefold.Handler(sys.argv[1]))
+logging.warning("installed")
+"""
+
+
+def test_the_client_is_a_distribution_of_its_own(tmp_path):
+    """It has one typed package, and needs only urllib3: nothing of the server, and nothing of Unix."""
+    site, info = tmp_path / "site", f"threefold_client-{VERSION}.dist-info"
+    with zipfile.ZipFile(build(ROOT / "scripts" / "client", tmp_path)) as archive:
+        archive.extractall(site)
+    required = [
+        line for line in (site / info / "METADATA").read_text().splitlines() if line.startswith("Requires-Dist")
+    ]
+
+    assert {"threefold", info} == {path.name for path in site.iterdir()}
+    assert [True] == ["urllib3" in line for line in required]
+    assert [True, False] == [(site / "threefold" / name).exists() for name in ("py.typed", "api.py")]
+    (site / "urllib3").symlink_to(Path(urllib3.__file__).parent)
+    with collecting() as facade:
+        run([sys.executable, "-S", "-c", WITHOUT_UNIX, facade.url], site, {})
+    assert ["installed"] == facade.texts()

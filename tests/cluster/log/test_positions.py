@@ -1,6 +1,7 @@
 """Tests of reading by position on a real cluster: over HTTP, from Python, and on the command line."""
 
 import json
+import signal
 import subprocess
 import sys
 import time
@@ -14,7 +15,7 @@ import urllib3
 from scripts.client import Client, RefusedError
 from scripts.launcher.processes import ROOT, end
 from tests.support.clusters import fill, restore
-from tests.support.commands import objects, run, url
+from tests.support.commands import command, objects, run, url
 from tests.support.waiting import eventually
 
 
@@ -46,6 +47,7 @@ def test_a_position_has_what_came_since_whatever_its_time(module_cluster, client
     with streamed(module_cluster, f"since={begin}", Accept="application/x-ndjson") as response:
         lines = objects(response.read())
 
+    assert {*texts(lines)} == {message.text for message in client.read(position=begin)}
     assert (2, True) == (len(page["messages"]), page["more"])
     assert {"first", "dated back", *many} == {*texts(lines)}
     assert lines[-1]["msg"] in texts(client.page_since(lines[-2]["position"], {"limit": "1000"})["messages"])
@@ -123,3 +125,28 @@ def test_a_file_keeps_the_position_between_commands(module_cluster, client, tmp_
     assert "--from 1h" in run(module_cluster, "read", "--since", "1h").stderr
     assert "echo now" in run(module_cluster, "read", "--since", "now").stderr
     assert 2 == run(module_cluster, *read, "--order", "desc").returncode
+
+
+def test_followers_get_back_dated_records_after_a_restart_of_the_facade(module_cluster, client, tmp_path):
+    """`tail -f` and `follow` need no position from their users for that."""
+    word, printed = tmp_path.name, tmp_path / "printed"
+    first = client.send(f"{word} first")
+    followers = [client.follow(contains=word), client.follow(after=first, contains=word)]
+    expected = [f"{word} {number}" for number in range(200)]
+    arguments = command(module_cluster, "-o", "ndjson", "tail", "-f", "--contains", word)
+    with printed.open("w") as file, subprocess.Popen(arguments, cwd=ROOT, stdout=file) as tail:
+        try:
+            eventually(printed.read_text)
+            tail.send_signal(signal.SIGSTOP)  # so that it reconnects only after the records are stored
+            end([module_cluster.process(module_cluster.parts[-1])], psutil.Process.terminate)
+            restore(module_cluster)
+            lines = [json.dumps({"_msg": text, "_time": time.time() - 120}).encode() + b"\n" for text in expected]
+            list(client.store(lines, are_records=True))
+            tail.send_signal(signal.SIGCONT)
+            eventually(lambda: printed.read_text().count("\n") > len(expected))
+        finally:
+            tail.kill()
+
+    shown = objects(printed.read_text())
+    assert (expected, shown[0].keys()) == (texts(shown[1:]), shown[1].keys())
+    assert [expected] * 2 == [[next(follower).text for _ in expected] for follower in followers]

@@ -125,6 +125,23 @@ def test_the_exit_code_of_status_says_whether_the_cluster_is_safe(serve, *, safe
     assert (code, document) == (ended.exit_code, json.loads(ended.stdout))
 
 
+def test_warnings_of_status_go_to_stderr(serve):
+    """Programs that read the table find it in the second line."""
+    ended = run("--url", serve(Facade(SAFE | {"warnings": ["the disk is full"]})), "status")
+
+    assert ("warning: the disk is full\n", False) == (ended.stderr, "disk" in ended.stdout)
+
+
+@pytest.mark.parametrize("option", ["--position-file", "--since"])
+def test_a_gap_before_a_saved_position_is_a_warning(serve, tmp_path, option):
+    """The output stays machine-readable, and the position moves on."""
+    facade = Facade({"messages": [], "next": "p1.next", "more": False, "truncated": True})
+    ended = run("--url", serve(facade), "read", option, str(tmp_path / "position"), "-o", "json")
+
+    assert (0, "[]\n", "p1.next\n") == (ended.exit_code, ended.stdout, (tmp_path / "position").read_text())
+    assert ended.stderr.startswith("warning: retention")
+
+
 # The other programs
 
 

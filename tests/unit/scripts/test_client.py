@@ -1,23 +1,26 @@
 """Tests of scripts.client, on a small HTTP server in the place of a facade."""
 
+import itertools
 import json
-import socket
+import os
+import pickle
 import ssl
 import subprocess
-import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing
 from pathlib import PurePath
 from urllib.parse import parse_qsl
 
 import pytest
 
-from common.hostport import split
 from scripts.api import Api, ApiError
-from scripts.client import Client, RefusedError, Sent, UnavailableError
+from scripts.client import Client, RefusedError, Sent, TruncatedWarning, UnavailableError
+from scripts.client import api as earlier
 from scripts.client.connection import checked_url
 from scripts.launcher.ports import free_addresses
+from tests.support.collector import collecting
 from tests.support.servers import respond
+from tests.support.waiting import ManualClock
 
 NOBODY = "http://127.0.0.1:9"
 NOWHERE = "00000000-0000-0000-0000-000000000000"
@@ -28,7 +31,7 @@ class Facade:
     """A WSGI application that answers each request with the next reply.
 
     Args:
-        replies: the status line and the body of each reply; the last one is repeated.
+        replies: the status line, the body and further headers of each reply; the last one is repeated.
 
     Attributes:
         seen: the environment of each request.
@@ -42,11 +45,11 @@ class Facade:
 
     def __call__(self, environ, start_response):
         """Answer a request."""
-        status, text = self._replies[min(len(self.seen), len(self._replies) - 1)]
+        status, text, *headers = self._replies[min(len(self.seen), len(self._replies) - 1)]
         self.seen.append(environ)
         self.bodies.append(environ["wsgi.input"].read().decode())
         kind = "text/event-stream" if text.startswith("id:") else "application/json"
-        return respond(start_response, status, text.encode(), ("Content-Type", kind))
+        return respond(start_response, status, text.encode(), ("Content-Type", kind), *headers)
 
 
 def storing(*failures):
@@ -164,9 +167,8 @@ def test_what_may_not_be_repeated_is_sent_once(serve):
 
 def test_two_threads_fail_over_to_the_same_facade(serve):
     """Each tries every facade, whatever the other one has found out meanwhile."""
-    with Client([NOBODY, serve(storing())], retry_s=0.0) as client, ThreadPoolExecutor(8) as threads:
-        for _ in range(5):
-            client._connection._current = 0
+    for _ in range(5):
+        with Client([NOBODY, serve(storing())], retry_s=0.0) as client, ThreadPoolExecutor(8) as threads:
             assert [[Sent(STORED["id"])]] * 8 == list(threads.map(lambda _: client.send_many(["text"]), range(8)))
 
 
@@ -186,68 +188,163 @@ def test_the_next_pages_of_a_query_have_the_times_of_the_first_one(serve):
     assert ["1h", "2026-11-24T07:00:00Z"] == [one["from"] for one in asked]
 
 
-def test_a_follower_goes_on_where_its_connection_ended(serve):
-    """What the facade repeats after that is left out."""
-    first, second, third = ({"id": f"{number}" * 36, "time": STORED["time"], "msg": number} for number in "123")
-    streams = [
-        "".join(f"id: {one['id']}\ndata: {json.dumps(one)}\n\n" for one in sent)
-        for sent in ([second], [first, second, third])
-    ]
-    facade = Facade(*(("200 OK", stream) for stream in streams))
+def page(*numbers, following=None):
+    """The reply with a page of messages, whose ids and texts are these."""
+    messages = [{**STORED, "id": number, "msg": number} for number in numbers]
+    return "200 OK", json.dumps({"messages": messages, "next": following, "more": False})
+
+
+def event(number, **more):
+    """The event of such a message."""
+    return f"id: p1.{number}\ndata: {json.dumps({**STORED, 'id': number, 'msg': number, **more})}\n\n"
+
+
+def test_a_follower_resumes_after_its_last_complete_event(serve):
+    """Its first position is that of the call. A gap is a warning, and marks the next message."""
+    second = "id: p1.1\n\nevent: truncated\n\n" + event("2", truncated=True)
+    facade = Facade(page(following="p1.0"), ("200 OK", event("1") + event("2")[:-5]), ("200 OK", second))
+    with Client(serve(facade), pause_s=0.0) as client:
+        followed = client.follow()
+        assert 1 == len(facade.seen)
+        with pytest.warns(TruncatedWarning, match="retention"):
+            messages = [next(followed), next(followed)]
+
+    assert [("p1.1", False), ("p1.2", True)] == [(message.position, message.truncated) for message in messages]
+    assert ["since=now", "since=p1.0", "since=p1.1"] == [request["QUERY_STRING"] for request in facade.seen]
+
+
+def test_after_only_chooses_the_start(serve):
+    """A message that arrives while the history is read comes once, and later ones may have lower ids."""
+    history = page("7"), page("5", "6", "7", "8"), page("6", "8", following="p1.8")
+    facade = Facade(page(following="p1.0"), *history, ("200 OK", event("6") + event("8") + event("1")))
     with Client(serve(facade)) as client:
-        followed = client.follow(after=first["id"])
-        assert ["2", "3"] == [next(followed).text for _ in range(2)]
-    assert second["id"] == facade.seen[1]["HTTP_LAST_EVENT_ID"]
+        assert "57681" == "".join(message.text for message in itertools.islice(client.follow(after="4"), 5))
+        with pytest.raises(ValueError, match="either position"):
+            client.follow(after="4", position="now")
 
 
-@contextmanager
-def forwarding(address, behind, context=None):
-    """Forward one connection at an address to another one; with a context, it speaks TLS."""
-    listening = socket.create_server(split(address))
+def test_read_takes_fields_as_send_does(serve):
+    """So any name can be searched for. A `position` that is none is still a field."""
+    facade = Facade(page())
+    with Client(serve(facade)) as client:
+        list(client.read(fields={"limit": 5, "a.b": True, "path": PurePath("/srv")}, position="left"))
+        with pytest.raises(ValueError, match="leave out since"):
+            client.read(position="", since="1h")
 
-    def forward():
-        connection, _ = listening.accept()
-        with (
-            context.wrap_socket(connection, server_side=True) if context else connection as client,
-            socket.create_connection(split(behind)) as server,
-        ):
-            for source, target in ((client, server), (server, client)):
-                source.settimeout(0.3)  # a request, or its answer, is complete when nothing follows
-                with suppress(TimeoutError):
-                    while part := source.recv(65_536):
-                        target.sendall(part)
+    fields = {"field.limit": "5", "field.a.b": "true", "field.path": "/srv", "field.position": "left"}
+    assert fields | {"limit": "1000"} == dict(parse_qsl(facade.seen[0]["QUERY_STRING"]))
 
-    thread = threading.Thread(target=forward)
-    thread.start()
-    try:
-        yield
-    finally:
-        thread.join(10.0)
-        listening.close()
+
+def test_errors_and_clients_pass_between_processes(serve):
+    """A pool hangs if it cannot unpickle the error of a worker."""
+    for error in (RefusedError(400, "no"), UnavailableError("later", may_be_stored=True, results=[STORED])):
+        copy = pickle.loads(pickle.dumps(error))  # noqa: S301
+        assert (type(error), str(error), vars(error)) == (type(copy), str(copy), vars(copy))
+    with Client(serve(storing())) as client:
+        sent = client.send_many(["a"])
+        with pickle.loads(pickle.dumps(client)) as copy:  # noqa: S301
+            assert sent == copy.send_many(["a"])
+
+
+@pytest.mark.parametrize(
+    ("retry_after", "last_s", "ends_s"),
+    [("soon", 10, 10), ("0", 10, 10), ("4", 8, 10), ("60", 0, 0), ("Fri, 01 Jan 2100 00:00:00 GMT", 0, 0)],
+)
+def test_retries_use_all_their_time_and_obey_the_server(serve, retry_after, last_s, ends_s):
+    """A server that asks for a longer pause than `retry_s` is not waited for."""
+    clock, attempts_s = ManualClock(), []
+
+    def facade(_environ, start_response):
+        attempts_s.append(clock.now_s)
+        return respond(start_response, "429 Slow", b"{}", ("Retry-After", retry_after))
+
+    def sleep(seconds):
+        clock.now_s += seconds
+
+    with Client(serve(facade), retry_s=10, sleep=sleep, clock=clock) as client, pytest.raises(UnavailableError):
+        client.send("a")
+    assert pytest.approx((last_s, ends_s)) == (attempts_s[-1], clock.now_s)
+
+
+def test_a_password_in_the_url_is_sent_and_never_shown(serve):
+    """Not in the error about an invalid URL either."""
+    facade = Facade(("503 Busy", "{}"))
+    with (
+        Client(f"http://me:sesame,%40@{serve(facade)}", retry_s=0) as client,
+        pytest.raises(UnavailableError) as caught,
+    ):
+        client.send("a")
+    assert "Basic bWU6c2VzYW1lLEA=" == facade.seen[0]["HTTP_AUTHORIZATION"]
+    assert "sesame" not in f"{caught.value!r} {client!r}"
+    for url in ("ftp://me:sesame@a", "http://me:sesame/#@a", "me:sesame@a:0", "http://a?token=sesame"):
+        with pytest.raises(ValueError, match=r"^(?!.*sesame)"):
+            Client(url)
+
+
+def test_a_redirect_names_its_target(serve):
+    """It is not followed, because the token would go along."""
+    facade = Facade(("308 Moved", "", ("Location", "/new/v1/messages")))
+    with Client(serve(facade)) as client, pytest.raises(RefusedError, match="redirects to /new/"):
+        client.send("a")
+
+
+@pytest.fixture
+def setenv(monkeypatch):
+    """Sets variables in an environment without proxies."""
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+    return monkeypatch.setenv
+
+
+def test_requests_go_through_the_proxy_of_the_environment(serve, setenv):
+    """With its credentials."""
+    proxy, (target,) = storing(), free_addresses(1)
+    setenv("HTTP_PROXY", f"http://me:sesame@{serve(proxy)}")
+    with Client(target, retry_s=0) as client:
+        client.send_many(["a"])
+
+    assert (target, "Basic bWU6c2VzYW1l") == (proxy.seen[0]["HTTP_HOST"], proxy.seen[0]["HTTP_PROXY_AUTHORIZATION"])
+
+
+def test_some_hosts_have_no_proxy(setenv):
+    """Those in NO_PROXY, and loopback, which a remote proxy cannot reach."""
+    setenv("HTTP_PROXY", "proxy.invalid:3128")
+    setenv("HTTPS_PROXY", "socks5://proxy.invalid")
+    setenv("NO_PROXY", ".inner.invalid, 192.0.2.0/24")
+    urls = ["logs.invalid", "a.inner.invalid", "192.0.2.7:5000", "localhost:5000", "https://[::1]"]
+
+    assert ["logs.invalid"] == [url for url in urls if "proxy" in repr(Client(url))]
+    with pytest.raises(ValueError, match="NO_PROXY"):
+        Client("https://logs.invalid")
 
 
 @pytest.mark.needs("openssl")
-def test_https_checks_the_certificate(serve, tmp_path):
-    """A certificate of an authority in `--ca-file` is accepted; without it, the connection is refused."""
+def test_https_checks_the_certificate(tmp_path):
+    """One that `ca_file` vouches for is accepted. Another fails without a retry, and nothing was sent."""
     certificate, key = tmp_path / "certificate.pem", tmp_path / "key.pem"
     subject = ("-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1")
     files = ("-keyout", str(key), "-out", str(certificate))
-    command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", *subject, *files]
-    subprocess.run(command, check=True, capture_output=True, timeout=60)
+    command = ["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-days", "2", *subject, *files]
+    subprocess.run(command, check=True, capture_output=True)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
-    (address,) = free_addresses(1)
-    behind = serve(storing())
-    with forwarding(address, behind, context), Client(f"https://{address}", ca_file=str(certificate)) as client:
-        assert [Sent(STORED["id"])] == client.send_many(["text"])
+    with collecting(context) as facade:
+        with closing(Api(urls=facade.url, ca_file=certificate)) as api:
+            api.send(lines=[b"trusted"])
+        with Client(facade.url, sleep=pytest.fail) as client, pytest.raises(UnavailableError, match="verify") as caught:
+            client.send("untrusted")
+
+    assert ([{"msg": "trusted"}], False) == (facade.records, caught.value.may_be_stored)
     with pytest.raises(ValueError, match="has no certificates"):
-        Client(f"https://{address}", ca_file=str(tmp_path / "missing.pem"))
+        Client(facade.url, ca_file=tmp_path / "missing.pem")
 
 
 def test_programs_of_an_earlier_release_work(serve):
     """They import `scripts.api`, and get dictionaries."""
     address = serve(storing())
-    with closing(Api(f"http://{address}")) as api:
-        assert [STORED] == api.send(["from a program"])
+    with closing(Api(url=f"http://{address}")) as api:
+        assert [STORED] == api.send(["from a program"]) == api.send(texts=["a"]) == api.send(lines=[b"a"])
+    assert {"from": "1h", "field.a": "b"} == earlier.query(["a=b"], since="1h", until=None)
+    assert [1_000, 1] == [len(batch) for batch in earlier.batched([b"a"] * 1_001)]
     with pytest.raises(ApiError, match="refused"):
         Api(NOBODY).cluster()

@@ -1,0 +1,61 @@
+"""The errors and warnings of the client."""
+
+from collections.abc import Sequence
+from typing import Any
+
+
+class Error(Exception):
+    """The base class of the client's errors. All of them can be pickled, so they pass between processes.
+
+    Attributes:
+        may_be_stored: a message was sent, and its outcome is unknown. Sending it again may store it twice, unless it
+            has the same `key`.
+    """
+
+    def __init__(self, reason: str, *, may_be_stored: bool = False) -> None:
+        super().__init__(reason)
+        self.may_be_stored = may_be_stored
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _unpickle, (type(self), self.args), vars(self)
+
+
+class RefusedError(Error):
+    """Raised when a facade refuses a request, so that a retry cannot help; `status` is the HTTP status."""
+
+    def __init__(self, status: int, reason: str) -> None:
+        super().__init__(f"{status}: {reason}")
+        self.status = status
+
+
+class UnavailableError(Error):
+    """Raised when no facade has answered successfully within the time for retries.
+
+    Attributes:
+        results: the result of each message of the last batch, if a facade returned them.
+        retry_after_s: seconds that the server asked to wait (`Retry-After`); 0 if it did not.
+    """
+
+    def __init__(
+        self,
+        reason: str,
+        *,
+        may_be_stored: bool = False,
+        results: Sequence[dict[str, Any]] = (),
+        retry_after_s: float = 0.0,
+    ) -> None:
+        super().__init__(reason, may_be_stored=may_be_stored)
+        self.results = results
+        self.retry_after_s = retry_after_s
+
+
+class BrokenStreamError(UnavailableError):
+    """Raised when a connection breaks in the middle of a streamed response."""
+
+
+class TruncatedWarning(UserWarning):
+    """Issued when retention has removed messages that a reader had not read yet."""
+
+
+def _unpickle(kind: type[Error], args: tuple[object, ...]) -> Error:
+    return kind.__new__(kind, *args)  # without __init__, whose parameters differ from `args`

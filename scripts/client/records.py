@@ -1,0 +1,82 @@
+"""Converts log records to lines of JSON. Invalid values are converted or truncated; the record is kept."""
+
+import itertools
+import json
+import logging
+import uuid
+from collections.abc import Mapping
+from typing import Any
+
+MSG, TIME, KEY = "_msg", "_time", "_key"  # the members of a line that are not fields
+LONGEST = 100_000  # characters of a text that are sent: a facade keeps 65,536 bytes, and marks the text as cut
+FIELDS = 1_000  # limit on the fields that are sent: a facade keeps 32, and counts the others
+NAME_CHARACTERS = 128  # a facade keeps no more of a name
+VALUE_COST = 20  # characters that each value counts for beside its text, so that LONGEST also limits their number
+DEPTH = 16  # limit on nested containers
+INTEGER_BITS = 14_000  # Python refuses to write over 4,300 decimal digits
+_STANDARD = frozenset(vars(logging.LogRecord("", 0, "", 0, "", (), None))) | {"message", "asctime"}
+
+
+def line_of(record: logging.LogRecord, text: str, fields: Mapping[str, object]) -> bytes:
+    """A record with its formatted text and a new idempotency key. Its `extra` overrides `fields`."""
+    own = {
+        MSG: text[:LONGEST] if text.strip("\r\n") else "-",  # a facade skips empty lines
+        TIME: record.created,
+        KEY: uuid.uuid4().hex,
+        "level": text_of(record.levelname).lower(),
+        "logger": record.name,
+    }
+    extra = {
+        f"extra.{name}" if name in own else name: value
+        for name, value in vars(record).copy().items()
+        if name not in _STANDARD and value is not None
+    }
+    members = itertools.islice({**own, **fields, **extra}.items(), FIELDS)
+    line, room = {}, 4 * LONGEST  # a line stays far below the limit on a request
+    for name, value in members:
+        converter = _Converter(share := max(min(room, LONGEST), NAME_CHARACTERS))
+        line[text_of(name)[:NAME_CHARACTERS]] = converter.convert(value, ())
+        room -= share - converter.room
+    return json.dumps(line).encode() + b"\n"
+
+
+def text_of(value: object) -> str:
+    """Any value as text, even if its `__str__` fails."""
+    try:
+        return value.decode("utf-8", "replace") if isinstance(value, bytes | bytearray) else str(value)
+    except Exception:
+        return f"<unprintable {type(value).__name__}>"
+
+
+class _Converter:
+    """Makes one value fit for JSON, within about `room` characters."""
+
+    def __init__(self, room: int) -> None:
+        self.room = room
+
+    def convert(self, value: object, parents: tuple[int, ...]) -> object:
+        """The value with JSON types only; `parents` are the ids of the containers that it is in."""
+        self.room -= VALUE_COST
+        kind = type(value)  # isinstance would evaluate lazy proxies, and believe mocks
+        if issubclass(kind, int) and isinstance(value, int):
+            self.room -= value.bit_length() // 3
+            return value if value.bit_length() < INTEGER_BITS else hex(value)[:LONGEST]
+        if value is None or issubclass(kind, float):
+            return value
+        if not issubclass(kind, dict | list | tuple):
+            text = (str.__str__(value) if issubclass(kind, str) else text_of(value))[: max(self.room, VALUE_COST)]
+            self.room -= len(text)
+            return text
+        if id(value) in parents or len(parents) == DEPTH:
+            return "..."
+        try:
+            return self._container(value, (*parents, id(value)))
+        except Exception:  # such as a dictionary that another thread changes
+            return self.convert(text_of(value), parents)
+
+    def _container(self, value: Any, parents: tuple[int, ...]) -> object:
+        is_dict = isinstance(value, dict)
+        items = itertools.takewhile(lambda _: self.room > 0, value.items() if is_dict else value)
+        if is_dict:
+            return {self.convert(text_of(name), ()): self.convert(item, parents) for name, item in items}
+        return [self.convert(item, parents) for item in items]

@@ -1,0 +1,157 @@
+"""Tests of the logging handler in this process; tests/cluster/interface/test_applications.py runs whole programs."""
+
+import enum
+import functools
+import logging
+import threading
+from contextlib import closing
+from decimal import Decimal
+
+import pytest
+
+from scripts.client import Client, Handler
+from scripts.client.sender import WAITING
+from tests.support.collector import collecting
+from tests.support.waiting import eventually
+
+new_handler = functools.partial(Handler, exit_hooks=False, retry_s=600)
+
+
+@pytest.fixture
+def facade():
+    """A server that keeps what it is sent."""
+    with collecting() as server:
+        yield server
+
+
+@pytest.fixture
+def handler(facade):
+    """A handler that sends to it."""
+    with closing(new_handler(facade.url)) as made:
+        yield made
+
+
+def logger_of(handler):
+    """A logger outside of the hierarchy, with this handler alone."""
+    logger = logging.Logger("shop")  # noqa: LOG001
+    logger.addHandler(handler)
+    return logger
+
+
+@pytest.mark.parametrize("level", [logging.ERROR, "ERROR", "error"])
+def test_arguments_are_parameters_and_not_fields(facade, level):
+    """The level is a threshold, and the token is only sent as a header."""
+    options = {"url": facade.url, "token": "sesame", "level": level, "fields": {"url": "/"}, "service": "a"}
+    with closing(new_handler(**options)) as handler:
+        logger_of(handler).warning("ignored")
+        logger_of(handler).error("stored")
+
+    ((headers, (record,)),) = facade.requests
+    assert "Bearer sesame" == headers["Authorization"]
+    fields = {name: value for name, value in record.items() if not name.startswith("_")}
+    assert {"level": "error", "logger": "shop", "url": "/", "service": "a"} == fields
+
+
+def test_wrong_arguments_fail_at_once(facade):
+    """The error shows a call that is right."""
+    for arguments in (["ftp://a"], [logging.ERROR], [Client(facade.url), "sesame"]):
+        with pytest.raises(ValueError, match="http://localhost:5000"):
+            new_handler(*arguments)
+
+
+class Broken(dict):
+    """A value that can neither be listed nor printed."""
+
+    items = __str__ = __repr__ = None
+
+
+def test_no_value_costs_a_record(facade, handler):
+    """Nor does it change the text, the time or the key."""
+    cycle = []
+    cycle.append(cycle)
+    odd = {
+        "cycle": (cycle, ["..."]),
+        "keys": ({(1, 2): b"\xff"}, {"(1, 2)": "\ufffd"}),
+        "broken": (Broken(), "<unprintable Broken>"),
+        "huge": (10**5_000, hex(10**5_000)),
+        "price": (Decimal("1.50"), "1.50"),
+        "colour": (enum.Enum("Colour", {"RED": "red"}, type=str).RED, "red"),
+    }
+    extra = {name: value for name, (value, _) in odd.items()} | {7: True, "_msg": "a", "_key": "k", "_time": 1}
+    extra["tree"] = functools.reduce(lambda inner, _: [inner] * 10, range(2_000), [])
+    logger_of(handler).info("odd", extra=extra | {f"long {number}": "x" * 200_000 for number in range(100)})
+    handler.flush()
+
+    (record,) = facade.records
+    assert {name: stored for name, (_, stored) in odd.items()} == {name: record[name] for name in odd}
+    assert ("odd", "a", "k", True) == (record["_msg"], record["extra._msg"], record["extra._key"], record["7"])
+    assert int(facade.requests[0][0]["Content-Length"]) < 500_000
+
+
+def test_a_record_that_cannot_be_formatted_is_stored(facade, handler):
+    """With its arguments, its exception and the reason."""
+    logger = logger_of(handler)
+    logger.error("%d items", "many", exc_info=KeyError("cart"))
+    logger.error(Broken())
+    logger.error("\n")
+    handler.flush()
+
+    assert ["%d items ('many',)\nKeyError: 'cart'", "<unprintable Broken>", "-"] == facade.texts()
+    assert "number is required" in facade.records[0]["threefold.format_error"]
+
+
+def test_a_refusal_is_one_line_at_once(facade, handler, capsys):
+    """The loss is counted, and stored as a message when the facade accepts records again."""
+    facade.status = lambda _records: 401
+    for _ in range(3):
+        logger_of(handler).info("refused")
+        handler.flush()
+    assert (1, 3) == (capsys.readouterr().err.count("401: the reason\n"), handler.lost)
+
+    facade.status = lambda _records: 200
+    logger_of(handler).info("accepted")
+    handler.close()
+    assert ["accepted", "3 log records before this one were lost"] == facade.texts()
+    assert "3 log records were not stored" in capsys.readouterr().err
+
+
+def test_an_outage_is_reported_and_outlasted(facade, handler, capsys):
+    """Retries have the same key. Only records beyond the limit of the queue are dropped."""
+    facade.status, logger = lambda _records: 503, logger_of(handler)
+    logger.info("first")
+    assert facade.url in eventually(lambda: capsys.readouterr().err)
+    for _ in range(WAITING + 4):
+        logger.info("more")
+    assert (5, 1) == (handler.lost, capsys.readouterr().err.count("queue is full"))
+    facade.status = lambda _records: 200
+    handler.flush()
+
+    assert facade.requests[0][1] == facade.requests[1][1]
+    assert WAITING - 1 == facade.texts().count("more")
+
+
+def test_close_gives_up_on_a_facade_that_hangs(facade, capsys):
+    """It reports the loss, and the handler works afterwards."""
+    resumed, handler = threading.Event(), new_handler(facade.url, retry_s=0)
+    facade.status = lambda records: resumed.wait() and (503 if records[0]["_msg"] == "lost" else 200)
+    logger_of(handler).info("lost")
+    eventually(lambda: facade.requests)
+    handler.close()
+    resumed.set()
+    logger_of(handler).info("stored")
+    handler.flush(600)
+
+    assert "1 log records were not stored" in capsys.readouterr().err
+    assert ("stored", 1) == (facade.texts()[0], handler.lost)
+
+
+def test_a_batch_that_is_too_large_for_a_proxy_is_split(facade, handler):
+    """The order stays."""
+    logged, texts = threading.Event(), [str(number) for number in range(20)]
+    facade.status = lambda records: logged.wait() and (413 if len(records) > 3 else 200)
+    for text in texts:
+        logger_of(handler).info(text)
+    logged.set()
+    handler.flush()
+
+    assert texts == facade.texts()
