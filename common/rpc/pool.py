@@ -14,7 +14,9 @@ from common.protocol.messages import Count, Read, ReadSince
 from common.rpc.channel import BROKEN, CONNECT_WAIT_S, Channel, Dialer
 
 LANE_SOCKETS = 16  # sockets that each of the three lanes may occupy; a socket takes four descriptors
-IDLE_S = 2.0  # a spare socket is closed after once or twice this time without use, because its heartbeats cost CPU
+SHRINK_S = 1.7  # interval at which spare sockets are closed, out of step with status calls
+SPARE_S = 0.5  # a socket is spare after this time without use; its heartbeats would only cost CPU
+SECOND_SOCKET_S = 0.01  # wait before a second socket is opened: one is enough for the status calls of an idle facade
 GROW_PAUSE_S = 0.1  # no socket is added for this time after one has failed: the server may be at its limit
 
 
@@ -113,7 +115,7 @@ class RequestPool:
 
     # Requests
 
-    def _dispatch(self) -> None:
+    def _dispatch(self, *, has_waited: bool = False) -> None:
         """Send queued requests on idle sockets, and open sockets for the rest. They take whichever is ready first."""
         missing = 0
         for lane, queue in enumerate(self._queues):
@@ -122,7 +124,10 @@ class RequestPool:
             if queue:
                 missing += min(len(queue), self._room[lane])
         if missing and self._connected and not self._grow_pause:
-            self._grow(len(self._busy) + missing)
+            if has_waited or len(self._channels) > 1:
+                self._grow(len(self._busy) + missing)
+            else:
+                self._pause_growth(SECOND_SOCKET_S)
 
     def _transmit(self, call: _PooledCall) -> None:
         if call.reply.cancelled():
@@ -196,7 +201,7 @@ class RequestPool:
             self._idle.pop(channel, None)
             if self._connected:
                 self._discard(channel)
-                self._pause_growth()
+                self._pause_growth(GROW_PAUSE_S)
             else:  # the server is down
                 for other in set(self._channels) - {channel}:
                     self._discard(other)
@@ -208,21 +213,21 @@ class RequestPool:
             while len(self._channels) < size:
                 self._open()
         except UnreachableError:  # out of descriptors: the requests share the existing sockets
-            self._pause_growth()
-        self._shrinking = self._shrinking or self._loop.call_later(IDLE_S, self._shrink)
+            self._pause_growth(GROW_PAUSE_S)
+        self._shrinking = self._shrinking or self._loop.call_later(SHRINK_S, self._shrink)
 
-    def _pause_growth(self) -> None:
+    def _pause_growth(self, seconds: float) -> None:
         def resume() -> None:
             self._grow_pause = None
-            self._dispatch()
+            self._dispatch(has_waited=True)
 
-        self._grow_pause = self._grow_pause or self._loop.call_later(GROW_PAUSE_S, resume)
+        self._grow_pause = self._grow_pause or self._loop.call_later(seconds, resume)
 
     def _shrink(self) -> None:
         for channel, used_s in list(self._idle.items())[:-1]:
-            if time.monotonic() - used_s >= IDLE_S:
+            if time.monotonic() - used_s >= SPARE_S:
                 self._discard(channel)
-        self._shrinking = self._loop.call_later(IDLE_S, self._shrink) if len(self._channels) > 1 else None
+        self._shrinking = self._loop.call_later(SHRINK_S, self._shrink) if len(self._channels) > 1 else None
 
     def _discard(self, channel: Channel) -> None:
         self._channels.remove(channel)

@@ -34,6 +34,7 @@ RECEIVE_FRAMES = 64  # requests received in a row, before other tasks of the eve
 RECEIVE_S = 0.005  # time limit for these requests: 64 of the largest take 0.3 s to decode
 LAST_REPLIES_S = 0.1  # pause before a server closes: libzmq drops replies that arrive together with a disconnect
 LINGER_MS = 500  # time to send the replies that are queued in the socket when a server closes
+REAP_MS = 5_000  # between heartbeats to a client; they only free dead connections, failover relies on those of clients
 CHECK_INTERVAL_S = 1.0  # interval of checks for refused connections, in addition to those when an event arrives
 REFUSED_LOG_S = 10.0  # interval between two log lines about refused connections
 
@@ -129,6 +130,7 @@ class Server:
         self._admission = sockets.admission(self._context, keyring) if keyring else None
         self._socket = limited(self._context.socket(zmq.ROUTER), messages.REQUEST_BYTES, queued=peer_in_flight)
         self._socket.setsockopt(zmq.LINGER, LINGER_MS)
+        self._socket.setsockopt(zmq.HEARTBEAT_IVL, REAP_MS)
         if keyring:
             sockets.encrypt_server(self._socket, keyring)
         self._monitor = self._socket.get_monitor_socket(zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED | HANDSHAKE_FAILED)
