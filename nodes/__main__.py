@@ -15,7 +15,7 @@ import uvloop
 
 from common import config, hostport, ids, keyring, process
 from common.config import config_option
-from common.errors import FailedError, FatalError, StoreError
+from common.errors import FailedError, FatalError
 from common.protocol.codec import OTHER_VERSION
 from common.protocol.messages import Ping, State
 from common.registry_client import Registration
@@ -41,8 +41,6 @@ log = structlog.get_logger()
 
 LEAVE_S = 3.0  # limit for leaving the in-sync set; accepted records are confirmed within a fraction of it
 PEER_S = 2.0  # for a peer that is asked for its version to connect, and as long to answer
-CHECK_PAUSE_S = 60.0  # after a check that failed, although the journal is not damaged
-CHECK_SHARE = 0.1  # of the time in which the journal is checked after the start: 16 s for 1,000,000 messages
 
 _port = click.option("--port", type=click.IntRange(1, 65_535), required=True, help="Port to listen on.")
 _host = click.option("--host", default="127.0.0.1", show_default=True, help="Address to listen on.")
@@ -153,7 +151,6 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
             options.address,
             on_commit=metrics.committed,
             retention=Retention(storage.retention_days, storage.retention_gb),
-            replicas=len(configured),
         )
         journal = await asyncio.to_thread(opening)
         stack.push_async_callback(asyncio.to_thread, journal.close)
@@ -183,7 +180,12 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
         mapping = asyncio.create_task(
             _run_map(settings, options, node, transport, metrics, journal=journal, replicator=replicator)
         )
-        works = anti_entropy.run(), retention.run(journal, transport, peers), retention.scrub(journal), _check(journal)
+        works = (
+            anti_entropy.run(),
+            retention.run(journal, replicator, transport, peers),
+            retention.scrub(journal, replicator),
+            retention.check(journal),
+        )
         background = [mapping, *broken, *process.in_background(*works)]
         try:
             await asyncio.wait({stopping, listening, mapping, *broken}, return_when=asyncio.FIRST_COMPLETED)
@@ -219,19 +221,6 @@ async def _refuse_early_conversion(path: Path, peers: Sequence[str], keys: keyri
                 f"{answer.address} runs a version that this one cannot run beside, so {path} is not converted: "
                 "stop every process, then start them all with this version"
             )
-
-
-async def _check(journal: SqliteJournal) -> None:
-    """Read the messages that the start has not read; damage breaks the journal, which ends the node."""
-    while not journal.broken.is_set():
-        try:
-            await journal.check(share=CHECK_SHARE)
-        except StoreError as error:
-            log.warning("the journal could not be read", reason=str(error))
-            await asyncio.sleep(CHECK_PAUSE_S)
-        else:
-            log.info("the whole journal was read, and no message is damaged")
-            return
 
 
 async def _run_map(

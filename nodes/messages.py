@@ -24,6 +24,7 @@ from common.protocol.messages import (
     Status,
     WireMessage,
 )
+from common.protocol.versions import older_form
 from common.rpc.client import Network, expected
 
 ANSWER_S = 0.4  # timeout of one node: a facade waits for half a second, and then asks another way
@@ -59,17 +60,17 @@ class MessagesNode:
             case Inspect():
                 return report("messages-service", State.READY)
             case Describe():
-                return await self._describe()
+                return await self._describe(request)
             case Count():
                 return await self._ask_any(request, Counted)
             case _:
                 raise InvalidMessageError(f"the messages node does not answer {type(request).__name__}")
 
-    async def _describe(self) -> Description | Failure:
-        newest = await self._ask_any(Read(after="", limit=1, newest_first=True), Page)
+    async def _describe(self, request: Describe) -> Description | Failure:
+        newest = await self._ask_any(Read(after="", limit=1, newest_first=True, session=request.session), Page)
         if isinstance(newest, Failure) or not newest.entries:
             return newest if isinstance(newest, Failure) else Description(text="no messages yet")
-        counted = await self._ask_any(Count(step_ms=EVER_MS), Counted)
+        counted = await self._ask_any(Count(step_ms=EVER_MS, session=request.session), Counted)
         if isinstance(counted, Failure):
             return counted
         messages = sum(step.messages for step in counted.steps)
@@ -94,7 +95,10 @@ class MessagesNode:
         return Failure(code=Code.STARTING, reason=reason)
 
     async def _ask(self, address: str, request: Request, expect: type[ReplyType]) -> ReplyType:
-        return expected(address, await self._network.call(address, request, timeout_s=ANSWER_S), expect)
+        reply = await self._network.call(address, request, timeout_s=ANSWER_S)
+        if isinstance(reply, Failure) and (older := older_form(request, reply.reason)):
+            reply = await self._network.call(address, older, timeout_s=ANSWER_S)
+        return expected(address, reply, expect)
 
 
 def ago(seconds: int) -> str:

@@ -1,4 +1,4 @@
-"""The room of a journal: removes what is too old, too much or erased, and tells when the disk will be full."""
+"""Maintenance of a journal: retention, scrubbing, the check for damage, and the disk forecast."""
 
 import asyncio
 from collections import deque
@@ -10,34 +10,39 @@ from common import ids
 from common.errors import PeerError, StoreError
 from common.protocol.admin import HEALTH, Health
 from common.protocol.messages import Lookup, LookupResult
+from common.protocol.replication import CUTOFF_WIRE, ERASURE_WIRE, Record
 from common.rpc.client import Network
+from nodes.replication.runtime import Replicator
 from nodes.storage.sqlite import SqliteJournal
 from nodes.storage.values import HOUR_MS, Size
 
 log = structlog.get_logger()
 
 EXPIRE_S = 60.0  # pause between two removals
-SCRUB_S = 0.5  # pause between two looks for new erasures
+SCRUB_S = 0.5  # pause between two looks for removed messages
+CHECK_SHARE = 0.1  # of the time in which a check reads messages: 16 s for 1,000,000 messages
+CHECK_REST = 100  # the pause after a check, as a multiple of its duration; at least EXPIRE_S, at most a day
 # A message must be too old at each of the last LOOKS removals. A clock that is wrong for some minutes removes nothing,
 # even if all nodes share it.
 LOOKS = 10
 ANSWER_S = 1.0  # timeout for a peer that is asked for its clock
 DAY_MS = 86_400_000
 GB = 1_000_000_000
-# Messages that are not this much older than the newest one are kept whatever the size: they may still be replicating.
+# Messages that are not this much older than the newest one are kept whatever the size: followers need time to read.
 YOUNG_MS = 60_000
 FORECAST_BYTES = 100_000_000  # a smaller journal says little about the size of a message
 
 
 async def run(
     journal: SqliteJournal,
+    replicator: Replicator,
     transport: Network,
     peers: Sequence[str],
     *,
     now_ms: Callable[[], int] = ids.now_ms,
     pause_s: float = EXPIRE_S,
 ) -> None:
-    """Remove messages periodically as `journal.retention` says, until cancelled.
+    """Remove messages from all replicas periodically, as `journal.retention` says, until cancelled.
 
     Wrong removal loses the log, and late removal costs some room. So a message is old only if it is old by the clock of
     this node, and by that of each peer (host:port) that answers.
@@ -45,33 +50,69 @@ async def run(
     days, gb = journal.retention
     times: deque[int] = deque(maxlen=LOOKS)
     while days or gb:
+        await replicator.until(lambda: not replicator.core.why_not_written())
         try:
-            removed = 0
-            if days:
-                times.append(await _earliest_ms(journal, transport, peers, now_ms()))
-            if len(times) == LOOKS:
-                removed += await journal.expire(ids.last_id(max(0, min(times) - int(days * DAY_MS))))
+            times.append(await _earliest_ms(journal, transport, peers, now_ms()))
+            await journal.forget_keys(times[-1] / 1_000)
+            if gb and journal.key_bytes > gb * GB:
+                log.warning("idempotency keys alone exceed retention_gb", key_bytes=journal.key_bytes, retention_gb=gb)
+            if days and len(times) == LOOKS:
+                await expire(journal, replicator, ids.last_id(max(0, min(times) - int(days * DAY_MS))))
             if gb and (newest_ms := await _time_of(journal, newest=True)):
-                until = ids.last_id(max(0, newest_ms - YOUNG_MS))
-                removed += await journal.expire(until, above_bytes=int(gb * GB))
-            if removed:
-                log.info("expired", messages=removed)
+                await expire(journal, replicator, ids.last_id(max(0, newest_ms - YOUNG_MS)), above_bytes=int(gb * GB))
         except StoreError as error:
             log.warning("old messages could not be removed", reason=str(error))
         await asyncio.sleep(pause_s)
 
 
-async def scrub(journal: SqliteJournal, *, pause_s: float = SCRUB_S) -> None:
-    """Scrub the journal after erasures, and once for those before the start, until cancelled."""
-    scrubbed = 0
+async def expire(journal: SqliteJournal, replicator: Replicator, until: str, *, above_bytes: int = 0) -> None:
+    """Remove the oldest messages up to the id `until` from all replicas, while the journal exceeds `above_bytes`.
+
+    Raises:
+        StoreError: the decision cannot be made or replicated now.
+    """
+    last: list[Record] = []
+    while cutoffs := await journal.plan_cutoffs(until, above_bytes=above_bytes):
+        if replicator.wire < CUTOFF_WIRE:
+            raise StoreError("retention waits until every process is upgraded")
+        if cutoffs == last:
+            raise StoreError("the last cut-off has not taken effect")
+        await replicator.may_be_shown(dict(replicator.core.replica.pending))  # only confirmed records are removed
+        if reason := (await replicator.append(cutoffs)).reason:
+            raise StoreError(reason)
+        last = cutoffs
+    if last:
+        log.info("expired", until=ids.time_text(last[0].id))
+
+
+async def scrub(journal: SqliteJournal, replicator: Replicator, *, pause_s: float = SCRUB_S) -> None:
+    """Scrub the files after removals, and tell the other replicas further ids of erased messages, until cancelled."""
     while True:
         await asyncio.sleep(pause_s)
         try:
-            if (erased := len(journal.erased)) > scrubbed and await journal.scrub():
-                scrubbed = erased
+            if journal.needs_scrub:
+                await journal.scrub()
+            for message_id in sorted(journal.unannounced) if replicator.wire >= ERASURE_WIRE else ():
+                await replicator.append(await journal.plan_erasure(message_id))  # repeated until it is stored
         except StoreError as error:
             log.warning("erased messages could not be removed from the files", reason=str(error))
             await asyncio.sleep(EXPIRE_S)
+
+
+async def check(journal: SqliteJournal, *, pause_s: float = EXPIRE_S) -> None:
+    """Check the journal again and again, until cancelled or until damage breaks it, which ends the node."""
+    clock, report = asyncio.get_running_loop().time, log.info
+    while not journal.broken.is_set():
+        began_s = clock()
+        try:
+            await journal.check(share=CHECK_SHARE)
+        except StoreError as error:
+            log.warning("the journal could not be read", reason=str(error))
+            await asyncio.sleep(pause_s)
+        else:
+            report("the whole journal was read, and no message is damaged")
+            report = log.debug
+            await asyncio.sleep(min(max(CHECK_REST * (clock() - began_s), pause_s), DAY_MS / 1_000))
 
 
 async def _earliest_ms(journal: SqliteJournal, transport: Network, peers: Sequence[str], now_ms: int) -> int:

@@ -3,16 +3,16 @@
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Any
+from typing import Any, TypeVar
 
 import structlog
 from msgspec import structs
 
 from common import ids
-from common.errors import InvalidMessageError, StoreError
+from common.errors import InvalidMessageError, RefusedError, StoreError
 from common.protocol.admin import HEALTH, Inspect, Report, report
 from common.protocol.codec import Reply, Request
-from common.protocol.content import Message, VectorEntry, check_fields
+from common.protocol.content import Message, Vector, VectorEntry, check_fields
 from common.protocol.messages import (
     PAGE_MESSAGES,
     REASON_CHARACTERS,
@@ -38,7 +38,7 @@ from common.protocol.messages import (
     Tailed,
     failure,
 )
-from common.protocol.replication import ERASURE_WIRE, Digest, ListEntries, Verify
+from common.protocol.replication import CUTOFF_WIRE, ERASURE_WIRE, Digest, ListEntries, Verify
 from common.protocol.versions import for_sender
 from common.rpc.server import IN_FLIGHT
 from common.telemetry import logs
@@ -47,7 +47,7 @@ from nodes import retention
 from nodes.hazelcast.map import MessageMap
 from nodes.replication.anti_entropy import ANSWER_S, AntiEntropy
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
-from nodes.replication.core.state import Phase, Versions, covers
+from nodes.replication.core.state import Phase, covers
 from nodes.replication.runtime import Replicator
 from nodes.storage.sqlite import SqliteJournal
 
@@ -58,6 +58,8 @@ STEP_S = 0.9  # limit of one request; below the facade's attempt timeout (1 s), 
 CLIENT_REQUESTS = IN_FLIGHT * 3 // 4
 BEHIND_S = 0.05  # how long a read waits until the journal covers its session vector
 LOGGED_CHARACTERS = 200  # logged characters of each text: enough to recognise it
+
+T = TypeVar("T")
 
 
 def ahead(entries: Sequence[Message], now_ms: int, address: str) -> Failure | None:
@@ -188,6 +190,8 @@ class LoggingNode:
         try:
             async with asyncio.timeout(limit_s):
                 reply = await answer(request)
+        except RefusedError as error:
+            return failure(Code(error.code), error.reason)
         except (StoreError, TimeoutError) as error:
             self._failed += is_client
             if isinstance(error, StoreError):
@@ -211,17 +215,23 @@ class LoggingNode:
 
     async def _append(self, request: Append) -> Reply:
         began_s = time.perf_counter()
-        entries, floor = request.entries, self._journal.floor()
+        entries = request.entries
         for entry in entries:
             if entry.fields:
                 check_fields(entry.fields)
         # The node that forwards the message of a key has compared its id with its clock; two clocks may disagree.
         if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
             return refusal
-        # Retention would remove at once what is not above the floor. Each key has an append of its own.
-        keyed = {place: entry for place, entry in enumerate(entries) if entry.key and entry.id > floor}
-        appends = [self._replicator.append([entry], forwarded=request.forwarded) for entry in keyed.values()]
-        if plain := [entry for entry in entries if not entry.key and entry.id > floor]:
+        arrived_ms = (
+            min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS) if self._replicator.wire >= CUTOFF_WIRE else 0
+        )
+        # Each key has an append of its own.
+        keyed = {place: entry for place, entry in enumerate(entries) if entry.key}
+        appends = [
+            self._replicator.append([entry], forwarded=request.forwarded, arrived_ms=arrived_ms)
+            for entry in keyed.values()
+        ]
+        if plain := [entry for entry in entries if not entry.key]:
             appends.append(self._replicator.append(plain))
         finishes = [await appends[0]] if len(appends) == 1 else await asyncio.gather(*appends)
         if refusal := not_stored(finishes):
@@ -231,13 +241,14 @@ class LoggingNode:
             ended = dict(zip(keyed, finishes, strict=False))
             conflicts = [place for place, finish in ended.items() if finish.outcome is AppendOutcome.CONFLICT]
             expired = [place for place, finish in ended.items() if finish.outcome is AppendOutcome.EXPIRED]
-            expired += [place for place, entry in enumerate(entries) if entry.id <= floor]
+            if conflicts:  # the facade may read the messages that own these keys, from any node
+                await self._replicator.may_be_shown(dict(self._replicator.core.replica.pending))
             stored_as = [
                 ended[place].message_id or entry.id if place in ended else entry.id
                 for place, entry in enumerate(entries)
             ]
             reply = structs.replace(
-                reply, stored_as=tuple(stored_as), conflicts=tuple(conflicts), expired=tuple(sorted(expired))
+                reply, stored_as=tuple(stored_as), conflicts=tuple(conflicts), expired=tuple(expired)
             )
             refused = {*conflicts, *expired}
             places = [place for place in range(len(entries)) if place not in refused]
@@ -266,40 +277,55 @@ class LoggingNode:
         """Erase a message. One that is erased already gets another record, because the first may be unconfirmed."""
         if self._replicator.wire < ERASURE_WIRE:
             return failure(Code.INVALID, "not every process speaks a wire version that can erase")
-        if not await self._covers(dict(request.session)):
-            return self._behind()
-        found, _ = await self._journal.read(ids.previous(request.id), 1, before=f"{request.id}~")
-        if not found and request.id not in self._journal.erased:
-            await self._replicator.may_be_shown({})  # after a standstill this node may have been fenced
-            return self._refusal() or Erased(known=False, node=self._address)
-        finish = await self._replicator.append([Message(request.id, "")], erases=True)
+        erasures, _ = await self._consistent(request.session, lambda: self._journal.plan_erasure(request.id))
+        if not erasures:
+            return Erased(known=False, node=self._address)
+        finish = await self._replicator.append(erasures)
         return not_stored([finish]) or Erased(known=True, node=self._address, vector=vector_of([finish]))
 
     # Reads
 
-    async def _read(self, request: Read) -> Reply:
-        """A page of messages, all of them on the disks of a whole in-sync set; a Failure if it cannot be shown."""
-        core = self._replicator.core
-        if not await self._covers(dict(request.session)):
-            return self._behind()
-        began_s = time.perf_counter()
-        entries, following = await self._journal.read(
-            request.after,
-            request.limit,
-            before=request.before,
-            newest_first=request.newest_first,
-            wanted=request.search,
-        )
-        heads = dict(core.replica.pending)
+    async def _consistent(self, session: Vector, read: Callable[[], Awaitable[T]]) -> tuple[T, Vector]:
+        """Run a read of the journal for a client. Every kind of read goes through this check.
+
+        The read starts when the journal covers the session. Its result is returned when all records that it may have
+        seen are on the disks of a whole in-sync set, together with the vector to add to the session.
+
+        Raises:
+            RefusedError: this node is behind the session, or was fenced meanwhile.
+        """
+        replica, seen = self._replicator.core.replica, dict(session)
+        try:
+            async with asyncio.timeout(BEHIND_S):
+                await self._replicator.until(lambda: covers(replica.vector, seen))
+        except TimeoutError:
+            reason = f"{self._address} has less than this session has seen"
+            raise RefusedError(self._address, reason, Code.BEHIND) from None
+        result = await read()
+        heads = dict(replica.pending)
         await self._replicator.may_be_shown(heads)
-        if core.phase is Phase.JOINING:
-            return self._fenced()
+        if replica.phase is Phase.JOINING:
+            raise RefusedError(self._address, f"logging node {self._address} was fenced meanwhile", Code.STARTING)
+        return result, replica.recent_of(heads)
+
+    async def _read(self, request: Read) -> Page:
+        began_s = time.perf_counter()
+        (entries, following), vector = await self._consistent(
+            request.session,
+            lambda: self._journal.read(
+                request.after,
+                request.limit,
+                before=request.before,
+                newest_first=request.newest_first,
+                wanted=request.search,
+            ),
+        )
         return Page(
             entries=await self._from_map(request, entries),
             next=following,
             node=self._address,
             took_ms=ms_since(began_s),
-            vector=core.replica.recent_of(heads),
+            vector=vector,
         )
 
     async def _from_map(self, request: Read, page: Sequence[Message]) -> tuple[Message, ...]:
@@ -315,16 +341,11 @@ class LoggingNode:
         self.reads["disk"] += len(page) - mapped
         return tuple(page)
 
-    async def _read_since(self, request: ReadSince) -> Reply:
-        """As `_read`, but the messages that a position lacks."""
-        replica = self._replicator.core.replica
-        if not await self._covers(dict(request.session)):
-            return self._behind()
-        began_s, stored = time.perf_counter(), dict(replica.vector)
-        page = await self._journal.since(request, stored, sorted(replica.live_origins()))
-        await self._replicator.may_be_shown(stored)
-        if replica.phase is Phase.JOINING:
-            return self._fenced()
+    async def _read_since(self, request: ReadSince) -> Arrived:
+        began_s, replica = time.perf_counter(), self._replicator.core.replica
+        page, vector = await self._consistent(
+            request.session, lambda: self._journal.since(request, dict(replica.vector), sorted(replica.live_origins()))
+        )
         self.reads["disk"] += len(page.entries)
         return Arrived(
             entries=tuple(page.entries),
@@ -333,63 +354,40 @@ class LoggingNode:
             more=page.more,
             node=self._address,
             took_ms=ms_since(began_s),
-            vector=replica.recent_of(stored),
+            vector=vector,
+            truncated=page.truncated,
         )
 
     async def _count(self, request: Count) -> Counted:
-        steps, following = await self._journal.count(request)
-        return Counted(steps=tuple(steps), next=following, node=self._address)
+        (steps, following), vector = await self._consistent(request.session, lambda: self._journal.count(request))
+        return Counted(steps=tuple(steps), next=following, node=self._address, vector=vector)
 
-    async def _tail(self, request: Tail) -> Reply:
+    async def _tail(self, request: Tail) -> Tailed:
         """The messages that arrived after a number, as a long poll: wait for one at most TAIL_S."""
-        core, journal = self._replicator.core, self._journal
-        if request.journal != journal.name:
-            last = journal.last_arrival()
-            await self._replicator.may_be_shown(dict(core.replica.pending))  # a page that is read now has them all
-            return self._tailed([], last, more=False)
-        ends_s = asyncio.get_running_loop().time() + TAIL_S
-        while True:
-            last, heads = journal.last_arrival(), dict(core.replica.pending)
-            if last > request.after:
-                await self._replicator.may_be_shown(heads)
-                if core.phase is Phase.JOINING:
-                    return self._fenced()
-                entries, reached = await journal.arrivals(request.after, last)
-                return self._tailed(entries, reached, more=reached < last)
+        journal = self._journal
+
+        async def poll() -> tuple[list[Message], int, bool]:
+            if request.journal != journal.name:
+                return [], journal.last_arrival(), False
             try:
-                async with asyncio.timeout_at(ends_s):
+                async with asyncio.timeout(TAIL_S):
                     await self._replicator.until(lambda: journal.last_arrival() > request.after)
             except TimeoutError:
-                return self._tailed([], request.after, more=False)
+                return [], request.after, False
+            last = journal.last_arrival()
+            entries, reached = await journal.arrivals(request.after, last)
+            return entries, reached, reached < last
 
-    def _behind(self) -> Failure:
-        return Failure(code=Code.BEHIND, reason=f"{self._address} has less than this session has seen")
-
-    def _fenced(self) -> Failure:
-        return Failure(code=Code.STARTING, reason=f"logging node {self._address} was fenced meanwhile")
-
-    def _tailed(self, entries: Sequence[Message], following: int, *, more: bool) -> Tailed:
+        (entries, reached, more), vector = await self._consistent(request.session, poll)
         return Tailed(
-            journal=self._journal.name,
-            entries=tuple(entries),
-            next=following,
-            more=more,
-            node=self._address,
+            journal=journal.name, entries=tuple(entries), next=reached, more=more, node=self._address, vector=vector
         )
-
-    async def _covers(self, session: Versions) -> bool:
-        """True if the journal covers a session vector, now or within BEHIND_S."""
-        vector = self._replicator.core.replica.vector
-        try:
-            async with asyncio.timeout(BEHIND_S):
-                await self._replicator.until(lambda: covers(vector, session))
-        except TimeoutError:
-            return False
-        return True
 
     # Status
 
-    async def _ping(self, _request: Ping) -> Status:
+    async def _ping(self, request: Ping) -> Status:
+        if request.session and self.state() is State.READY:
+            await self._consistent(request.session, lambda: asyncio.sleep(0))
         members = len(self._map.members()) if self._map else 0
         return Status(service="logging-service", state=self.state(), members=members)
 
@@ -415,6 +413,8 @@ class LoggingNode:
             map=self._map.report() if self._map else None,
             messages=size.messages,
             journal_bytes=size.bytes,
+            key_bytes=self._journal.key_bytes,
+            retention_bytes=int(self._journal.retention.gb * retention.GB),
             synced_ms=size.flushed_ms,
             term=core.in_sync.term,
             in_sync=tuple(one.address for one in core.in_sync.listed) if state is State.READY else (),

@@ -135,15 +135,25 @@ _encoder = msgspec.msgpack.Encoder()
 def encode(message: Request | Reply, context: RequestContext | None = None) -> bytes:
     """The frame of a message; `context` is the request context of a request."""
     framed = replace(message, v=OLDEST_WIRE, context=context or UNSET)
+    if isinstance(message, Replicate):  # a list never grows on the wire, so the last member travels in a named field
+        arrivals = tuple(record.arrived_ms for record in message.records)
+        force_setattr(framed, "records", [record[:-1] for record in message.records])
+        force_setattr(framed, "arrivals", arrivals if any(arrivals) else ())
     for name in message.ADDED:
-        if getattr(message, name) == ADDED_DEFAULTS[type(message)][name]:
+        if getattr(framed, name) == ADDED_DEFAULTS[type(message)][name]:
             force_setattr(framed, name, UNSET)
     return _encoder.encode(framed)
 
 
 def decode_request(frame: bytes) -> tuple[Request, RequestContext | None]:
     """The request in a frame and its request context; raises InvalidMessageError for any other bytes."""
-    return _decode(_request_decoder, frame, REQUEST_BYTES, _REQUEST_TYPES)
+    request, context = _decode(_request_decoder, frame, REQUEST_BYTES, _REQUEST_TYPES)
+    if isinstance(request, Replicate) and request.arrivals:
+        if len(request.arrivals) != len(request.records):
+            raise InvalidMessageError(f"Replicate: {len(request.arrivals)} arrivals for {len(request.records)} records")
+        pairs = zip(request.records, request.arrivals, strict=True)
+        request = replace(request, records=tuple(record._replace(arrived_ms=ms) for record, ms in pairs), arrivals=())
+    return request, context
 
 
 def decode_reply(frame: bytes) -> Reply:

@@ -42,6 +42,7 @@ Name = Annotated[str, Meta(min_length=1, max_length=64)]
 # In a request, the highest version that its sender speaks; in a reply, the lowest of all. Version 4 leaves it out.
 Wire = Annotated[int, Meta(ge=OLDEST_WIRE)] | UnsetType
 Milliseconds = Annotated[float, Meta(ge=0)]  # the time that a node took for a request
+Timestamp = Annotated[int, Meta(ge=0, lt=2**48)]  # milliseconds since 1970, as in an id
 REASON_CHARACTERS = 1_000  # two sentences with a path and an address; `failure` cuts longer ones
 Reason = Annotated[str, Meta(max_length=REASON_CHARACTERS)]
 
@@ -68,7 +69,15 @@ class WireReply(WireMessage, frozen=True, kw_only=True, forbid_unknown_fields=Fa
 
 
 class Ping(WireMessage, frozen=True, kw_only=True):
-    """Asks any server what it is and whether it can serve. Answered by Status."""
+    """Asks any server what it is and whether it can serve. Answered by Status.
+
+    Attributes:
+        session: a logging node that is ready answers BEHIND if it lacks any of this vector.
+    """
+
+    ADDED = ("session",)
+
+    session: Vector = ()
 
 
 class Lookup(WireMessage, frozen=True, kw_only=True):
@@ -103,11 +112,15 @@ class Append(WireMessage, frozen=True, kw_only=True):
             message with this key, and is not stored if that message has another content.
         forwarded: another logging node forwards the request, because the receiver decides about its key.
         contexts: the request context of each message, if the batch has messages of several client requests.
+        arrived_ms: the time from which the idempotency keys count; 0: the times in the ids.
     """
+
+    ADDED = ("arrived_ms",)
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     forwarded: bool = False
     contexts: Annotated[tuple[RequestContext, ...], Meta(max_length=PAGE_MESSAGES)] = ()
+    arrived_ms: Timestamp = 0
 
     def __post_init__(self) -> None:
         if self.contexts and len(self.contexts) != len(self.entries):
@@ -169,10 +182,15 @@ class Tail(WireMessage, frozen=True, kw_only=True):
         journal: the name of the journal; "" if unknown. A node with another journal answers without messages, only with
             the current end of its journal.
         after: the number of the last message in that journal that the client has.
+        session: as in Read.
     """
+
+    ADDED = ("session",)
 
     journal: Annotated[str, Meta(max_length=64)]
     after: Annotated[int, Meta(ge=0)]
+    session: Vector = ()
+    wire: Wire = UNSET
 
 
 class Count(WireMessage, frozen=True, kw_only=True):
@@ -183,17 +201,30 @@ class Count(WireMessage, frozen=True, kw_only=True):
         after, before: exclusive bounds of the ids; "" for no bound.
         by: names of fields; the values of the first one that a message has are counted, too.
         search: only messages that match.
+        session: as in Read.
     """
+
+    ADDED = ("session",)
 
     step_ms: Annotated[int, Meta(ge=1_000)]
     after: Cursor = ""
     before: Cursor = ""
     by: Annotated[tuple[FieldName, ...], Meta(max_length=4)] = ()
     search: Search = NO_SEARCH
+    session: Vector = ()
+    wire: Wire = UNSET
 
 
 class Describe(WireMessage, frozen=True, kw_only=True):
-    """Asks the messages node for a sentence about the log. Answered by Description."""
+    """Asks the messages node for a sentence about the log. Answered by Description.
+
+    Attributes:
+        session: as in Read.
+    """
+
+    ADDED = ("session",)
+
+    session: Vector = ()
 
 
 class LookupResult(WireReply, frozen=True, kw_only=True):
@@ -218,8 +249,8 @@ class Appended(WireReply, frozen=True, kw_only=True):
         stored_as: the id under which each message is stored, in the order of the request; empty if no message has an
             idempotency key, so that each is stored under its own id.
         conflicts: the places, from 0, of messages whose idempotency key belongs to another content; they are not
-            stored.
-        expired: the places of messages that are not stored, because retention has removed newer ones already.
+            stored, and `stored_as` names the message that owns the key.
+        expired: the places of messages that a node of version 5 or lower has refused as older than its retention.
         took_ms: milliseconds that the node took.
         vector: the incarnations that accepted the messages, and the origin sequence of the last one of each.
     """
@@ -291,13 +322,17 @@ class Tailed(WireReply, frozen=True, kw_only=True):
         next: the number in the journal up to which these are all messages, for the next Tail.
         more: the journal has more messages already.
         node: host:port of the node that answers.
+        vector: as in Page.
     """
+
+    ADDED = ("vector",)
 
     journal: Name
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     next: Annotated[int, Meta(ge=0)]
     more: bool
     node: Name
+    vector: Vector = ()
 
 
 class StepCount(NamedTuple):
@@ -309,11 +344,18 @@ class StepCount(NamedTuple):
 
 
 class Counted(WireReply, frozen=True, kw_only=True):
-    """The steps that have messages, in the order of time; `next` as in Page. A step may go on in the next answer."""
+    """The steps that have messages, in the order of time; `next` as in Page. A step may go on in the next answer.
+
+    Attributes:
+        vector: as in Page.
+    """
+
+    ADDED = ("vector",)
 
     steps: Annotated[tuple[StepCount, ...], Meta(max_length=PAGE_MESSAGES)]
     next: Cursor | None
     node: Name
+    vector: Vector = ()
 
 
 class Description(WireReply, frozen=True, kw_only=True):

@@ -17,13 +17,16 @@ from common.protocol.content import (
     Text,
     Vector,
 )
-from common.protocol.messages import PAGE_MESSAGES, Name, Wire, WireMessage, WireReply
+from common.protocol.messages import PAGE_MESSAGES, Name, Timestamp, Wire, WireMessage, WireReply
 
 MEMBERS = 100  # limit on the replicas in an in-sync set
 # The term of a record which says that the message with its id is erased. Version 4 of the protocol refuses such a
 # record, so a replica that would keep the message never confirms it.
 ERASURE = -1
 ERASURE_WIRE = 5  # the version that all processes must speak before such a record is made
+# The term of a record with which retention removes messages up to its id; see nodes.storage.cutoffs.
+CUTOFF = -2
+CUTOFF_WIRE = 6  # the version that all processes must speak before such a record is made
 
 
 class Identity(NamedTuple):
@@ -86,20 +89,22 @@ class Record(NamedTuple):
         msg, fields: its content.
         key: its idempotency key; None without one.
         term: the term of the replica that decided about the key, or 0; of two messages the higher term is kept.
-            ERASURE: the record has no content, and erases its id.
+            ERASURE: the record has no content, and erases its id. CUTOFF: it is a decision of retention.
+        arrived_ms: when its key arrived, if the time in its id is earlier; else 0. A frame has it in `arrivals`.
     """
 
     sequence: Sequence
     id: MessageId
     msg: Text
     key: IdempotencyKey | None = None
-    term: Annotated[int, Meta(ge=ERASURE)] = 0
+    term: Annotated[int, Meta(ge=CUTOFF)] = 0
     fields: Fields = ""
+    arrived_ms: Timestamp = 0
 
     @classmethod
-    def of(cls, message: Message, sequence: int, term: int = 0) -> "Record":
-        """The record of a message with a number; a term only for a message with a key, or an erasure."""
-        return cls(sequence, message.id, message.msg, message.key or None, term, message.fields)
+    def of(cls, message: Message, sequence: int, term: int = 0, arrived_ms: int = 0) -> "Record":
+        """The record of a message with a number; a term and an arrival only for a message with a key."""
+        return cls(sequence, message.id, message.msg, message.key or None, term, message.fields, arrived_ms)
 
 
 class Join(WireMessage, frozen=True, kw_only=True):
@@ -167,8 +172,7 @@ class ReplicaState(WireReply, frozen=True, kw_only=True):
 class Replicate(WireMessage, frozen=True, kw_only=True):
     """Asks a logging node to store the records of one origin in (after, upto]. Answered by Replicated.
 
-    A sequence in that range without a record was removed by retention, erased, or replaced by another message with the
-    same idempotency key.
+    A sequence in that range without a record was removed by retention or erased.
 
     Attributes:
         node, incarnation: the sender.
@@ -176,7 +180,10 @@ class Replicate(WireMessage, frozen=True, kw_only=True):
         origin, after, upto: the range of origin sequences.
         records: the records of the range, in ascending order.
         watermark: as in Heartbeat.
+        arrivals: the `arrived_ms` of each record, if any has one; empty outside of a frame.
     """
+
+    ADDED = ("arrivals",)
 
     node: Name
     incarnation: Incarnation
@@ -186,6 +193,7 @@ class Replicate(WireMessage, frozen=True, kw_only=True):
     upto: Sequence
     records: Annotated[tuple[Record, ...], Meta(max_length=PAGE_MESSAGES)]
     watermark: Sequence
+    arrivals: Annotated[tuple[Timestamp, ...], Meta(max_length=PAGE_MESSAGES)] = ()
 
 
 class Replicated(WireReply, frozen=True, kw_only=True):

@@ -7,33 +7,46 @@ it has that default. A request says with its field `wire` that the sender tolera
 from collections.abc import Callable
 from typing import TypeVar
 
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from common.errors import RefusedError
 from common.protocol.codec import ADDED_DEFAULTS, Reply, Request
-from common.protocol.messages import WIRE, Code
+from common.protocol.messages import WIRE
+from common.protocol.replication import CUTOFF, Replicate
+
+# Fields that a sender can do without: an older peer then gives the guarantees of its own version. A field that selects
+# messages must never be listed here.
+DISPENSABLE = ("wire", "session", "arrived_ms")
 
 T = TypeVar("T")
 
 
 def negotiate(request: Request, send: Callable[[Request], T]) -> T:
-    """Send a request so that its reply has all fields; repeat it unchanged if the peer is too old for that.
+    """Send a request so that its reply has all fields; repeat it in an older form if the peer needs that.
 
     Raises:
         PeerError: `send` failed.
     """
-    if "wire" in request.__struct_fields__:
-        try:
-            return send(structs.replace(request, wire=WIRE))
-        except RefusedError as error:
-            if not is_unknown_field(error, "wire"):
-                raise
-    return send(request)
+    try:
+        return send(structs.replace(request, wire=WIRE) if "wire" in request.__struct_fields__ else request)
+    except RefusedError as error:
+        if older := older_form(request, error.reason):
+            return send(older)
+        raise
 
 
-def is_unknown_field(error: RefusedError, name: str) -> bool:
-    """True if a peer refused a request because its version does not have this field."""
-    return error.code == Code.INVALID and f"unknown field `{name}`" in error.reason
+def older_form(request: Request, reason: str) -> Request | None:
+    """The request without its DISPENSABLE fields if one of them is the reason of a refusal; else None."""
+    if not any(f"unknown field `{name}`" in reason for name in DISPENSABLE):
+        return None
+    defaults = ADDED_DEFAULTS[type(request)] | ({"wire": UNSET} if "wire" in request.__struct_fields__ else {})
+    return structs.replace(request, **{name: defaults[name] for name in DISPENSABLE if name in defaults})
+
+
+def for_version_5(request: Replicate) -> Replicate:
+    """The records in a form that version 5 accepts: it applies its own retention, and dates keys by their ids."""
+    records = tuple(record._replace(arrived_ms=0) for record in request.records if record.term != CUTOFF)
+    return structs.replace(request, records=records)
 
 
 def for_sender(request: Request, reply: Reply) -> Reply:

@@ -13,6 +13,7 @@ from functools import partial
 from typing import TypeVar
 
 import structlog
+from msgspec import structs
 
 from common import ids
 from common.errors import (
@@ -25,7 +26,7 @@ from common.errors import (
     UnreachableError,
 )
 from common.protocol.codec import Request
-from common.protocol.content import Message, Vector, VectorEntry
+from common.protocol.content import MESSAGE_BYTES, Message, Vector, VectorEntry, text_bytes
 from common.protocol.messages import (
     PAGE_MESSAGES,
     TAIL_S,
@@ -57,7 +58,7 @@ from common.registry_client import ANSWER_S, LookupOutcome, RegistryLookup
 from common.rpc.client import Transport, ask
 from common.telemetry.metrics import Timing
 from facade.client.health import FailureDetector, NodeStatistics
-from facade.client.posts import REFUSAL_S, AheadError, Posts
+from facade.client.posts import REFUSAL_S, Acknowledgement, AheadError, KeyTakenError, Posts, acknowledged
 from facade.scheduler import Scheduler, Semaphore, SingleFlight
 
 log = structlog.get_logger()
@@ -69,7 +70,8 @@ PROBE_INTERVAL_S = 0.3  # a recovered node gets requests again within this time 
 PING_TIMEOUT_S = 0.25  # many times the answer of a busy node, and less than the pause before the next probe
 TAIL_MARGIN_S = 1.0  # added to the time for which a node holds a Tail request
 SESSION_ORIGINS = 256  # most incarnations that a session remembers; each start of a node makes one
-SESSION_PAUSE_S = 1.0  # without a refusal; after it, the time for which replicas have been behind is counted from 0
+SESSION_PROBE_S = 0.5  # without a read for this long, a ping checks that some replica still covers the session
+RESET_SHARE = 0.85  # of `reset_after_s` is waited; the rest is for noticing, and for the next attempt of a read
 FEED_READS = 8  # limit on reads by position in flight: a message wakes all their readers, and posts must get through
 RESET_AFTER_S = 10.0  # the default of `[storage] assemble_s`
 
@@ -140,17 +142,18 @@ ONE_ROUND = RetryPolicy(attempt_timeout_s=0.5, deadline_s=2.0, rounds=1)  # for 
 class Session:
     """A version vector that is shared by the requests of a facade: what its clients saw acknowledged or read.
 
-    If for `reset_after_s` every replica has been behind the vector, an origin has died with records that only it had.
-    Then the vector is reset, which is counted and logged.
+    If every replica stays behind the vector, a backup was restored, or an origin has died with records that only it
+    had. Then the vector is reset, which is counted and logged.
 
     Args:
-        reset_after_s: seconds for which every replica must have been behind. Use `[storage] assemble_s`, the time for
+        reset_after_s: seconds within which reads are served again. Use `[storage] assemble_s`, the time for
             which a starting replica waits for replicas that may have more.
         clock: seconds from any start.
 
     Attributes:
         vector: the version vector that a replica must cover before it answers a read.
         resets: how often it was reset.
+        covered_s: when a replica last covered it.
     """
 
     def __init__(self, *, reset_after_s: float = RESET_AFTER_S, clock: Callable[[], float] = time.monotonic) -> None:
@@ -160,7 +163,7 @@ class Session:
         self._seen: dict[int, int] = {}
         self.vector: Vector = ()
         self._behind_since_s: float | None = None
-        self._last_behind_s = 0.0
+        self.covered_s = float("-inf")
 
     def observe(self, entries: Iterable[tuple[int, int]]) -> None:
         """Raise the vector to the (origin, sequence) pairs of a reply."""
@@ -175,15 +178,14 @@ class Session:
 
     def caught_up(self) -> None:
         """Note that a replica covered the vector."""
-        self._behind_since_s = None
+        self._behind_since_s, self.covered_s = None, self._clock()
 
     def behind(self, node: str) -> None:
-        """Note that a replica is behind the vector; reset the vector if all have been for `reset_after_s`."""
+        """Note that no replica that answered covers the vector; reset the vector if that has lasted long enough."""
         now_s = self._clock()
-        if self._behind_since_s is None or now_s - self._last_behind_s > SESSION_PAUSE_S:
+        if self._behind_since_s is None:
             self._behind_since_s = now_s
-        self._last_behind_s = now_s
-        if now_s - self._behind_since_s < self._reset_after_s:
+        if now_s - self._behind_since_s < RESET_SHARE * self._reset_after_s:
             return
         self.resets += 1
         self._behind_since_s = None
@@ -250,9 +252,34 @@ class Client:
         policy = replace(self._policy, deadline_s=max(left_s, self._policy.attempt_timeout_s))
         return self.ask("logging-service", request, Appended, failures=failures, policy=policy, timing=timing)
 
+    def append_or_replay(self, entry: Message, timing: Timing, *, compares_fields: bool) -> Acknowledgement:
+        """Like `append`, but a retry need not be identical to the message that owns its idempotency key.
+
+        Args:
+            entry: the message.
+            timing: records the durations of this request.
+            compares_fields: False: only the texts must be equal. True: the fields must be equal too, and the stored
+                text may have a line end that the retry lacks, because 50c0d90 kept those of shippers.
+        """
+        outcome = self.posts.outcome_of(entry, timing)
+        if not isinstance(outcome, KeyTakenError):
+            return acknowledged(outcome)
+        first, _ = self.find(outcome.message_id, timing)
+        # If retention has removed the first message, or an older node does not name it, try what 50c0d90 stored.
+        first = first or (entry._replace(msg=f"{entry.msg}\n") if compares_fields else entry._replace(fields=""))
+        if (
+            compares_fields
+            and first.msg.removesuffix("\n").removesuffix("\r") == entry.msg
+            and text_bytes(first.msg) <= MESSAGE_BYTES
+        ):
+            return self.append(entry._replace(msg=first.msg), timing)
+        if not compares_fields and first.msg == entry.msg:
+            return self.append(entry._replace(fields=first.fields), timing)
+        return acknowledged(outcome)
+
     def erase(self, message_id: str, timing: Timing) -> Erased:
         """Erase a message at all nodes; raises UnavailableError, after which it may be erased or not."""
-        return self.ask("logging-service", Erase(id=message_id, session=self.session.vector), Erased, timing=timing)
+        return self.ask("logging-service", Erase(id=message_id), Erased, timing=timing)
 
     def page(
         self,
@@ -274,12 +301,8 @@ class Client:
             limit=limit,
             newest_first=newest_first,
             search=search,
-            session=self.session.vector,
         )
-        page = self.ask("logging-service", request, Page, timing=timing)
-        self.session.caught_up()
-        self.session.observe(page.vector)
-        return page
+        return self.ask("logging-service", request, Page, timing=timing)
 
     def since(
         self, position: str, limit: int, search: Search, *, each: bool, timing: Timing, first: str = ""
@@ -287,15 +310,10 @@ class Client:
         """Messages that a position lacks, from any logging node; see ReadSince. Raises ServiceError."""
         try:
             with self._feed_reads.held(self._policy.deadline_s):
-                request = ReadSince(
-                    position=position, limit=limit, search=search, session=self.session.vector, each=each
-                )
-                page = self.ask("logging-service", request, Arrived, timing=timing, first=first)
+                request = ReadSince(position=position, limit=limit, search=search, each=each)
+                return self.ask("logging-service", request, Arrived, timing=timing, first=first)
         except TimeoutError as error:
             raise OverloadError("earlier reads by position still wait for a logging node") from error
-        self.session.caught_up()
-        self.session.observe(page.vector)
-        return page
 
     def find(self, message_id: str, timing: Timing | None = None) -> tuple[Message | None, str]:
         """A message by its id, None if there is none, and the node that answered; raises UnavailableError.
@@ -383,6 +401,7 @@ class Client:
                     if _all_refuse(last_round, Code.INVALID) and isinstance(request, ReadSince | Erase):
                         reason = f"finish the upgrade, a process of an earlier version runs ({failures[-1]})"
                         raise UnavailableError(service, reason)
+                    self._note_behind(last_round)
                     round_begins = len(failures)
                     self.scheduler.sleep(seconds)
                 case Attempt():
@@ -390,11 +409,8 @@ class Client:
                         return self._attempt(step, request, expect, timing)
                     except PeerError as error:
                         failures.append(error)
-                        match error:
-                            case RefusedError(code=Code.BEHIND):
-                                self.session.behind(error.address)
-                            case RefusedError(code=Code.AHEAD):
-                                self._refused_ends_s[error.address] = self._clock() + REFUSAL_S
+                        if isinstance(error, RefusedError) and error.code == Code.AHEAD:
+                            self._refused_ends_s[error.address] = self._clock() + REFUSAL_S
                         log.warning("trying the next node", service=service, node=step.address, reason=error.reason)
         raise UnavailableError(service, str(failures[-1]) if failures else "it has no address")
 
@@ -446,6 +462,28 @@ class Client:
             if (status.state is State.READY or status.service == "registry") and self.detector.clear(address):
                 log.info("address answers again", node=address)
 
+    def probe_session(self) -> None:
+        """Check that some replica covers the session, so that a restore is noticed while no client reads."""
+        if not self.session.vector or self._clock() - self.session.covered_s < SESSION_PROBE_S:
+            return
+        ping, failures = Ping(session=self.session.vector), list[PeerError]()
+        for address in self.detector.suspects_last(self._listed.get("logging-service", ())):
+            try:
+                if ask(self.transport, address, ping, Status, timeout_s=PING_TIMEOUT_S).state is State.READY:
+                    self.session.caught_up()
+                    return
+            except PeerError as error:
+                failures.append(error)
+        self._note_behind(failures)
+        if not _all_refuse(failures, Code.INVALID):  # other nodes may be listed by now
+            with contextlib.suppress(UnavailableError):
+                self.addresses("logging-service", Timing())
+
+    def _note_behind(self, failures: Sequence[PeerError]) -> None:
+        """Tell the session if a round over all nodes has failed, and some node was behind."""
+        if behind := [error for error in failures if isinstance(error, RefusedError) and error.code == Code.BEHIND]:
+            self.session.behind(behind[0].address)
+
     def look_again(self) -> None:
         """Look up the logging nodes again if an answer is late: its node may no longer be listed."""
         if self._waiting_s and self._clock() - next(iter(self._waiting_s.values())) > LATE_S:
@@ -462,6 +500,8 @@ class Client:
     def _attempt(self, attempt: Attempt, request: Request, expect: type[ReplyType], timing: Timing) -> ReplyType:
         """The reply to one attempt, which is counted and timed; raises PeerError."""
         began_s, waiting = timing.clock(), object()
+        if hasattr(request, "session"):  # set for each attempt, because it may have been reset
+            request = structs.replace(request, session=self.session.vector)
         if not isinstance(request, Tail):
             self._waiting_s[waiting] = self._clock()
         try:
@@ -475,8 +515,9 @@ class Client:
         if not isinstance(request, Tail):  # the wait of a long poll is not latency
             self.statistics.record(attempt.address, timing.clock() - began_s)
         timing.add("store", getattr(reply, "took_ms", 0.0) / 1_000)
-        if isinstance(reply, Appended | Erased):
-            self.session.observe(reply.vector)
+        if isinstance(reply, Page | Arrived | Erased):  # older nodes answer other reads without checking the session
+            self.session.caught_up()
+        self.session.observe(getattr(reply, "vector", ()))
         return reply
 
     def _try(self, address: str, request: Request, expect: type[ReplyType], timeout_s: float) -> ReplyType:

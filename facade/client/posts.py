@@ -62,6 +62,14 @@ class AheadError(UnavailableError):
         self.nodes = nodes
 
 
+class KeyTakenError(KeyConflictError):
+    """The outcome when an idempotency key belongs to the message `message_id`, which has another content."""
+
+    def __init__(self, message_id: str) -> None:
+        super().__init__(KEY_CONFLICT)
+        self.message_id = message_id
+
+
 class Acknowledgement(NamedTuple):
     """A message is stored under `id`; `node` (host:port) accepted it, or found it under its key.
 
@@ -136,18 +144,19 @@ class Posts:
 
         Raises:
             KeyConflictError: the key was used with another message before.
-            RequestError: the message is older than what retention has removed, or from the future.
+            RequestError: the message is from the future, or too old for a node of an earlier version.
             UnavailableError: the message is certainly not stored.
             OutcomeUnknownError: the message was sent, and no node confirmed it before the deadline.
         """
-        timing = timing or Timing()
+        return acknowledged(self.outcome_of(entry, timing or Timing()))
+
+    def outcome_of(self, entry: Message, timing: Timing) -> Outcome:
+        """Like `append`, but a refusal is returned."""
         if entry.key:
             (outcome,) = self.append_all([entry], timing)
         else:
             outcome = self._in_batch(entry, timing)
-        if not isinstance(outcome, Acknowledgement):
-            raise outcome
-        if entry.key:
+        if entry.key and isinstance(outcome, Acknowledgement):
             log.info("stored", node=outcome.node, ids=[outcome.id])
         return outcome
 
@@ -158,9 +167,12 @@ class Posts:
         acknowledgement, or the error that `append` would raise for it. After an OutcomeUnknownError all may be sent
         again.
         """
+        now_ms, oldest = self._now_ms(), min((entry.id for entry in entries if entry.key), default="")
+        is_late = oldest and now_ms - ids.time_ms(oldest) > CLOCKS_MS  # a key counts from its arrival
+        request = Append(entries=tuple(entries), arrived_ms=now_ms if is_late else 0)
         self.requests += 1
         try:
-            return self._store(Append(entries=tuple(entries)), self._clock(), timing or Timing())
+            return self._store(request, self._clock(), timing or Timing())
         finally:
             self.requests -= 1
 
@@ -275,6 +287,13 @@ class Posts:
         return outcome
 
 
+def acknowledged(outcome: Outcome) -> Acknowledgement:
+    """Return an acknowledgement, and raise any other outcome as the error that clients know."""
+    if isinstance(outcome, Acknowledgement):
+        return outcome
+    raise KeyConflictError(KEY_CONFLICT) if isinstance(outcome, KeyTakenError) else outcome
+
+
 def _only(request: Append, places: Sequence[int]) -> Append:
     """The request with the messages at some places only."""
     contexts = tuple(request.contexts[place] for place in places) if request.contexts else ()
@@ -283,11 +302,11 @@ def _only(request: Append, places: Sequence[int]) -> Append:
 
 def _outcome(entry: Message, place: int, appended: Appended) -> Outcome:
     """What a node answered about the message at `place` of a request."""
+    stored_as = appended.stored_as[place] if appended.stored_as else entry.id
     if place in appended.conflicts:
-        return KeyConflictError(KEY_CONFLICT)
+        return KeyTakenError(stored_as)
     if place in appended.expired:
         return RequestError(EXPIRED)
-    stored_as = appended.stored_as[place] if appended.stored_as else entry.id
     return Acknowledgement(stored_as, appended.node, replayed=stored_as != entry.id)
 
 

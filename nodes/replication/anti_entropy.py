@@ -16,7 +16,7 @@ from common.protocol.replication import Digest, Digested, HourDigest, ListEntrie
 from common.rpc.client import Network
 from nodes.replication.runtime import Replicator
 from nodes.storage.sqlite import SqliteJournal
-from nodes.storage.values import HOUR_MS, hour_of
+from nodes.storage.values import HOUR_MS
 
 log = structlog.get_logger()
 
@@ -74,13 +74,13 @@ class AntiEntropy:
                 return await self.verify(until)
 
     async def run(self) -> None:
-        """Compare periodically, until cancelled: the last hours every COMPARE_S, and all hours once a day."""
+        """Compare periodically, until cancelled: the last hours every COMPARE_S, all hours at first and once a day."""
         count = 0
         while True:
             await asyncio.sleep(COMPARE_S)
             count += 1
             now_ms = self._now_ms()
-            from_hour = 0 if count % COMPARISONS_A_DAY == 0 else now_ms // HOUR_MS - RECENT_HOURS
+            from_hour = 0 if count % COMPARISONS_A_DAY == 1 else now_ms // HOUR_MS - RECENT_HOURS
             try:
                 await self.verify(ids.last_id(now_ms - IN_FLIGHT_MS), from_hour)
             except StoreError as error:
@@ -107,8 +107,6 @@ class AntiEntropy:
 
     async def _differing(self, address: str, from_hour: int, until: str) -> dict[int, tuple[HourDigest, ...]]:
         """The digests of both journals for each hour of a replica's journal that differs from this one."""
-        if floor := self._journal.floor():  # the other replica may have kept more
-            from_hour = max(from_hour, hour_of(floor) + 1)
         ours = await self._journal.hours(from_hour, until)
         theirs = await self._hours_of(address, from_hour, until)
         return {

@@ -18,7 +18,8 @@ from common.errors import PeerError, StoreError, TimedOutError, UnreachableError
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_MESSAGES, Append, Appended, Code, Failure, failure
-from common.protocol.replication import Fence, InSyncSet
+from common.protocol.replication import Fence, InSyncSet, Record, Replicate
+from common.protocol.versions import for_version_5, older_form
 from common.registry_client import InSyncRegistries
 from common.rpc.client import Network, decoded
 from common.rpc.server import DirectHandler
@@ -74,9 +75,10 @@ class Replicator:
         self._answers: dict[int, Callable[[Reply], None]] = {}
         self._finishes: dict[int, asyncio.Future[FinishAppend | Forward]] = {}
         self._watched: set[str] = set()  # peers whose connections are reported to the core
-        self._refusing: set[str] = set()  # peers whose other version was logged on their present connection
+        self._refusing: set[str] = set()  # peers that have refused this version on their present connection
         self._forwards: dict[str, asyncio.Semaphore] = {}  # by the owners of the keys
-        self._forwarding: dict[str, list[tuple[Message, asyncio.Future[FinishAppend]]]] = {}  # those of this turn
+        # The messages to forward in this turn, by owner and time of arrival.
+        self._forwarding: dict[tuple[str, int], list[tuple[Message, asyncio.Future[FinishAppend]]]] = {}
         self._waiting: list[tuple[Callable[[], bool], asyncio.Future[None]]] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self.broken = asyncio.Event()
@@ -107,25 +109,28 @@ class Replicator:
         self._wake()
 
     async def append(
-        self, entries: Sequence[Message], *, forwarded: bool = False, erases: bool = False
+        self, entries: Sequence[Message | Record], *, forwarded: bool = False, arrived_ms: int = 0
     ) -> FinishAppend:
         """Append messages without keys, or one with a key; return when all in-sync disks have them, or never will.
 
-        `forwarded` is true if another replica forwarded a message to this one, as the owner of its key. With `erases`,
-        the messages with these ids are erased instead.
+        `forwarded` is true if another replica forwarded a message to this one, as the owner of its key. `arrived_ms` is
+        as in Append. Prepared records, such as erasures, are appended as they are.
         """
         token = self._next_token()
         self._finishes[token] = self._loop.create_future()
-        if entries[0].key:
-            self.core.append_keyed(token, entries[0], digest(entries[0]), self._loop.time(), forwarded=forwarded)
+        first, now_s = entries[0], self._loop.time()
+        if isinstance(first, Message) and first.key:
+            self.core.append_keyed(token, first, digest(first), now_s, forwarded=forwarded, arrived_ms=arrived_ms)
         else:
-            self.core.append(token, entries, self._loop.time(), erases=erases)
+            self.core.append(token, entries, now_s)
         self._wake()
         try:
             finish = await self._finishes[token]
         finally:
             del self._finishes[token]
-        return await self._forward(entries[0], finish.owner) if isinstance(finish, Forward) else finish
+        if isinstance(finish, Forward):
+            return await self._forward(cast(Message, first), finish.owner, arrived_ms)
+        return finish
 
     async def may_be_shown(self, versions: Versions) -> None:
         """Return when all records that a vector covers may be shown to readers, or this replica was fenced."""
@@ -305,8 +310,12 @@ class Replicator:
         if effect.address not in self._watched:
             self._watched.add(effect.address)
             self._network.watch(effect.address, self._connection)
+        message = effect.message
+        # Records of version 6 meet an older peer if that was down when they were made, or was downgraded.
+        if isinstance(message, Replicate) and effect.address in self._refusing:
+            message = for_version_5(message)
         try:
-            reply = self._network.send(effect.address, effect.message, timeout_s=REQUEST_S)
+            reply = self._network.send(effect.address, message, timeout_s=REQUEST_S)
         except PeerError:
             self._loop.call_soon(self._answered, effect, None)
             return
@@ -337,29 +346,33 @@ class Replicator:
         if await self._network.refuses(address) and not self.core.replica.peer(address).connected:
             self.core.connection(address, self._loop.time(), up=False, refused=True)
 
-    async def _forward(self, entry: Message, owner: str) -> FinishAppend:
+    async def _forward(self, entry: Message, owner: str, arrived_ms: int) -> FinishAppend:
         """Forward a message to the owner of its key, together with others of this turn; return how its append ended."""
-        waiting = self._forwarding.setdefault(owner, [])
+        waiting = self._forwarding.setdefault((owner, arrived_ms), [])
         if not waiting:
-            self._loop.call_soon(self._forward_all, owner)  # with the request context of this first message
+            self._loop.call_soon(self._forward_all, owner, arrived_ms)  # with the request context of this first message
         finish: asyncio.Future[FinishAppend] = self._loop.create_future()
         waiting.append((entry, finish))
         return await finish
 
-    def _forward_all(self, owner: str) -> None:
+    def _forward_all(self, owner: str, arrived_ms: int) -> None:
         """Send the messages that wait for one owner, in as few requests as their sizes allow."""
-        waiting = self._forwarding.pop(owner)
+        waiting = self._forwarding.pop((owner, arrived_ms))
         for batch in batched(
             waiting, lambda one: content_bytes(one[0]), max_bytes=FORWARD_BYTES, max_items=PAGE_MESSAGES
         ):
-            self._start(self._forward_batch(owner, batch))
+            self._start(self._forward_batch(owner, arrived_ms, batch))
 
-    async def _forward_batch(self, owner: str, batch: "Sequence[tuple[Message, asyncio.Future[FinishAppend]]]") -> None:
-        request = Append(entries=tuple(entry for entry, _ in batch), forwarded=True)
+    async def _forward_batch(
+        self, owner: str, arrived_ms: int, batch: "Sequence[tuple[Message, asyncio.Future[FinishAppend]]]"
+    ) -> None:
+        request = Append(entries=tuple(entry for entry, _ in batch), forwarded=True, arrived_ms=arrived_ms)
         reply: Reply | PeerError
         try:
             async with asyncio.timeout(FORWARD_S), self._forwards.setdefault(owner, asyncio.Semaphore(FORWARDS)):
                 reply = await self._network.call(owner, request, timeout_s=FORWARD_S)
+                if isinstance(reply, Failure) and (older := older_form(request, reply.reason)):
+                    reply = await self._network.call(owner, older, timeout_s=FORWARD_S)
         except PeerError as error:
             reply = error
         except TimeoutError:
@@ -413,10 +426,9 @@ class Replicator:
         try:
             claim = await self._journal.find_key(key)
         except StoreError as error:
-            self.core.key_found(key, "", "", self._loop.time(), failed=str(error))
+            self.core.key_found(key, None, self._loop.time(), failed=str(error))
         else:
-            found = (claim.message_id, claim.digest) if claim else ("", "")
-            self.core.key_found(key, *found, self._loop.time())
+            self.core.key_found(key, claim, self._loop.time())
 
     async def _begin_incarnation(self) -> None:
         """Draw a new incarnation and store it; after a failure the core asks again."""
@@ -427,8 +439,8 @@ class Replicator:
 def forwarded(owner: str, reply: Reply | PeerError, place: int) -> FinishAppend:
     """How a forwarded append ended, by the answer to its batch."""
     match reply:
-        case Appended(conflicts=conflicts) if place in conflicts:
-            return FinishAppend(None, AppendOutcome.CONFLICT)
+        case Appended(conflicts=conflicts, stored_as=stored_as) if place in conflicts:
+            return FinishAppend(None, AppendOutcome.CONFLICT, stored_as[place] if place < len(stored_as) else "")
         case Appended(expired=expired) if place in expired:
             return FinishAppend(None, AppendOutcome.EXPIRED)
         case Appended(stored_as=stored_as, vector=((origin, upto), *_)) if place < len(stored_as):

@@ -28,6 +28,16 @@ _FINAL = (sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, s
 # full disk (ENOSPC) is SQLITE_FULL. Nothing was committed, and the next write may succeed.
 _NO_ROOM = (sqlite3.SQLITE_IOERR_WRITE, sqlite3.SQLITE_IOERR_SHMSIZE)
 
+_SETTINGS = (
+    "auto_vacuum = INCREMENTAL",  # lets a new file shrink after deletions
+    "journal_mode = WAL",
+    "synchronous = FULL",
+    "fullfsync = ON",  # on macOS a plain flush ends in the cache of the disk
+    "secure_delete = ON",  # overwrites what is deleted
+    "wal_autocheckpoint = 0",  # automatic checkpoints hide their errors
+)
+_NO_UTF_8 = "Could not decode to UTF-8"  # begins an error of Python's sqlite3, which has no code and quotes the text
+
 _KIND = 0xFF  # mask: the low byte of an error code is its kind, the other bytes are details
 
 # See "WAL-mode File Format" in SQLite's documentation.
@@ -45,23 +55,21 @@ class Database:
 
     Args:
         path: the file; created if it is missing.
+        read_only: the connection never writes, so opening it waits for no lock.
 
     Raises:
         sqlite3.Error: the file cannot be opened, or is not a database.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, read_only: bool = False) -> None:
         self._path = path
-        self.connection = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
+        uri = f"{path.absolute().as_uri()}?mode={'ro' if read_only else 'rwc'}"
+        self.connection = sqlite3.connect(uri, isolation_level=None, check_same_thread=False, uri=True)
         try:
             set_busy_ms(self.connection, BUSY_MS)
-            self.connection.execute("PRAGMA auto_vacuum = INCREMENTAL")  # lets a new file shrink after deletions
-            self.connection.execute("PRAGMA journal_mode = WAL").fetchone()
-            self.connection.execute("PRAGMA synchronous = FULL")
-            self.connection.execute("PRAGMA fullfsync = ON")  # on macOS a plain flush ends in the cache of the disk
-            self.connection.execute("PRAGMA secure_delete = ON").fetchone()  # overwrites what is deleted
-            self.connection.execute("PRAGMA wal_autocheckpoint = 0")  # automatic checkpoints hide their errors
-        except sqlite3.Error:
+            for setting in () if read_only else _SETTINGS:
+                self.connection.execute(f"PRAGMA {setting}").fetchone()
+        except BaseException:
             self.connection.close()
             raise
         self._file = path.stat()
@@ -109,6 +117,13 @@ class Database:
             return os.path.samestat(self._path.stat(), self._file)
         except OSError:
             return False
+
+    def abort(self) -> None:
+        """Interrupt the statements of the work that runs, until it has ended."""
+        while not self._in_use.acquire(timeout=0.001):
+            self.connection.interrupt()
+        self.connection.close()  # so that work which has not begun fails
+        self._in_use.release()
 
     def close(self) -> None:
         """Finish the work that was started, and close the file."""
@@ -237,12 +252,32 @@ def is_final(error: BaseException) -> bool:
     """True if the content of the file cannot be trusted after this error."""
     code = getattr(error, "sqlite_errorcode", 0)
     kind = code & _KIND
-    return isinstance(error, UnusableError) or (kind in _FINAL and code not in _NO_ROOM)
+    return is_damage(error) or (kind in _FINAL and code not in _NO_ROOM)
 
 
 def is_damage(error: BaseException) -> bool:
     """True if the content of the file is wrong, though the disk may work."""
-    return isinstance(error, UnusableError) or getattr(error, "sqlite_errorcode", 0) & _KIND == sqlite3.SQLITE_CORRUPT
+    kind = getattr(error, "sqlite_errorcode", 0) & _KIND
+    is_corrupt = kind in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
+    return is_corrupt or isinstance(error, UnusableError) or str(error).startswith(_NO_UTF_8)
+
+
+def reason_of(error: BaseException) -> str:
+    """The text of an error, without any stored text that it quotes."""
+    return "a text is no valid UTF-8, so the file is damaged" if str(error).startswith(_NO_UTF_8) else str(error)
+
+
+@contextlib.contextmanager
+def suspecting_damage() -> Iterator[None]:
+    """Raise UnusableError for an unreadable schema or a value of the wrong type, in a block that takes no input."""
+    try:
+        yield
+    except (TypeError, ValueError, OverflowError, sqlite3.IntegrityError, sqlite3.DataError) as error:
+        raise UnusableError(f"the file is damaged: a value cannot be read ({type(error).__name__})") from error
+    except sqlite3.OperationalError as error:
+        if not str(error).startswith(("no such ", "unsupported file format")):
+            raise
+        raise UnusableError(f"the file is damaged: {error}") from error
 
 
 def is_full(error: sqlite3.Error) -> bool:
@@ -258,6 +293,6 @@ def set_busy_ms(connection: sqlite3.Connection, busy_ms: int) -> None:
 
 def free_pages(connection: sqlite3.Connection) -> int:
     """Return FREED_PAGES free pages to the file system; the number of free pages that are left."""
-    for _ in range(FREED_PAGES):
+    for _ in range(min(connection.execute("PRAGMA freelist_count").fetchone()[0], FREED_PAGES)):
         connection.execute("PRAGMA incremental_vacuum(1)").fetchall()  # frees one page
     return int(connection.execute("PRAGMA freelist_count").fetchone()[0])

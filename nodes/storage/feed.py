@@ -5,19 +5,24 @@ lacks, and after each message the position is exact.
 
 A message that was sent twice has two records, and journals differ in which of them is the alias. So an alias is passed
 over only if the position covers the record that has its message here.
+
+A reader is told once that retention has removed records which it has not read. For that, its position carries a hash of
+the cut-offs that were ahead of it when the position was made.
 """
 
 import contextlib
 import heapq
 import math
 import sqlite3
+import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, ReadSince
-from common.protocol.position import NOW, Position, birth
+from common.protocol.position import BEGINNING, GAPS, NOW, Position, birth
 from common.protocol.search import matcher
+from nodes.storage import cutoffs
 from nodes.storage.database import snapshot
 from nodes.storage.tables import MESSAGE, checked
 
@@ -46,10 +51,15 @@ class FeedPage(NamedTuple):
     positions: list[str]
     next: str
     more: bool
+    truncated: bool = False
 
 
 def read(connection: sqlite3.Connection, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> FeedPage:
     """See SqliteJournal.since."""
+    if wanted.position == NOW:
+        return FeedPage(
+            [], [], Position.of(stored, stored, recent=sorted(stored, key=birth), active=live).text(), False
+        )
     with snapshot(connection), contextlib.ExitStack() as stack:
         cursors = [stack.enter_context(contextlib.closing(connection.cursor())) for _ in range(MERGED)]
 
@@ -57,18 +67,25 @@ def read(connection: sqlite3.Connection, wanted: ReadSince, stored: Mapping[int,
             # sqlite3 keeps one prepared statement for each text, and prepares it anew while that one is in use.
             return cursors[slot].execute(f"{_RECORDS} -- {slot}", {"origin": origin, "after": after, "upto": upto})
 
-        return page(rows, wanted, stored, live)
+        return _page(connection, rows, wanted, stored, live)
 
 
-def page(rows: Rows, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> FeedPage:
+def _page(
+    connection: sqlite3.Connection, rows: Rows, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int]
+) -> FeedPage:
     """The next page of a reader from the rows of a journal; see SqliteJournal.since."""
-    if wanted.position == NOW:
-        return FeedPage(
-            [], [], Position.of(stored, stored, recent=sorted(stored, key=birth), active=live).text(), False
-        )
     position = Position.parse(wanted.position)
+    told = position.named.pop(GAPS, 0)
     got = position.vector(stored)
     lacking = sorted((origin for origin, upto in stored.items() if upto > got.get(origin, 0)), key=birth)
+    cut = cutoffs.of_origins(connection, lacking) if lacking else {}
+    gaps = sorted((origin, *scope) for origin in cut for scope in cut[origin] if scope[0] > got.get(origin, 0))
+    truncated = wanted.position != BEGINNING and bool(gaps) and _hash(gaps) != told
+
+    def text() -> str:
+        ahead = [gap for gap in gaps if gap[1] > got.get(gap[0], 0)]
+        return (position._replace(named=position.named | {GAPS: _hash(ahead)}) if ahead else position).text()
+
     origins, last_arrival = lacking, math.inf
     if len(begun := [origin for origin in lacking if got.get(origin)]) > MERGED:
         origins = begun[:MERGED]  # a position names each of them, so they are finished before others are begun
@@ -91,12 +108,16 @@ def page(rows: Rows, wanted: ReadSince, stored: Mapping[int, int], live: Sequenc
         if not is_repeat and (matches is None or matches(message)):
             entries.append(message)
             if wanted.each:
-                positions.append(position.text())
+                positions.append(text())
                 used_bytes += len(positions[-1])
     else:
         for origin in origins:  # its last numbers may have no messages
             got[origin] = position.named[origin] = stored[origin]
-    return FeedPage(entries, positions, position.text(), any(got.get(one, 0) < stored[one] for one in lacking))
+    return FeedPage(entries, positions, text(), any(got.get(one, 0) < stored[one] for one in lacking), truncated)
+
+
+def _hash(gaps: Sequence[tuple[int, int, str]]) -> int:
+    return 1 + zlib.crc32(repr(gaps).encode())
 
 
 def _earliest(

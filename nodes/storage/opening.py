@@ -1,4 +1,4 @@
-"""Opens a journal: its lock, identity and format, and the check of its messages."""
+"""Opens a journal: checks its identity and format, and upgrades what earlier versions have written."""
 
 import contextlib
 import fcntl
@@ -7,37 +7,36 @@ import os
 import sqlite3
 import time
 import uuid
-from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 
 import structlog
 
 from common.errors import FatalError
-from common.ids import text_of_ms
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.replication import Record
-from nodes.storage.database import UnusableError, in_transaction, snapshot
+from nodes.storage import integrity
+from nodes.storage.database import UnusableError, in_transaction
+from nodes.storage.ranges import store
 from nodes.storage.tables import (
+    ADDED_COLUMNS,
     ERASURE_FORMAT,
     FORMAT,
-    NEWEST,
     SCHEMA,
     Contents,
+    Version,
     add_incarnation,
+    advance,
     checked,
     contents,
     in_sync_set,
     meta,
     set_meta,
-    store,
 )
-from nodes.storage.values import HOUR_MS, Opened, Range, hour_of
+from nodes.storage.values import Opened, Range, hour_of
 
 log = structlog.get_logger()
 
-
-STEP_S = 0.001  # time for one step: a commit in another thread waits for its end, because Python runs one at a time
 
 _FORMAT_1 = "1"  # messages numbered by arrival, without origins and sequences
 EMBEDDED = "messages.sqlite"  # of format 1: all nodes of a machine shared it with the embedded engine of db34e4d
@@ -45,45 +44,8 @@ ADOPTED = ".adopted"  # is added to its name when a node has its messages
 ADVICE = "remove it with `threefold cluster wipe N`, with the number of this node, then the peers fill it again"
 _COPY = """INSERT INTO messages (arrival, id, msg, key, origin, sequence, crc)
     SELECT seq, id, msg, key, ?, row_number() OVER (ORDER BY seq), crc FROM messages_1 ORDER BY seq"""
+_TRACE_ERASED = "INSERT OR IGNORE INTO erased_keys SELECT id, key, round(1000 * made_s), '' FROM keys WHERE digest = ''"
 _COUNT = "INSERT INTO hours SELECT hour_of(id) AS hour, count(*), sum(crc) FROM messages GROUP BY hour"
-
-
-class Check:
-    """A check that begins with its first step. Messages that arrive later are checked when they are read.
-
-    The sum of the checksums of each hour must be that in the table `hours`, else messages are missing.
-    """
-
-    def __init__(self) -> None:
-        self._before = 0  # arrival number above those of all messages that are still to be read; 0: it has not begun
-        self._expected: dict[int, int] = {}  # the sum for each hour when the check began
-        self._found: Counter[int] = Counter()
-        self.messages = 0
-
-    def step(self, connection: sqlite3.Connection) -> bool:
-        """Read messages for STEP_S; False if all have been read.
-
-        Raises:
-            UnusableError: a message is damaged or missing, or another program added one.
-        """
-        with snapshot(connection):
-            if not self._before:
-                self._before = 1 + (connection.execute("SELECT max(arrival) FROM messages").fetchone()[0] or 0)
-                self._expected = dict(connection.execute("SELECT hour, digest FROM hours WHERE messages > 0"))
-            ends_s = time.perf_counter() + STEP_S
-            for row in connection.execute(NEWEST, (self._before,)):
-                *_, crc, self._before = row
-                record = checked(Record._make(row[:-2]), crc)
-                self._found[hour_of(record.id)] += crc
-                self.messages += 1
-                if time.perf_counter() > ends_s:
-                    return True
-        for hour, digest in (dict.fromkeys(self._found, 0) | self._expected).items():
-            now = connection.execute("SELECT digest FROM hours WHERE hour = ?", (hour,)).fetchone() or (0,)
-            if self._found[hour] != digest == now[0]:  # else messages were removed, or have arrived, meanwhile
-                begin = text_of_ms(hour * HOUR_MS)
-                raise UnusableError(f"messages are gone, or another program added some, in the hour from {begin} on")
-        return False
 
 
 @contextlib.contextmanager
@@ -225,7 +187,7 @@ def _number_repaired(connection: sqlite3.Connection, draw: Callable[[Collection[
     if last:
         number = add_incarnation(connection, new_incarnation(connection, "", draw)).number
         connection.execute("UPDATE messages SET origin = ?, sequence = arrival WHERE origin = 0", (number,))
-        connection.execute("UPDATE incarnations SET upto = ? WHERE number = ?", (last, number))
+        advance(connection, [Version(number, last)])
 
 
 def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, address: str) -> str:
@@ -238,16 +200,34 @@ def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, add
     if "damage" in found:
         raise FatalError(f"{path}: {found['damage']}; {ADVICE}")
     name = found.get("journal") or str(uuid.uuid4())
+    is_sealed = integrity.is_sealed(connection)
     if found_format == _FORMAT_1:
         _convert(connection, name)
         found_format = FORMAT
-    for statement in SCHEMA:
-        connection.execute(statement)
+    if is_sealed:
+        integrity.check_tables(connection, integrity.REMOVING)
+    else:
+        _upgrade(connection)
+    integrity.maintain(connection)
     if found.get("address", address) != address:
         log.warning("the journal was made by another node", path=str(path), node=found["address"])
         name = str(uuid.uuid4())
     set_meta(connection, {"format": found_format, "cluster": cluster_name, "journal": name, "address": address})
     return name
+
+
+def _upgrade(connection: sqlite3.Connection) -> None:
+    """Add what a new journal, or that of an earlier version, lacks. That version can still open it afterwards."""
+    for table, name, kind in ADDED_COLUMNS:
+        if (present := integrity.columns(connection, table)) and name not in present:
+            connection.execute(f"ALTER TABLE {table} ADD COLUMN {name} {kind}")
+    for statement in SCHEMA:
+        connection.execute(statement)
+    connection.execute(_TRACE_ERASED)
+    # After a downgrade, the floor would make that version drop records which were accepted since.
+    connection.execute("DELETE FROM meta WHERE name = 'floor'")
+    connection.execute("DROP TABLE IF EXISTS superseded")
+    integrity.seal(connection)
 
 
 def _convert(connection: sqlite3.Connection, name: str) -> None:
@@ -264,7 +244,7 @@ def _convert(connection: sqlite3.Connection, name: str) -> None:
         connection.execute(statement)
     number = add_incarnation(connection, incarnation).number
     count = connection.execute(_COPY, (number,)).rowcount
-    connection.execute("UPDATE incarnations SET upto = ? WHERE number = ?", (count, number))
+    advance(connection, [Version(number, count)])
     connection.create_function("hour_of", 1, hour_of, deterministic=True)
     connection.execute(_COUNT)
     # Continue the arrival numbers, also of last messages that have been removed.

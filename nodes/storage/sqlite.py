@@ -2,8 +2,6 @@
 
 import asyncio
 import contextlib
-import os
-import shutil
 import sqlite3
 import sys
 import time
@@ -20,28 +18,31 @@ from common.errors import FatalError, StoreError
 from common.protocol.content import Message
 from common.protocol.messages import Count, ReadSince, StepCount
 from common.protocol.position import draw_incarnation
-from common.protocol.replication import HourDigest, InSyncSet
+from common.protocol.replication import HourDigest, InSyncSet, Record
 from common.protocol.search import NO_SEARCH, Search
-from nodes.storage import counting, feed, tables
+from nodes.storage import counting, cutoffs, erasures, feed, integrity, keys, tables
 from nodes.storage.database import (
     Database,
     UnusableError,
-    WriteAheadLog,
-    exclusive,
     free_pages,
     in_transaction,
     is_damage,
     is_final,
     is_full,
+    reason_of,
+    suspecting_damage,
 )
-from nodes.storage.opening import ADVICE, Check, left_by_embedded, new_incarnation, open_tables, remember_damage
+from nodes.storage.files import Files
+from nodes.storage.opening import ADVICE, left_by_embedded, new_incarnation, open_tables, remember_damage
+from nodes.storage.ranges import is_short, load, store
 from nodes.storage.tables import Change
-from nodes.storage.values import ABOVE_ALL, KEEP_ALL, KEY_S, SCAN_S, Claim, Matches, Range, Retention, Size
+from nodes.storage.values import ABOVE_ALL, KEEP_ALL, SCAN_S, Claim, Matches, Range, Retention, Size
 
 log = structlog.get_logger()
 
 START_MESSAGES = 10_000  # newest messages that the opening reads, because a crash most likely damaged those,
 START_S = 0.05  # and its time for them in seconds
+START_BYTES = 2_000_000  # size up to which the opening also checks the structure of the file
 SHORT_S = 0.002  # duration of the last transaction up to which the event loop's thread commits: it saves a hand-over
 
 T = TypeVar("T")
@@ -63,13 +64,15 @@ class SqliteJournal:
         clock: returns the time in seconds since 1970.
         short_s: the longest transaction, in seconds, after which `commit_now` commits in the thread of the event loop.
         retention: what the journal keeps.
-        replicas: the number of configured logging nodes. While fewer are listed, keys are kept for longer.
+        files: opens the files.
 
     Attributes:
         opened: the content when the journal was opened, and the new incarnation.
         name: a UUID of this journal; a copy that another node opens gets a new one.
         broken: set when the content cannot be trusted any more.
         why: the reason for `broken`, "" before.
+        key_bytes: the estimated size of the idempotency keys after the last `forget_keys`.
+        needs_scrub: the files may still hold removed messages, or the space that they took.
         on_removed: called after a commit, in the thread that committed, with the ids of the messages that left the log
             by erasure, retention, or the loss of their key. It may name ids that were never stored here.
 
@@ -89,52 +92,52 @@ class SqliteJournal:
         clock: Callable[[], float] = time.time,
         short_s: float = SHORT_S,
         retention: Retention = KEEP_ALL,
-        replicas: int = 1,
+        files: Callable[[Path, contextlib.ExitStack], Files] = Files,
     ) -> None:
         self._path = path
         self._address = address
         self._on_commit = on_commit
         self._draw = draw
         self._clock, self._short_s = clock, short_s
-        self.retention, self._replicas = retention, replicas
+        self.retention = retention
+        self.key_bytes = 0
         self._flushed_ms = 0
         self._commit_s = float("inf")  # duration of the last transaction; infinite if it failed
         self._checkpoint: asyncio.Future[None] | None = None
-        self._check = Check()
         self.broken = asyncio.Event()
         self.why = ""
         self.on_removed: Callable[[Collection[str]], object] = lambda _ids: None
         try:
-            with contextlib.ExitStack() as stack:
-                self._open(stack, cluster_name)
-                self._files = stack.pop_all()
+            with contextlib.ExitStack() as stack, suspecting_damage():
+                self._open(files(path, stack), cluster_name)
+                self._stack = stack.pop_all()
         except (OSError, sqlite3.Error, UnusableError) as error:
             advice = f"; {ADVICE}" if is_damage(error) else ""
-            raise FatalError(f"cannot use {path} as a journal: {error}{advice}") from error
+            raise FatalError(f"cannot use {path} as a journal: {reason_of(error)}{advice}") from error
 
-    def _open(self, files: contextlib.ExitStack, cluster_name: str) -> None:
-        self._path.parent.mkdir(parents=True, exist_ok=True)
-        self._path = self._path.resolve()  # SQLite keeps its log beside the target of a symbolic link
-        # An empty file beside the journal: the in-sync set in it is outdated, and there was no room for the new one.
-        self._outdated = Path(f"{self._path}.outdated")
-        files.enter_context(exclusive(self._path))
-        self._log = files.enter_context(contextlib.closing(WriteAheadLog(self._path)))
-        self._writer = files.enter_context(contextlib.closing(Database(self._path)))
+    def _open(self, files: Files, cluster_name: str) -> None:
+        self._files, self._path, self._log = files, files.path, files.log
+        self._writer, self._reader, self._scanner = files.writer, files.reader, files.scanner
         writer = self._writer.connection
         with left_by_embedded(self._path.parent, cluster_name) as left:
             self.name, self._contents, self.opened = in_transaction(
                 writer, lambda one: open_tables(one, self._path, cluster_name, self._address, self._draw, left=left)
             )
-        if self._outdated.exists():
+        # Triggers need statement journals, which are slow as files. This is set only now, because an upgrade may sort a
+        # large index, and it drops the temporary triggers.
+        writer.execute("PRAGMA temp_store = MEMORY")
+        integrity.maintain(writer)
+        if files.is_outdated():
             last = self.opened.in_sync or InSyncSet(1, ())
             self.opened = replace(self.opened, in_sync=last._replace(members=()))
+        self.needs_scrub = bool(self._contents.erased or self._contents.expired)
         self._log.checkpoint(writer)
-        self._reader = files.enter_context(contextlib.closing(Database(self._path)))
-        self._scanner = files.enter_context(contextlib.closing(Database(self._path)))  # for long reads
-        ends_s = time.perf_counter() + START_S
-        while self._check.step(self._scanner.connection):
-            if self._check.messages > START_MESSAGES or time.perf_counter() > ends_s:
-                break
+        check, ends_s = integrity.Check(), time.perf_counter() + START_S
+        while check.step(self._scanner.connection):
+            if check.messages > START_MESSAGES or time.perf_counter() > ends_s:
+                return
+        if files.size_bytes() <= START_BYTES:
+            integrity.check_structure(self._scanner.connection)
 
     # Writes
 
@@ -142,21 +145,30 @@ class SqliteJournal:
         """Store ranges, the version vector that results, and the in-sync set, in one flushed transaction.
 
         A message whose id is already stored keeps its content; its new record is stored as an alias. Records up to the
-        vector are already stored and are ignored. Records that retention would have removed are not stored, but the
-        vector includes them. Of two messages with one key and one content, the one that yields is removed permanently.
-        So is a message that a record erases, whichever of the two arrives first.
+        vector are already stored and are ignored. Two messages with one key and one content are merged. Erasures and
+        cut-offs remove their messages whichever arrives first; a backlog of cut-offs takes further transactions.
 
         An in-sync set without records is committed even if there is no room for it: then the journal remembers only
         that its set is outdated, which has no members when it is opened again.
         """
         await self._write(lambda connection: self._store(connection, ranges, in_sync))
+        try:
+            while self._contents.expiring:
+                await self._write(partial(self._change, work=self._expire))
+        except StoreError as error:  # the ranges are stored, and the next commit continues
+            log.warning("old messages could not be removed", reason=str(error))
+
+    def _expire(self, connection: sqlite3.Connection) -> Change:
+        change = Change(self._contents.last_arrival, expiring=True)
+        cutoffs.apply(connection, change)
+        return change
 
     def commit_now(self, ranges: Sequence[Range], in_sync: InSyncSet | None) -> bool:
         """Commit before returning, if that takes less time than handing the commit to another thread.
 
         Returns: True if it was committed, False if nothing was done. Raises StoreError like `commit`.
         """
-        if self._commit_s > self._short_s or self._log.error or not tables.is_short(ranges):
+        if self._commit_s > self._short_s or self._log.error or self._contents.expiring or not is_short(ranges):
             return False
         self._require_usable()
         try:
@@ -168,66 +180,40 @@ class SqliteJournal:
         return done
 
     def _store(self, connection: sqlite3.Connection, ranges: Sequence[Range], in_sync: InSyncSet | None) -> None:
-        key_s = KEY_S if self._contents.listed >= self._replicas else tables.KEPT_KEY_S
         try:
-            self._change(
-                connection,
-                lambda _: tables.store(connection, self._contents, ranges, in_sync, self._clock(), key_s=key_s),
-            )
+            self._change(connection, lambda _: store(connection, self._contents, ranges, in_sync, self._clock()))
         except sqlite3.Error as error:
-            if ranges or not in_sync or not is_full(error) or not self._mark_outdated():
+            if ranges or not in_sync or not is_full(error) or not self._files.mark_outdated():
                 raise
+            log.warning("there is no room for the in-sync set: the journal is marked as outdated", path=str(self._path))
         else:
             if in_sync:
-                with contextlib.suppress(OSError):  # a mark that stays only makes the next start wait for all replicas
-                    self._outdated.unlink(missing_ok=True)
-
-    def _mark_outdated(self) -> bool:
-        """Remember durably that the stored in-sync set is outdated; an empty file needs no room. True if it is done."""
-        try:
-            self._outdated.touch(mode=0o600)
-            folder = os.open(self._path.parent, os.O_RDONLY)
-            try:
-                os.fsync(folder)
-            finally:
-                os.close(folder)
-        except OSError:
-            return False
-        log.warning("there is no room for the in-sync set: the journal is marked as outdated", path=str(self._path))
-        self._contents.listed = 0
-        return True
+                self._files.mark_current()
 
     async def new_incarnation(self) -> int:
         """Draw an incarnation, store and return it."""
+        work = partial(new_incarnation, address=self._address, draw=self._draw)
+        return await self._write(partial(self._transact, work=work))
 
-        def work(connection: sqlite3.Connection) -> int:
-            self._contents.listed = 0  # a commit has failed, so this replica lacks what the others go on to store
-            return self._transact(connection, lambda _: new_incarnation(connection, self._address, self._draw))
-
-        return await self._write(work)
-
-    async def expire(self, until: str, *, above_bytes: int = 0) -> int:
-        """Remove the messages up to the id `until`, oldest first, while the journal has more than `above_bytes`.
-
-        Returns: the number that were removed.
-        """
-        removed = 0
-        if above_bytes:  # keys have a time of their own, and must not displace messages
-            above_bytes += await self._run(self._scanner, tables.key_bytes)
-        remove = partial(tables.expire, until=until, above_bytes=above_bytes)
-        while count := await self._write(lambda connection: self._change(connection, remove)):
-            removed += count
-        if removed:
-            await self._shrink()
-        return removed
+    async def forget_keys(self, now_s: float) -> None:
+        """Remove the idempotency keys that have expired at a time in seconds since 1970, and measure the others."""
+        while await self._write(partial(self._transact, work=partial(keys.forget, now_s=now_s))):
+            self.needs_scrub = True
+        self.key_bytes = await self._run(self._scanner, keys.size_bytes)
 
     async def scrub(self) -> bool:
-        """Remove what the files still have of erased messages: free pages, and the write-ahead log.
+        """Remove what the files still have of removed messages: free pages, and the write-ahead log.
 
         Returns: False if a long read, such as a backup, keeps the log from being emptied.
         """
-        await self._shrink()
-        return await self._run(self._writer, self._log.empty)
+        self.needs_scrub = done = False
+        try:
+            await self._shrink()
+            done = await self._run(self._writer, self._log.empty)
+        finally:
+            if not done:
+                self.needs_scrub = True
+        return done
 
     async def _shrink(self) -> None:
         """Return free pages, a few at a time so that commits get in between; a foreign file may free none."""
@@ -235,19 +221,43 @@ class SqliteJournal:
         while 0 < (left := await self._write(partial(self._transact, work=free_pages))) < free:
             free = left
 
+    # Records that remove messages; they take effect when they are numbered and committed
+
+    async def plan_cutoffs(self, until: str, *, above_bytes: int = 0) -> list[Record]:
+        """Cut-offs for the next batch of the oldest messages up to the id `until`.
+
+        Returns: [] if there is no such message, or if the journal, with its keys, takes at most `above_bytes`.
+        """
+        return await self._run(self._scanner, partial(cutoffs.plan, until=until, above_bytes=above_bytes))
+
+    async def plan_erasure(self, message_id: str) -> list[Record]:
+        """Erasures for all ids of a stored or erased message; [] if the id is unknown."""
+
+        def plan(connection: sqlite3.Connection) -> list[Record]:
+            if message_id in self.erased:
+                return [erasures.repeated(connection, message_id)]
+            return erasures.plan(connection, message_id)
+
+        return await self._run(self._writer, plan)  # in this thread, the cache agrees with the tables
+
+    @property
+    def unannounced(self) -> Set[str]:
+        """The ids that were erased here by their key, and that other replicas may not know."""
+        return self._contents.unannounced
+
     # Reads
 
     async def load(self, origin: int, after: int, upto: int) -> Range:
         """The records of an origin in (after, upto]: at most PAGE_MESSAGES, about LOAD_BYTES, and at least one.
 
         The range ends at its last record if it was cut short, else at `upto`. A missing sequence was removed by
-        retention, by an erasure, or because another message owns its key.
+        retention or by an erasure.
         """
-        return await self._run(self._reader, lambda connection: tables.load(connection, origin, after, upto))
+        return await self._run(self._reader, lambda connection: load(connection, origin, after, upto))
 
     async def find_key(self, key: str) -> Claim | None:
-        """The claim of an idempotency key, or None if there is none in the last KEY_S seconds."""
-        return await self._run(self._reader, partial(tables.find_key, key=key, now_s=self._clock()))
+        """The last claim of an idempotency key, which may have expired; None if there is none."""
+        return await self._run(self._reader, partial(keys.find, key=key))
 
     async def read(
         self, after: str, limit: int, *, before: str = "", newest_first: bool = False, wanted: Search = NO_SEARCH
@@ -295,9 +305,9 @@ class SqliteJournal:
         return await self._run(self._scanner, lambda connection: counting.count(connection, wanted, ends_s=ends_s))
 
     async def lacking(self, entries: Sequence[Message]) -> list[Message]:
-        """Those of some messages that are neither stored nor were removed here."""
+        """Those of some messages that are neither stored, merged nor erased here."""
         entries = [entry for entry in entries if entry.id not in self.erased]
-        return await self._run(self._scanner, partial(tables.lacking, floor=self.floor(), entries=entries))
+        return await self._run(self._scanner, partial(tables.lacking, entries=entries))
 
     async def arrivals(self, after: int, upto: int) -> tuple[list[Message], int]:
         """The first messages with an arrival number in (after, upto], and the number up to which these are all.
@@ -315,47 +325,39 @@ class SqliteJournal:
         """The ids of all erased messages. The writer's thread adds to it, so iterate over a copy."""
         return self._contents.erased
 
-    def floor(self) -> str:
-        """The highest id that retention has removed; messages up to it are not stored. "" if there is none."""
-        return self._contents.floor
-
     async def hours(self, from_hour: int, until: str) -> dict[int, HourDigest]:
-        """The digest of each hour from `from_hour` to the id `until`.
-
-        Hours that retention has reached are left out, because journals remove messages at different times.
-        """
-        return await self._run(
-            self._scanner, lambda connection: tables.hours(connection, from_hour, until, self._contents.floor)
-        )
+        """The digest of each hour from `from_hour` to the id `until`."""
+        return await self._run(self._scanner, lambda connection: tables.hours(connection, from_hour, until))
 
     async def size(self) -> Size:
         """The size of the journal."""
 
         def measure(connection: sqlite3.Connection) -> Size:
-            files = (self._path, Path(f"{self._path}-wal"))
-            size_bytes = sum(file.stat().st_size for file in files if file.exists())
-            free_bytes = shutil.disk_usage(self._path.parent).free
+            size_bytes, free_bytes = self._files.size_bytes(), self._files.free_bytes()
             return Size(tables.message_count(connection), size_bytes, self._flushed_ms, free_bytes)
 
         return await self._run(self._reader, measure)
 
     async def check(self, *, share: float = 1.0) -> None:
-        """Read all messages that no check has read since the opening, the newest first (1.6 s for 1,000,000 messages).
-
-        It reads for a `share` of the time, and rests meanwhile.
+        """Check the whole file for damage: first the messages, in a `share` of the time, then everything else.
 
         Raises:
-            StoreError: a message is damaged or missing, or the file cannot be read.
+            StoreError: the file is damaged, or cannot be read.
         """
-        began_s = time.perf_counter()
-        while await self._run(self._scanner, self._check.step):
-            took_s = time.perf_counter() - began_s
-            await asyncio.sleep(took_s / share - took_s)
-            began_s = time.perf_counter()
+        check, began_s = integrity.Check(), time.perf_counter()
+        try:
+            with self._files.checker() as checker, suspecting_damage():
+                while await checker.start(check.step):
+                    took_s = time.perf_counter() - began_s
+                    await asyncio.sleep(took_s / share - took_s)
+                    began_s = time.perf_counter()
+                await checker.start(integrity.check_structure)
+        except (UnusableError, OSError, sqlite3.Error) as error:
+            raise self._failure(error) from error
 
     def close(self) -> None:
         """Finish the work that was started, and close the file."""
-        self._files.close()
+        self._stack.close()
 
     # Internals
 
@@ -377,13 +379,13 @@ class SqliteJournal:
             log.warning("the journal's log could not be copied into its file", reason=str(error))
             self._failure(error)
 
-    def _change(self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], Change]) -> int:
-        """Run a transaction, then update the cache; the number of messages that were inserted or removed."""
+    def _change(self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], Change]) -> None:
+        """Run a transaction, then update the cache."""
         change = self._transact(connection, work)
         self._contents.apply(change)
         if change.removed:
+            self.needs_scrub = True
             self.on_removed(change.removed)
-        return change.messages
 
     def _transact(self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], T]) -> T:
         """Run `work` in a transaction, unless the last checkpoint failed and fails again."""
@@ -413,9 +415,9 @@ class SqliteJournal:
         if not is_final(error):
             return StoreError(f"the journal failed: {error}")
         if not self.why:
-            self.why = f"{self._path}: {error}"
+            self.why = f"{self._path}: {reason_of(error)}"
             if is_damage(error) and self._writer.in_place():
                 self.why += f"; {ADVICE}"
-                self._writer.start(partial(remember_damage, reason=str(error)))
+                self._writer.start(partial(remember_damage, reason=reason_of(error)))
         self.broken.set()
         return StoreError(f"the journal is broken: {self.why}")

@@ -1,4 +1,4 @@
-"""The tables of an SQLite journal: their schema, and functions that run statements on a connection.
+"""The tables of an SQLite journal: their schema, the writer's cache of them, and reads of messages.
 
 A search is a scan of the messages in the order of their ids, in windows, with a deadline. Each window is filtered
 twice. SQLite first drops the messages that cannot match, which it does faster than Python. Then
@@ -15,19 +15,14 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from common import ids
-from common.ids import last_id, time_ms
+from common.ids import last_id
 from common.protocol.content import Message, canonical, content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
-from common.protocol.replication import ERASURE, HourDigest, InSyncSet, Record
+from common.protocol.replication import HourDigest, InSyncSet, Record
 from common.protocol.search import Search, matcher
 from nodes.storage.database import UnusableError
-from nodes.storage.values import HOUR_MS, KEY_S, LOAD_BYTES, Claim, Matches, Range, checksum, decide, digest, hour_of
+from nodes.storage.values import HOUR_MS, Matches, checksum, hour_of
 
-SHORT_RECORDS = 64  # limits of a commit in the event loop's thread, and:
-SHORT_CHARACTERS = 65_536  # characters of its records
-EXPIRE_MESSAGES = 1_000  # limits of messages that one transaction removes, so that commits get in between, and:
-EXPIRE_CHARACTERS = 1_000_000  # characters of their texts
-KEPT_KEY_S = 7 * KEY_S  # how long a key is kept while a replica is away, whose records may have the same key
 FIRST_WINDOW = 64  # messages; 64 of the longest texts in another alphabet take 0.1 s
 LARGEST_WINDOW = 8_192  # messages; bounds the time that a sudden change of their lengths can cost
 WINDOW_S = 0.02  # time for one window: between two looks at the clock
@@ -40,14 +35,14 @@ ERASURE_FORMAT = "4"  # of a journal with an erasure: programs of format 3 would
 SCHEMA = (
     "CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID",
     # `number` represents the incarnation in the other tables; `address` is the node that drew it, "" if unknown; `upto`
-    # is its entry of the version vector.
+    # is its entry of the version vector; `seal` is `incarnation - upto` unless the row is damaged.
     """CREATE TABLE IF NOT EXISTS incarnations (number INTEGER PRIMARY KEY, incarnation INTEGER NOT NULL UNIQUE,
-        address TEXT NOT NULL DEFAULT '', upto INTEGER NOT NULL DEFAULT 0)""",
+        address TEXT NOT NULL DEFAULT '', upto INTEGER NOT NULL DEFAULT 0, seal INTEGER)""",
     # A column for each member of Record. AUTOINCREMENT: arrival numbers are never reused after deletions, because
     # followers remember the last one that they have read.
     """CREATE TABLE IF NOT EXISTS messages (arrival INTEGER PRIMARY KEY AUTOINCREMENT, id TEXT NOT NULL UNIQUE,
         msg TEXT NOT NULL, key TEXT, origin INTEGER NOT NULL, sequence INTEGER, crc INTEGER NOT NULL,
-        term INTEGER NOT NULL DEFAULT 0, fields TEXT NOT NULL DEFAULT '')""",
+        term INTEGER NOT NULL DEFAULT 0, fields TEXT NOT NULL DEFAULT '', arrived_ms INTEGER NOT NULL DEFAULT 0)""",
     "CREATE INDEX IF NOT EXISTS messages_by_origin ON messages (origin, sequence)",
     # Records whose message was already stored by another record.
     """CREATE TABLE IF NOT EXISTS aliases (origin INTEGER, sequence INTEGER, id TEXT NOT NULL,
@@ -56,62 +51,44 @@ SCHEMA = (
     """CREATE TABLE IF NOT EXISTS keys (key TEXT PRIMARY KEY, id TEXT, digest TEXT, made_s REAL,
         term INTEGER NOT NULL DEFAULT 0) WITHOUT ROWID""",
     "CREATE INDEX IF NOT EXISTS keys_by_age ON keys (made_s)",
-    # Ids of messages that were removed because another message owns their key.
-    "CREATE TABLE IF NOT EXISTS superseded (id TEXT PRIMARY KEY) WITHOUT ROWID",
+    # The ids of aliases that were merged into a message with the same key and content.
+    """CREATE TABLE IF NOT EXISTS twins (origin INTEGER, sequence INTEGER, id TEXT NOT NULL,
+        arrived_ms INTEGER NOT NULL, PRIMARY KEY (origin, sequence)) WITHOUT ROWID""",
+    "CREATE INDEX IF NOT EXISTS twins_by_id ON twins (id)",
     # Records that erase a message. Retention keeps them, because a backup of any age may have the message.
     """CREATE TABLE IF NOT EXISTS erasures (origin INTEGER, sequence INTEGER, id TEXT NOT NULL,
         PRIMARY KEY (origin, sequence)) WITHOUT ROWID""",
     # The digest is the sum of the checksums: below 2**63 for up to 2**31 messages.
     """CREATE TABLE IF NOT EXISTS hours (hour INTEGER PRIMARY KEY, messages INTEGER NOT NULL,
         digest INTEGER NOT NULL)""",
+    """CREATE TABLE IF NOT EXISTS erased_keys (id TEXT PRIMARY KEY, key TEXT NOT NULL, made_ms INTEGER NOT NULL,
+        fingerprint TEXT NOT NULL) WITHOUT ROWID""",
+    "CREATE INDEX IF NOT EXISTS erased_by_key ON erased_keys (key)",
+    # `target` is the incarnation whose records are removed; `pending` is 1 until all of them are.
+    """CREATE TABLE IF NOT EXISTS cutoffs (origin INTEGER, sequence INTEGER, target INTEGER NOT NULL,
+        upto INTEGER NOT NULL, bound TEXT NOT NULL, pending INTEGER NOT NULL, PRIMARY KEY (origin, sequence))
+        WITHOUT ROWID""",
+    "CREATE INDEX IF NOT EXISTS cutoffs_by_target ON cutoffs (target)",
+    "CREATE TABLE IF NOT EXISTS checksums (name TEXT PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID",
+    "CREATE INDEX IF NOT EXISTS messages_by_key ON messages (key, term, arrived_ms) WHERE key IS NOT NULL",
+    # No query needs these two. They are second copies, by which SQLite's integrity check finds damage.
+    "CREATE INDEX IF NOT EXISTS meta_copy ON meta (value)",
+    "CREATE INDEX IF NOT EXISTS addresses_copy ON incarnations (address)",
 )
+# Columns of SCHEMA that journals of earlier versions lack: table, name and type.
+ADDED_COLUMNS = (("messages", "arrived_ms", "INTEGER NOT NULL DEFAULT 0"), ("incarnations", "seal", "INTEGER"))
 
 # Columns in the order of the members of Record, and of Message; readers do not get the key of a message.
-_RECORD = ", ".join(Record._fields)
-_ALIAS = ", ".join(f"a.{name}" if name in ("sequence", "term") else f"m.{name}" for name in Record._fields)
-_ERASURE = ", ".join(
-    {"sequence": "sequence", "id": "id", "key": "NULL", "term": str(ERASURE)}.get(name, "''") for name in Record._fields
-)
+RECORD = ", ".join(Record._fields)
 MESSAGE = ", ".join({"key": "''", "node": "coalesce(address, '')"}.get(name, name) for name in Message._fields)
 
 _SET_META = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
-_ADVANCE = "UPDATE incarnations SET upto = ? WHERE number = ?"
-_NAME_NODE = """INSERT INTO incarnations (address, incarnation) VALUES (?, ?)
-    ON CONFLICT (incarnation) DO UPDATE SET address = excluded.address"""
-_INSERT = f"""INSERT INTO messages ({_RECORD}, origin, crc) VALUES ({"?, " * len(Record._fields)} ?, ?)
-    ON CONFLICT (id) DO NOTHING"""  # noqa: S608 (the names are those of our types, also below)
-_INSERTED = "SELECT id, origin, sequence, crc FROM messages WHERE arrival > ?"
-_COMPLETE_KEY = "UPDATE messages SET key = ?, term = ? WHERE id = ? AND key IS NULL"
-_ADD_HOUR = """INSERT INTO hours VALUES (?, ?, ?)
-    ON CONFLICT (hour) DO UPDATE SET messages = messages + excluded.messages, digest = digest + excluded.digest"""
-_REMEMBER_KEY = "INSERT OR REPLACE INTO keys VALUES (?, ?, ?, ?, ?)"
-_KEY_OF = "SELECT key FROM keys WHERE made_s = ? AND id = ?"
-_FORGET_DIGEST = "UPDATE keys SET digest = '' WHERE id = :id AND key = (SELECT key FROM messages WHERE id = :id)"
-_FIND_KEY = "SELECT id, digest, term FROM keys WHERE key = ? AND made_s >= ?"
-_LOAD = f"""WITH found AS (SELECT number FROM incarnations WHERE incarnation = :origin)
-    SELECT {_RECORD}, crc FROM messages
-    WHERE origin = (SELECT number FROM found) AND sequence > :after AND sequence <= :upto UNION ALL
-    SELECT {_ALIAS}, crc FROM aliases AS a JOIN messages AS m USING (id)
-    WHERE a.origin = (SELECT number FROM found) AND a.sequence > :after AND a.sequence <= :upto UNION ALL
-    SELECT {_ERASURE}, NULL FROM erasures
-    WHERE origin = (SELECT number FROM found) AND sequence > :after AND sequence <= :upto
-    ORDER BY sequence LIMIT :limit"""  # noqa: S608
-_YIELD_ALIASES = "UPDATE aliases SET id = ?, term = ? WHERE id = ?"
-_YIELD = """INSERT OR IGNORE INTO aliases SELECT origin, sequence, ?, ? FROM messages
-    WHERE id = ? AND sequence IS NOT NULL"""
-_ALIAS_OF_OWNER = "INSERT OR IGNORE INTO aliases SELECT ?, ?, id, term FROM keys WHERE key = ?"
+_ADVANCE = "UPDATE incarnations SET upto = ?, seal = incarnation - ? WHERE number = ?"
 _HOURS = """SELECT hour, messages, digest FROM hours WHERE hour >= :first AND hour <= :last UNION ALL
     SELECT :last, -count(*), -coalesce(sum(crc), 0) FROM messages WHERE id > :until AND id <= :end"""
 _KNOWN = """SELECT id FROM messages WHERE id >= :first AND id <= :last UNION ALL
-    SELECT id FROM superseded WHERE id >= :first AND id <= :last"""
-_SUPERSEDED = "SELECT id FROM superseded WHERE id >= ? AND id <= ?"
-_USED_BYTES = """SELECT (page_count - freelist_count) * page_size
-    FROM pragma_page_count, pragma_freelist_count, pragma_page_size"""
-_KEY_BYTES = """SELECT (SELECT count(*) FROM keys) * coalesce(avg(50 + length(id || digest || key || key)), 0)
-    FROM (SELECT * FROM keys LIMIT 1000)"""
-_OLDEST = "SELECT id, crc, length(msg) FROM messages WHERE id <= ? ORDER BY id LIMIT ?"
+    SELECT id FROM twins WHERE id >= :first AND id <= :last"""
 _READ = f"SELECT {MESSAGE}, crc, arrival FROM messages LEFT JOIN incarnations ON number = origin WHERE "  # noqa: S608
-NEWEST = f"SELECT {_RECORD}, crc, arrival FROM messages WHERE arrival < ? ORDER BY arrival DESC"  # noqa: S608
 END_OF_WINDOW = "SELECT id FROM messages WHERE id > ? AND id < ? ORDER BY id {} LIMIT 1 OFFSET ?"
 _NO_TEXT = re.compile(r"true|false|-?[0-9.e+-]+")  # a folded value that may stand for a boolean or a number
 
@@ -127,17 +104,23 @@ class Version(NamedTuple):
     upto: int
 
 
-class Change(NamedTuple):
-    """The effect of a transaction: messages inserted or removed, and new values for Contents."""
+@dataclass(slots=True)
+class Change:
+    """The effect of a transaction on the Contents.
 
-    messages: int
-    versions: Mapping[int, Version] = {}
-    last_arrival: int = 0
-    floor: str = ""
-    superseded: str = ""
-    in_sync: InSyncSet | None = None
-    erased: frozenset[str] = frozenset()
-    removed: Sequence[str] = ()
+    Attributes:
+        removed: the ids of messages that left the log.
+        announced: the ids in erasure records that were stored.
+    """
+
+    last_arrival: int
+    expiring: bool
+    versions: dict[int, Version] = field(default_factory=dict)
+    last_twin: str = ""
+    expired: dict[int, int] = field(default_factory=dict)
+    erased: set[str] = field(default_factory=set)
+    announced: set[str] = field(default_factory=set)
+    removed: list[str] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -147,38 +130,48 @@ class Contents:
     Attributes:
         versions: the incarnations.
         last_arrival: the highest arrival number that was given.
-        floor: the highest id that retention removed.
-        superseded: no id in the table `superseded` is higher.
-        listed: the number of listed replicas in the last in-sync set that was committed since the opening.
+        last_twin: no id in the table `twins` is higher.
+        expired: for each origin, the last sequence number that retention has removed.
+        expiring: a cut-off is pending.
         erased: the ids of all erased messages.
+        unannounced: those that were erased by their key, and that no erasure record names yet.
     """
 
     versions: dict[int, Version]
     last_arrival: int
-    floor: str
-    superseded: str = ""
-    listed: int = 0
-    erased: set[str] = field(default_factory=set)
+    last_twin: str
+    expired: dict[int, int]
+    expiring: bool
+    erased: set[str]
+    unannounced: set[str]
 
     def apply(self, change: Change) -> None:
         """Update the cache after a commit."""
         self.versions.update(change.versions)
-        self.last_arrival = max(change.last_arrival, self.last_arrival)
-        self.floor = max(change.floor, self.floor)
-        self.superseded = max(change.superseded, self.superseded)
-        self.erased |= change.erased
-        if change.in_sync:
-            self.listed = len(change.in_sync.listed)
+        self.last_arrival, self.expiring = change.last_arrival, change.expiring
+        self.last_twin = max(change.last_twin, self.last_twin)
+        for origin, upto in change.expired.items():
+            self.expired[origin] = max(upto, self.expired.get(origin, 0))
+        if change.erased:
+            self.unannounced = (self.unannounced | (change.erased - self.erased)) - change.announced
+            self.erased |= change.erased
 
 
 def contents(connection: sqlite3.Connection) -> Contents:
     """Read the part of the tables that the writer caches."""
     rows = connection.execute("SELECT incarnation, number, upto FROM incarnations")
-    versions = {incarnation: Version(number, upto) for incarnation, number, upto in rows}
     last = connection.execute("SELECT seq FROM sqlite_sequence WHERE name = 'messages'").fetchone()
-    (superseded,) = connection.execute("SELECT coalesce(max(id), '') FROM superseded").fetchone()
-    erased = {message_id for (message_id,) in connection.execute("SELECT id FROM erasures")}
-    return Contents(versions, last[0] if last else 0, meta(connection).get("floor", ""), superseded, erased=erased)
+    announced = {message_id for (message_id,) in connection.execute("SELECT id FROM erasures")}
+    keyed = {message_id for (message_id,) in connection.execute("SELECT id FROM erased_keys")}
+    return Contents(
+        versions={incarnation: Version(number, upto) for incarnation, number, upto in rows},
+        last_arrival=last[0] if last else 0,
+        last_twin=connection.execute("SELECT coalesce(max(id), '') FROM twins").fetchone()[0],
+        expired=dict(connection.execute("SELECT target, max(upto) FROM cutoffs GROUP BY target")),
+        expiring=bool(connection.execute("SELECT 1 FROM cutoffs WHERE pending").fetchone()),
+        erased=announced | keyed,
+        unannounced=keyed - announced,
+    )
 
 
 def meta(connection: sqlite3.Connection) -> dict[str, str]:
@@ -197,183 +190,25 @@ def in_sync_set(connection: sqlite3.Connection) -> InSyncSet | None:
     return _IN_SYNC.decode(text) if text else None
 
 
-def store(
-    connection: sqlite3.Connection,
-    cache: Contents,
-    ranges: Sequence[Range],
-    in_sync: InSyncSet | None,
-    now_s: float,
-    *,
-    key_s: float = KEY_S,
-) -> Change:
-    """Insert records, advance the vector, and write the in-sync set; see SqliteJournal.commit.
-
-    If any record has a key, all keys are forgotten that were made `key_s` before it, and before `now_s`: a clock that
-    is wrong, or records that are old, must not make a journal forget a key that is still in use.
-    """
-    versions: dict[int, Version] = {}
-    new: list[tuple[int, Record]] = []  # each record with the number of its origin
-    for part in ranges:
-        number, upto = (
-            versions.get(part.origin) or cache.versions.get(part.origin) or add_incarnation(connection, part.origin)
-        )
-        new += [(number, record) for record in part.records if record.sequence > upto]
-        versions[part.origin] = Version(number, max(upto, part.upto))
-    connection.executemany(_ADVANCE, [(upto, number) for number, upto in versions.values()])
-    erased = frozenset(_erase(connection, number, record) for number, record in new if record.term == ERASURE)
-    if erased or cache.erased:
-        new = [one for one in new if one[1].id not in erased and one[1].id not in cache.erased]
-    superseded: dict[str, Claim] = {}
-    yielding: list[tuple[int, Record]] = []
-    if keyed := [record for _, record in new if record.key]:
-        oldest_s = min(now_s, *(time_ms(record.id) / 1_000 for record in keyed))
-        connection.execute("DELETE FROM keys WHERE made_s < ?", (oldest_s - key_s,))
-        superseded = _claim(connection, keyed)
-    if superseded or any(record.id <= cache.superseded for _, record in new):
-        bounds = (min(record.id for _, record in new), max(record.id for _, record in new))
-        removed = {message_id for (message_id,) in connection.execute(_SUPERSEDED, bounds)}
-        yielding = [one for one in new if one[1].id in removed]
-        new = [one for one in new if one[1].id not in removed]
-    if in_sync:
-        set_meta(connection, {"in_sync": msgspec.json.encode(in_sync).decode()})
-        connection.executemany(_NAME_NODE, [(one.address, one.incarnation) for one in in_sync.members])
-    messages, last_arrival = _insert(connection, cache, new)
-    connection.executemany(_ALIAS_OF_OWNER, [(number, record.sequence, record.key) for number, record in yielding])
-    return Change(
-        messages,
-        versions,
-        last_arrival,
-        superseded=max(superseded, default=""),
-        in_sync=in_sync,
-        erased=erased,
-        removed=[*erased, *superseded],
-    )
-
-
 def add_incarnation(connection: sqlite3.Connection, incarnation: int, address: str = "") -> Version:
     """Add an incarnation if it is missing; return its number and entry of the version vector."""
     connection.execute(
-        "INSERT OR IGNORE INTO incarnations (incarnation, address) VALUES (?, ?)", (incarnation, address)
+        "INSERT OR IGNORE INTO incarnations (incarnation, seal, address) VALUES (?, ?, ?)",
+        (incarnation, incarnation, address),
     )
     query = "SELECT number, upto FROM incarnations WHERE incarnation = ?"
     return Version(*connection.execute(query, (incarnation,)).fetchone())
 
 
-def _claim(connection: sqlite3.Connection, keyed: Iterable[Record]) -> dict[str, Claim]:
-    """Store the keys of records, and remove messages whose key belongs to another one.
-
-    Returns, by the id of each removed message, the claim that stays.
-    """
-    superseded: dict[str, Claim] = {}
-    for record in keyed:
-        row = connection.execute(_FIND_KEY, (record.key, 0)).fetchone()
-        claim = Claim(record.id, digest(record), record.term)
-        claim, loser = decide(Claim(*row) if row else None, claim)
-        if claim != row:
-            made_s = time_ms(claim.message_id) / 1_000
-            connection.execute(_REMEMBER_KEY, (record.key, claim.message_id, claim.digest, made_s, claim.term))
-        if loser:
-            superseded.pop(claim.message_id, None)
-            superseded[loser] = claim
-            connection.execute("DELETE FROM superseded WHERE id = ?", (claim.message_id,))
-    for message_id, owner in superseded.items():
-        _supersede(connection, message_id, owner)
-    return superseded
+def advance(connection: sqlite3.Connection, versions: Iterable[Version]) -> None:
+    """Write entries of the version vector."""
+    connection.executemany(_ADVANCE, [(upto, upto, number) for number, upto in versions])
 
 
-def _supersede(connection: sqlite3.Connection, message_id: str, owner: Claim) -> None:
-    """Remove a message permanently, because another one owns its key; its records become aliases of that one."""
-    connection.execute(_YIELD_ALIASES, (owner.message_id, owner.term, message_id))
-    connection.execute(_YIELD, (owner.message_id, owner.term, message_id))
-    _remove(connection, message_id)
-    connection.execute("INSERT OR IGNORE INTO superseded VALUES (?)", (message_id,))
-
-
-def _erase(connection: sqlite3.Connection, origin: int, record: Record) -> str:
-    """Store an erasure, and remove its message; returns its id.
-
-    The key of the message stays taken, so that a retry stores nothing, but loses the hash from which a short text could
-    be guessed.
-    """
-    connection.execute("INSERT INTO erasures VALUES (?, ?, ?)", (origin, record.sequence, record.id))
-    made_s = time_ms(record.id) / 1_000
-    connection.execute(_FORGET_DIGEST, {"id": record.id})
-    if record.key:
-        connection.execute("INSERT OR IGNORE INTO keys VALUES (?, ?, '', ?, 0)", (record.key, record.id, made_s))
-    connection.execute("DELETE FROM aliases WHERE id = ?", (record.id,))
-    _remove(connection, record.id)
-    set_meta(connection, {"format": ERASURE_FORMAT})
-    return record.id
-
-
-def _remove(connection: sqlite3.Connection, message_id: str) -> None:
-    _count(connection, connection.execute("SELECT id, crc FROM messages WHERE id = ?", (message_id,)).fetchall(), -1)
-    connection.execute("DELETE FROM messages WHERE id = ?", (message_id,))
-
-
-def _insert(connection: sqlite3.Connection, cache: Contents, new: Sequence[tuple[int, Record]]) -> tuple[int, int]:
-    """Insert records above the floor, or aliases if their ids exist.
-
-    Returns: the number of inserted messages, and the number of the last arrival.
-    """
-    new = [one for one in new if one[1].id > cache.floor] if cache.floor else new
-    rows = [record + (number, checksum(record)) for number, record in new]  # noqa: RUF005 (a fifth faster)
-    count = connection.executemany(_INSERT, rows).rowcount if rows else 0
-    if count == len(rows):
-        _count(connection, [(record.id, row[-1]) for (_, record), row in zip(new, rows, strict=True)])
-    else:  # a message whose id exists keeps its content, but one that was stored without its key gets it
-        inserted = connection.execute(_INSERTED, (cache.last_arrival,)).fetchall()
-        _count(connection, [(message_id, crc) for message_id, _, _, crc in inserted])
-        stored = {(origin, sequence) for _, origin, sequence, _ in inserted}
-        known = [(number, record) for number, record in new if (number, record.sequence) not in stored]
-        aliases = [(number, record.sequence, record.id, record.term) for number, record in known]
-        connection.executemany("INSERT OR IGNORE INTO aliases VALUES (?, ?, ?, ?)", aliases)
-        keys = [(record.key, record.term, record.id) for _, record in known if record.key]
-        connection.executemany(_COMPLETE_KEY, keys)
-    if count <= 0:
-        return 0, cache.last_arrival
-    return count, connection.execute("SELECT max(arrival) FROM messages").fetchone()[0]
-
-
-def _count(connection: sqlite3.Connection, found: Iterable[tuple[str, int]], sign: int = 1) -> None:
-    """Add (id, checksum) pairs to the digests of their hours, or subtract them (`sign` -1)."""
-    by_time: dict[str, list[int]] = {}
-    for message_id, crc in found:  # computes the hour once for all ids of a millisecond
-        sums = by_time.setdefault(message_id[:13], [0, 0])
-        sums[0] += sign
-        sums[1] += sign * crc
-    connection.executemany(_ADD_HOUR, [(hour_of(begin), *sums) for begin, sums in by_time.items()])
-
-
-def load(connection: sqlite3.Connection, origin: int, after: int, upto: int) -> Range:
-    """See SqliteJournal.load."""
-    bounds = {"origin": origin, "after": after, "upto": upto, "limit": PAGE_MESSAGES}
-    records: list[Record] = []
-    used_bytes = 0
-    for row in connection.execute(_LOAD, bounds):
-        record = Record._make(row[:-1])
-        if record.term == ERASURE:  # a replica that never gets the message learns its key from this
-            found = connection.execute(_KEY_OF, (time_ms(record.id) / 1_000, record.id)).fetchone()
-            record = record._replace(key=found[0] if found else None)
-        else:
-            checked(record, row[-1])
-        used_bytes += content_bytes(record)
-        if records and used_bytes > LOAD_BYTES:
-            return Range(origin, after, records[-1].sequence, tuple(records))
-        records.append(record)
-    return Range(origin, after, records[-1].sequence if len(records) == PAGE_MESSAGES else upto, tuple(records))
-
-
-def find_key(connection: sqlite3.Connection, key: str, now_s: float) -> Claim | None:
-    """See SqliteJournal.find_key."""
-    row = connection.execute(_FIND_KEY, (key, now_s - KEY_S)).fetchone()
-    return Claim(*row) if row else None
-
-
-def hours(connection: sqlite3.Connection, from_hour: int, until: str, floor: str) -> dict[int, HourDigest]:
+def hours(connection: sqlite3.Connection, from_hour: int, until: str) -> dict[int, HourDigest]:
     """See SqliteJournal.hours; messages above `until` in its hour are subtracted, in the same snapshot."""
-    first, last = max(from_hour, hour_of(floor) + 1 if floor else 0), hour_of(until)
-    bounds = {"first": first, "last": last, "until": until, "end": last_id((last + 1) * HOUR_MS - 1)}
+    last = hour_of(until)
+    bounds = {"first": from_hour, "last": last, "until": until, "end": last_id((last + 1) * HOUR_MS - 1)}
     found: dict[int, HourDigest] = {}
     for hour, messages, crcs in connection.execute(_HOURS, bounds):
         sums = found.get(hour, HourDigest(hour, 0, 0))
@@ -381,53 +216,17 @@ def hours(connection: sqlite3.Connection, from_hour: int, until: str, floor: str
     return {hour: sums for hour, sums in found.items() if sums.messages > 0}
 
 
-def key_bytes(connection: sqlite3.Connection) -> int:
-    """About the bytes that the table `keys` takes with its index."""
-    return int(connection.execute(_KEY_BYTES).fetchone()[0])
-
-
 def message_count(connection: sqlite3.Connection) -> int:
     """The number of messages."""
     return int(connection.execute("SELECT coalesce(sum(messages), 0) FROM hours").fetchone()[0])
 
 
-def lacking(connection: sqlite3.Connection, floor: str, entries: Sequence[Message]) -> list[Message]:
+def lacking(connection: sqlite3.Connection, entries: Sequence[Message]) -> list[Message]:
     """See SqliteJournal.lacking."""
     ids = [entry.id for entry in entries]
     bounds = {"first": min(ids, default=""), "last": max(ids, default="")}
     known = {message_id for (message_id,) in connection.execute(_KNOWN, bounds)}
-    return [entry for entry in entries if entry.id > floor and entry.id not in known]
-
-
-def expire(connection: sqlite3.Connection, until: str, above_bytes: int = 0) -> Change:
-    """Remove the first messages up to the id `until`, if the file uses more than `above_bytes`."""
-    if above_bytes and connection.execute(_USED_BYTES).fetchone()[0] <= above_bytes:
-        return Change(0)
-    old: list[tuple[str, int]] = []
-    characters = 0
-    for message_id, crc, length in connection.execute(_OLDEST, (until, EXPIRE_MESSAGES)):
-        old.append((message_id, crc))
-        characters += length
-        if characters >= EXPIRE_CHARACTERS:
-            break
-    if not old:
-        return Change(0)
-    floor = old[-1][0]
-    connection.execute("DELETE FROM messages WHERE id <= ?", (floor,))
-    connection.execute("DELETE FROM aliases WHERE id <= ?", (floor,))
-    connection.execute("DELETE FROM superseded WHERE id <= ?", (floor,))
-    _count(connection, old, -1)
-    connection.execute("DELETE FROM hours WHERE messages = 0")
-    set_meta(connection, {"floor": floor})
-    return Change(len(old), floor=floor, removed=[message_id for message_id, _ in old])
-
-
-def is_short(ranges: Sequence[Range]) -> bool:
-    """True for a few small records without keys: storing a key also deletes all expired keys, maybe many."""
-    records = [record for one in ranges for record in one.records]
-    if len(records) > SHORT_RECORDS or any(record.key for record in records):
-        return False
-    return sum(len(record.msg) + len(record.fields) for record in records) <= SHORT_CHARACTERS
+    return [entry for entry in entries if entry.id not in known]
 
 
 # Reads of messages
@@ -435,7 +234,8 @@ def is_short(ranges: Sequence[Range]) -> bool:
 
 def checked(content: Content, crc: int) -> Content:
     """Return a message or record that was read; raises UnusableError when its checksum is wrong."""
-    if crc != checksum(content):
+    # The checksum does not tell an empty text from an empty value of another type.
+    if crc != checksum(content) or type(content.fields) is not str:
         raise UnusableError(f"the message {content.id} is damaged")
     return content
 

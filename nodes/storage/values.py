@@ -13,8 +13,8 @@ from common.protocol.search import fields_of
 
 ABOVE_ALL = "g"  # greater than every id, because ids are hexadecimal
 KEY_S = 86_400  # lifetime of an idempotency key: a day, as long as clients are likely to retry
-# Two messages with one key are one only if they were made within this time, whenever a journal receives them. It is a
-# little less than the lifetime, which a node measures by its own clock.
+# Two messages with one key are one only if they arrived within this time, whenever a journal receives them. It is a
+# little less than the lifetime, because the clocks of facades differ.
 SAME_USE_MS = 1_000 * KEY_S - 2 * AHEAD_MS
 LOAD_BYTES = 524_288  # of texts and fields in one `load`: half of what a frame may hold, because the last may be long
 HOUR_MS = 3_600_000  # journals are compared by digests of hours
@@ -22,11 +22,12 @@ SCAN_S = 0.25  # for one search: three that wait for each other end within the 0
 
 
 class Claim(NamedTuple):
-    """The message that owns an idempotency key: its id, its digest, and the term of that decision."""
+    """The message that owns an idempotency key: its id and digest, the term of that decision, and its arrival."""
 
     message_id: str
     digest: str
     term: int = 0
+    made_ms: int = 0
 
     def yields_to(self, other: "Claim") -> bool:
         """True if the other claim replaces this one: the same content, and a higher term or then a lower id."""
@@ -65,21 +66,23 @@ class Size(NamedTuple):
     free_bytes: int = -1
 
 
-def decide(known: Claim | None, claim: Claim) -> tuple[Claim, str]:
-    """Decide between two claims of one key: the claim that stays, and the id of the message to remove ("" for none).
+def key_time_ms(record: Record) -> int:
+    """The time from which the idempotency key of a record counts, in milliseconds since 1970."""
+    return record.arrived_ms or time_ms(record.id)
 
-    The result depends on no clock, nor on the order in which a replica receives them, unless the contents differ: then
-    both messages stay. They also stay if the later one was made when the key could be used again.
-    """
+
+def is_same_use(first_ms: int, second_ms: int) -> bool:
+    """True if a key that arrived at both times was retried, and False if it was reused after its lifetime."""
+    return abs(first_ms - second_ms) <= SAME_USE_MS
+
+
+def decide(known: Claim | None, claim: Claim) -> Claim:
+    """The one of two claims that owns a key. Their order matters only if their contents differ."""
     if known is None:
-        return claim, ""
-    if known.message_id == claim.message_id:
-        return max(known, claim, key=lambda one: one.term), ""
-    if abs(time_ms(known.message_id) - time_ms(claim.message_id)) > SAME_USE_MS:
-        return max(known, claim, key=lambda one: one.message_id), ""
-    if known.yields_to(claim):
-        return claim, known.message_id
-    return known, claim.message_id if claim.yields_to(known) else ""
+        return claim
+    if not is_same_use(known.made_ms, claim.made_ms):
+        return claim if claim.made_ms > known.made_ms else known
+    return claim if known.yields_to(claim) else known
 
 
 def digest(content: Content) -> str:

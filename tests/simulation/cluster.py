@@ -6,6 +6,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import ClassVar
 
+from msgspec import structs
+
 from common.errors import (
     AttemptUnknownError,
     DisconnectedError,
@@ -19,12 +21,11 @@ from common.errors import (
 from common.protocol import codec
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import (
+    WIRE,
     Append,
     Appended,
     Arrived,
     Code,
-    Erase,
-    Erased,
     Failure,
     Lookup,
     LookupResult,
@@ -54,7 +55,7 @@ from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 NODES = ("10.0.0.1:5002", "10.0.0.2:5003", "10.0.0.3:5004", "10.0.0.4:5005", "10.0.0.5:5006")
 EPOCH_MS = 1_800_000_000_000  # milliseconds since 1970 at virtual time 0
-SECRET = "to be erased"  # noqa: S105 (the text of such messages)
+SHORT_LIVED = "short-lived "  # begins the texts that may be erased or expire; see tests.simulation.lifecycle
 POLICY = RetryPolicy(attempt_timeout_s=1.0, deadline_s=10.0)
 
 COMMIT_S = (0.0001, 0.003)  # duration of a commit
@@ -83,11 +84,14 @@ class Disk:
 
 
 class SimulatedJournal(MemoryJournal):
-    """A journal in memory whose commits take time and can fail."""
+    """The product's journal on a database in memory, whose commits take time and can fail."""
 
-    def __init__(self, disk, process, address):
-        self._disk, self._process, self._address, self._random = disk, process, address, process.world.random
-        super().__init__(disk.tables, self._draw_one, Retention(RETENTION_DAYS, 0))
+    def __init__(self, node, process):
+        self._disk, self._process, self._random = node.disk, process, process.world.random
+        self._simulation = node.simulation
+        keeps = Retention(RETENTION_DAYS, node.simulation.retention_gb)
+        options = {"address": node.address, "clock": lambda: node.now_ms() / 1_000, "short_s": float("inf")}
+        super().__init__(node.disk.tables, self._draw_one, keeps, **options)
 
     def _draw_one(self):
         return self._random.getrandbits(62) | 1
@@ -97,24 +101,33 @@ class SimulatedJournal(MemoryJournal):
         size = sum(content_bytes(record) for one in ranges for record in one.records)
         return self._disk.slow_s + self._random.uniform(*(COMMIT_S if usual else SLOW_COMMIT_S)) + size / BYTES_A_SECOND
 
-    def _store(self, ranges, in_sync):
+    def _store(self, connection, ranges, in_sync):
         size = sum(content_bytes(record) for one in ranges for record in one.records)
-        if self._disk.room is not None and ranges and size >= self._disk.room:
-            raise StoreError("the disk is full")
-        self.tables.full = self._disk.room == 0
-        self.tables.commit(ranges, in_sync)
+        connection.full = self._disk.room is not None and size >= self._disk.room
+        try:
+            super()._store(connection, ranges, in_sync)
+        finally:
+            connection.full = False
 
     def commit_now(self, ranges, in_sync):
         took_s = self._takes_s(ranges)
-        if took_s > SHORT_S:
+        if took_s > SHORT_S or not super().commit_now(ranges, in_sync):
             return False
         self._process.busy_s = self._process.world.now_s + took_s
-        self._store(ranges, in_sync)
         return True
 
     async def commit(self, ranges, in_sync):
         await asyncio.sleep(self._takes_s(ranges))
-        self._store(ranges, in_sync)
+        await super().commit(ranges, in_sync)
+
+    async def plan_cutoffs(self, until, *, above_bytes=0):
+        simulation = self._simulation
+        if above_bytes and not simulation.retention_gb:  # switched off, without the restart that this takes
+            return []
+        cutoffs = await super().plan_cutoffs(until, above_bytes=above_bytes)
+        simulation.history.cutoffs += [(simulation.world.now_s, record.id) for record in cutoffs]
+        await asyncio.sleep(READ_S)
+        return cutoffs
 
     async def new_incarnation(self):
         await asyncio.sleep(READ_S)
@@ -217,7 +230,7 @@ class Node(Host):
 
     async def _main(self, process):
         simulation, wire = self.simulation, Wire(self.network, process, self.address)
-        journal = SimulatedJournal(self.disk, process, self.address)
+        journal = SimulatedJournal(self, process)
         self.core = Core(self.address, journal.opened, list(simulation.nodes), self._settings, now_s=process.time())
         replicator = Replicator(self.core, journal, wire, [one.address for one in simulation.registries])
         anti_entropy = AntiEntropy(replicator, journal, wire, now_ms=self.now_ms)
@@ -229,16 +242,17 @@ class Node(Host):
             )
             peers = [other for other in simulation.nodes if other != self.address]
             works = (
-                retention.run(journal, wire, peers, now_ms=self.now_ms, pause_s=RETENTION_S),
+                retention.run(journal, replicator, wire, peers, now_ms=self.now_ms, pause_s=simulation.retention_s),
+                retention.scrub(journal, replicator),
                 anti_entropy.run(),
             )
             self._background = [asyncio.create_task(work) for work in works]
+            broken = [asyncio.create_task(part.broken.wait()) for part in (journal, replicator)]
             stopped = asyncio.create_task(self._stop.wait())
-            await asyncio.wait(
-                [stopped, asyncio.create_task(journal.broken.wait())], return_when=asyncio.FIRST_COMPLETED
-            )
-            if journal.broken.is_set():
-                self.world.defects.append({"message": journal.why})
+            await asyncio.wait([stopped, *self._background, *broken], return_when=asyncio.FIRST_COMPLETED)
+            if not stopped.done():
+                ended = [task.exception() for task in self._background if task.done()]
+                self.world.defects.append({"message": journal.why or ended or "replication has raised an exception"})
             self.service.leave()
             await replicator.leave(timeout_s=LEAVE_S)
         self.world.later(0.0, lambda: self.process is process and self.kill())
@@ -281,7 +295,10 @@ def serving(process, handler, direct=None, refuses=None):
             process.create_task(answer(request, back))
 
     async def answer(request, back):
-        back(codec.encode(await answer_request(handler, request, None)))
+        reply = await answer_request(handler, request, None)
+        if isinstance(reply, Failure) and reply.reason == "internal error":
+            process.world.defects.append({"message": f"{request} has raised an exception"})
+        back(codec.encode(reply))
 
     return take
 
@@ -296,7 +313,9 @@ class History:
         going_back: number of reads that lacked a record that the same facade had acknowledged or shown before.
         keyed: (message id, start, end, outcome) of each write with an idempotency key, by text.
         position, polled: where a reader by position is, and the texts that it has got.
-        erased: the ids of messages whose erasure was acknowledged.
+        truncated_s: when that reader was last told that retention has overtaken it.
+        shown_s: for each short-lived text, when the last read began that showed it.
+        cutoffs: (time, highest id) of each decision of retention.
     """
 
     writes: list = field(default_factory=list)
@@ -305,7 +324,9 @@ class History:
     keyed: dict = field(default_factory=dict)
     position: str = ""
     polled: set = field(default_factory=set)
-    erased: set = field(default_factory=set)
+    truncated_s: float = 0.0
+    shown_s: dict = field(default_factory=dict)
+    cutoffs: list = field(default_factory=list)
 
 
 class Facade(Host):
@@ -334,7 +355,9 @@ class Facade(Host):
     def begin(self, work, done):
         """Start a coroutine, and call `done` when it has ended."""
 
-        def ended(_task):
+        def ended(task):
+            if not task.cancelled() and task.exception():
+                self.world.defects.append({"message": repr(task.exception())})
             self.waiting -= 1
             done()
 
@@ -354,24 +377,16 @@ class Facade(Host):
         history, more = self.simulation.history, True
         with suppress(UnavailableError):
             while more:
-                page = await self._ask(ReadSince(position=history.position, limit=50), Arrived, [])
+                page = await self.ask(ReadSince(position=history.position, limit=50, wire=WIRE), Arrived)
+                history.truncated_s = self.world.now_s if page.truncated else history.truncated_s
                 history.position, more = page.next, page.more
                 history.polled.update(entry.msg for entry in page.entries)
-
-    async def store_and_erase(self):
-        """Store a message, which reads do not record, and erase it a little later."""
-        message = Message(self.simulation.new_id(), SECRET)
-        with suppress(UnavailableError):
-            await self._ask(Append(entries=(message,)), Appended, [])
-            await asyncio.sleep(0.5)
-            if (await self._ask(Erase(id=message.id), Erased, [])).known:
-                self.simulation.history.erased.add(message.id)
 
     async def _write(self, text, key):
         world, history = self.world, self.simulation.history
         began_s, message_id, failures = world.now_s, self.simulation.new_id(), []
         try:
-            reply = await self._ask(Append(entries=(Message(message_id, text, key=key),)), Appended, failures)
+            reply = await self.ask(Append(entries=(Message(message_id, text, key=key),)), Appended, failures)
             outcome = WriteOutcome.FAIL if reply.expired or reply.conflicts else WriteOutcome.OK
             message_id = next(iter(reply.stored_as), message_id)
             if outcome is WriteOutcome.OK:
@@ -388,23 +403,26 @@ class Facade(Host):
         began_s, seen, texts, after = self.world.now_s, set(self._seen), [], ""
         try:
             while after is not None:
-                page = await self._ask(Read(after=after, limit=1_000, session=self._session.vector), Page, [])
-                self._session.caught_up()
-                self._session.observe(page.vector)
-                texts += [entry.msg for entry in page.entries if entry.msg != SECRET]
+                page = await self.ask(Read(after=after, limit=1_000), Page)
+                texts += [entry.msg for entry in page.entries]
                 after = page.next
         except UnavailableError:
             return
         history, resets = self.simulation.history, self._session.resets
+        for text in texts:
+            if text.startswith(SHORT_LIVED):
+                history.shown_s[text] = max(began_s, history.shown_s.get(text, 0.0))
+        texts = [text for text in texts if text not in history.shown_s]
         if resets != getattr(self, "_resets", 0):  # no replica has what it had seen: that counts as lost, not as stale
             self._resets, seen, self._seen = resets, set(), set()
         history.going_back += bool(seen - set(texts))
         self._seen.update(texts)
         history.reads.append(FullRead(texts, began_s, self.world.now_s))
 
-    async def _ask(self, request, expect, failures):
+    async def ask(self, request, expect, failures=None):
         """The first good answer of a logging node; see facade.client.client.Client.ask."""
-        addresses = await self._addresses()
+        addresses, behind = await self._addresses(), ""
+        failures = [] if failures is None else failures
         steps = attempts(
             lambda: addresses,
             POLICY,
@@ -413,17 +431,24 @@ class Facade(Host):
         )
         for step in steps:
             if isinstance(step, Pause):
+                if behind:
+                    self._session.behind(behind)
+                behind = ""
                 await asyncio.sleep(step.seconds)
                 addresses = await self._addresses()
                 continue
+            if is_read := hasattr(request, "session"):
+                request = structs.replace(request, session=self._session.vector)
             try:
                 reply = await self._try(step.address, request, expect, step.timeout_s)
             except PeerError as error:
                 failures.append(error)
                 if isinstance(error, RefusedError) and error.code == Code.BEHIND:
-                    self._session.behind(error.address)
+                    behind = error.address
             else:
-                self._session.observe(reply.vector)
+                if is_read:
+                    self._session.caught_up()
+                self._session.observe(getattr(reply, "vector", ()))
                 return reply
         raise UnavailableError("logging-service", "no node gave a good answer")
 
@@ -472,6 +497,7 @@ class Simulation:
 
     Attributes:
         faults: "time fault" of each injected fault.
+        retention_gb: of nodes that start; 0 switches retention by size off at once.
         running: all simulations whose processes have not ended.
     """
 
@@ -482,6 +508,7 @@ class Simulation:
         self.network = Network(self.world)
         self.history = History()
         self.faults = []
+        self.retention_gb, self.retention_s = 0.0, RETENTION_S
         self._ids = 0
         self.registries = [Registry(self, f"10.0.1.{number}:5005") for number in range(registries)]
         self.nodes = {address: Node(self, address, settings) for address in NODES[:nodes]}
@@ -491,10 +518,14 @@ class Simulation:
             facade.start()
         self.running.append(self)
 
-    def new_id(self):
-        """A new UUIDv7 with the true time."""
+    def now_ms(self):
+        """The true time."""
+        return EPOCH_MS + int(self.world.now_s * 1_000)
+
+    def new_id(self, age_ms=0):
+        """A new UUIDv7 with the true time, or an earlier one."""
         self._ids += 1
-        ms = EPOCH_MS + int(self.world.now_s * 1_000)
+        ms = self.now_ms() - age_ms
         return str(uuid.UUID(int=ms << 80 | 0x7 << 76 | 0x8 << 60 | self._ids))
 
     def pass_time(self, seconds):
@@ -537,6 +568,17 @@ class Simulation:
         self.facades[0].write(text, lambda: done.append(self.history.writes[-1].outcome))
         self.until(lambda: done, within_s, 0.01)
         return done == [WriteOutcome.OK]
+
+    def ask(self, request, expect, *, facade=0):
+        """Send a request through a facade, and return the reply."""
+        replies = []
+
+        async def work():
+            replies.append(await self.facades[facade].ask(request, expect))
+
+        self.facades[facade].begin(work(), lambda: None)
+        assert self.until(lambda: replies, POLICY.deadline_s, 0.01), f"no node has answered {request}"
+        return replies[0]
 
     def read(self, *, facade=0, within_s=1.0):
         """The texts that a read shows; None if there is no answer within some virtual seconds."""

@@ -1,6 +1,5 @@
 """One run of the simulator: a cluster under load and under random faults, and the verdict on what its clients saw."""
 
-import copy
 from collections import Counter
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
@@ -8,13 +7,15 @@ from functools import partial
 from nodes.replication.core.effects import Settings
 from tests.chaos.checker import WriteOutcome, check
 from tests.simulation.cluster import Disk, Simulation
+from tests.simulation.lifecycle import NEVER, Lifecycle, restore
 from tests.simulation.world import World
 from tests.support.nodes.memory import MemoryTables
 
 CLIENTS = 3
 DRIFT = 0.005  # of clocks: ten times what NTP corrects
 LOAD_S = 7.0  # of virtual time with load and faults
-QUIET_S = 11.0  # after the load, within which every request ends
+RETENTION_GB = 0.00012  # a journal reaches this size during a run
+QUIET_S = 23.0  # after the load, within which two requests in a row end
 AGREE_S = 12.0  # after that, within which the last read ends and all disks have the same messages
 HEAL_S = 45.0  # after the faults, within which all replicas must be in sync again
 DOWN_S = (0.2, 4.0)  # how long a process is down; less than `assemble_s`, for which others wait for its records
@@ -36,6 +37,7 @@ class Result:
         reads: number of reads of the whole log.
         judged: the share of the reads that began while nothing excused a stale one.
         keys: the number of keys, and of those that were judged.
+        cutoffs, erasures, merges, restores: how often each happened; a merge is a key that got two ids.
     """
 
     seed: int
@@ -45,6 +47,10 @@ class Result:
     reads: int = 0
     judged: float = 0.0
     keys: tuple = (0, 0)
+    cutoffs: int = 0
+    erasures: int = 0
+    merges: int = 0
+    restores: int = 0
 
 
 class Run:
@@ -61,26 +67,30 @@ class Run:
         self.world, self.network = self.simulation.world, self.simulation.network
         self.nodes, self.registries = self.simulation.nodes, self.simulation.registries
         self.apart, self.undecided = [], []
+        self.lifecycle = Lifecycle(self.simulation)
 
     # Load
 
-    def load(self, until_s):
-        """Start writers, readers, erasures, and bursts of writes that share a key; they stop at `until_s`."""
+    def load(self, until_s, slower=1):
+        """Start writers, readers, short-lived texts, and bursts of writes that share a key; they stop at `until_s`.
+
+        `slower` multiplies the pauses of all but the short-lived texts and the reader by position.
+        """
         facades = self.simulation.facades
         for client in range(CLIENTS):
-            self._repeat(until_s, 0.05, lambda n, done, c=client: facades[c % 2].write(f"c{c}-{n}", done))
+            self._repeat(until_s, 0.05 * slower, lambda n, done, c=client: facades[c % 2].write(f"c{c}-{n}", done))
         for facade in facades:
-            self._repeat(until_s, 0.08, lambda _, done, facade=facade: facade.read(done))
+            self._repeat(until_s, 0.08 * slower, lambda _, done, facade=facade: facade.read(done))
 
         self._repeat(until_s, 0.4, lambda n, done: facades[n % 2].begin(facades[n % 2].poll(), done))
-        self._repeat(until_s - 1, 1.0, lambda _, done: facades[0].begin(facades[0].store_and_erase(), done))
+        self._repeat(until_s - 2, 0.2, lambda number, done: (self.lifecycle.begin(number), done()))
 
         def burst(number, done):
             for facade in (*facades, *facades):
                 facade.write(f"k{number}-0", key=f"key-{number}")
             done()
 
-        self._repeat(until_s, 0.3, burst)
+        self._repeat(until_s, 0.3 * slower, burst)
 
     def _repeat(self, until_s, pause_s, act):
         """Call `act` with 1, 2, 3 …, each time some `pause_s` after it has called `done`."""
@@ -166,8 +176,7 @@ class Run:
             problems.append(f"records that one facade had shown were missing at another: {hidden} reads")
         if missed := set(history.reads[-1].texts) - history.polled:
             problems.append(f"a reader by position missed {sorted(missed)[:3]}")
-        if any(history.erased & node.disk.tables.entries.keys() for node in self.nodes.values()):
-            problems.append("an erased message is stored")
+        problems += self.lifecycle.problems(partial(_end, self.apart))
         if history.going_back:
             problems.append(f"a facade went back in time: {history.going_back} reads")
         judged = self._judge_keys(Counter(history.reads[-1].texts), problems)
@@ -216,20 +225,28 @@ def _end(times, at_s):
     return next((end for begin, end in times if begin <= at_s < end), 0.0)
 
 
-def run(seed):
-    """Run the simulator once, with the faults that the seed chooses."""
+def run(seed, *, light=False):
+    """Run the simulator once, with the faults that the seed chooses; `light`: three nodes, little plain load."""
     result, chance = Result(seed), World(seed).random
     run = Run(
         seed,
-        nodes=chance.choice((3, 3, 3, 3, 4, 5)),
+        nodes=3 if light else chance.choice((3, 3, 3, 3, 4, 5)),
         registries=chance.choice((1, 1, 1, 2)),
         settings=Settings(min_in_sync=chance.choice((1, 1, 1, 1, 1, 2))),
     )
     run.world.drift = chance.choice((0.0, 0.0, DRIFT))
     simulation = run.simulation
+    simulation.retention_gb = chance.choice((0.0, 1e-6, 1e-6, RETENTION_GB))
+    simulation.retention_s *= 4 if light else 1
     simulation.start()
+    simulation.facades[0].begin(simulation.facades[0].poll(), lambda: None)
+    simulation.until(run.idle, QUIET_S)
+    run.later((2.0, LOAD_S), partial(setattr, simulation, "retention_gb", 0.0))
+    backups = []
+    if chance.randrange(4) == 0:
+        run.later((1.0, LOAD_S), lambda: backups.append(chance.choice([*run.nodes.values()]).disk.tables.backup()))
     ends_s = run.world.now_s + LOAD_S
-    run.load(ends_s)
+    run.load(ends_s, 25 if light else 1)
     _plan(run, ends_s)
     run.world.run(ends_s)
     run.heal()
@@ -237,8 +254,13 @@ def run(seed):
         result.problems.append("a request never ended")
     if simulation.becomes_safe(HEAL_S):
         run.judge(result)
+        for backup in backups:
+            result.problems += restore(simulation, backup, kept=chance.randrange(2))
     else:
         result.problems.append(f"not all in sync again: {simulation.describe()}")
+    result.cutoffs, result.restores = len(simulation.history.cutoffs), len(backups)
+    result.erasures = sum(life.erased_s < NEVER for life in run.lifecycle.lives.values())
+    result.merges = sum(len({stored[0] for stored in life.stored}) > 1 for life in run.lifecycle.lives.values())
     simulation.close()
     result.faults = simulation.faults
     result.problems += [f"defect: {one}" for one in run.world.defects[:3]]
@@ -415,7 +437,7 @@ def wipe_one(run):
 def restore_one(run):
     """Replace a disk by an earlier backup, only while all are in sync, so that the others have the lost records."""
     for node in run.some(1):
-        run.later(BACKUP_AGE_S, partial(_replace_disk, run, node, copy.deepcopy(node.disk.tables)))
+        run.later(BACKUP_AGE_S, partial(_replace_disk, run, node, node.disk.tables.backup()))
 
 
 def _replace_disk(run, node, tables):

@@ -6,6 +6,7 @@ import os
 import sys
 import time
 from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 
 import click
 import structlog
@@ -24,21 +25,24 @@ def prepare():
 @click.command()
 @click.option("--seeds", default=300, show_default=True, help="Number of runs.")
 @click.option("--first", default=0, show_default=True, help="The first seed; use --seeds 1 to replay one run.")
-def main(seeds, first):
+@click.option("--light", is_flag=True, help="Three nodes and few plain posts: a quicker test of the storage.")
+def main(seeds, first, light):
     """Run the simulator; exit with 1 if a promise was broken."""
     began_s = time.monotonic()
     with ProcessPoolExecutor(os.cpu_count(), initializer=prepare) as processes:
-        results = list(processes.map(run, range(first, first + seeds), chunksize=AT_ONCE))
+        results = list(processes.map(partial(run, light=light), range(first, first + seeds), chunksize=AT_ONCE))
     broken = [result for result in results if result.problems]
     for result in broken:
         click.echo(f"seed {result.seed}: {'; '.join(result.problems)}")
         click.echo(f"  after {'; '.join(result.faults)}")
     keys, judged = (sum(counts) for counts in zip(*(result.keys for result in results), strict=True))
+    kinds = ("cutoffs", "erasures", "merges", "restores")
+    operations = ", ".join(f"{sum(getattr(result, kind) for result in results)} {kind}" for kind in kinds)
     click.echo(
         f"{len(broken)} of {seeds} runs broke a promise; {sum(result.acknowledged for result in results)} writes "
         f"acknowledged, {sum(result.reads for result in results)} whole reads, "
         f"{sum(result.judged for result in results) / seeds:.1%} of them judged, {judged} of {keys} keys judged, "
-        f"{time.monotonic() - began_s:.0f} s"
+        f"{operations}, {time.monotonic() - began_s:.0f} s"
     )
     sys.exit(1 if broken else 0)
 

@@ -4,6 +4,8 @@ A mutant is a wrong method of the core, of the registry or of the simulated disk
 A schedule guards a rule whose order of events they make too rarely, or that a second rule covers as well.
 """
 
+from functools import partial
+
 import msgspec
 import pytest
 
@@ -13,13 +15,15 @@ from nodes.replication.core.machine import Core
 from nodes.replication.core.membership import Membership
 from nodes.replication.core.records import Claims, Records
 from nodes.replication.core.state import Phase, Replica
-from nodes.storage.values import Claim, Range
+from nodes.replication.runtime import Replicator
+from nodes.storage import cutoffs, erasures, feed, keys
+from nodes.storage.values import Range
 from registry.in_sync import InSyncDirectory
 from tests.simulation import test_core_schedules as core_schedules
 from tests.simulation import test_schedules as schedules
-from tests.simulation.cluster import SimulatedJournal
+from tests.simulation import test_storage_schedules as storage_schedules
+from tests.simulation.cluster import SimulatedJournal, Simulation
 from tests.simulation.faults import run
-from tests.support.nodes.memory import MemoryTables
 
 SEEDS = 50  # within which random runs break a promise
 LONG_AGO_S = float("-inf")
@@ -60,10 +64,10 @@ def _before_the_disk(advance, records):
     replica.vector[own] = have
 
 
-@mutant("records and vector are not one transaction", MemoryTables, "commit")
-def _records_after_the_vector(commit, tables, ranges, in_sync):
-    kept = [Range(one.origin, one.after, one.upto, () if one.upto % 97 == 0 else one.records) for one in ranges]
-    commit(tables, kept, in_sync)
+@mutant("records and vector are not one transaction", SimulatedJournal, "_store")
+def _records_after_the_vector(store, journal, connection, ranges, in_sync):
+    kept = [Range(one.origin, one.after, one.upto, () if one.upto % 17 == 0 else one.records) for one in ranges]
+    store(journal, connection, kept, in_sync)
 
 
 @mutant("reads show what is not confirmed", Records, "is_stable")
@@ -74,11 +78,12 @@ def _always_stable(*_arguments):
 @mutant(
     "an incarnation is used again",
     SimulatedJournal,
-    "_draw_one",
+    "new_incarnation",
     schedules.test_the_last_one_writes_again_when_its_disk_has_room,
 )
-def _one_incarnation(_draw, journal):
-    return 1 + sum(map(ord, journal._address))
+async def _one_incarnation(new_incarnation, journal):
+    await new_incarnation(journal)
+    return journal.opened.incarnation
 
 
 @mutant(
@@ -258,21 +263,21 @@ def _any_start(renew, registry, request):
     "_decide",
     schedules.test_a_repeated_message_is_acknowledged_when_it_is_on_every_disk,
 )
-def _known_key_at_once(decide, claims, append, message_id, digest):
-    if message_id and digest == append.digest:
-        claims.replica.effects.append(FinishAppend(append.token, AppendOutcome.STORED, message_id))
+def _known_key_at_once(decide, claims, append, known):
+    if known and known.digest == append.digest:
+        claims.replica.effects.append(FinishAppend(append.token, AppendOutcome.STORED, known.message_id))
     else:
-        decide(claims, append, message_id, digest)
+        decide(claims, append, known)
 
 
 @mutant(
     "two messages with one key both stay",
-    Claim,
-    "yields_to",
+    keys,
+    "uses",
     schedules.test_one_key_on_both_sides_of_a_split_is_one_message,
 )
-def _never_yield(*_arguments):
-    return False
+def _never_merge(*_arguments):
+    return []
 
 
 @mutant(
@@ -295,21 +300,55 @@ def _without_pending(learn, membership, peer, said):
     learn(membership, peer, msgspec.structs.replace(said, pending=()))
 
 
+# Reads, retention and erasures
+
+
+@mutant(
+    "a read by position does not wait for confirmations",
+    Replicator,
+    "may_be_shown",
+    partial(storage_schedules.test_every_kind_of_read_waits_until_records_are_confirmed, "position"),
+)
+async def _show_at_once(*_arguments):
+    pass
+
+
+@mutant("a cut-off also removes later records", cutoffs, "record_of")
+def _permanent_floor(record_of, sequence, origin, _upto, bound):
+    return record_of(sequence, origin, 10**9, bound)
+
+
+@mutant("an overtaken reader is not told", feed, "read")
+def _never_truncated(read, *arguments):
+    return read(*arguments)._replace(truncated=False)
+
+
+@mutant(
+    "an erasure knows only one id",
+    erasures.Trace,
+    "matches",
+    partial(storage_schedules.test_an_erased_text_does_not_return_through_a_second_id, 1, merged=False),
+)
+def _no_twins(*_arguments):
+    return False
+
+
 def _breaks_a_promise(seed):
-    """True if a run breaks a promise; a mutant that breaks the simulation itself is found, too."""
-    try:
-        return bool(run(seed).problems)
-    except Exception:  # whatever broke, the mutant shows
-        return True
+    """True if the checker finds a broken promise. An exception is no find: the mutant may simply not fit the code."""
+    problems = run(seed).problems
+    assert [] == [problem for problem in problems if problem.startswith("defect")]
+    return bool(problems)
 
 
 @pytest.mark.parametrize(("kind", "method", "wrong", "shown_by"), MUTANTS)
 def test_a_broken_rule_is_found(monkeypatch, kind, method, wrong, shown_by):
-    """What other tests show to be whole without the mutant fails with it."""
+    """With the mutant a promise is broken, although the cluster starts and no process raises an exception."""
     right = kind.__dict__[method]
     monkeypatch.setattr(kind, method, lambda *arguments, **named: wrong(right, *arguments, **named))
     if shown_by:
-        with pytest.raises(AssertionError):
+        with pytest.raises(AssertionError) as failure:
             shown_by()
+        assert "the first in-sync set did not form" not in str(failure.value)
+        assert [] == [defect for simulation in Simulation.running for defect in simulation.world.defects]
     else:
         assert any(map(_breaks_a_promise, range(SEEDS)))

@@ -1,5 +1,6 @@
 """Scripted schedules in the simulator: each one breaks a weaker protocol. See nodes/replication/DESIGN.md."""
 
+import asyncio
 from dataclasses import replace
 
 import msgpack
@@ -11,6 +12,7 @@ from nodes.storage.values import Range
 from tests.chaos.checker import WriteOutcome
 from tests.simulation.cluster import NODES, Disk, Node, Simulation
 from tests.simulation.world import Process, both_ways
+from tests.support.nodes.replicas import new_journal
 
 ALL = A, B, C = NODES[:3]
 
@@ -336,7 +338,9 @@ def test_complete_replicas_do_not_wait_for_a_copy():
     simulation = Simulation(1)
     records = tuple(Record(number, simulation.new_id(), f"m{number}") for number in range(1, 10_001))
     for address in (A, B):
-        simulation.nodes[address].disk.tables.commit([Range(99, 0, len(records), records)], None)
+        asyncio.run(
+            new_journal(simulation.nodes[address].disk.tables).commit([Range(99, 0, len(records), records)], None)
+        )
     simulation.nodes[C].disk.slow_s = 2.0
     for host in simulation.hosts:
         host.start()

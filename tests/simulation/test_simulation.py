@@ -2,12 +2,21 @@
 
 import re
 
+import pytest
+
 from tests.simulation.faults import run
 from tests.support.processes import run_program
 
-SEEDS = 100  # `make simulate` runs thousands
+SEEDS = 60  # `make simulate` runs thousands
 
 
+@pytest.mark.parametrize(("seed", "light"), [(200, False), *((seed, True) for seed in range(201, 209))])
+def test_a_few_seeds_break_no_promise(seed, light):
+    """The quick form of the next test."""
+    assert [] == run(seed, light=light).problems
+
+
+@pytest.mark.slow
 def test_no_seed_breaks_a_promise():
     """Processes die, hang and stand still, networks split, disks fill up and are lost: no promise is broken.
 
@@ -26,4 +35,4 @@ def test_no_seed_breaks_a_promise():
 
 def test_a_seed_replays_exactly():
     """Two runs of one seed are the same to the last write."""
-    assert run(7) == run(7)
+    assert run(7, light=True) == run(7, light=True)

@@ -1,8 +1,8 @@
 """In-memory logging nodes for tests of the facade, and their registration at a registry."""
 
 import asyncio
-import threading
-from collections import Counter
+import copy
+import uuid
 
 from common import ids
 from common.errors import InvalidMessageError
@@ -24,24 +24,19 @@ from common.protocol.messages import (
     Tail,
 )
 from common.protocol.replication import InSyncSet, Member, Record, Renew, Renewed
-from common.protocol.search import as_text, fields_of, matcher
 from nodes import service
-from nodes.storage.values import ABOVE_ALL, Claim, Range, digest
+from nodes.storage.tables import add_incarnation
+from nodes.storage.values import Claim, Range, digest
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 
 class SharedTables(MemoryTables):
-    """Tables for several threads; `changed` is notified after each commit."""
+    """Tables with one journal for the nodes of several threads; `changed` is notified after each commit."""
 
     def __init__(self):
         super().__init__()
-        self.changed = threading.Condition()
-
-    def commit(self, ranges, in_sync):
-        """See Tables."""
-        with self.changed:
-            super().commit(ranges, in_sync)
-            self.changed.notify_all()
+        self.nodes = {}  # addresses by incarnation
+        MemoryJournal(self, lambda: 2, on_commit=lambda _seconds: self.changed.notify_all())
 
 
 class MemoryNode:
@@ -67,7 +62,9 @@ class MemoryNode:
         self._sequence, self._stopped = 0, False
         self.tables = SharedTables() if tables is None else tables
         self.tables.nodes[self.incarnation] = address
-        self.journal = MemoryJournal(self.tables, lambda: self.incarnation)
+        self.tables.run_here(lambda connection: add_incarnation(connection, self.incarnation, address))
+        self.journal = copy.copy(self.tables.journal)
+        self.journal.name = str(uuid.uuid4())
 
     def stop(self):
         """Answer each Tail at once from now on."""
@@ -77,6 +74,9 @@ class MemoryNode:
 
     async def handle(self, request):
         """Answer one request of a client; raises InvalidMessageError for any other request."""
+        vector = self.tables.vector
+        if any(vector.get(origin, 0) < upto for origin, upto in getattr(request, "session", ())):
+            return Failure(code=Code.BEHIND, reason=f"{self.address} has less than this session has seen")
         match request:
             case Ping():
                 return messages.Status(service="logging-service", state=State.READY)
@@ -92,19 +92,9 @@ class MemoryNode:
         raise InvalidMessageError(f"a node in memory does not answer {type(request).__name__}")
 
     async def count(self, request):
-        """Count messages; all in one answer."""
-        steps = {}
-        for entry in sorted(self.tables.entries.values()):
-            if request.after < entry.id < (request.before or ABOVE_ALL) and matcher(request.search).matches(entry):
-                fields = fields_of(entry.fields)
-                value = next((as_text(fields[name]) for name in request.by if name in fields), "")
-                begin_ms = ids.time_ms(entry.id) // request.step_ms * request.step_ms
-                steps.setdefault(begin_ms, Counter())[value] += 1
-        counted = [
-            messages.StepCount(begin_ms, found.total(), tuple(one for one in found.items() if one[0]))
-            for begin_ms, found in steps.items()
-        ]
-        return messages.Counted(steps=tuple(counted), next=None, node=self.address)
+        """Count messages."""
+        steps, following = await self.journal.count(request)
+        return messages.Counted(steps=tuple(steps), next=following, node=self.address)
 
     def _now_ms(self):
         return ids.now_ms() - self.behind_ms
@@ -143,10 +133,8 @@ class MemoryNode:
         await self.journal.commit([found], None)
 
     async def read(self, request):
-        """A page of messages; BEHIND if this node lacks records that the session has seen."""
+        """A page of messages."""
         vector = dict(self.tables.vector)
-        if any(vector.get(origin, 0) < upto for origin, upto in request.session):
-            return Failure(code=Code.BEHIND, reason=f"{self.address} has less than this session has seen")
         entries, following = await self.journal.read(
             request.after,
             request.limit,

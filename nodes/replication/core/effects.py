@@ -27,6 +27,7 @@ class Settings:
         retry_s: interval of a joiner's requests to the same peer.
         assemble_s: how long the founders of a set wait for members of earlier sets, which may have more records.
         gather_s: how long they wait for others that will soon be able to found it with them.
+        source_s: a joiner that gets none of the records it lacks for this long asks another replica for them.
         watermark_s: the longest delay of a watermark that a reader waits for, in case a Replicate carries it.
         standstill_s: a tick that is later than this means that the process stood still.
         suspend_s: after a standstill of this length others may have fenced this replica: it accepts, acknowledges and
@@ -52,6 +53,7 @@ class Settings:
     retry_s: float = 0.2
     assemble_s: float = 10.0
     gather_s: float = 1.0
+    source_s: float = 5.0
     watermark_s: float = 0.001
     standstill_s: float = 0.15
     suspend_s: float = 0.25
@@ -135,7 +137,7 @@ class AppendOutcome(enum.Enum):
     STORED = "stored"  # on the disk of each in-sync replica
     REFUSED = "refused"  # certainly nothing was stored
     CONFLICT = "conflict"  # the idempotency key belongs to another content
-    EXPIRED = "expired"  # the owner of its key does not store it, because retention has removed newer messages there
+    EXPIRED = "expired"  # the owner of its key speaks wire version 5 or lower, and refuses it as too old
     UNKNOWN = "unknown"  # the message may be stored
 
 

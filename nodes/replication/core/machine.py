@@ -5,6 +5,7 @@ Each event is a method call with the current time; `take` returns the effects th
 
 from collections.abc import Mapping, Sequence
 
+from common.ids import time_ms
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message
 from common.protocol.messages import Code, Failure, failure
@@ -12,6 +13,7 @@ from common.protocol.replication import (
     Heartbeat,
     InSyncSet,
     Join,
+    Record,
     RegistryRequest,
     Renewed,
     ReplicaState,
@@ -31,7 +33,7 @@ from nodes.replication.core.effects import (
 from nodes.replication.core.membership import Membership
 from nodes.replication.core.records import Claims, KeyedAppend, Records
 from nodes.replication.core.state import Phase, Replica
-from nodes.storage.values import Opened, Range
+from nodes.storage.values import Claim, Opened, Range
 
 PeerRequest = Join | Heartbeat | Replicate
 DEFAULT = Settings()
@@ -111,15 +113,17 @@ class Core:
 
     # Clients
 
-    def append(self, token: Token, entries: Sequence[Message], now_s: float, *, erases: bool = False) -> None:
-        """Store messages, or records that erase their ids; a key is stored without a check."""
+    def append(self, token: Token, entries: Sequence[Message | Record], now_s: float) -> None:
+        """Store messages without keys, or prepared records such as erasures."""
         self.replica.now_s = now_s
         if reason := self.why_not_written():
             self.replica.effects.append(FinishAppend(token, AppendOutcome.REFUSED, reason=reason))
         else:
-            self.records.append(token, entries, erases=erases)
+            self.records.append(token, entries)
 
-    def append_keyed(self, token: Token, entry: Message, digest: str, now_s: float, *, forwarded: bool) -> None:
+    def append_keyed(
+        self, token: Token, entry: Message, digest: str, now_s: float, *, forwarded: bool, arrived_ms: int = 0
+    ) -> None:
         """Store a keyed message, under the id of the first message with its key if there is one.
 
         Its `digest` is compared with that of the first one; `forwarded`: another replica takes this one for the owner.
@@ -128,12 +132,12 @@ class Core:
         if reason := self.why_not_written():
             self.replica.effects.append(FinishAppend(token, AppendOutcome.REFUSED, entry.id, reason=reason))
         else:
-            self._claims.append(KeyedAppend(token, entry, digest, forwarded))
+            self._claims.append(KeyedAppend(token, entry, digest, forwarded, max(arrived_ms, time_ms(entry.id))))
 
-    def key_found(self, key: str, message_id: str, text_digest: str, now_s: float, *, failed: str = "") -> None:
-        """Handle the result of FindKey: id and digest of the key's message, both "" for none, or why it `failed`."""
+    def key_found(self, key: str, claim: Claim | None, now_s: float, *, failed: str = "") -> None:
+        """Handle the result of FindKey: the last claim of the key, None for none, or why it `failed`."""
         self.replica.now_s = now_s
-        self._claims.found(key, message_id, text_digest, failed)
+        self._claims.found(key, claim, failed)
 
     # Peers
 

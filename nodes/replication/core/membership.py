@@ -53,6 +53,8 @@ class Membership:
         self._admitted_vector: Versions = {}  # the vector of this replica when it was admitted
         self._none_listed_s = replica.now_s  # since when no replica is listed
         self._may_found_s: float | None = None  # since when this replica could found the next set
+        self._awaited: Versions = {}  # an earlier vector of the source, which this replica is catching up with
+        self._missing, self._progress_s = 0, replica.now_s  # how many of those records it lacks, and since when
 
     def tick(self) -> None:
         """Do what is due: renewals, joining, fencing, admissions and heartbeats."""
@@ -333,9 +335,7 @@ class Membership:
         if live or not recent:
             self._none_listed_s, self._may_found_s = replica.now_s, None
         if live:
-            if replica.source not in live or not replica.peer(replica.source).connected:
-                connected = [address for address in live if replica.peer(address).connected]
-                replica.source = (connected or live)[0]
+            self._choose_source(live)
             # The members would fence a joiner that does not reach each of them.
             able = replica.able and all(map(self._is_reachable, map(replica.peer, live)))
             for address in live:
@@ -346,6 +346,25 @@ class Membership:
             for address in self._expected():
                 self._join(address, wants_records=True, able=replica.able)
             self._found()
+
+    def _choose_source(self, live: Sequence[str]) -> None:
+        """Keep the source while it is listed, connected, and delivers records; else take the next listed replica.
+
+        Progress is measured against a fixed vector, because a source that cannot read its journal still sends its new
+        records.
+        """
+        replica = self.replica
+        candidates = [address for address in live if replica.peer(address).connected] or live
+        missing = sum(max(upto - replica.pending.get(origin, 0), 0) for origin, upto in self._awaited.items())
+        if replica.source not in candidates:
+            replica.source, self._awaited = candidates[0], {}
+        elif not missing:
+            self._awaited = dict(replica.peer(replica.source).vector)
+        elif missing == self._missing:
+            if replica.now_s - self._progress_s < replica.settings.source_s:
+                return
+            replica.source, self._awaited = candidates[(candidates.index(replica.source) + 1) % len(candidates)], {}
+        self._missing, self._progress_s = missing, replica.now_s
 
     def _is_reachable(self, peer: Peer) -> bool:
         """True if the peer has lately answered a question about its state."""
@@ -470,8 +489,9 @@ class Membership:
     def _remembered(self, reachable: Sequence[Peer]) -> set[str]:
         """The other replicas of the last sets that any reachable one remembers: they may have acknowledged more.
 
-        A set does not count if one of its members remembers a later one. An empty journal remembers nothing; if all are
-        empty, all configured replicas count.
+        A set does not count if one of its members remembers a later one. All configured replicas count if no journal
+        remembers a set, or if a reachable member has forgotten one: its disk is new or restored, and it may have been
+        in a later set with anybody.
         """
         replica = self.replica
         sets = {replica.own: (replica.last.term, _addresses(self._others_of_last_set()))} if replica.last else {}
@@ -479,14 +499,17 @@ class Membership:
             in_sync = peer.state.in_sync if peer.state and peer.state.in_sync.members else None
             if in_sync := in_sync or (peer.join.in_sync if peer.join else None):
                 sets |= {peer.address: (in_sync.term, _addresses(in_sync))} if in_sync.term else {}
-        if not sets:
-            return {*self._configured} - {replica.own}
         latest = [
-            members
+            (term, members)
             for term, members in sets.values()
             if not any(later > term and address in members for address, (later, _) in sets.items())
         ]
-        return set().union(*latest) - {replica.own}
+        present = {replica.own, *(peer.address for peer in reachable)}
+        forgotten = any(
+            address not in sets or sets[address][0] < term for term, members in latest for address in members & present
+        )
+        unknown = self._configured if forgotten or not sets else ()
+        return set(unknown).union(*(members for _, members in latest)) - {replica.own}
 
     # Registries
 

@@ -6,11 +6,12 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from common.ids import time_ms
 from common.protocol.content import Message, content_bytes
-from common.protocol.replication import ERASURE, Identity, Record, Replicate, Replicated
+from common.protocol.replication import Identity, Record, Replicate, Replicated
 from nodes.replication.core.effects import AnswerPeer, AppendOutcome, FindKey, FinishAppend, Forward, LoadRecords, Token
 from nodes.replication.core.state import Peer, Phase, Replica, covers, merge
-from nodes.storage.values import Range
+from nodes.storage.values import KEY_S, Claim, Range
 
 # Limit of own records kept in memory for peers, to bound memory. A peer that lacks older ones gets them from the disk.
 RECENT_RECORDS = 4_000
@@ -52,15 +53,14 @@ class Records:
 
     # Appends
 
-    def append(self, token: Token, entries: Sequence[Message], message_id: str = "", *, erases: bool = False) -> None:
-        """Number, commit and send messages or their erasures; FinishAppend follows when all in-sync disks have them."""
+    def append(self, token: Token, entries: Sequence[Message | Record], message_id: str = "") -> None:
+        """Number, commit and send messages or records; FinishAppend follows when all in-sync disks have them."""
         replica = self.replica
         number = replica.pending.get(replica.incarnation, 0)
         size = 0
-        for one in entries:
+        for entry in entries:
             number += 1
-            term = replica.in_sync.term if one.key else 0
-            record = Record.of(one, number, ERASURE if erases else term)
+            record = Record.of(entry, number) if isinstance(entry, Message) else entry._replace(sequence=number)
             self._own_writes.append(record)
             self.recent.append(record)
             size += content_bytes(record)
@@ -376,12 +376,14 @@ class KeyedAppend(NamedTuple):
         entry: the message with its key, and the id under which it is stored if the key is new.
         digest: the digest of the message, by which two messages with one key are compared.
         forwarded: another replica forwarded it to this one, as the owner of the key.
+        made_ms: when it arrived at its facade.
     """
 
     token: Token
     entry: Message
     digest: str
     forwarded: bool
+    made_ms: int
 
 
 class Claims:
@@ -404,8 +406,8 @@ class Claims:
         self._count = 0  # of the appends in `_waiting`
         self._looked_up: tuple[int, Phase, bool] | None = None  # the state in which all waiting keys were looked up
         self._finding: dict[str, int] = {}  # keys being looked up, and the term in which the lookup began
-        self._uncommitted: dict[str, tuple[int, str, str]] = {}  # accepted keys: sequence number, message id, digest
-        self._failed: dict[str, tuple[str, str]] = {}  # keys whose commit failed: message id, digest; peers may have it
+        self._uncommitted: dict[str, tuple[int, Claim]] = {}  # accepted keys, with their sequence numbers
+        self._failed: dict[str, Claim] = {}  # keys whose commit failed; peers may have them
 
     def append(self, append: KeyedAppend) -> None:
         """Store a keyed message, under the id of the first message with its key if there is one."""
@@ -432,7 +434,7 @@ class Claims:
 
     def commit_failed(self) -> None:
         """Remember the ids of uncommitted keys: a peer may have stored them, so a retry must get the same id."""
-        self._failed |= {key: (message_id, digest) for key, (_, message_id, digest) in self._uncommitted.items()}
+        self._failed |= {key: claim for key, (_, claim) in self._uncommitted.items()}
         while len(self._failed) > FAILED_KEYS:
             del self._failed[next(iter(self._failed))]
 
@@ -445,13 +447,12 @@ class Claims:
         self._count = 0
         self._uncommitted.clear()
 
-    def found(self, key: str, message_id: str, digest: str, failed: str = "") -> None:
+    def found(self, key: str, claim: Claim | None, failed: str = "") -> None:
         """Decide about a key that the journal has looked up.
 
         Args:
             key: the idempotency key.
-            message_id: the id of the stored message with this key; "" for none.
-            digest: its digest; "" for none.
+            claim: its last claim; None if there is none.
             failed: why the lookup failed; "" if it did not.
         """
         if failed:
@@ -463,7 +464,7 @@ class Claims:
             self._look_up(key)
         else:
             for append in self._take(key):
-                self._decide(append, *self._uncommitted.get(key, (0, message_id, digest))[1:])
+                self._decide(append, self._uncommitted.get(key, (0, claim))[1])
 
     def may_decide(self) -> bool:
         """True if this replica has everything that the other members had when they adopted the current set."""
@@ -490,21 +491,23 @@ class Claims:
                     replica.effects.append(Forward(append.token, owner))
         elif key in self._uncommitted:
             for append in self._take(key):
-                self._decide(append, *self._uncommitted[key][1:])
+                self._decide(append, self._uncommitted[key][1])
         elif key not in self._finding and self.may_decide():
             self._finding[key] = replica.in_sync.term
             replica.effects.append(FindKey(key))
 
-    def _decide(self, append: KeyedAppend, message_id: str, digest: str) -> None:
-        if not message_id:
-            message_id, digest = self._failed.get(append.entry.key, ("", ""))
-        if message_id and digest != append.digest:
-            self._finish(append, AppendOutcome.CONFLICT, "this idempotency key came with another message before")
+    def _decide(self, append: KeyedAppend, known: Claim | None) -> None:
+        replica, entry = self.replica, append.entry
+        claims = (known, self._failed.get(entry.key), Claim(entry.id, append.digest, made_ms=append.made_ms))
+        claim = next(claim for claim in claims if claim and append.made_ms - claim.made_ms <= 1_000 * KEY_S)
+        if claim.digest != append.digest:
+            reason = "this idempotency key came with another message before"
+            replica.effects.append(FinishAppend(append.token, AppendOutcome.CONFLICT, claim.message_id, reason=reason))
             return
-        message_id = message_id or append.entry.id
-        self._records.append(append.token, [append.entry._replace(id=message_id)], message_id)
-        number = self.replica.pending[self.replica.incarnation]
-        self._uncommitted[append.entry.key] = (number, message_id, append.digest)
+        arrived_ms = 0 if claim.made_ms == time_ms(claim.message_id) else claim.made_ms
+        record = Record.of(entry._replace(id=claim.message_id), 0, replica.in_sync.term, arrived_ms)
+        self._records.append(append.token, [record], claim.message_id)
+        self._uncommitted[entry.key] = (replica.pending[replica.incarnation], claim)
 
     def owner(self, key: str) -> str:
         """The address of the listed replica that decides about a key."""

@@ -34,6 +34,22 @@ def range_of(entries, *, origin=ORIGIN, after=0, key=None):
     return Range(origin, after, after + len(records), records)
 
 
+async def commit_own(journal, records):
+    """Number prepared records in a new incarnation, and commit them; returns their range."""
+    numbered = tuple(record._replace(sequence=number) for number, record in enumerate(records, 1))
+    made = Range(await journal.new_incarnation(), 0, len(numbered), numbered)
+    await journal.commit([made], None)
+    return made
+
+
+async def expire(journal, until, *, above_bytes=0):
+    """Apply retention to one journal; returns the number of removed messages."""
+    before = (await journal.size()).messages
+    while cutoffs := await journal.plan_cutoffs(until, above_bytes=above_bytes):
+        await commit_own(journal, cutoffs)
+    return before - (await journal.size()).messages
+
+
 def execute(path, *statements):
     """Change a database file through a connection of its own."""
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:

@@ -6,7 +6,8 @@ from functools import partial
 import pytest
 
 from common import ids
-from common.errors import UnavailableError
+from common.errors import KeyConflictError, UnavailableError
+from common.ids import new_id
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import Append, Code, Failure, Lookup, LookupResult, Read
 from common.telemetry.metrics import Timing
@@ -15,7 +16,6 @@ from facade.client.client import (
     LONGEST_PAUSE_S,
     RESET_AFTER_S,
     SESSION_ORIGINS,
-    SESSION_PAUSE_S,
     Attempt,
     Client,
     Pause,
@@ -306,10 +306,6 @@ def test_a_replica_that_lacks_an_acknowledged_record_is_passed_over():
 
     assert ["a"] == [entry.msg for entry in system.client.page("").entries]
     assert ([*NODES[:2]], ()) == (system.attempts()[begin:], system.client.detector.suspects())
-    system.transport.kill(NODES[1])
-    with pytest.raises(UnavailableError, match="logging-service is not available"):
-        system.client.page("")
-    assert NODES[0] == post(system).node
 
 
 def test_a_record_that_no_replica_has_is_given_up_after_some_seconds(logged):
@@ -317,13 +313,25 @@ def test_a_record_that_no_replica_has_is_given_up_after_some_seconds(logged):
     system = MemorySystem(lambda address, _tables: MemoryNode(address))
     post(system)
     system.transport.kill(NODES[0])
-    while not system.client.session.resets:
-        with pytest.raises(UnavailableError):
-            system.client.page("")
 
     assert () == system.client.page("").entries
-    assert RESET_AFTER_S <= system.now_s <= 2 * RESET_AFTER_S
+    assert RESET_AFTER_S / 2 <= system.now_s <= RESET_AFTER_S
     assert ["warning"] == [line["log_level"] for line in logged if "session reset" in line["event"]]
+
+
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_a_restore_is_noticed_while_no_client_reads(is_lost):
+    """The first read after `assemble_s` does not wait. While one replica has the records, the session is kept."""
+    system = MemorySystem(lambda address, _tables: MemoryNode(address))
+    post(system)
+    system.transport.kill(NODES[0 if is_lost else 1])
+    while system.now_s < RESET_AFTER_S:
+        system.client.probe_session()
+        system.client.scheduler.sleep(0.3)
+    began_s = system.now_s
+
+    assert is_lost == system.client.session.resets
+    assert (0 if is_lost else 1, began_s) == (len(system.client.page("").entries), system.now_s)
 
 
 def test_a_session_keeps_the_highest_number_of_each_origin():
@@ -346,10 +354,10 @@ def test_a_session_keeps_the_highest_number_of_each_origin():
 @pytest.mark.parametrize(
     ("interval_s", "count", "caught_up", "resets"),
     [
-        (SESSION_PAUSE_S, 10, False, 0),
-        (SESSION_PAUSE_S, 12, False, 1),
-        (RESET_AFTER_S + SESSION_PAUSE_S, 2, False, 0),  # other replicas may have the records meanwhile
-        (SESSION_PAUSE_S, 50, True, 0),
+        (1.0, 9, False, 0),
+        (1.0, 10, False, 1),
+        (RESET_AFTER_S, 2, False, 1),
+        (1.0, 50, True, 0),
     ],
 )
 def test_a_session_is_reset_when_replicas_have_been_behind_without_a_break(interval_s, count, caught_up, resets):
@@ -366,3 +374,31 @@ def test_a_session_is_reset_when_replicas_have_been_behind_without_a_break(inter
 
     assert (resets, resets == 0) == (session.resets, (1, 5) in session.vector)
     assert (2, 1) in session.vector
+
+
+@pytest.mark.parametrize("expired", [False, True])
+@pytest.mark.parametrize(
+    ("first", "retry", "compares_fields", "is_replayed"),
+    [
+        (("paid", ""), ("paid", '{"attempt":2}'), False, True),  # 50c0d90 ignored other members at /facade
+        (("paid", '{"attempt":1}'), ("paid", '{"attempt":2}'), False, "while stored"),
+        (("paid", ""), ("paid\n", ""), False, False),
+        (("paid\n", '{"a":1}'), ("paid", '{"a":1}'), True, True),  # 50c0d90 kept the line end of a record
+        (("paid\n", '{"a":1}'), ("paid", '{"a":2}'), True, False),
+        (("paid", ""), ("sent", ""), True, False),
+    ],
+)
+def test_a_retry_that_differs_in_unimportant_ways_is_replayed(first, retry, compares_fields, is_replayed, expired):
+    """The first message stays as it is."""
+    system = MemorySystem()
+    stored = system.client.append(Message(new_id(), *first, key="k"))
+    if expired:
+        system.tables.query("DELETE FROM messages")
+    again = partial(system.client.append_or_replay, Message(new_id(), *retry, key="k"), Timing())
+
+    if is_replayed is True or (is_replayed and not expired):
+        assert stored._replace(replayed=True) == again(compares_fields=compares_fields)
+        assert [Message(stored.id, *first)] == list(system.tables.entries.values())
+    else:
+        with pytest.raises(KeyConflictError):
+            again(compares_fields=compares_fields)

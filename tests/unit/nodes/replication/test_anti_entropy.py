@@ -6,9 +6,9 @@ from common import ids
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Page
 from common.protocol.replication import Digest, Digested, ListEntries, Verified, Verify
+from nodes.retention import expire
 from nodes.storage.values import HOUR_MS
 from scripts.launcher.ports import free_addresses
-from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import messages_in
 from tests.support.nodes.replicas import running, serving_registry
 
@@ -56,7 +56,7 @@ async def test_a_replica_copies_the_messages_that_its_journal_lacks():
         assert (len(many) + 3, len(many) + 2) == (found.messages, found.repaired)
         again = await verified(first)
         assert (found.messages, found.digest, 0) == (again.messages, again.digest, 0)
-        assert sorted([*old, *many]) == bare(second.journal.tables.entries[one] for one in second.journal.tables.ids())
+        assert sorted([*old, *many]) == sorted(second.journal.tables.entries.values())
 
 
 async def test_each_of_two_replicas_copies_what_it_lacks():
@@ -117,12 +117,11 @@ async def test_digests_are_by_hour_and_bounded():
 
 
 async def test_what_retention_removed_is_not_brought_back():
-    """Hours that retention has reached are not compared, since the other replica may still have messages of them."""
+    """Retention removes the same messages at both replicas."""
     async with on() as (first, second):
         entries = sorted(at(hour * HOUR_MS, "x") for hour in (3, 3, 5))
-        for one in (first, second):
-            one.journal.tables.insert_all(entries)
-        await second.journal.expire(entries[1].id)
+        await first.replicator.append(entries)
+        await expire(second.journal, second.replicator, entries[1].id)
         assert 0 == (await verified(second)).repaired
         assert entries[2:] == await messages_in(second.journal)
         assert 0 == (await verified(first)).repaired

@@ -146,7 +146,7 @@ class FillableJournal(MemoryJournal):
     def commit_now(self, ranges, in_sync):
         """See SqliteJournal; always commits within the call."""
         self._refuse()
-        self.tables.commit(ranges, in_sync)
+        self._store(self.tables.connection, ranges, in_sync)
         return True
 
     async def new_incarnation(self):

@@ -1,9 +1,9 @@
-"""The contract of nodes.storage.sqlite.SqliteJournal, which its twin in memory keeps, too."""
+"""The contract of nodes.storage.sqlite.SqliteJournal."""
 
 import asyncio
 import itertools
 import resource
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import pytest
 
@@ -16,8 +16,7 @@ from common.protocol.search import Search
 from nodes.storage.sqlite import SqliteJournal
 from nodes.storage.values import HOUR_MS, KEY_S, Claim, Opened, Range, checksum, digest, hour_of
 from tests.support.nodes.entries import bare
-from tests.support.nodes.journals import messages_in, range_of
-from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.support.nodes.journals import expire, messages_in, range_of
 
 ONE, TWO = 11, 12  # incarnations of two nodes
 IN_SYNC = InSyncSet(3, (Member("a:1", ONE, 1, True), Member("b:2", TWO, 2, False)))
@@ -25,29 +24,10 @@ TEXT = 'text "é" \n\x00 😀'
 
 
 @pytest.fixture
-def tables():
-    """The content of the journal in memory."""
-    return MemoryTables()
-
-
-@pytest.fixture(params=["memory", "sqlite"])
-def opening(request, tmp_path, tables):
+def opening(tmp_path):
     """Opens a journal; each time the same one."""
     numbers = itertools.count(101)
-
-    @contextmanager
-    def memory():
-        yield MemoryJournal(tables, numbers.__next__)
-
-    @contextmanager
-    def sqlite():
-        journal = SqliteJournal(tmp_path / "x.sqlite", "test", "a:1", draw=lambda _: next(numbers))
-        try:
-            yield journal
-        finally:
-            journal.close()
-
-    return memory if request.param == "memory" else sqlite
+    return lambda: closing(SqliteJournal(tmp_path / "x.sqlite", "test", "a:1", draw=lambda _: next(numbers)))
 
 
 @pytest.fixture
@@ -58,19 +38,17 @@ def journal(opening):
 
 
 @pytest.fixture
-def no_room(tables):
-    """While its block runs, neither journal can write: a file of this process may not have more than 1 kB."""
+def no_room():
+    """While its block runs, no journal can write: a file of this process may not have more than 1 kB."""
 
     @contextmanager
     def full():
         soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
-        tables.full = True
         resource.setrlimit(resource.RLIMIT_FSIZE, (1_000, hard))
         try:
             yield
         finally:
             resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
-            tables.full = False
 
     return full()
 
@@ -221,7 +199,7 @@ async def test_an_idempotency_key_belongs_to_its_first_message(journal):
     now, other = (Message(last_id(4_102_444_800_000 + number), str(number)) for number in range(2))
     await journal.commit([range_of([now], origin=ONE, key="key")], None)
     await journal.commit([range_of([other], origin=TWO, key="key")], None)
-    assert Claim(now.id, digest(Message("", "0"))) == await journal.find_key("key")
+    assert Claim(now.id, digest(Message("", "0")))[:3] == (await journal.find_key("key"))[:3]
     assert await journal.find_key("another") is None
     assert ["key"] == [record.key for record in (await journal.load(ONE, 0, 1)).records]
 
@@ -241,12 +219,10 @@ async def test_of_two_messages_with_one_key_the_higher_term_stays(journal, order
     assert [] == await journal.lacking([removed, kept])
     await journal.commit([range_of([removed], origin=31)], None)  # a record without its key, as of a repair
     assert [kept] == await messages_in(journal)
-    assert Claim(kept.id, digest(Message("", "text")), 3) == await journal.find_key("key")
+    assert Claim(kept.id, digest(Message("", "text")), 3)[:3] == (await journal.find_key("key"))[:3]
     assert 1 == (await journal.size()).messages
     assert [1] == [hour.messages for hour in (await journal.hours(0, last_id(4_200_000_000_000))).values()]
-    found = {(await journal.load(origin, 0, 1)).records for origin in (21, 22, 23)}
-    assert ranges[order.index((1, 3))].records in found
-    assert ranges[order.index((2, 2))].records not in found
+    assert ranges == [await journal.load(origin, 0, 1) for origin in (21, 22, 23)]
 
 
 @pytest.mark.parametrize("first", [0, 1])
@@ -259,7 +235,7 @@ async def test_a_key_may_be_used_again_after_a_day(journal, first):
             [Range(origin + 1, 0, 1, (Record(1, uses[origin].id, "report", "key", 9 - origin),))], None
         )
     assert uses == await messages_in(journal)
-    assert Claim(uses[1].id, digest(Message("", "report")), 8) == await journal.find_key("key")
+    assert Claim(uses[1].id, digest(Message("", "report")), 8)[:3] == (await journal.find_key("key"))[:3]
 
 
 async def test_two_messages_with_one_key_and_different_texts_both_stay(journal):
@@ -268,7 +244,7 @@ async def test_two_messages_with_one_key_and_different_texts_both_stay(journal):
     for origin, entry in ((ONE, one), (TWO, two)):
         await journal.commit([Range(origin, 0, 1, (Record(1, entry.id, entry.msg, "key", origin),))], None)
     assert [one, two] == await messages_in(journal)
-    assert Claim(one.id, digest(Message("", "0")), ONE) == await journal.find_key("key")
+    assert Claim(one.id, digest(Message("", "0")), ONE)[:3] == (await journal.find_key("key"))[:3]
 
 
 async def test_arrivals_are_in_the_order_of_the_commits(journal):
@@ -323,51 +299,15 @@ async def test_messages_that_one_journal_lacks_reach_every_joiner(journal):
     assert digests_of(5, entries) == await journal.hours(0, id_in_hour(9))
 
 
-def test_expired_messages_are_gone_for_good(opening):
-    """They are not read, loads skip their records, and neither a record nor a repair brings them back."""
-
-    async def steps(journal):
-        old, new = entries_of(range(1_500)), entries_of([1, 2], hour=6)
-        await journal.commit([range_of(old + new, origin=ONE), range_of(old[:3], origin=TWO)], None)
-        assert 1_500 == await journal.expire(last_id(6 * HOUR_MS - 1))
-        assert 0 == await journal.expire(last_id(6 * HOUR_MS - 1))
-        await journal.commit([range_of(old[3:5], origin=TWO, after=3)], None)
-        assert [] == await journal.lacking(old[5:7])
-        assert new == await messages_in(journal)
-        assert Range(ONE, 0, 1_502, range_of(new, origin=ONE, after=1_500).records) == await journal.load(ONE, 0, 1_502)
-        assert Range(TWO, 0, 5, ()) == await journal.load(TWO, 0, 5)
-        assert (new, 2_000) == await journal.arrivals(0, 2_000)
-        assert 2 == (await journal.size()).messages
-
-    async def again(journal):
-        assert {ONE: 1_502, TWO: 5} == journal.opened.vector
-        await journal.expire(id_in_hour(7))
-        await journal.commit([range_of([*entries_of([1]), *entries_of([3], hour=8)], origin=TWO, after=5)], None)
-        assert journal.last_arrival() > 1_502  # numbers may be left out, and are never used again
-        assert ([], 1_502) == await journal.arrivals(0, 1_502)
-
-    run_on(opening, steps)
-    run_on(opening, again)
-
-
 async def test_the_oldest_messages_are_removed_until_the_journal_is_small_enough(journal):
     """No more of them than that takes, and none above the given id."""
     entries = entries_of(range(60), text="x" * 60_000)
     await journal.commit([range_of(entries, origin=ONE)], None)
-    assert 10 == await journal.expire(entries[9].id, above_bytes=100_000)
-    removed = await journal.expire(entries[-1].id, above_bytes=1_800_000)
+    assert 10 == await expire(journal, entries[9].id, above_bytes=100_000)
+    removed = await expire(journal, entries[-1].id, above_bytes=1_800_000)
     assert 15 <= removed <= 40
     assert entries[10 + removed] == (await messages_in(journal))[0]
-    assert 0 == await journal.expire(entries[-1].id, above_bytes=1_800_000)
-
-
-async def test_hours_that_retention_has_reached_have_no_digest(journal):
-    """Another journal may have removed more or fewer messages of such an hour."""
-    five, six = entries_of(range(4), hour=5), entries_of(range(3), hour=6)
-    await journal.commit([range_of(five + six, origin=ONE)], None)
-    assert 2 == await journal.expire(five[1].id)
-    assert digests_of(6, six) == await journal.hours(0, id_in_hour(9))
-    assert five[2:] + six == await messages_in(journal)
+    assert 0 == await expire(journal, entries[-1].id, above_bytes=1_800_000)
 
 
 async def test_a_search_finds_what_matches(journal):
@@ -394,7 +334,7 @@ async def test_fields_are_stored_with_their_message(journal):
     assert [entry] == await messages_in(journal)
     assert [entry] == bare((await journal.arrivals(0, 1))[0])
     assert range_of([entry], origin=ONE, key="key") == await journal.load(ONE, 0, 1)
-    assert Claim(entry.id, digest(entry)) == await journal.find_key("key")
+    assert Claim(entry.id, digest(entry))[:3] == (await journal.find_key("key"))[:3]
     assert digest(entry) != digest(entry._replace(fields=""))
     assert digests_of(4_102_444_800_000 // HOUR_MS, [entry]) == await journal.hours(0, entry.id)
 
@@ -423,23 +363,6 @@ async def test_fields_of_a_broken_peer_do_no_harm(journal, fields):
     assert digest(entry) != digest(entry._replace(fields=f"{fields}x"))
 
 
-@pytest.mark.parametrize("first", [0, 1])
-async def test_the_record_of_a_message_that_yields_has_the_message_of_its_key(journal, first):
-    """A replica that gets it before the other one has one of the two at each moment, whichever came first."""
-    lower, higher = id_in_hour(5, 1), id_in_hour(5, 2)
-    ranges = [
-        Range(ONE, 0, 1, (Record(1, lower, "paid", "order-7", 1),)),
-        Range(TWO, 0, 1, (Record(1, higher, "paid", "order-7", 2),)),  # stays: its term is higher
-    ]
-
-    await journal.commit([ranges[first]], None)
-    await journal.commit([ranges[1 - first]], None)
-    assert [higher] == [entry.id for entry in await messages_in(journal)]
-    for origin in (ONE, TWO):
-        (record,) = (await journal.load(origin, 0, 1)).records
-        assert (1, higher, "paid", "order-7", 2) == record[:5]
-
-
 @pytest.mark.parametrize("order", [1, -1])
 async def test_an_erased_message_stays_away_whichever_record_arrives_first(opening, order):
     """Peers get the erasure, and not the text. Neither a repair nor a later record brings it back."""
@@ -455,5 +378,5 @@ async def test_an_erased_message_stays_away_whichever_record_arrives_first(openi
         assert [kept.id] == [one.id for one in (await journal.load(ONE, 0, 4)).records]
         assert {0: HourDigest(0, 1, checksum(kept))} == await journal.hours(0, last_id(2))
         assert [] == await journal.lacking([secret])
-        await journal.expire(kept.id)
+        await expire(journal, kept.id)
         assert erasure == await journal.load(TWO, 0, 1)

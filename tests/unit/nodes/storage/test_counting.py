@@ -13,7 +13,7 @@ from common import ids
 from common.protocol.content import Message
 from common.protocol.messages import COUNTED_VALUES, PAGE_MESSAGES, Count
 from common.protocol.search import Search, matcher
-from nodes.storage import counting, opening, tables
+from nodes.storage import counting, opening, ranges, tables
 from nodes.storage.values import HOUR_MS
 from tests.support.nodes.journals import range_of
 
@@ -38,7 +38,7 @@ def stored(connection, messages, every_ms):
         fields = {} if level is None else {rng.choice(("level", "severity")): level}
         entry_id = ids.id_at((BEGIN_MS + number * every_ms) * 1_000_000, rng.getrandbits(50))
         entries.append(Message(entry_id, f"Text {number % 7}", json.dumps(fields) if fields else ""))
-    tables.store(connection, tables.contents(connection), [range_of(entries)], None, 0.0)
+    ranges.store(connection, tables.contents(connection), [range_of(entries)], None, 0.0)
     return entries
 
 
@@ -90,7 +90,7 @@ def test_values_of_the_first_field_that_a_message_has_are_counted(connection):
 def test_only_the_most_frequent_values_are_listed(connection):
     """A field may have another value in each message."""
     entries = [Message(ids.new_id(), "x", json.dumps({"user": min(number, 30)})) for number in range(60)]
-    tables.store(connection, tables.contents(connection), [range_of(entries)], None, 0.0)
+    ranges.store(connection, tables.contents(connection), [range_of(entries)], None, 0.0)
     ((step,), _) = counting.count(connection, Count(step_ms=10**5 * HOUR_MS, by=("user",)), ends_s=float("inf"))
 
     assert 60 == step.messages

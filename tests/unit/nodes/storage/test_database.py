@@ -15,7 +15,7 @@ from common.errors import FatalError, StoreError
 from nodes.storage.database import SIZE_CHECK_COMMITS
 from nodes.storage.sqlite import SqliteJournal
 from scripts.launcher.processes import ROOT
-from tests.support.nodes.journals import ORIGIN, messages_in, numbered_entries, opened, range_of
+from tests.support.nodes.journals import ORIGIN, expire, messages_in, numbered_entries, opened, range_of
 
 
 @pytest.fixture
@@ -252,5 +252,7 @@ async def test_the_space_of_expired_messages_is_given_back(path):
     with opened(path) as journal:
         messages = numbered_entries(2_500, "x" * 1_000)
         await journal.commit([range_of(messages)], None)
-        assert 2_500 == await journal.expire(messages[-1].id)
+        assert 2_500 == await expire(journal, messages[-1].id)
+        assert journal.needs_scrub
+        assert await journal.scrub()
     assert path.stat().st_size < 1_000_000

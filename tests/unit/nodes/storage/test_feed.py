@@ -12,7 +12,7 @@ from common.protocol.content import Message
 from common.protocol.messages import ReadSince
 from common.protocol.position import EPOCH_S, NOW, Position, birth, draw_incarnation
 from common.protocol.search import Search
-from tests.support.nodes.journals import execute, numbered_entries, opened, range_of
+from tests.support.nodes.journals import execute, expire, numbered_entries, opened, range_of
 
 
 class Replica:
@@ -145,21 +145,22 @@ async def test_a_message_that_was_sent_twice_comes_once(replicas):
 
 
 async def test_an_alias_is_delivered_when_its_message_is_not_covered(replicas):
-    """A message has yielded to a later one with its key. A later joiner has that one under the first record."""
+    """A message has yielded to a later one with its key. The reader gets it, at worst twice."""
     owner, yielding = (one._replace(msg="paid") for one in numbered_entries(2))
     await replicas[0].receive(range_of([yielding], origin=1, key="k"), range_of([owner], origin=3, key="k"))
     del replicas[0].vector[3]  # it was committed during the read
     await replicas[1].receive(*[await replicas[0].journal.load(origin, 0, 1) for origin in (1, 3)])
     found, positions = await read_all(replicas[:1])
 
-    assert [owner.id] == found + (await read_all(replicas[1:], positions[-1]))[0]
+    assert [owner.id] == found
+    assert {owner.id} >= set((await read_all(replicas[1:], positions[-1]))[0])
 
 
 async def test_a_position_passes_what_has_expired_or_does_not_match(replicas):
     """The reader gets to the end all the same."""
     ranges, replica = starts(20), replicas[0]
     await replica.receive(*ranges)
-    await replica.journal.expire(ids_of(ranges)[-5])
+    await expire(replica.journal, ids_of(ranges)[-5])
     page = await replica.page("", search=Search("0 TEXT"))
 
     assert (ids_of(ranges)[-4::2], False) == ([one.id for one in page.entries], page.more)

@@ -12,11 +12,11 @@ import pytest
 from common.errors import FatalError, StoreError
 from common.ids import new_id
 from common.protocol.replication import ERASURE, Record
-from nodes.storage import opening, sqlite, tables
+from nodes.storage import integrity, ranges, sqlite
 from nodes.storage.database import BUSY_MS, Database
 from nodes.storage.sqlite import SqliteJournal
 from nodes.storage.values import Range, digest
-from tests.support.nodes.journals import ORIGIN, execute, messages_in, numbered_entries, opened, range_of
+from tests.support.nodes.journals import ORIGIN, execute, expire, messages_in, numbered_entries, opened, range_of
 
 QUICK_S = 60.0  # a limit for quick transactions that the disk of every machine meets
 
@@ -25,7 +25,7 @@ QUICK_S = 60.0  # a limit for quick transactions that the disk of every machine 
 def short_start(monkeypatch):
     """Each step of a check reads one message, and the opening takes one step."""
     monkeypatch.setattr(sqlite, "START_S", 0.0)
-    monkeypatch.setattr(opening, "STEP_S", 0.0)
+    monkeypatch.setattr(integrity, "STEP_S", 0.0)
 
 
 def test_a_file_that_is_no_journal_is_refused(tmp_path):
@@ -185,7 +185,7 @@ async def test_a_check_is_not_misled_by_what_is_removed_meanwhile(path):
         keyed = range_of([entries[50]], origin=1, key="key")
         await journal.commit([range_of(entries[:50]), range_of(entries[51:], after=50), keyed], None)
     with opened(path) as journal:
-        assert 10 == await journal.expire(entries[9].id)
+        assert 10 == await expire(journal, entries[9].id)
         await journal.commit([Range(2, 0, 1, (Record(1, new_id(), entries[50].msg, "key", 2),))], None)
         assert 90 == (await journal.size()).messages
         await journal.check()
@@ -216,8 +216,8 @@ async def test_a_short_commit_is_done_within_the_call(tmp_path):
 
         assert journal.commit_now([range_of(numbered_entries(1), after=1)], None)
         assert 2 == journal.last_arrival()
-        assert not journal.commit_now([range_of(numbered_entries(tables.SHORT_RECORDS + 1), after=2)], None)
-        assert not journal.commit_now([range_of(numbered_entries(1, "x" * tables.SHORT_CHARACTERS), after=2)], None)
+        assert not journal.commit_now([range_of(numbered_entries(ranges.SHORT_RECORDS + 1), after=2)], None)
+        assert not journal.commit_now([range_of(numbered_entries(1, "x" * ranges.SHORT_CHARACTERS), after=2)], None)
         assert not journal.commit_now(
             [range_of(numbered_entries(1), after=2, key="key")], None
         )  # also forgets old keys

@@ -2,11 +2,12 @@
 
 import pytest
 
+from common.ids import time_ms
 from common.protocol.content import Message
 from common.protocol.replication import Heartbeat, Record, Replicate, Replicated
 from nodes.replication.core.effects import AppendOutcome, FindKey, Forward, LoadRecords, Send, Settings
 from nodes.replication.core.machine import DEFAULT
-from nodes.storage.values import Range, digest
+from nodes.storage.values import Claim, Range, digest
 from tests.support.nodes.driven_core import INCARNATION, A, B, C, DrivenCore, id_of, owner_of, set_of
 
 
@@ -250,7 +251,7 @@ def test_a_new_key_is_stored_if_the_journal_lacks_it():
     key = key_of(B)
     driven.append_keyed(key, number=1)
     assert [FindKey(key)] == driven.effects_of(FindKey)
-    driven.core.key_found(key, "", "", driven.now_s)
+    driven.core.key_found(key, None, driven.now_s)
     driven.run()
 
     assert [] == driven.finished()
@@ -262,7 +263,7 @@ def test_a_known_key_is_acknowledged_with_its_first_id():
     driven = DrivenCore.in_sync()
     key = key_of(B)
     driven.append_keyed(key, text="text", number=2)
-    driven.core.key_found(key, id_of(1), digest(Message("", "text")), driven.now_s)
+    driven.core.key_found(key, Claim(id_of(1), digest(Message("", "text")), made_ms=time_ms(id_of(1))), driven.now_s)
     driven.run()
 
     assert [] == driven.finished()
@@ -274,7 +275,9 @@ def test_a_known_key_with_another_text_is_a_conflict():
     driven = DrivenCore.in_sync()
     key = key_of(B)
     driven.append_keyed(key, text="text")
-    driven.core.key_found(key, id_of(1), digest(Message("", "another text")), driven.now_s)
+    driven.core.key_found(
+        key, Claim(id_of(1), digest(Message("", "another text")), made_ms=time_ms(id_of(1))), driven.now_s
+    )
     driven.run()
 
     assert [AppendOutcome.CONFLICT] == driven.outcomes()
@@ -297,7 +300,7 @@ def test_a_key_whose_commit_failed_keeps_its_id():
     key = key_of(B)
     driven.disk_waits = True
     driven.append_keyed(key, number=1)
-    driven.core.key_found(key, "", "", driven.now_s)
+    driven.core.key_found(key, None, driven.now_s)
     driven.run()
     driven.core.commit_failed("the disk is full", driven.now_s)
     driven.run()
@@ -306,7 +309,7 @@ def test_a_key_whose_commit_failed_keeps_its_id():
     driven.clear_effects()
     driven.takes_incarnation(9, set_of(5, A, B, C))
     driven.append_keyed(key, number=2)
-    driven.core.key_found(key, "", "", driven.now_s)
+    driven.core.key_found(key, None, driven.now_s)
     driven.run()
 
     assert [(AppendOutcome.STORED, id_of(1))] == stored(driven)

@@ -1,0 +1,74 @@
+"""The files of a journal, and the connections to them. The simulator replaces only this part of the storage."""
+
+import contextlib
+import os
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+from nodes.storage.database import Database, WriteAheadLog, exclusive
+
+WRITER_CACHE_KB = 8_000  # holds the index pages that a commit of random keys changes, so that each is written once
+
+
+class Files:
+    """Locks and opens a journal's files, and creates them and their folder if they are missing.
+
+    Args:
+        path: the database.
+        stack: closes the files.
+
+    Attributes:
+        log: the write-ahead log.
+        writer, reader, scanner: a connection each for writes, short reads and long reads.
+    """
+
+    def __init__(self, path: Path, stack: contextlib.ExitStack) -> None:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        self.path = path.resolve()  # SQLite keeps its log beside the target of a symbolic link
+        self._outdated = Path(f"{self.path}.outdated")
+        stack.enter_context(exclusive(self.path))
+        self.log = stack.enter_context(contextlib.closing(WriteAheadLog(self.path)))
+        self.writer, self.reader, self.scanner = (
+            stack.enter_context(contextlib.closing(Database(self.path))) for _ in range(3)
+        )
+        self.writer.connection.execute(f"PRAGMA cache_size = -{WRITER_CACHE_KB}")
+
+    @contextlib.contextmanager
+    def checker(self) -> Iterator[Database]:
+        """A read-only connection with an empty cache, whose work is interrupted when the block ends."""
+        with contextlib.closing(Database(self.path, read_only=True)) as database:
+            try:
+                yield database
+            finally:
+                database.abort()
+
+    def size_bytes(self) -> int:
+        """The size of the database and its log."""
+        return sum(file.stat().st_size for file in (self.path, Path(f"{self.path}-wal")) if file.exists())
+
+    def free_bytes(self) -> int:
+        """The free space of the disk."""
+        return shutil.disk_usage(self.path.parent).free
+
+    def is_outdated(self) -> bool:
+        """True if the in-sync set in the journal is outdated, because there was no room for the new one."""
+        return self._outdated.exists()
+
+    def mark_outdated(self) -> bool:
+        """Durably mark the stored in-sync set as outdated, by an empty file, which needs no room; False on failure."""
+        try:
+            self._outdated.touch(mode=0o600)
+            folder = os.open(self.path.parent, os.O_RDONLY)
+            try:
+                os.fsync(folder)
+            finally:
+                os.close(folder)
+        except OSError:
+            return False
+        return True
+
+    def mark_current(self) -> None:
+        """Remove the mark of `mark_outdated`."""
+        with contextlib.suppress(OSError):  # a mark that stays only makes the next start wait for all replicas
+            self._outdated.unlink(missing_ok=True)

@@ -1,0 +1,129 @@
+"""Load that combines back-dated records, keys, imports, erasures and retention by size, and the promises about them."""
+
+import asyncio
+from collections import Counter
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from common.errors import UnavailableError
+from common.protocol.content import Message
+from common.protocol.messages import Append, Appended, Erase, Erased
+from tests.simulation.cluster import SHORT_LIVED, Disk
+
+AGES_MS = (0, 0, 600_000, 3_600_000, 90_000_000)  # the last one is over the lifetime of a key
+NEVER = float("inf")
+
+
+@dataclass
+class Life:
+    """What clients saw of one text.
+
+    Attributes:
+        stored: (id, begin, end) of each acknowledged append.
+        erasing_s, erased_s: when an erasure was sent, and when it was acknowledged.
+        unknown: (id, begin and end of its append) of an erasure that found no message.
+    """
+
+    stored: list = field(default_factory=list)
+    erasing_s: float = NEVER
+    erased_s: float = NEVER
+    unknown: tuple = ()
+    imported: bool = False
+
+
+class Lifecycle:
+    """Takes texts through their lives in a simulation."""
+
+    def __init__(self, simulation):
+        self.simulation, self.world, self.history = simulation, simulation.world, simulation.history
+        self.lives = {}
+
+    def begin(self, number):
+        """Send a text; one with a key through both facades, so that a split gives it two ids."""
+        chance, simulation = self.world.random, self.simulation
+        text, age_ms = f"{SHORT_LIVED}{number}", chance.choice(AGES_MS)
+        key = f"life-{number}" if chance.random() < 0.6 else ""
+        self.lives[text] = Life()
+        for place, facade in enumerate(chance.sample(simulation.facades, 2 if key else 1)):
+            message = Message(simulation.new_id(age_ms), text, key=key)
+            facade.begin(self._live(facade, message, may_erase=place == 0), lambda: None)
+
+    async def _live(self, facade, message, *, may_erase):
+        chance, life = self.world.random, self.lives[message.msg]
+        with suppress(UnavailableError):
+            if not (stored := await self._append(facade, message)):
+                return
+            await asyncio.sleep(chance.uniform(0.0, 2.0))
+            action = chance.choice(("erase", "erase", "retry", "import", "keep"))
+            if action == "erase" and may_erase:
+                life.erasing_s = self.world.now_s
+                if (await facade.ask(Erase(id=stored[0]), Erased)).known:
+                    life.erased_s = self.world.now_s
+                else:
+                    life.unknown = stored
+            elif action == "retry":
+                await self._append(facade, message)
+            elif action == "import":  # an export has the id, but not the key
+                life.imported = True
+                await self._append(facade, Message(stored[0], message.msg))
+
+    async def _append(self, facade, message):
+        began_s, life = self.world.now_s, self.lives[message.msg]
+        reply = await facade.ask(Append(entries=(message,), arrived_ms=self.simulation.now_ms()), Appended)
+        if reply.conflicts or reply.expired:
+            assert life.erasing_s < NEVER, f"{message.msg} was refused"
+            return None
+        life.stored.append((next(iter(reply.stored_as), message.id), began_s, self.world.now_s))
+        return life.stored[-1]
+
+    def _may_expire(self, message_id, began_s, _ended_s):
+        """True if retention decided on an id after it was sent."""
+        return any(at_s > began_s and message_id <= bound for at_s, bound in self.history.cutoffs)
+
+    def problems(self, excused_until):
+        """The broken promises; `excused_until` tells the end of the split in which a moment lies, or 0."""
+        history = self.history
+        disks = [Counter(node.disk.tables.texts) for node in self.simulation.nodes.values()]
+        if history.truncated_s and not history.cutoffs:
+            yield "a reader was told about retention that did not happen"
+        for text, life in self.lives.items():
+            copies = [disk[text] for disk in disks]
+            # An id that is imported after it has expired has no key any more, so nothing links it with its twin.
+            unlinked = (
+                life.imported and len({stored[0] for stored in life.stored}) > 1 and self._may_expire(*life.stored[0])
+            )
+            if max(copies) > 1 + unlinked:
+                yield f"{text} is stored twice"
+            if life.erased_s < NEVER and max(copies) > unlinked:
+                yield f"{text} is erased, and stored"
+            shown_s = history.shown_s.get(text, 0.0)
+            if shown_s > max(life.erased_s, excused_until(life.erased_s)) and not unlinked:
+                yield f"{text} was read after its erasure"
+            if life.unknown and not self._may_expire(*life.unknown):
+                yield f"{text} could not be erased"
+            if life.erasing_s == NEVER and life.stored:
+                if not all(copies) and not all(self._may_expire(*stored) for stored in life.stored):
+                    yield f"{text} is lost"
+                first_s = min(began_s for _, began_s, _ in life.stored)
+                if text not in history.polled and (any(copies) or history.truncated_s < first_s):
+                    yield f"a reader by position missed {text}, and was not told"
+
+
+def restore(simulation, backup, *, kept):
+    """Restore a backup at one node, wipe all but `kept` others, and yield the broken promises."""
+    chance, nodes = simulation.world.random, list(simulation.nodes.values())
+    restored, *wiped = chance.sample(nodes, len(nodes) - kept)
+    expected = set((restored.disk.tables if kept else backup).texts)
+    for node in nodes:
+        node.kill()
+    restored.disk = Disk(backup)
+    for node in wiped:
+        node.disk = Disk()
+    for node in nodes:
+        simulation.world.later(chance.uniform(0.0, 0.2), node.start)
+    if not simulation.becomes_safe(15.0):
+        yield f"not in sync after a restore: {simulation.describe()}"
+    elif simulation.read(within_s=10.0) != {text for text in expected if not text.startswith(SHORT_LIVED)}:
+        yield "the first read after a restore failed, or was wrong"
+    elif any(set(node.disk.tables.texts) != expected for node in nodes):
+        yield "a restore changed the log"

@@ -1,0 +1,114 @@
+"""Tests of nodes.storage.integrity: damage of any kind, in any part of the file, is found."""
+
+import asyncio
+import random
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from common.errors import FatalError, StoreError
+from common.protocol.replication import InSyncSet, Member
+from nodes import retention
+from nodes.storage import integrity
+from tests.support.nodes.journals import commit_own, execute, expire, numbered_entries, opened, range_of
+
+
+@pytest.fixture(scope="module")
+def intact(tmp_path_factory):
+    """The bytes of a journal with rows in every table."""
+    path = tmp_path_factory.mktemp("intact") / "x.sqlite"
+
+    async def fill():
+        old, plain, secret, first, twin = numbered_entries(5, "needle")
+        ranges = [range_of([old, plain, plain]), range_of([secret], origin=12, key="secret")]
+        ranges.append(range_of([first, twin._replace(msg=first.msg)], origin=13, key="twice"))
+        with opened(path) as journal:
+            await journal.commit(ranges, InSyncSet(1, (Member("b:2", 12, 1, True),)))
+            await commit_own(journal, await journal.plan_erasure(secret.id))
+            await expire(journal, old.id)
+
+    asyncio.run(fill())
+    return path.read_bytes()
+
+
+def content(path):
+    """All tables, as SQL."""
+    with closing(sqlite3.connect(f"file:{path}?immutable=1", uri=True)) as connection:
+        return list(connection.iterdump())
+
+
+@pytest.mark.parametrize("flips", [40, pytest.param(1_000, marks=pytest.mark.slow)])
+def test_a_flipped_bit_is_found_or_changes_nothing(tmp_path, intact, flips):
+    """The opening checks a journal of this size as a whole."""
+    (original := tmp_path / "intact").write_bytes(intact)
+    chance, used, missed = random.Random(flips), [place for place, byte in enumerate(intact) if byte], []
+    for place in chance.sample(used, flips):
+        damaged = bytearray(intact)
+        damaged[place] ^= 1 << chance.randrange(8)
+        (path := tmp_path / "damaged").write_bytes(damaged)
+        try:
+            with opened(path):
+                pass
+        except FatalError:
+            continue
+        finally:
+            for file in tmp_path.glob("damaged*"):
+                file.unlink()
+        path.write_bytes(damaged)
+        missed += set(content(path)) - set(content(original))
+
+    assert [] == [row for row in missed if "sqlite_sequence" not in row]  # a higher arrival number does no harm
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        "UPDATE messages SET msg = CAST(x'ee' AS TEXT) || msg",
+        "UPDATE messages SET fields = CAST(x'ee' AS TEXT)",
+        "UPDATE messages SET msg = CAST(msg AS BLOB)",
+        "UPDATE messages SET fields = x''",
+        "UPDATE messages SET term = 1 WHERE key IS NULL",
+        "UPDATE incarnations SET upto = upto + 1",
+        "UPDATE hours SET messages = messages + 1",
+        "DELETE FROM hours",
+        "UPDATE sqlite_sequence SET seq = 1",
+        "DROP INDEX messages_by_origin",
+        "ALTER TABLE messages RENAME COLUMN msg TO msf",
+        *(f"DELETE FROM {table}" for table in integrity.SUMMED),  # noqa: S608
+    ],
+)
+async def test_the_check_of_a_running_node_finds_damage(tmp_path, intact, damage):
+    """The journal is broken for good, and the reason quotes no message."""
+    (path := tmp_path / "x.sqlite").write_bytes(intact)
+    with opened(path) as journal:
+        await journal.check()
+        execute(path, damage)
+        with pytest.raises(StoreError, match=r"the journal is broken: .* wipe"):
+            await journal.check()
+    assert "needle" not in journal.why
+    with pytest.raises(FatalError, match="wipe"):
+        opened(path)
+
+
+async def test_the_check_is_repeated(path, logged, monkeypatch):
+    """Damage that happens after the start is found, too."""
+    monkeypatch.setattr(retention, "CHECK_REST", 0)
+    with opened(path) as journal:
+        await journal.commit([range_of(numbered_entries(1))], None)
+        async with asyncio.timeout(60):
+            checking = asyncio.create_task(retention.check(journal, pause_s=0.01))
+            while not logged:
+                await asyncio.sleep(0.01)
+            execute(path, "UPDATE messages SET msg = 'x'")
+            await checking
+    assert "damaged" in journal.why
+
+
+async def test_a_read_of_invalid_utf_8_breaks_the_journal(path):
+    """Otherwise the node would stay listed, and fail every read and every joiner."""
+    with opened(path) as journal:
+        await journal.commit([range_of(numbered_entries(1))], None)
+        execute(path, "UPDATE messages SET msg = CAST(x'ee' AS TEXT)")
+        with pytest.raises(StoreError, match=r"broken: .* damaged"):
+            await journal.read("", 1)
