@@ -1,10 +1,16 @@
 """Tests of docs/wire.md on a real cluster."""
 
+import re
+import subprocess
+import sys
 from functools import partial
 
 import msgpack
 import zmq
 
+from scripts.launcher.ports import free_addresses
+from scripts.launcher.processes import ROOT
+from tests.support.http_client import client
 from tests.support.waiting import eventually
 
 ID = "018bcfe5-687b-7fff-bfff-ffffffffffff"
@@ -45,3 +51,15 @@ def test_a_client_needs_only_zeromq_and_msgpack(embedded_cluster):
     assert ("failure", "behind") == (behind["type"], behind["code"])
     assert ("failure", "invalid") == (wrong["type"], wrong["code"])
     assert "entries" in wrong["reason"]
+
+
+def test_the_documented_client_stores_and_reads(embedded_cluster, tmp_path):
+    """It runs as printed, outside the project, and falls back from a dead address. HTTP clients see its message."""
+    program = re.search(r"```python\n(.*?)```", (ROOT / "docs/wire.md").read_text(), re.DOTALL)[1]
+    assert "sys.argv" in program
+    registries = [*free_addresses(1), *embedded_cluster.settings.registry.addresses]
+    output = subprocess.check_output([sys.executable, "-I", "-c", program, *registries], cwd=tmp_path, text=True)
+
+    (message_id,) = re.findall(r"^(\S+) hello from REQ$", output, re.MULTILINE)
+    with client(embedded_cluster.settings.facade.address) as http:
+        assert "hello from REQ" == http.call("GET", f"/v1/messages/{message_id}").document["msg"]
