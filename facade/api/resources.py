@@ -41,7 +41,7 @@ class FacadeResource:
         """Store one message; the response is sent when it is stored."""
         content = _content(request, self._maker.limits.body_bytes)
         message = bodies.message(request.content_type, content, self._maker)
-        stored = _append(self._client, self._maker, message, request, response)
+        stored = _append(self._client, self._maker, message, request, response, compares_fields=False)
         response.data = _json(schema.StoredReply("success", stored.id))
 
     def on_get(self, request: falcon.Request, response: falcon.Response) -> None:
@@ -84,7 +84,9 @@ class MessagesResource:
         content = _content(request, self._maker.limits.batch_bytes)
         found = bodies.messages(request.content_type, content, self._maker, shape)
         if isinstance(found, Message):
-            stored = _append(self._client, self._maker, found, request, response)
+            stored = _append(
+                self._client, self._maker, found, request, response, compares_fields=True if shape else None
+            )
             response.status = falcon.HTTP_201
             response.location = f"/v1/messages/{stored.id}"
             response.data = _json(schema.StoredMessage(stored.id, ids.time_text(stored.id)))
@@ -276,11 +278,23 @@ class LogsResource:
 
 
 def _append(
-    client: Client, maker: MessageMaker, message: Message, request: falcon.Request, response: falcon.Response
+    client: Client,
+    maker: MessageMaker,
+    message: Message,
+    request: falcon.Request,
+    response: falcon.Response,
+    *,
+    compares_fields: bool | None,
 ) -> Acknowledgement:
-    """Store one message; set the headers that name the node and mark a repeated idempotency key."""
+    """Store one message; set the headers that name the node and mark a repeated idempotency key.
+
+    `compares_fields` is as in `Client.append_or_replay`; None: a retry must be identical.
+    """
     message = maker.with_key(message, request.get_header("Idempotency-Key"), request.context.client)
-    stored = client.append(message, request.context.timing)
+    if compares_fields is None:
+        stored = client.append(message, request.context.timing)
+    else:
+        stored = client.append_or_replay(message, request.context.timing, compares_fields=compares_fields)
     response.set_header("X-Logging-Node", stored.node)
     if stored.replayed:
         response.set_header("Idempotent-Replayed", "true")
