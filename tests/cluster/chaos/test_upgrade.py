@@ -1,5 +1,6 @@
 """Upgrades of a real cluster under load. EARLIER=COMMIT and ENGINE=hazelcast in the environment try others."""
 
+import json
 import os
 from dataclasses import asdict, replace
 
@@ -53,23 +54,51 @@ class MixedCluster(Cluster):
             assert (name in self.new) == (self.process(part).cwd() == str(processes.ROOT))
 
 
-def test_a_cluster_is_upgraded_and_taken_back_without_a_failed_request(tmp_path):
-    """Clients use the facade that is not restarted, as behind a load balancer. Erasing waits for the last process."""
-    mixed = MixedCluster(tmp_path, os.environ.get("EARLIER", "50c0d90"), os.environ.get("ENGINE", "embedded"))
+def post_with_keys(http, attempt):
+    """The ids of two keyed messages, which versions convert differently."""
+    bodies = {"/facade": {"msg": "keyed", "attempt": attempt}, "/v1/messages?msg_field=log": {"log": "keyed\n"}}
+    replies = [
+        http.call(
+            "POST", path, json.dumps(body).encode(), {"Content-Type": "application/json", "Idempotency-Key": path}
+        )
+        for path, body in bodies.items()
+    ]
+    assert [200, 201] == [reply.status for reply in replies]
+    return replies[0].document["uuid"], replies[1].document["id"]
+
+
+@pytest.mark.parametrize("earlier", os.environ.get("EARLIER", "b5032b9 50c0d90").split())
+def test_a_cluster_is_upgraded_and_taken_back_without_a_failed_request(tmp_path, earlier):
+    """Clients use the facade that is not restarted, as behind a load balancer. Keyed retries are replayed."""
+    mixed = MixedCluster(tmp_path, earlier, os.environ.get("ENGINE", "embedded"))
     first, second = (Recorder(part.address, name, LOAD) for name, part in zip("ab", mixed.parts[-2:], strict=True))
     with up_until_killed(mixed), client(second.address) as http:
+        keyed = post_with_keys(http, 1)
         with first.running():
             mixed.switch(*ORDER)
+        assert keyed == post_with_keys(http, 2)
         with second.running():
-            refused = http.call("DELETE", f"/v1/messages/{first.writes[0].ids[0]}")
-            assert (503, True) == (refused.status, "earlier version" in refused.document["message"])
+            if earlier == "50c0d90":  # erasing waits for its last process
+                refused = http.call("DELETE", f"/v1/messages/{keyed[0]}")
+                assert (503, True) == (refused.status, "earlier version" in refused.document["message"])
+            else:
+                with Client(second.address) as eraser:
+                    eraser.erase(keyed[0])
             mixed.switch("facade")
             with Client(second.address) as reader:
                 assert reader.page_since("", {"contains": first.writes[0].text, "wait": "9"})["messages"]
             mixed.switch("facade", *reversed(ORDER[:-1]))
+            if earlier != "50c0d90":  # the new facade with old nodes
+                paths = ("/v1/counts", "/v1/messages?since=", "/v1/cluster")
+                assert {200} == {http.call("GET", path).status for path in paths}
+            mixed.switch("logging-1")  # what the earlier version has written since is not taken for damage
         second.read(http)
         differing = convergence.differing(mixed, set(second.reads[-1].texts))
-    verdict = checker.check(first.writes + second.writes, first.reads + second.reads)
+    reads = [
+        replace(read, texts=[text for text in read.texts if not text.startswith("keyed")])
+        for read in first.reads + second.reads
+    ]
+    verdict = checker.check(first.writes + second.writes, reads)
 
     assert [] == first.errors + second.errors + first.missing + second.missing
     assert not any([differing, *asdict(verdict.broken).values()]), verdict

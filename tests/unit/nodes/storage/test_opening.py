@@ -11,9 +11,10 @@ import pytest
 
 from common import config
 from common.errors import FatalError
+from common.ids import previous
 from common.protocol import codec
 from common.protocol.content import Message, canonical
-from common.protocol.replication import Replicate
+from common.protocol.replication import ERASURE, Replicate
 from nodes.storage.sqlite import START_MESSAGES, SqliteJournal
 from nodes.storage.values import digest
 from scripts.launcher.ports import write_config
@@ -30,7 +31,7 @@ ODD += [" spaces ", "שלום e\u0301", "\x7f\x1b[31m", "x" * 2_000]
 def posted(version):
     """What the data of a version must hold: the text, the key and the fields of each message, in their order."""
     found = [(f"{n} {ODD[n % 12]}", None if n % 5 else f"order-{n}!~/", "") for n in range(300)]
-    if version.startswith("50c0d90"):
+    if not version.startswith("db34e4d"):
         fields = [{"level": "error", "café": f'"{n}', "n": n} for n in range(20)]
         found += [(f"{n} with fields", None, canonical(one)) for n, one in enumerate(fields)]
     return found
@@ -46,7 +47,7 @@ async def holds(journal, version):
             node="a:1", incarnation=1, term=1, origin=origin, after=0, upto=upto, records=found, watermark=0
         )
         assert (message, None) == codec.decode_request(codec.encode(message))
-        found_by_id |= {record.id: record for record in found}
+        found_by_id |= {record.id: record for record in found if record.term != ERASURE}
     records = [found_by_id[one] for one in sorted(found_by_id)]
     stored = [Message(record.id, record.msg, record.fields) for record in records]
     assert stored == await messages_in(journal) == sorted(bare((await journal.arrivals(0, journal.last_arrival()))[0]))
@@ -61,18 +62,33 @@ def opened_then(path, address="a:1"):
     return closing(SqliteJournal(path, "earlier", address, clock=lambda: 1_797_922_000.0))
 
 
-@pytest.mark.parametrize("version", ["db34e4d-hazelcast", "50c0d90-hazelcast", "50c0d90-embedded"])
+@pytest.mark.parametrize(
+    "version", ["db34e4d-hazelcast", "50c0d90-hazelcast", "50c0d90-embedded", "b5032b9-embedded", "b5032b9-erasure"]
+)
 async def test_a_journal_of_an_earlier_version_keeps_every_message_and_key(path, version):
     """Its name and its arrival numbers are kept, too, because followers remember them; new messages follow."""
     unpack(version, path)
     with closing(sqlite3.connect(path)) as connection:
         (name,) = connection.execute("SELECT value FROM meta WHERE name = 'journal'").fetchone()
         (last,) = connection.execute("SELECT seq FROM sqlite_sequence WHERE name = 'messages'").fetchone()
-    with opened_then(path, "127.0.0.1:28402" if "50c0d90-h" in version else "127.0.0.1:28302") as journal:
+        address = dict(connection.execute("SELECT * FROM meta")).get("address", "a:1")
+    with opened_then(path, address) as journal:
         assert name == journal.name
         assert await holds(journal, version)
         await journal.commit([range_of(numbered_entries(1))], None)
         assert last + 1 == journal.last_arrival()
+
+
+async def test_the_erasures_of_an_earlier_version_stay_in_force(path):
+    """Neither their ids nor a second id of the key bring the text back."""
+    unpack("b5032b9-erasure", path)
+    with opened_then(path) as journal:
+        again = [Message(message_id, "a password") for message_id in journal.erased]
+        twin = Message(previous(again[0].id), "a password")
+        await journal.commit([range_of(again), range_of([twin], origin=12, key="secret")], None)
+
+        assert (2, "") == (len(again), (await journal.find_key("secret")).digest)
+        assert await holds(journal, "b5032b9-erasure")
 
 
 # The file that all nodes shared with the embedded engine of db34e4d
@@ -224,6 +240,7 @@ async def test_an_empty_journal_of_format_1_is_converted(path):
         assert 1 == journal.last_arrival()
 
 
+@pytest.mark.slow
 def test_a_node_that_finds_damage_leaves_and_says_so(tmp_path):
     """It starts without reading the whole journal, and finds the damage while it serves. Then it does not start."""
     write_config(tmp_path / "config.toml", nodes=1)
@@ -234,7 +251,7 @@ def test_a_node_that_finds_damage_leaves_and_says_so(tmp_path):
     journal = SqliteJournal(path, settings.hazelcast.cluster_name, address)
     asyncio.run(journal.commit([range_of(numbered_entries(5 * START_MESSAGES))], None))
     journal.close()
-    execute(path, "UPDATE messages SET msg = 'test' WHERE arrival = 1")
+    execute(path, "UPDATE messages SET msg = CAST(x'ee' AS TEXT) WHERE arrival = 1")
     command = [sys.executable, "-m", "nodes", "logging", "--port", port, "--engine", "embedded"]
     command += ["--config", str(tmp_path / "config.toml")]
 
