@@ -1,6 +1,7 @@
 """The service of a logging node: appends, reads, its status, and the comparison of journals."""
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, TypeVar
@@ -364,24 +365,28 @@ class LoggingNode:
 
     async def _tail(self, request: Tail) -> Tailed:
         """The messages that arrived after a number, as a long poll: wait for one at most TAIL_S."""
-        journal = self._journal
+        journal, replica = self._journal, self._replicator.core.replica
 
-        async def poll() -> tuple[list[Message], int, bool]:
-            if request.journal != journal.name:
-                return [], journal.last_arrival(), False
-            try:
-                async with asyncio.timeout(TAIL_S):
-                    await self._replicator.until(lambda: journal.last_arrival() > request.after)
-            except TimeoutError:
-                return [], request.after, False
+        async def poll() -> Tailed:
+            if is_known := request.journal == journal.name:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(TAIL_S):
+                        await self._replicator.until(lambda: journal.last_arrival() > request.after)
             last = journal.last_arrival()
-            entries, reached = await journal.arrivals(request.after, last)
-            return entries, reached, reached < last
+            reply = Tailed(journal=journal.name, entries=(), next=last, more=False, node=self._address)
+            if request.prefetch and request.wire:  # else the reply would lose its positions
+                await self._replicator.may_be_shown(dict(replica.pending))  # then the vector includes `last`
+                wanted = ReadSince(position=request.prefetch, limit=PAGE_MESSAGES, each=True)
+                page = await journal.since(wanted, dict(replica.vector), sorted(replica.live_origins()))
+                reply = structs.replace(reply, entries=tuple(page.entries), more=page.more, truncated=page.truncated)
+                return structs.replace(reply, position=page.next, positions=tuple(page.positions))
+            if is_known and last > request.after:
+                entries, reached = await journal.arrivals(request.after, last)
+                return structs.replace(reply, entries=tuple(entries), next=reached, more=reached < last)
+            return reply
 
-        (entries, reached, more), vector = await self._consistent(request.session, poll)
-        return Tailed(
-            journal=journal.name, entries=tuple(entries), next=reached, more=more, node=self._address, vector=vector
-        )
+        reply, vector = await self._consistent(request.session, poll)
+        return structs.replace(reply, vector=vector)
 
     # Status
 

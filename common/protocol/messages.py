@@ -182,13 +182,15 @@ class Tail(WireMessage, frozen=True, kw_only=True):
         journal: the name of the journal; "" if unknown. A node with another journal answers without messages, only with
             the current end of its journal.
         after: the number of the last message in that journal that the client has.
+        prefetch: a position that the sender will read from next. The node may answer that read in the same reply.
         session: as in Read.
     """
 
-    ADDED = ("session",)
+    ADDED = ("session", "prefetch")
 
     journal: Annotated[str, Meta(max_length=64)]
     after: Annotated[int, Meta(ge=0)]
+    prefetch: PositionText = ""
     session: Vector = ()
     wire: Wire = UNSET
 
@@ -323,9 +325,11 @@ class Tailed(WireReply, frozen=True, kw_only=True):
         more: the journal has more messages already.
         node: host:port of the node that answers.
         vector: as in Page.
+        position: set if the node has answered `prefetch`. It is then the `next` of an Arrived, and `entries`, `more`,
+            `positions` and `truncated` are those of that Arrived.
     """
 
-    ADDED = ("vector",)
+    ADDED = ("vector", "position", "positions", "truncated")
 
     journal: Name
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
@@ -333,6 +337,9 @@ class Tailed(WireReply, frozen=True, kw_only=True):
     more: bool
     node: Name
     vector: Vector = ()
+    position: PositionText = ""
+    positions: Annotated[tuple[PositionText, ...], Meta(max_length=PAGE_MESSAGES)] = ()
+    truncated: bool = False
 
 
 class StepCount(NamedTuple):

@@ -16,7 +16,7 @@ from common.protocol.replication import CUTOFF, Replicate
 
 # Fields that a sender can do without: an older peer then gives the guarantees of its own version. A field that selects
 # messages must never be listed here.
-DISPENSABLE = ("wire", "session", "arrived_ms")
+DISPENSABLE = ("wire", "session", "prefetch", "arrived_ms")
 
 T = TypeVar("T")
 

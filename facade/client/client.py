@@ -323,7 +323,7 @@ class Client:
         page = self.page(ids.previous(message_id), limit=1, timing=timing)
         return next((message for message in page.entries if message.id == message_id), None), page.node
 
-    def tail(self, journal: str, after: int, node: str) -> Tailed:
+    def tail(self, journal: str, after: int, node: str, prefetch: str = "") -> Tailed:
         """The messages that a journal received after the number `after`, as a long poll.
 
         Asks `node` first. If it does not answer, another node returns the end of its own journal. Returns when there
@@ -333,7 +333,9 @@ class Client:
             UnavailableError: no node answered.
         """
         policy = replace(self._policy, attempt_timeout_s=TAIL_S + TAIL_MARGIN_S)
-        return self.ask("logging-service", Tail(journal=journal, after=after), Tailed, first=node, policy=policy)
+        return self.ask(
+            "logging-service", Tail(journal=journal, after=after, prefetch=prefetch), Tailed, first=node, policy=policy
+        )
 
     def states(self, *, until_ready: bool) -> Iterator[tuple[str, str]]:
         """The address and state of each logging node, or why it has none; with `until_ready`, stops at a ready node."""
@@ -515,7 +517,8 @@ class Client:
         if not isinstance(request, Tail):  # the wait of a long poll is not latency
             self.statistics.record(attempt.address, timing.clock() - began_s)
         timing.add("store", getattr(reply, "took_ms", 0.0) / 1_000)
-        if isinstance(reply, Page | Arrived | Erased):  # older nodes answer other reads without checking the session
+        # Older nodes answer other reads without checking the session.
+        if isinstance(reply, Page | Arrived | Erased) or (isinstance(reply, Tailed) and reply.position):
             self.session.caught_up()
         self.session.observe(getattr(reply, "vector", ()))
         return reply

@@ -12,10 +12,11 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 import structlog
+from msgspec.structs import replace
 
 from common.errors import ServiceError
 from common.protocol.content import Message, content_bytes
-from common.protocol.messages import PAGE_MESSAGES, Arrived
+from common.protocol.messages import PAGE_MESSAGES, Tailed
 from common.protocol.position import NOW, Position
 from common.protocol.search import NO_SEARCH, Search, matcher
 from common.telemetry.metrics import Timing
@@ -26,7 +27,6 @@ log = structlog.get_logger()
 
 RETRY_S = 0.05  # pause after a request that no node answered
 GATHER_S = 0.02  # pause after a batch, so that a busy log costs each follower at most 50 writes a second
-BUSY_MESSAGES = 2  # after a batch of this size the next message is not worth a long poll
 BACKLOG_MESSAGES = 10_000  # limit for one slow follower; one more detaches it
 BACKLOG_BYTES = 8_388_608  # the same in bytes of texts and fields
 DELIVERIES_PER_TURN = 50  # 1 to 2 ms of work; then other requests run
@@ -207,21 +207,21 @@ class Subscriptions:
 
     def _follow(self) -> None:
         """Read until there are no subscriptions. A long poll at one journal tells when there is something to read."""
-        position, resets, is_busy = NOW, self._client.session.resets, False
-        journal, arrival, node = "", 0, ""
+        position, resets = NOW, self._client.session.resets
+        journal, arrival, node = "", 0, ""  # without a journal, a poll is answered at once
         while self._open:
             try:
-                if is_busy:
-                    journal = ""  # the next poll only asks where the journal ends
-                else:
-                    tailed = self._client.tail(journal, arrival, node)
-                    journal, arrival, node = tailed.journal, tailed.next, tailed.node
-                page = self._client.since(position, PAGE_MESSAGES, NO_SEARCH, each=True, timing=Timing(), first=node)
+                page = self._poll(journal, arrival, node, position)
                 if resets != self._client.session.resets:  # the position may cover records that new followers lack
-                    position, resets, is_busy = NOW, self._client.session.resets, True
+                    position, resets, journal = NOW, self._client.session.resets, ""
                     continue
-                self._deliver(position, page)
-                position, node, is_busy = page.next, page.node, page.more or len(page.entries) >= BUSY_MESSAGES
+                self._deliver(Batch(page.entries, page.positions, page.position, page.truncated, start=position))
+                position, journal, arrival, node = (
+                    page.position,
+                    "" if page.more else page.journal,
+                    page.next,
+                    page.node,
+                )
                 if page.entries and not page.more:
                     self._scheduler.sleep(GATHER_S)
             except ServiceError as error:
@@ -232,13 +232,21 @@ class Subscriptions:
                 self._scheduler.sleep(self._retry_s)
         self._is_reading = False
 
-    def _deliver(self, position: str, page: Arrived) -> None:
-        """Pass on the page after a position. After a jump, each follower must find out for itself what it lacks."""
-        batch = Batch(page.entries, page.positions, page.next, start=position)
+    def _poll(self, journal: str, arrival: int, node: str, position: str) -> Tailed:
+        """Wait for an arrival, and read from the position. Nodes of earlier releases need a second request for that."""
+        tailed = self._client.tail(journal, arrival, node, prefetch=position)
+        if tailed.position:
+            return tailed
+        page = self._client.since(position, PAGE_MESSAGES, NO_SEARCH, each=True, timing=Timing(), first=tailed.node)
+        tailed = replace(tailed, entries=page.entries, more=page.more, truncated=page.truncated)
+        return replace(tailed, position=page.next, positions=page.positions)
+
+    def _deliver(self, batch: Batch) -> None:
+        """Pass on a batch. After a jump of the shared position, each follower must find out what it lacks."""
         for number, subscription in enumerate(tuple(self._open), 1):
-            if position == NOW or page.truncated:
+            if batch.start == NOW or batch.truncated:
                 subscription.detach()
-            elif page.next != position:
+            elif batch.next != batch.start:
                 subscription.put(batch)
             if number % DELIVERIES_PER_TURN == 0:
                 self._scheduler.sleep(0.0)  # other requests run

@@ -117,7 +117,7 @@ def test_status_and_top_show_the_cluster(embedded_cluster):
     }
     assert {"ready": 3} == {"ready": sum(node["state"] == "ready" for node in document["logging_nodes"])}
     assert "address\tstate\trate" in top.stdout
-    assert all(node["rate"] >= 0 for node in numbers[0]["logging_nodes"])
+    assert [float] * 3 == [type(node["rate"]) for node in numbers[0]["logging_nodes"]]
 
 
 def test_bench_counts_the_stored_messages(embedded_cluster):

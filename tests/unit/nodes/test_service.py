@@ -12,6 +12,7 @@ from common.protocol.admin import Inspect, Report
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import (
     TAIL_S,
+    WIRE,
     Append,
     Appended,
     Code,
@@ -445,6 +446,18 @@ async def test_a_follower_begins_at_the_end_of_the_log():
         await appended(one, "a", "b")
         tailed = await one.node.handle(Tail(journal="", after=0))
         assert Tailed(journal=one.journal.name, entries=(), next=2, more=False, node=one.address) == tailed
+
+
+async def test_a_long_poll_also_reads_from_a_position():
+    """So following by position costs one request for each batch."""
+    async with on() as one:
+        begin = await one.node.handle(Tail(journal="", after=0, prefetch="now", wire=WIRE))
+        entries = await appended(one, "a", "b")
+        tailed = await one.node.handle(
+            Tail(journal=begin.journal, after=begin.next, prefetch=begin.position, wire=WIRE)
+        )
+        rest = await one.node.handle(Tail(journal="", after=0, prefetch=tailed.positions[0], wire=WIRE))
+        assert (entries, entries[1:]) == (bare(tailed.entries), bare(rest.entries))
 
 
 async def test_a_follower_gets_a_message_as_soon_as_it_is_stored():
