@@ -22,13 +22,14 @@ class Life:
         stored: (id, begin, end) of each acknowledged append.
         erasing_s, erased_s: when an erasure was sent, and when it was acknowledged.
         unknown: (id, begin and end of its append) of an erasure that found no message.
+        imported: the same of a keyed message that was imported without its key.
     """
 
     stored: list = field(default_factory=list)
     erasing_s: float = NEVER
     erased_s: float = NEVER
     unknown: tuple = ()
-    imported: bool = False
+    imported: tuple = ()
 
 
 class Lifecycle:
@@ -64,7 +65,7 @@ class Lifecycle:
             elif action == "retry":
                 await self._append(facade, message)
             elif action == "import":  # an export has the id, but not the key
-                life.imported = True
+                life.imported = stored if message.key else ()
                 await self._append(facade, Message(stored[0], message.msg))
 
     async def _append(self, facade, message):
@@ -89,9 +90,7 @@ class Lifecycle:
         for text, life in self.lives.items():
             copies = [disk[text] for disk in disks]
             # An id that is imported after it has expired has no key any more, so nothing links it with its twin.
-            unlinked = (
-                life.imported and len({stored[0] for stored in life.stored}) > 1 and self._may_expire(*life.stored[0])
-            )
+            unlinked = bool(life.imported) and self._may_expire(*life.imported)
             if max(copies) > 1 + unlinked:
                 yield f"{text} is stored twice"
             if life.erased_s < NEVER and max(copies) > unlinked:

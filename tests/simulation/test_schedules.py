@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import msgpack
 
-from common.protocol.messages import LEASE_S, WIRE
+from common.protocol.messages import LEASE_S, WIRE, Erase, Erased
 from common.protocol.replication import ERASURE, Record
 from nodes.replication.core.machine import DEFAULT
 from nodes.storage.values import Range
@@ -428,8 +428,8 @@ def test_a_replica_that_cannot_erase_stays_outside_and_stops_nobody():
     """C was down during an upgrade and an erasure, and returns with its version. Then the others restart."""
     simulation = started()
     simulation.nodes[C].kill()
-    simulation.facades[0].begin(simulation.facades[0].store_and_erase(), lambda: None)
-    assert simulation.until(lambda: simulation.history.erased, 5.0)
+    assert simulation.written("secret", within_s=2.0)
+    assert simulation.ask(Erase(id=simulation.history.writes[0].ids[0]), Erased).known
     simulation.nodes[C].refuses = lambda request: any(one.term == ERASURE for one in getattr(request, "records", ()))
     simulation.nodes[C].start()
     simulation.pass_time(5.0)
