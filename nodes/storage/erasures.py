@@ -36,7 +36,7 @@ class Trace(NamedTuple):
     def of(cls, record: Record) -> "Trace":
         """The trace of a keyed message, or the one that an erasure carries."""
         if record.term == ERASURE:
-            fingerprint = ascii(fields_of(record.fields).get("fingerprint", "")).strip("'")
+            fingerprint = ascii(fields_of(record.fields).get("fingerprint", "")).strip("'")[:2]
         else:
             fingerprint = hashlib.sha256(f"{record.key} {record.msg}".encode()).hexdigest()[:2]
         return cls(str(record.key), key_time_ms(record), fingerprint)

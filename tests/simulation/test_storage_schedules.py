@@ -1,5 +1,7 @@
 """Scripted schedules in which retention, keys, erasures, damage and lost disks meet replication."""
 
+from dataclasses import replace
+
 import pytest
 
 from common.errors import StoreError
@@ -157,8 +159,9 @@ def test_a_key_counts_from_its_arrival(arrived_h, copies):
 
 def test_a_joiner_changes_a_source_that_cannot_read_its_journal():
     """That source stays listed, and clients go on posting."""
-    simulation = started()
-    post(simulation, "early")
+    simulation = started(settings=replace(DEFAULT, join_lag=3))
+    for _ in range(9):
+        post(simulation, "early")
     wipe(simulation, *ALL)  # so that no live origin would send it by itself
 
     async def fail(*_range):
