@@ -9,7 +9,6 @@ import multiprocessing.util
 import os
 import sys
 import threading
-import time
 import weakref
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -39,7 +38,7 @@ class Handler(logging.Handler):
         level: records below this level are ignored.
         wait_s: seconds for which a log call waits for room in the queue, and in a daemon process until its record is
             stored. By default it waits only while the facade responds.
-        retry_s: seconds for which `flush`, `close` and the end of the program wait for queued records.
+        retry_s: seconds for which `flush`, `close` and the end of the program wait for a failing facade.
         exit_hooks: also send queued records before `os._exit`, `os.exec*` and a fatal SIGTERM.
         fields: fields of every message.
         more: further fields, each as an argument: `Handler(url, service="shop")`.
@@ -115,10 +114,13 @@ class Handler(logging.Handler):
             self.handleError(record)
 
     def flush(self, timeout_s: float | None = None) -> None:
-        """Wait until the records logged so far are sent, for at most `timeout_s`, by default `retry_s`."""
-        if _may_wait():
-            is_sent = self._sender().flush(self._retry_s if timeout_s is None else timeout_s)
-            self._flushed_in_vain = not is_sent and timeout_s is None
+        """Wait until the records logged so far are sent: at most `timeout_s`, or `retry_s` without progress."""
+        if not _may_wait():
+            return
+        if timeout_s is None:
+            self._flushed_in_vain = not self._sender().drain(self._retry_s)
+        else:
+            self._sender().flush(timeout_s)
 
     def close(self) -> None:
         """Flush, and report lost records. When a new logging configuration calls this, sending simply continues."""
@@ -173,10 +175,9 @@ class _Process:
             multiprocessing.util.register_after_fork(self, _Process._add_finalizer)
 
     def _finish(self) -> None:
-        began_s = time.monotonic()
         for sender, (pid, retry_s) in list(self._senders.items()):
             if pid == os.getpid():
-                sender.finish(began_s + retry_s - time.monotonic())
+                sender.finish(retry_s)
 
     def _exit(self) -> None:
         self.is_exiting = True  # other exit functions may still log

@@ -112,10 +112,19 @@ class Sender:
             goal = self._finished + len(self._queue)
             return self._wait(lambda: self._finished >= goal, timeout_s)
 
-    def finish(self, timeout_s: float) -> None:
-        """Flush, drop what is left after `timeout_s`, and report all losses."""
+    def drain(self, timeout_s: float) -> bool:
+        """As `flush`, but `timeout_s` is for each batch: a slow facade that works gets the whole queue."""
         with self._changed:
-            if not self.flush(timeout_s):
+            goal = self._finished + len(self._queue)
+            while (before := self._finished) < goal:
+                if not self._wait(lambda: self._finished > before, timeout_s):
+                    return False
+        return True
+
+    def finish(self, timeout_s: float) -> None:
+        """Drain the queue, drop what is left, and report all losses."""
+        with self._changed:
+            if not self.drain(timeout_s):
                 self._has_given_up = True
                 self.lost += len(self._queue)
                 self._remove(len(self._queue))

@@ -213,6 +213,14 @@ def test_a_follower_resumes_after_its_last_complete_event(serve):
     assert ["since=now", "since=p1.0", "since=p1.1"] == [request["QUERY_STRING"] for request in facade.seen]
 
 
+def test_a_gap_is_told_although_no_line_follows_it(serve):
+    """`on_truncated` replaces the warning."""
+    told, headers = [], (("Content-Type", "application/x-ndjson"), ("X-Truncated", "true"))
+    address = serve(lambda _environ, start_response: respond(start_response, "200 OK", b"\n", *headers))
+    with Client(address, on_truncated=lambda: told.append("gap")) as client:
+        assert ([], ["gap"]) == (list(client.read(position="p1.old")), told)
+
+
 def test_after_only_chooses_the_start(serve):
     """A message that arrives while the history is read comes once, and later ones may have lower ids."""
     history = page("7"), page("5", "6", "7", "8"), page("6", "8", following="p1.8")

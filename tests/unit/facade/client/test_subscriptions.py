@@ -18,6 +18,7 @@ from common.telemetry.metrics import Timing
 from facade.api import events
 from facade.api.feed import Feed
 from facade.client.subscriptions import BACKLOG_MESSAGES, Batch, Subscription
+from nodes.storage.values import Range
 from tests.support.facade import NODES, MemorySystem
 from tests.support.memory_node import MemoryNode
 from tests.support.waiting import eventually
@@ -195,18 +196,13 @@ def test_nodes_without_positions_still_serve_streams_by_id(system, feed, edits):
 
 
 @pytest.fixture
-def overtaken(system, feed, edits):
-    """A position whose next page is empty and truncated."""
+def overtaken(system, feed):
+    """A position after which retention has removed a message."""
     system.store_message("read")
     position = feed().page(1).next
-
-    def truncate(request, reply):
-        is_gap = any(entry.msg == "removed" for entry in reply.entries) and request.position
-        return replace(reply, entries=(), positions=(), next=after, truncated=True, more=True) if is_gap else reply
-
-    system.store_message("removed")
-    after = feed().page(1).next
-    edits.append(truncate)
+    journal = system.tables.journal
+    (cutoff,) = asyncio.run(journal.plan_cutoffs(system.store_message("removed").id))
+    asyncio.run(journal.commit([Range(journal.opened.incarnation, 0, 1, (cutoff._replace(sequence=1),))], None))
     return position
 
 
