@@ -50,7 +50,7 @@ async def run(
     days, gb = journal.retention
     times: deque[int] = deque(maxlen=LOOKS)
     while days or gb:
-        await replicator.until(lambda: not replicator.core.why_not_written())
+        await replicator.until(lambda: replicator.wire > 0 and not replicator.core.why_not_written())
         try:
             times.append(await _earliest_ms(journal, transport, peers, now_ms()))
             await journal.forget_keys(times[-1] / 1_000)

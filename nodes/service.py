@@ -223,9 +223,8 @@ class LoggingNode:
         # The node that forwards the message of a key has compared its id with its clock; two clocks may disagree.
         if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
             return refusal
-        arrived_ms = (
-            min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS) if self._replicator.wire >= CUTOFF_WIRE else 0
-        )
+        is_upgrading = 0 < self._replicator.wire < CUTOFF_WIRE  # older replicas cannot store a time of arrival
+        arrived_ms = 0 if is_upgrading else min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS)
         # Each key has an append of its own.
         keyed = {place: entry for place, entry in enumerate(entries) if entry.key}
         appends = [
@@ -276,6 +275,7 @@ class LoggingNode:
 
     async def _erase(self, request: Erase) -> Reply:
         """Erase a message. One that is erased already gets another record, because the first may be unconfirmed."""
+        await self._replicator.until(lambda: self._replicator.wire > 0)
         if self._replicator.wire < ERASURE_WIRE:
             return failure(Code.INVALID, "not every process speaks a wire version that can erase")
         erasures, _ = await self._consistent(request.session, lambda: self._journal.plan_erasure(request.id))

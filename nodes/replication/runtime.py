@@ -18,7 +18,7 @@ from common.errors import PeerError, StoreError, TimedOutError, UnreachableError
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_MESSAGES, Append, Appended, Code, Failure, failure
-from common.protocol.replication import Fence, InSyncSet, Record, Replicate
+from common.protocol.replication import Fence, InSyncSet, Record, Renew, Replicate, Standing
 from common.protocol.versions import for_version_5, older_form
 from common.registry_client import InSyncRegistries
 from common.rpc.client import Network, decoded
@@ -82,15 +82,18 @@ class Replicator:
         self._waiting: list[tuple[Callable[[], bool], asyncio.Future[None]]] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self.broken = asyncio.Event()
-        self._woken = self._stopped = self._idle = self._stood_still = False
+        self._woken = self._stopped = self._idle = self._stood_still = self._knows_wire = False
         self._next_tick: asyncio.Handle | None = None
         self._due: asyncio.TimerHandle | None = None
         self._seen: tuple[Phase, InSyncSet, str] | None = None
 
     @property
     def wire(self) -> int:
-        """The highest version of the protocol that all processes speak."""
-        return self._registries.wire
+        """The highest version of the protocol that all processes speak; 0 until a registry has reported it.
+
+        A replica may be listed a moment before that.
+        """
+        return self._registries.wire if self._knows_wire else 0
 
     # Requests
 
@@ -300,6 +303,8 @@ class Replicator:
             reasons = {peer.address: replica.why_suspect(peer) for peer in others} or {replica.own: "it leaves"}
             log.info("asking the registries to take replicas out of the in-sync set", reasons=reasons)
         reply, more = await self._registries.ask(effect.message)
+        if isinstance(effect.message, Renew) and reply:
+            self._knows_wire |= any(answer.standing is not Standing.STARTING for answer in (reply, *more))
         renewed_s = self._registries.renewed_s
         self.core.registry_answered(effect.message, reply, self._loop.time(), renewed_s=renewed_s, others=more)
 

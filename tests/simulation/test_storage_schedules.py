@@ -157,6 +157,21 @@ def test_a_key_counts_from_its_arrival(arrived_h, copies):
     assert [["dated"] * copies + ["new"]] * 3 == on_disks(simulation)
 
 
+def test_a_key_counts_from_its_arrival_before_the_wire_version_is_known():
+    """A node is listed before a renewal tells it that no older process runs."""
+    simulation = started()
+    for node in simulation.nodes.values():
+        node.service._replicator._knows_wire = False
+    simulation.registries[0].hang()
+    node, message = simulation.nodes[A], Message(simulation.new_id(99 * HOUR_MS), "dated", key="k")
+    asking(node, Append(entries=(message,), arrived_ms=simulation.now_ms()))
+    simulation.pass_time(0.3)
+    simulation.registries[0].resume()
+    simulation.pass_time(2)
+
+    assert message.id == post(simulation, "dated", hours=99, key="k")
+
+
 def test_a_joiner_changes_a_source_that_cannot_read_its_journal():
     """That source stays listed, and clients go on posting."""
     simulation = started(settings=replace(DEFAULT, join_lag=3))
