@@ -27,7 +27,7 @@ _OLDEST = f"SELECT id, {_BYTES} FROM messages WHERE id <= ? ORDER BY id"  # noqa
 _USED_BYTES = """SELECT (page_count - freelist_count) * page_size
     FROM pragma_page_count, pragma_freelist_count, pragma_page_size"""
 # Each record whose own id is not above a bound, with the id of its message.
-_UP_TO = """SELECT id, origin, sequence FROM messages WHERE id <= :bound UNION ALL
+_UP_TO = """SELECT id, origin, sequence FROM messages WHERE id > :after AND id <= :bound UNION ALL
     SELECT a.id, origin, sequence FROM aliases AS a LEFT JOIN twins USING (origin, sequence)
         WHERE a.id <= :bound AND twins.id IS NULL UNION ALL
     SELECT a.id, origin, sequence FROM twins CROSS JOIN aliases AS a USING (origin, sequence)
@@ -60,7 +60,7 @@ def plan(connection: sqlite3.Connection, until: str, above_bytes: int) -> list[R
     """Unnumbered cut-offs for the oldest messages up to the id `until`, as far as the file exceeds `above_bytes`."""
     excess = connection.execute(_USED_BYTES).fetchone()[0] - above_bytes
     oldest = _first(connection.execute(_OLDEST, (until,)), min(excess, EXPIRE_BYTES))
-    last = connection.execute(_LAST, {"bound": oldest[-1]}) if oldest else ()
+    last = connection.execute(_LAST, {"after": "", "bound": oldest[-1]}) if oldest else ()
     return [record_of(0, origin, upto, oldest[-1]) for origin, upto in last]
 
 
@@ -94,7 +94,7 @@ def apply(connection: sqlite3.Connection, change: Change) -> None:
     """Remove records that pending cut-offs cover: all those of one decision, and a part of a larger backlog."""
     handled = 0
     for origin, sequence, number, upto, bound in connection.execute(_PENDING).fetchall():
-        scope = {"number": number, "upto": upto, "bound": bound}
+        scope = {"number": number, "upto": upto, "after": change.swept, "bound": bound}
         covered, whole = dict.fromkeys(_first(connection.execute(_COVERED, scope), EXPIRE_BYTES)), []
         query = f"SELECT id FROM aliases WHERE id IN ({', '.join('?' * len(covered))})"  # noqa: S608
         aliased = {message_id for (message_id,) in connection.execute(query, [*covered])}
@@ -106,7 +106,11 @@ def apply(connection: sqlite3.Connection, change: Change) -> None:
                 whole.append(message_id)
         rows.remove(connection, change, whole)
         handled += len(covered)
-        if handled > EXPIRE_MESSAGES or connection.execute(_COVERED, scope).fetchone():
+        change.swept = max(covered, default="")
+        if connection.execute(_COVERED, scope | {"after": change.swept}).fetchone():
+            return
+        change.swept = ""  # a last pass from the start, because commits in between may have moved records
+        if handled > EXPIRE_MESSAGES or connection.execute(_COVERED, scope | {"after": ""}).fetchone():
             return
         connection.execute("UPDATE cutoffs SET pending = 0 WHERE origin = ? AND sequence = ?", (origin, sequence))
     connection.execute("DELETE FROM hours WHERE messages = 0")

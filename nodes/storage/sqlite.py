@@ -159,7 +159,7 @@ class SqliteJournal:
             log.warning("old messages could not be removed", reason=str(error))
 
     def _expire(self, connection: sqlite3.Connection) -> Change:
-        change = Change(self._contents.last_arrival, expiring=True)
+        change = Change(self._contents.last_arrival, expiring=True, swept=self._contents.swept)
         cutoffs.apply(connection, change)
         return change
 

@@ -115,6 +115,7 @@ class Change:
 
     last_arrival: int
     expiring: bool
+    swept: str = ""
     versions: dict[int, Version] = field(default_factory=dict)
     last_twin: str = ""
     expired: dict[int, int] = field(default_factory=dict)
@@ -135,6 +136,7 @@ class Contents:
         expiring: a cut-off is pending.
         erased: the ids of all erased messages.
         unannounced: those that were erased by their key, and that no erasure record names yet.
+        swept: the id at which a pending cut-off continues, so that it does not scan the messages that stay again.
     """
 
     versions: dict[int, Version]
@@ -144,11 +146,12 @@ class Contents:
     expiring: bool
     erased: set[str]
     unannounced: set[str]
+    swept: str = ""
 
     def apply(self, change: Change) -> None:
         """Update the cache after a commit."""
         self.versions.update(change.versions)
-        self.last_arrival, self.expiring = change.last_arrival, change.expiring
+        self.last_arrival, self.expiring, self.swept = change.last_arrival, change.expiring, change.swept
         self.last_twin = max(change.last_twin, self.last_twin)
         for origin, upto in change.expired.items():
             self.expired[origin] = max(upto, self.expired.get(origin, 0))
