@@ -1,0 +1,35 @@
+"""A test of the map across a network split, on hosts in network namespaces."""
+
+import random
+import time
+
+import pytest
+
+from scripts.client import Client
+from tests.chaos.faults.stage import on_hosts
+from tests.support.stock_client import stock_map, wait_for_members
+from tests.support.waiting import eventually
+
+
+@pytest.mark.needs("ip", "nft", "root")
+def test_a_split_map_merges_and_brings_back_nothing_that_was_erased(runtime, tmp_path):
+    """With Hazelcast's defaults the first attempt to merge comes after 300 s, when this test has given up."""
+    del runtime
+    with on_hosts(tmp_path, random.Random(1), 0.0) as stage, Client(stage.cluster.settings.facade.address) as api:
+        wait_for_members(stage.cluster, 3)
+        kept, *erased = map(api.send, ["kept", *["erased"] * 10])
+        eventually(lambda: api.cluster()["hazelcast"]["entries"] == 11)
+        stage.hosts.split([[3], [number for number in stage.hosts.numbers if number != 3]])
+        eventually(
+            lambda: [status.members for status in stage.cluster.status() if status.part.member] == [2, 2, 1],
+            timeout_s=180.0,
+            pause=lambda: time.sleep(1.0),
+        )
+        for key in erased:
+            api.erase(key)
+        later = api.send("later")
+
+        stage.hosts.heal()
+        wait_for_members(stage.cluster, 3)
+        with stock_map(stage.cluster) as the_map:
+            eventually(lambda: {kept: "kept", later: "later"} == dict(the_map.entry_set()))
