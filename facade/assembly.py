@@ -79,6 +79,7 @@ class Assembly:
         )
         metrics.add(partial(_open_streams, streams))
         scheduler.repeat(PROBE_INTERVAL_S, client.probe_suspects, stop)
+        scheduler.repeat(PROBE_INTERVAL_S, client.probe_session, stop)
         scheduler.repeat(LATE_S, client.look_again, stop)
         scheduler.repeat(INTERVAL_S, collector.status, stop)
         if own and hostport.split(own)[0] not in hostport.EVERYWHERE:  # else it has no address to register

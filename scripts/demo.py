@@ -66,7 +66,7 @@ def run_demo(cluster: Cluster, console: Console) -> str:
     cluster.up(console.print)
     cluster.wait_for_members(console.print)
     console.print(f"ready in {time.monotonic() - began_s:.1f} s")
-    with Client(cluster.settings.facade.address) as client:
+    with Client(cluster.settings.facade.address, proxy_loopback=False) as client:
         console.rule(f"2. post {MESSAGES} messages: which node received which?")
         sent = _post(client, cluster, console, range(1, MESSAGES + 1))
         console.print(f"read back: {[message.text for message in client.read()]}")
@@ -99,7 +99,9 @@ def _show_map(client: Client, messages: int, console: Console) -> None:
 
 def _kill(cluster: Cluster, number: int, console: Console) -> list[str]:
     """Kill a node under load; returns the acknowledged texts, raises FatalError if a client got an error."""
-    with Writers(partial(Client, cluster.settings.facade.address, retry_s=0.0), WRITERS, f"kill{number}") as writers:
+    with Writers(
+        partial(Client, cluster.settings.facade.address, retry_s=0.0, proxy_loopback=False), WRITERS, f"kill{number}"
+    ) as writers:
         writers.wait_for(BEFORE_KILL, timeout_s=TRAFFIC_S)
         killed_s = time.monotonic()
         cluster.kill([number])

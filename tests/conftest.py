@@ -22,7 +22,9 @@ from tests.support.selection.requirements import MissingRequirements
 # Tests whose processes count for coverage. Measuring takes a third of their CPU time, and others show nothing new.
 MEASURED = (
     "tests/unit/",
+    "tests/cluster/interface/test_applications.py",
     "tests/cluster/interface/test_python.py",
+    "tests/cluster/interface/test_servers.py",
     "tests/cluster/log/test_erasure.py",
     "tests/cluster/log/test_positions.py",
     "tests/cluster/test_demo.py",

@@ -21,7 +21,7 @@ ANY_HOST_PATHS = ("/livez", "/readyz", "/metrics")  # answered for every name, b
 ANY_HOST = "*"  # in `[facade] hosts`: every name is known
 PREFLIGHT_S = 600  # how long a browser may keep the answer to a preflight request
 
-_EXPOSED = "Idempotent-Replayed, Link, Location, Retry-After, Server-Timing, X-Logging-Node, X-Request-ID"
+_EXPOSED = "Idempotent-Replayed, Link, Location, Retry-After, Server-Timing, X-Logging-Node, X-Request-ID, X-Truncated"
 _ALLOWED = (
     "Accept, Authorization, Content-Encoding, Content-Type, Idempotency-Key, Last-Event-ID, traceparent, tracestate, "
     "X-Request-ID"

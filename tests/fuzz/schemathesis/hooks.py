@@ -29,8 +29,8 @@ def keep_wrong_times_wrong(_context, case, _kwargs):
 @schemathesis.hook("before_call")
 def keep_positions_valid(_context, case, _kwargs):
     """A position is one that a facade has given, and excludes the parameters of ids; `wait` needs one."""
-    if case.meta and case.meta.generation.mode.is_positive and {"since", "wait"} & {*(case.query or {})}:
-        for name in ("after", "from", "to", "order"):
+    if case.meta and case.meta.generation.mode.is_positive and {"position", "since", "wait"} & {*(case.query or {})}:
+        for name in ("after", "from", "to", "order", "position"):
             case.query.pop(name, None)
         case.query.update(since="", wait=0)
 

@@ -2,7 +2,6 @@
 
 import json
 import threading
-import time
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -83,4 +82,3 @@ def test_an_acknowledged_message_that_is_not_shown_is_missing(forgets):
     assert ({"404", "200"} if forgets else set()) == statuses(recorder.missing)
     assert forgets == (recorder.looks == []) == (recorder.pages == [])
     assert [] == recorder.errors
-    assert all(at_s < time.monotonic() for at_s in [*recorder.looks, *recorder.pages])

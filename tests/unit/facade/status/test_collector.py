@@ -2,7 +2,6 @@
 
 import asyncio
 import threading
-import time
 
 import msgspec
 import pytest
@@ -11,13 +10,13 @@ from common import VERSION
 from common.errors import InvalidMessageError
 from common.protocol.admin import HazelcastMember, Health, Inspect, LeaseInfo, Leases, Report
 from common.protocol.messages import Lookup, State
-from common.rpc.client import PipelinedTransport, WaitingTransport
+from common.rpc.client import PooledTransport, WaitingTransport
 from facade.client.client import Client, RetryPolicy
 from facade.scheduler import Scheduler
 from facade.status.collector import EVENTS, LATENCIES, SAMPLES, STEADY_S, RequestRate, StatusCollector
 from tests.support.memory_transport import MemoryTransport
 from tests.support.servers import serving
-from tests.support.waiting import ManualClock
+from tests.support.waiting import ManualClock, eventually
 
 NODES = ("127.0.0.1:5002", "127.0.0.1:5003", "127.0.0.1:5004")
 REGISTRY, OTHER_REGISTRY, MESSAGES, FACADE = "127.0.0.1:5005", "127.0.0.1:5105", "127.0.0.1:5001", "127.0.0.1:5000"
@@ -211,7 +210,7 @@ def test_processes_that_hang_do_not_delay_the_status():
     hanging = threading.Event()
 
     async def hang(_request):
-        await asyncio.to_thread(hanging.wait, 5.0)
+        await asyncio.to_thread(hanging.wait, 60.0)
         raise AssertionError
 
     async def answer(_request):
@@ -219,19 +218,23 @@ def test_processes_that_hang_do_not_delay_the_status():
         return Leases(leases=leases, members=())
 
     scheduler = Scheduler()
-    pipelines = PipelinedTransport(loop=scheduler.loop)
-    transport = WaitingTransport(pipelines, scheduler.wait)
+    pipelines = PooledTransport(loop=scheduler.loop)
+    timeouts_s = []
+
+    class Recording(WaitingTransport):
+        def call(self, address, request, *, timeout_s):
+            timeouts_s.append(timeout_s)
+            return super().call(address, request, timeout_s=timeout_s)
+
+    transport = Recording(pipelines, scheduler.wait)
     with serving(hang) as hung, serving(hang) as also_hung, serving(hang) as registry, serving(answer) as answering:
         collector = StatusCollector(Client(scheduler, transport, [registry, answering], POLICY))
-        collector.collect()  # connects
-        began_s = time.perf_counter()
-        found = collector.collect()
-        took_s = time.perf_counter() - began_s
+        nodes = eventually(lambda: collector.collect().logging_nodes)
         hanging.set()
     pipelines.close()
 
-    assert ["down", "down"] == [one.status for one in found.logging_nodes]
-    assert took_s < 1.0
+    assert ["down", "down"] == [one.status for one in nodes]
+    assert max(timeouts_s) <= 0.25
 
 
 def test_a_status_is_shared_for_a_while_and_has_the_last_events(cluster):
