@@ -49,11 +49,12 @@ async def run(
     """
     days, gb = journal.retention
     times: deque[int] = deque(maxlen=LOOKS)
+    clock = _AgreedClock(journal, transport, peers, now_ms)
     while days or gb:
         await replicator.until(lambda: replicator.wire > 0 and not replicator.core.why_not_written())
         try:
-            times.append(await _earliest_ms(journal, transport, peers, now_ms()))
-            await journal.forget_keys(times[-1] / 1_000)
+            times.append(await clock.read())
+            await journal.forget_keys(min(times) / 1_000)
             if gb and journal.key_bytes > gb * GB:
                 log.warning("idempotency keys alone exceed retention_gb", key_bytes=journal.key_bytes, retention_gb=gb)
             if days and len(times) == LOOKS:
@@ -115,20 +116,37 @@ async def check(journal: SqliteJournal, *, pause_s: float = EXPIRE_S) -> None:
             await asyncio.sleep(min(max(CHECK_REST * (clock() - began_s), pause_s), DAY_MS / 1_000))
 
 
-async def _earliest_ms(journal: SqliteJournal, transport: Network, peers: Sequence[str], now_ms: int) -> int:
-    """The time by the slowest clock of this node and its peers; without any answer, of the newest message if earlier.
+class _AgreedClock:
+    """The time by which messages expire. A decision reaches every disk, so one wrong clock must not advance it."""
 
-    Raises:
-        StoreError: the journal cannot be read.
-    """
-    answers = await asyncio.gather(*(_clock_of(transport, peer) for peer in peers))
-    clocks = {peer: clock_ms for peer, clock_ms in zip(peers, answers, strict=True) if clock_ms is not None}
-    if not clocks:
-        return min(now_ms, await _time_of(journal, newest=True) or now_ms)
-    slowest = min(clocks, key=clocks.__getitem__)
-    if abs(ahead_ms := now_ms - clocks[slowest]) > ids.AHEAD_MS:
-        log.warning("clocks differ, and retention goes by the slowest", peer=slowest, ahead_s=ahead_ms // 1_000)
-    return min(now_ms, clocks[slowest])
+    def __init__(
+        self, journal: SqliteJournal, transport: Network, peers: Sequence[str], now_ms: Callable[[], int]
+    ) -> None:
+        self._journal, self._transport, self._peers, self._now_ms = journal, transport, peers, now_ms
+        self._offset_ms: int | None = None  # of the last time that a peer confirmed, from the monotonic clock
+
+    async def read(self) -> int:
+        """The time by the slowest clock of this node and its peers, in milliseconds since 1970; 0 if it is unknown.
+
+        While no peer answers, the last confirmed time advances with the monotonic clock. A node that has no peers takes
+        the time of its newest message as the second clock.
+
+        Raises:
+            StoreError: the journal cannot be read.
+        """
+        now_ms, monotonic_ms = self._now_ms(), int(1_000 * asyncio.get_running_loop().time())
+        if not self._peers:
+            return min(now_ms, await _time_of(self._journal, newest=True) or now_ms)
+        answers = await asyncio.gather(*(_clock_of(self._transport, peer) for peer in self._peers))
+        if clocks := [(ms, peer) for peer, ms in zip(self._peers, answers, strict=True) if ms is not None]:
+            slowest_ms, peer = min(clocks)
+            if abs(ahead_ms := now_ms - slowest_ms) > ids.AHEAD_MS:
+                log.warning("clocks differ, and retention goes by the slowest", peer=peer, ahead_s=ahead_ms // 1_000)
+            self._offset_ms = min(now_ms, slowest_ms) - monotonic_ms
+        if self._offset_ms is None:
+            log.warning("retention by age waits until another logging node confirms the time")
+            return 0
+        return min(now_ms, self._offset_ms + monotonic_ms)
 
 
 async def _time_of(journal: SqliteJournal, *, newest: bool) -> int:

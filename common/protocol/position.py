@@ -24,7 +24,7 @@ from common.errors import InvalidMessageError
 from common.protocol import content
 
 BEGINNING, NOW = "", "now"  # stand for the positions before the first message, and after the last one
-GAPS = 0  # no origin has this number; `named` has under it a hash of the gaps that the reader was told about
+GAPS = 0  # pseudo-origin in `named`; its value is a hash of the retention gaps that were reported to the reader
 PREFIX = "p1."
 CHARACTERS = 8_000  # limit on the text, as on a URL; it has 60 to 400 as a rule
 NAMED = 12  # origins that stay named although they are read whole: those of the last four starts of three nodes

@@ -4,6 +4,7 @@ To add a field to a message, give it a default and name it in the message's `ADD
 it has that default. A request says with its field `wire` that the sender tolerates added fields in the reply.
 """
 
+import re
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -41,6 +42,11 @@ def older_form(request: Request, reason: str) -> Request | None:
         return None
     defaults = ADDED_DEFAULTS[type(request)] | ({"wire": UNSET} if "wire" in request.__struct_fields__ else {})
     return structs.replace(request, **{name: defaults[name] for name in DISPENSABLE if name in defaults})
+
+
+def refuses_version_6(reason: str) -> bool:
+    """True if this is why an older peer refuses a Replicate: it has `arrivals`, or a term that marks a cut-off."""
+    return "unknown field `arrivals`" in reason or bool(re.search(r">= (0|-1) - at `\$\.records\[\d+]\[4]`", reason))
 
 
 def for_version_5(request: Replicate) -> Replicate:

@@ -19,7 +19,7 @@ from common.protocol.codec import Reply, Request
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_MESSAGES, Append, Appended, Code, Failure, failure
 from common.protocol.replication import Fence, InSyncSet, Record, Renew, Replicate, Standing
-from common.protocol.versions import for_version_5, older_form
+from common.protocol.versions import for_version_5, older_form, refuses_version_6
 from common.registry_client import InSyncRegistries
 from common.rpc.client import Network, decoded
 from common.rpc.server import DirectHandler
@@ -76,6 +76,7 @@ class Replicator:
         self._finishes: dict[int, asyncio.Future[FinishAppend | Forward]] = {}
         self._watched: set[str] = set()  # peers whose connections are reported to the core
         self._refusing: set[str] = set()  # peers that have refused this version on their present connection
+        self._older: set[str] = set()  # those among them that need records in the form of wire version 5
         self._forwards: dict[str, asyncio.Semaphore] = {}  # by the owners of the keys
         # The messages to forward in this turn, by owner and time of arrival.
         self._forwarding: dict[tuple[str, int], list[tuple[Message, asyncio.Future[FinishAppend]]]] = {}
@@ -317,7 +318,7 @@ class Replicator:
             self._network.watch(effect.address, self._connection)
         message = effect.message
         # Records of version 6 meet an older peer if that was down when they were made, or was downgraded.
-        if isinstance(message, Replicate) and effect.address in self._refusing:
+        if isinstance(message, Replicate) and effect.address in self._older:
             message = for_version_5(message)
         try:
             reply = self._network.send(effect.address, message, timeout_s=REQUEST_S)
@@ -336,6 +337,8 @@ class Replicator:
         if isinstance(reply, Failure) and reply.code is Code.INVALID and effect.address not in self._refusing:
             self._refusing.add(effect.address)
             log.warning("a peer runs another version: upgrade the older one", peer=effect.address, reason=reply.reason)
+        if isinstance(reply, Failure) and refuses_version_6(reply.reason):
+            self._older.add(effect.address)
         self.core.answered(effect.address, effect.number, effect.message, reply, self._loop.time())
         self._wake()
 
@@ -343,6 +346,7 @@ class Replicator:
         self.core.connection(address, self._loop.time(), up=up)
         if not up:
             self._refusing.discard(address)
+            self._older.discard(address)
             self._start(self._probe(address))
         self._wake()
 

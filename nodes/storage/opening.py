@@ -225,8 +225,7 @@ def _upgrade(connection: sqlite3.Connection) -> None:
         connection.execute(statement)
     connection.execute(_TRACE_ERASED)
     # After a downgrade, the floor would make that version drop records which were accepted since.
-    connection.execute("DELETE FROM meta WHERE name = 'floor'")
-    connection.execute("DROP TABLE IF EXISTS superseded")
+    connection.execute("UPDATE OR REPLACE meta SET name = 'old_floor' WHERE name = 'floor'")
     integrity.seal(connection)
 
 

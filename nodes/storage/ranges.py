@@ -27,8 +27,8 @@ _MESSAGES = f"""SELECT {RECORD}, crc, NULL, NULL FROM messages AS r WHERE {_IN_R
     LEFT JOIN twins AS t ON t.origin = r.origin AND t.sequence = r.sequence
     WHERE {_IN_RANGE} ORDER BY 1"""  # noqa: S608 (made of constants, also below)
 _ERASURES = f"SELECT sequence, id FROM erasures AS r WHERE {_IN_RANGE} ORDER BY 1"  # noqa: S608
-# A cut-off also takes the place of the last record that it has removed. So a replica cannot get past a gap without
-# learning its cause, which it must tell readers.
+# A cut-off is sent twice: as a record of the node that decided, and in place of the last record that it removed.
+# The second copy ensures that a replica which receives the gap can report it to readers as truncation.
 _CUTOFFS = f"""SELECT sequence, target, upto, bound FROM cutoffs AS r WHERE {_IN_RANGE} UNION ALL
     SELECT upto, target, upto, bound FROM cutoffs WHERE target = :origin AND upto > :after AND upto <= :upto
     ORDER BY 1, 4 DESC"""  # noqa: S608
@@ -44,14 +44,13 @@ def store(
         known = change.versions.get(part.origin) or cache.versions.get(part.origin)
         number, upto = known or add_incarnation(connection, part.origin)
         is_cut = upto < cache.expired.get(part.origin, 0)
-        for record in cutoffs.surviving(connection, part.origin, part.records) if is_cut else part.records:
-            if record.sequence <= upto:
-                continue
+        unseen = [record for record in part.records if record.sequence > upto]
+        for record in cutoffs.surviving(connection, part.origin, unseen) if is_cut else unseen:
             if record.term == ERASURE:
                 erasures.store(connection, change, number, record)
             elif record.term == CUTOFF:
                 cutoffs.store(connection, change, number, record)
-            else:
+            elif record.id not in cache.superseded or _can_merge(connection, record):
                 new.append((number, record if record.key else _keyless(connection, cache, record)))
         change.versions[part.origin] = Version(number, max(upto, part.upto))
     advance(connection, change.versions.values())
@@ -66,6 +65,12 @@ def store(
     if change.expired:
         cutoffs.apply(connection, change)
     return change
+
+
+def _can_merge(connection: sqlite3.Connection, record: Record) -> bool:
+    """True if the key of a record links it with a stored or erased message."""
+    query = "SELECT 1 FROM messages WHERE key = :key UNION ALL SELECT 1 FROM erased_keys WHERE key = :key"
+    return bool(connection.execute(query, {"key": record.key}).fetchone())
 
 
 def _keyless(connection: sqlite3.Connection, cache: Contents, record: Record) -> Record:

@@ -102,6 +102,7 @@ class SqliteJournal:
         self.retention = retention
         self.key_bytes = 0
         self._flushed_ms = 0
+        self._checks_structure = False
         self._commit_s = float("inf")  # duration of the last transaction; infinite if it failed
         self._checkpoint: asyncio.Future[None] | None = None
         self.broken = asyncio.Event()
@@ -209,7 +210,8 @@ class SqliteJournal:
         self.needs_scrub = done = False
         try:
             await self._shrink()
-            done = await self._run(self._writer, self._log.empty)
+            # Commits would wait in vain for the snapshot of the check to end.
+            done = not self._checks_structure and await self._run(self._writer, self._log.empty)
         finally:
             if not done:
                 self.needs_scrub = True
@@ -306,7 +308,9 @@ class SqliteJournal:
 
     async def lacking(self, entries: Sequence[Message]) -> list[Message]:
         """Those of some messages that are neither stored, merged nor erased here."""
-        entries = [entry for entry in entries if entry.id not in self.erased]
+        # What an earlier version expired only here will soon expire everywhere, unless retention was switched off.
+        floor = self._contents.old_floor if any(self.retention) else ""
+        entries = [entry for entry in entries if entry.id > floor and entry.id not in self.erased]
         return await self._run(self._scanner, partial(tables.lacking, entries=entries))
 
     async def arrivals(self, after: int, upto: int) -> tuple[list[Message], int]:
@@ -351,9 +355,12 @@ class SqliteJournal:
                     took_s = time.perf_counter() - began_s
                     await asyncio.sleep(took_s / share - took_s)
                     began_s = time.perf_counter()
+                self._checks_structure = True
                 await checker.start(integrity.check_structure)
         except (UnusableError, OSError, sqlite3.Error) as error:
             raise self._failure(error) from error
+        finally:
+            self._checks_structure = False
 
     def close(self) -> None:
         """Finish the work that was started, and close the file."""

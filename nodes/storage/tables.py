@@ -55,6 +55,8 @@ SCHEMA = (
     """CREATE TABLE IF NOT EXISTS twins (origin INTEGER, sequence INTEGER, id TEXT NOT NULL,
         arrived_ms INTEGER NOT NULL, PRIMARY KEY (origin, sequence)) WITHOUT ROWID""",
     "CREATE INDEX IF NOT EXISTS twins_by_id ON twins (id)",
+    # Ids that earlier versions merged into another message, without noting which. It may have been erased since.
+    "CREATE TABLE IF NOT EXISTS superseded (id TEXT PRIMARY KEY) WITHOUT ROWID",
     # Records that erase a message. Retention keeps them, because a backup of any age may have the message.
     """CREATE TABLE IF NOT EXISTS erasures (origin INTEGER, sequence INTEGER, id TEXT NOT NULL,
         PRIMARY KEY (origin, sequence)) WITHOUT ROWID""",
@@ -87,6 +89,7 @@ _ADVANCE = "UPDATE incarnations SET upto = ?, seal = incarnation - ? WHERE numbe
 _HOURS = """SELECT hour, messages, digest FROM hours WHERE hour >= :first AND hour <= :last UNION ALL
     SELECT :last, -count(*), -coalesce(sum(crc), 0) FROM messages WHERE id > :until AND id <= :end"""
 _KNOWN = """SELECT id FROM messages WHERE id >= :first AND id <= :last UNION ALL
+    SELECT id FROM superseded WHERE id >= :first AND id <= :last UNION ALL
     SELECT id FROM twins WHERE id >= :first AND id <= :last"""
 _READ = f"SELECT {MESSAGE}, crc, arrival FROM messages LEFT JOIN incarnations ON number = origin WHERE "  # noqa: S608
 END_OF_WINDOW = "SELECT id FROM messages WHERE id > ? AND id < ? ORDER BY id {} LIMIT 1 OFFSET ?"
@@ -136,6 +139,8 @@ class Contents:
         expiring: a cut-off is pending.
         erased: the ids of all erased messages.
         unannounced: those that were erased by their key, and that no erasure record names yet.
+        superseded: the ids in that table.
+        old_floor: the highest id that the local retention of an earlier version has removed.
         swept: the id at which a pending cut-off continues, so that it does not scan the messages that stay again.
     """
 
@@ -146,6 +151,8 @@ class Contents:
     expiring: bool
     erased: set[str]
     unannounced: set[str]
+    superseded: frozenset[str]
+    old_floor: str
     swept: str = ""
 
     def apply(self, change: Change) -> None:
@@ -174,6 +181,8 @@ def contents(connection: sqlite3.Connection) -> Contents:
         expiring=bool(connection.execute("SELECT 1 FROM cutoffs WHERE pending").fetchone()),
         erased=announced | keyed,
         unannounced=keyed - announced,
+        superseded=frozenset(message_id for (message_id,) in connection.execute("SELECT id FROM superseded")),
+        old_floor=meta(connection).get("old_floor", ""),
     )
 
 

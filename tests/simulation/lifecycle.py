@@ -104,7 +104,11 @@ class Lifecycle:
                 if not all(copies) and not all(self._may_expire(*stored) for stored in life.stored):
                     yield f"{text} is lost"
                 first_s = min(began_s for _, began_s, _ in life.stored)
-                if text not in history.polled and (any(copies) or history.truncated_s < first_s):
+                lowest = min(life.stored)[0]
+                cut_s = min(
+                    (at_s for at_s, bound in history.cutoffs if at_s > first_s and lowest <= bound), default=NEVER
+                )
+                if text not in history.polled and (any(copies) or history.truncated_s < cut_s):
                     yield f"a reader by position missed {text}, and was not told"
 
 

@@ -16,6 +16,7 @@ from scripts.launcher import processes
 from scripts.launcher.ports import free_addresses, write_config
 from tests.chaos import checker, convergence
 from tests.chaos.recorder import FULL, Recorder
+from tests.cluster.log.test_retention import query, ship
 from tests.support.clusters import quiet, up_until_killed
 from tests.support.http_client import client
 from tests.support.nodes.journals import execute
@@ -32,8 +33,8 @@ ORDER = ["registry-1", "registry-2", "logging-1", "logging-2", "logging-3", "mes
 class MixedCluster(Cluster):
     """A cluster with two registries and two facades, whose processes run an earlier version unless they are `new`."""
 
-    def __init__(self, folder, commit, engine):
-        write_config(path := folder / "config.toml", registries=2)
+    def __init__(self, folder, commit, engine, more=""):
+        write_config(path := folder / "config.toml", registries=2, more=more)
         earlier, (address,) = checkout_of(commit, folder), free_addresses(1)
         second = Part("facade-2", address, ("facade", "--port", address.rpartition(":")[2], "--config", str(path)))
         self.new = set()
@@ -103,6 +104,23 @@ def test_a_cluster_is_upgraded_and_taken_back_without_a_failed_request(tmp_path,
     assert [] == first.errors + second.errors + first.missing + second.missing
     assert not any([differing, *asdict(verdict.broken).values()]), verdict
     assert verdict.acknowledged > 50
+
+
+def test_an_earlier_version_joins_after_retention_has_decided(tmp_path):
+    """It refuses cut-offs, and gets the log without them."""
+    mixed = MixedCluster(tmp_path, "b5032b9", "embedded", "[storage]\nretention_gb = 0.000001\n")
+    mixed.new = {part.name for part in mixed.parts}
+    with up_until_killed(mixed), client(mixed.settings.facade.address) as http:
+        ship(http, [{"log": "old"}])
+        http.post("new")
+        mixed.kill([1])
+        mixed.start([1], quiet)
+        eventually(lambda: ["new"] == http.read())
+        mixed.kill([3])
+        mixed.wipe([3])
+        mixed.new.remove("logging-3")
+        mixed.start([3], quiet)
+        assert [("new",)] == query(mixed, 3, "SELECT msg FROM messages")
 
 
 def test_no_journal_is_converted_beside_a_version_that_cannot_be_joined(tmp_path):

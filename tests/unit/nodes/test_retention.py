@@ -59,6 +59,31 @@ def test_a_clock_that_is_wrong_for_a_moment_removes_nothing():
     assert [] == log_after(5, [2, 1], clocks_h=(200, 200, 200))
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_lone_node_with_a_wrong_clock_removes_nothing_young(restarts):
+    """Its facade shares the clock, and its decisions would reach the other disks when they return."""
+    with ending_all():
+        simulation = Simulation(1)
+        simulation.start()
+        assert simulation.written("young", within_s=2)
+        lone, *others = simulation.nodes.values()
+        simulation.pass_time(1)
+        for node in others:
+            node.kill()
+        simulation.pass_time(1)
+        lone.ahead_ms = 200 * HOUR_MS
+        if restarts:
+            lone.kill()
+            lone.start()
+        entries = (
+            Message(simulation.new_id(-lone.ahead_ms), "ahead"),
+            Message(simulation.new_id(lone.ahead_ms), "old"),
+        )
+        simulation.ask(Append(entries=entries), Appended)
+        simulation.pass_time(8)
+        assert ["young", "ahead"] + ["old"] * restarts == lone.disk.tables.texts
+
+
 def test_the_oldest_messages_are_removed_until_the_size_fits():
     """Messages of the last minute stay, however small the limit is."""
     assert [7, 0.01, 0] == log_after(1, [9, 8, 7, 0.01, 0], gb=0.0003, text="x" * 60_000)

@@ -16,7 +16,7 @@ from common.protocol import codec
 from common.protocol.content import Message, canonical
 from common.protocol.replication import ERASURE, Replicate
 from nodes.storage.sqlite import START_MESSAGES, SqliteJournal
-from nodes.storage.values import digest
+from nodes.storage.values import Retention, digest
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
 from tests.support.nodes.entries import bare
@@ -89,6 +89,20 @@ async def test_the_erasures_of_an_earlier_version_stay_in_force(path):
 
         assert (2, "") == (len(again), (await journal.find_key("secret")).digest)
         assert await holds(journal, "b5032b9-erasure")
+
+
+@pytest.mark.parametrize("days", [0, 7])
+async def test_what_an_earlier_version_removed_does_not_return_by_itself(path, days):
+    """A merged id may belong to an erased text. An expired message is repaired only if retention is off."""
+    unpack("b5032b9-erasure", path)
+    expired, merged = numbered_entries(2)
+    with closing(sqlite3.connect(path)) as connection, connection:
+        connection.execute("INSERT INTO meta VALUES ('floor', ?)", (expired.id,))
+        connection.execute("INSERT INTO superseded VALUES (?)", (merged.id,))
+    with closing(SqliteJournal(path, "earlier", "a:1", retention=Retention(days))) as journal:
+        assert ([] if days else [expired]) == await journal.lacking([expired, merged])
+        await journal.commit([range_of([expired, merged]), range_of([merged], origin=12, key="forgotten")], None)
+        assert [expired] == await journal.get([expired.id, merged.id])
 
 
 # The file that all nodes shared with the embedded engine of db34e4d
