@@ -4,7 +4,6 @@ from collections import Counter
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 
-from common.protocol.replication import Fence
 from nodes.replication.core.effects import Settings
 from tests.chaos.checker import WriteOutcome, check
 from tests.simulation.cluster import Disk, Simulation
@@ -121,16 +120,17 @@ class Run:
         times.append((self.world.now_s, float("inf")))
 
         def look():
-            if self.network.whole and self.simulation.is_safe() and not self._is_fencing():
+            if self.network.whole and self.simulation.is_safe() and not self._has_suspects():
                 times[-1] = (times[-1][0], self.world.now_s)
             else:
                 self.world.later(0.05, look)
 
         self.world.later(0.05, look)
 
-    def _is_fencing(self):
-        """True while a Fence is unanswered. After a split, two registries may each grant that of one side."""
-        return any((Fence,) in node.core.membership._asked_s for node in self.nodes.values())
+    def _has_suspects(self):
+        """True while a member is suspect: after a heal, the sides stay apart until they have reconnected."""
+        replicas = [node.core.replica for node in self.nodes.values()]
+        return any(replica.why_suspect(peer) for replica in replicas for peer in replica.members)
 
     def later(self, between_s, action):
         """Do something after a random number of seconds; returns the number."""
