@@ -10,10 +10,10 @@ import zmq
 
 from common.errors import DisconnectedError, PeerError, TimedOutError, UnreachableError
 from common.protocol.codec import Request
-from common.protocol.messages import Count, Read, ReadSince
+from common.protocol.messages import Count, Read, ReadSince, Tail
 from common.rpc.channel import BROKEN, CONNECT_WAIT_S, Channel, Dialer
 
-LANE_SOCKETS = 16  # sockets that each of the three lanes may occupy; a socket takes four descriptors
+LANE_SOCKETS = 16  # sockets that each lane may occupy; a socket takes four descriptors
 SHRINK_S = 1.7  # interval at which spare sockets are closed, out of step with status calls
 SPARE_S = 0.5  # a socket is spare after this time without use; its heartbeats would only cost CPU
 SECOND_SOCKET_S = 0.01  # wait before a second socket is opened: one is enough for the status calls of an idle facade
@@ -26,12 +26,15 @@ class Lane(enum.IntEnum):
     CONTROL = 0  # posts, lookups, pings and everything else
     READ = 1
     SCAN = 2
+    LONG_POLL = 3
 
 
 def lane_of(request: Request) -> Lane:
     """The lane in which a request travels."""
     if isinstance(request, (Read, ReadSince)):
         return Lane.SCAN if request.search else Lane.READ
+    if isinstance(request, Tail):
+        return Lane.LONG_POLL
     return Lane.SCAN if isinstance(request, Count) else Lane.CONTROL
 
 

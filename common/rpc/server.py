@@ -26,7 +26,7 @@ from common.telemetry.request_context import RequestContext
 log = structlog.get_logger()
 
 Handler = Callable[[Request], Awaitable[Reply]]
-CONNECTIONS = 4_096  # open connections of a server; a node has one, a facade up to 48, a tool up to 16
+CONNECTIONS = 4_096  # open connections of a server; a node has one, a facade up to 64, a tool up to 16
 IN_FLIGHT = 1_024  # concurrent requests of a server; a logging node keeps a quarter of it for replication
 DRAIN_S = 5.0  # time to finish the requests in flight when a server stops
 DRAIN_PAUSE_S = 0.01  # interval between two checks whether all requests are answered

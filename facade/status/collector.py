@@ -28,6 +28,7 @@ from facade.status.judgement import (
     changes,
     clock_warnings,
     disk_warnings,
+    feeder_warnings,
     key_warnings,
     map_warnings,
     member_warnings,
@@ -176,6 +177,7 @@ class StatusCollector:
         reports = {node.address: answers[node.address].reply for node in nodes if node.address in answers}
         engine = next((report.engine for report in reports.values() if report.engine), "")
         reason = next(why_not_safe(nodes, registry_answers=bool(leases)), "")
+        steady = self._steady(reports)
         return ClusterStatus(
             safe=not reason,
             reason=reason or SAFE,
@@ -199,7 +201,8 @@ class StatusCollector:
                 *clock_warnings(nodes, self._own),
                 *disk_warnings(nodes),
                 *key_warnings(reports),
-                *member_warnings(self._steady(reports)),
+                *member_warnings(steady),
+                *feeder_warnings(nodes, steady),
                 *map_warnings(reports),
             ],
             events=[],

@@ -141,6 +141,15 @@ def map_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
             )
 
 
+def feeder_warnings(nodes: Sequence[NodeStatus], reports: Mapping[str, Report]) -> Iterator[str]:
+    """A map that no node feeds, because the elected one cannot reach it. `reports` are as for `member_warnings`."""
+    if any(node.listed and node.address not in reports for node in nodes):
+        return
+    connected = [bool(report.members) for report in reports.values() if report.engine == "hazelcast"]
+    if any(connected) and not all(connected) and not any(report.map for report in reports.values()):
+        yield "no node feeds the Hazelcast map: it may lack messages and keep erased ones"
+
+
 def key_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     """Journals in which the idempotency keys alone exceed the size limit."""
     for address, report in reports.items():

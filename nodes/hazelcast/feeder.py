@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from common import ids
 from common.batches import batched
+from common.errors import StoreError
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
 from nodes.hazelcast.client import MapClient, MapEntry
@@ -21,6 +22,7 @@ from nodes.hazelcast.window import ENTRY_BYTES, Window
 from nodes.storage.sqlite import SqliteJournal
 
 POLL_S = 0.5  # pause when there is no work; messages that gather meanwhile are put at a fraction of the cost
+START_SHARE = 0.1  # of the budget, by which the map may exceed it while a new feeder audits it
 COUNT_S = 4.0  # interval between two counts of the map while nothing changes
 AUDIT_S = 30.0  # shortest interval between two routine audits
 AUDITED_PER_S = 100  # a larger map is audited less often: 300,000 messages every 50 minutes
@@ -131,6 +133,10 @@ class Feeder:
         if not self._is_swamped():
             self._dirty.update(message_ids)
 
+    def pending_erasures(self) -> list[str]:
+        """The erased ids that this feeder has not removed yet, so that its successor need not wait for an audit."""
+        return [key for key in self._dirty if key in self._journal.erased]
+
     def overwritten(self, key: str, value: str | None) -> None:
         """Note that a client has replaced a value of the map."""
         if not self.window.matches(key, value) and (self.window.size(key) or _UUID7.fullmatch(key)):
@@ -141,19 +147,17 @@ class Feeder:
 
     async def _steps(self) -> AsyncIterator[bool]:
         """Do the work, and yield after each step whether there is nothing more to do for now."""
-        await self._expire()
-        while self.window.has_room:
-            await self._extend()
-            yield False
-        async for _ in self._audit_steps():  # first, because the map may be full of messages that must make room
+        # Until the first audit ends, the map may be full of stale messages, so new ones get only a little room.
+        room_bytes = self._budget.size_bytes * START_SHARE
+        async for _ in self._first_steps():
             if self._clock() - self._counted_s >= POLL_S:
+                if room_bytes > 0:
+                    room_bytes -= await self._follow() * (ENTRY_BYTES + self._rate.text_bytes)
                 await self._count()
             yield False
         while True:
             before, last = (self._cursor, len(self.window)), self._journal.last_arrival()
-            if self._cursor < last:
-                messages, self._cursor = await self._journal.arrivals(self._cursor, last)
-                await self._add(messages)
+            await self._follow()
             more_expire = await self._expire()
             if self.window.has_room:
                 await self._put(await self._extend())
@@ -165,7 +169,24 @@ class Feeder:
                 await self._check(is_current=is_current)
             yield is_current and not self._audit
 
+    async def _first_steps(self) -> AsyncIterator[None]:
+        """Load the window, and audit the map."""
+        await self._expire()
+        while self.window.has_room:
+            await self._extend()
+            yield
+        async for _ in self._audit_steps():
+            yield
+
     # From the journal to the map
+
+    async def _follow(self) -> int:
+        """Put the next page of new arrivals; return their number."""
+        if self._cursor == (last := self._journal.last_arrival()):
+            return 0
+        messages, self._cursor = await self._journal.arrivals(self._cursor, last)
+        await self._add(messages)
+        return len(messages)
 
     async def _extend(self) -> list[Message]:
         """Offer the window the next page of older messages, and return that page."""
@@ -191,8 +212,12 @@ class Feeder:
         ]
         page = next(batched(relevant, self.window.size, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES), [])
         self._dirty.update(relevant[len(page) :])
-        if page:
-            await self._refresh(page)
+        try:
+            if page:
+                await self._refresh(page)
+        except StoreError:
+            self._dirty.update(page)
+            raise
 
     async def _refresh(self, message_ids: Sequence[str]) -> None:
         """Make the window and the map agree with the journal about some ids."""
@@ -220,7 +245,7 @@ class Feeder:
     async def _count(self) -> int:
         """Count the map; return by how many entries it is larger than expected."""
         held = await self._client.size() - self._foreign
-        self.held, self._counted_s = min(max(held, 0), len(self.window)), self._clock()
+        self.held, self._counted_s = max(held, 0), self._clock()
         return held - len(self.window)
 
     async def _check(self, *, is_current: bool) -> None:

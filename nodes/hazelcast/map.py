@@ -79,13 +79,19 @@ class MessageMap:
         if credit < 0 or not messages:
             return
         if self._is_responsive():
-            request = self._start(self._client.put(one for one in messages if one.id not in self._journal.erased))
+            request = self._start(self._put(messages))
             with tracing.client_span("wait for the map", "hazelcast"):
                 await asyncio.wait([request], timeout=PUT_S)
             if request.done() and request.result():
                 self._on_put(self._loop.time() - began_s)
                 return
         self.missed += len(messages)
+
+    async def _put(self, messages: Sequence[Message]) -> None:
+        try:
+            await self._client.put(one for one in messages if one.id not in self._journal.erased)
+        finally:  # a slow put may have landed after the feeder removed an erased message
+            await self._client.remove([one.id for one in messages if one.id in self._journal.erased])
 
     async def read(self, page: Sequence[Message]) -> tuple[Sequence[Message], int]:
         """Take the texts of the newest READ_MESSAGES of the log from the map, as far as they are in this page.
@@ -155,13 +161,16 @@ class MessageMap:
 
     async def _feed(self) -> Never:
         while True:
-            if self._feeder:
-                self._complete_s = max(self._complete_s, self._feeder.complete_s)
             try:
-                self._feeder = self._new_feeder()
+                previous, self._feeder = self._feeder, self._new_feeder()
+                if previous:
+                    self._complete_s = max(self._complete_s, previous.complete_s)
+                    self._feeder.removed(previous.pending_erasures())
+                del previous  # its window is large
                 await self._feeder.run()
-            except StoreError as error:
-                log.warning("feeding the Hazelcast map failed and starts again", reason=str(error))
+            except Exception as error:  # after a defect too: no other node takes over while this one is elected
+                defect = {} if isinstance(error, StoreError) else {"exc_info": error}
+                log.warning("feeding the Hazelcast map failed and starts again", reason=str(error), **defect)
                 await asyncio.sleep(RETRY_S)
 
     # Status

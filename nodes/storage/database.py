@@ -217,7 +217,8 @@ def exclusive(path: Path) -> Iterator[None]:
     with Path(f"{path}.lock").open("w") as file:
         for suffix in ("", "-wal", "-shm", ".lock"):
             with contextlib.suppress(OSError):  # it is missing, or belongs to somebody else
-                Path(f"{path}{suffix}").chmod(0o600)  # files of earlier versions were readable by everybody
+                if (part := Path(f"{path}{suffix}")).is_file():  # a folder would become inaccessible
+                    part.chmod(0o600)  # files of earlier versions were readable by everybody
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:

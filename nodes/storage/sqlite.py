@@ -285,7 +285,7 @@ class SqliteJournal:
 
     async def newest_bound(self, count: int) -> str:
         """The id of the message just below the newest `count` ones; "" if the log has no more than those."""
-        return await self._run(self._scanner, partial(tables.newest_bound, count=count))
+        return await self._run(self._reader, partial(tables.newest_bound, count=count))
 
     async def since(self, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> feed.FeedPage:
         """The first messages that a position lacks, in the order of their arrival.

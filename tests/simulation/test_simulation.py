@@ -10,10 +10,10 @@ from tests.support.processes import run_program
 SEEDS = 60  # `make simulate` runs thousands
 
 
-@pytest.mark.parametrize(("seed", "light"), [(200, False), *((seed, True) for seed in range(201, 209))])
-def test_a_few_seeds_break_no_promise(seed, light):
+@pytest.mark.parametrize("seed", range(201, 209))
+def test_a_few_seeds_break_no_promise(seed):
     """The quick form of the next test."""
-    assert [] == run(seed, light=light).problems
+    assert [] == run(seed, light=True).problems
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import sys
 from collections import Counter, defaultdict
+from functools import cache
 
 from scripts.launcher.processes import ROOT
 
@@ -18,8 +19,13 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
 }
 
 
+@cache
 def imports():
     """(file, imported module) for the whole product."""
+    return list(_imports())
+
+
+def _imports():
     for package in PACKAGES:
         for path in {*(ROOT / package).rglob("*.py")} - {ROOT / CLIENT / "api.py"}:  # which has an earlier name
             for node in ast.walk(ast.parse(path.read_text())):

@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from common.config import load
 from common.keyring import OPERATOR, Keyring
 from facade.auth.tokens import Tokens
@@ -10,6 +12,7 @@ from scripts.launcher.processes import ROOT
 from tests.support.processes import run_program
 
 
+@pytest.mark.slow
 def test_the_documented_commands_for_keys_and_tokens_work(tmp_path):
     """The commands run, and the documented lines of config.toml find the files that they make."""
     config = tmp_path / "config.toml"

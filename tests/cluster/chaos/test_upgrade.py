@@ -21,6 +21,7 @@ from tests.support.clusters import quiet, up_until_killed
 from tests.support.http_client import client
 from tests.support.nodes.journals import execute
 from tests.support.processes import run_program
+from tests.support.stock_client import stock_map, wait_for_members
 from tests.support.versions import checkout_of, unpack
 from tests.support.waiting import eventually
 
@@ -104,6 +105,23 @@ def test_a_cluster_is_upgraded_and_taken_back_without_a_failed_request(tmp_path,
     assert [] == first.errors + second.errors + first.missing + second.missing
     assert not any([differing, *asdict(verdict.broken).values()]), verdict
     assert verdict.acknowledged > 50
+
+
+def test_an_erased_text_leaves_the_map_after_an_upgrade_from_another_key_form(runtime, tmp_path):
+    """50c0d90 put a partition hash into each key, so that `map.get(id)` and `map.delete(id)` look elsewhere."""
+    del runtime
+    mixed = MixedCluster(tmp_path, "50c0d90", "hazelcast")
+    with up_until_killed(mixed), Client(mixed.settings.facade.address) as api:
+        wait_for_members(mixed, 3)
+        kept, secret = map(api.send, ("kept", "secret"))
+        with stock_map(mixed) as the_map:
+            eventually(lambda: "secret" in the_map.values())
+        for name in (*ORDER, "facade"):
+            mixed.switch(name)
+            wait_for_members(mixed, 3)
+        api.erase(secret)
+        with stock_map(mixed) as the_map:
+            eventually(lambda: list(the_map.values()) == ["kept"] and the_map.get(kept), timeout_s=120.0)
 
 
 def test_an_earlier_version_joins_after_retention_has_decided(tmp_path):

@@ -1,15 +1,17 @@
 """Tests of the map of a whole cluster with real members, as a stock Hazelcast client and HTTP clients see it."""
 
 import json
-import struct
+import subprocess
+import sys
 import time
 import uuid
 from functools import partial
 
 import pytest
-from hazelcast.serialization.data import Data
 
+from common import ids
 from scripts.client import Client
+from scripts.launcher.processes import ROOT
 from scripts.output import map_summary
 from tests.support.clusters import fill, quiet, running_cluster
 from tests.support.http_client import client
@@ -72,10 +74,11 @@ def member_of(cluster, number):
     return java
 
 
-def test_a_post_is_in_the_map_when_it_is_answered_and_never_expires(own_cluster, api, the_map):
-    """The only exceptions are the puts that took over 0.1 s, which are counted."""
-    found = [the_map.get(api.send(text)) == text for text in map(str, range(10))]
-    assert sum(found) >= 10 - metric(own_cluster, "threefold_map_appends_missed_total")
+def test_a_post_is_in_the_map_when_it_is_answered_and_never_expires(api, the_map):
+    """On a busy machine a put may take over 0.1 s, so the ten posts are repeated after a pause."""
+    eventually(
+        lambda: all(the_map.get(api.send(text)) == text for text in map(str, range(10))), pause=partial(time.sleep, 2)
+    )
     for key in wait_until_equal(the_map, api):
         assert 2**63 - 1 == the_map.get_entry_view(key).expiration_time
 
@@ -89,12 +92,16 @@ def test_get_facade_reads_the_map(own_cluster, api, the_map):
     eventually(lambda: read_facade(own_cluster) and the_map.get_entry_view(key).last_access_time > accessed_ms + 1_000)
 
 
-def test_records_with_old_times_reach_the_map_and_the_status_counts_them(own_cluster, api, the_map):
+def test_old_records_and_imports_reach_the_map_and_the_status_counts_them(own_cluster, api, the_map):
     """The status also has the share of each member."""
     records = [{"log": f"{age_s} s old", "t": time.time() - age_s} for age_s in (120, 7_200, 10**8)]
     with client(own_cluster.settings.facade.address) as http:
         path, headers = "/v1/messages?msg_field=log&time_field=t", {"Content-Type": "application/json"}
         assert 200 == http.call("POST", path, json.dumps(records).encode(), headers).status
+    line = json.dumps({"id": ids.id_at(10**18, 1), "msg": "imported"})
+    command = [sys.executable, "-m", "scripts.import", "--config", str(own_cluster.path)]
+    subprocess.run(command, input=line, text=True, cwd=ROOT, check=True)
+    eventually(lambda: "imported" in the_map.values())
     count = len(wait_until_equal(the_map, api))
     eventually(lambda: map_summary(api.cluster()).startswith(f"{count} of {count} messages in the map: "))
     eventually(lambda: count == sum(member["entries"] or 0 for member in api.cluster()["hazelcast"]["members"]))
@@ -114,17 +121,8 @@ def test_tampering_changes_no_answer_and_is_undone(own_cluster, api, the_map):
     assert log == wait_until_equal(the_map, api)
 
 
-def test_an_erased_text_goes_under_the_key_form_of_earlier_versions_too(api, the_map):
-    """50c0d90 put a partition hash into each key, so that `map.delete(id)` looks in another partition."""
-    key = api.send("secret")
-    for partition_hash in (1, 2):
-        the_map.set(Data(struct.pack(">iii", partition_hash, -11, len(key)) + key.encode()), "secret")
-    api.erase(key)
-    patiently(lambda: "secret" not in the_map.values())
-
-
 def test_a_paused_member_changes_no_answer(own_cluster, api, the_map):
-    """No request waits for it, and the map catches up when it resumes."""
+    """The status warns, and the map catches up when the member resumes. Unit tests check the timeouts."""
     (java := member_of(own_cluster, 2)).suspend()
     try:
         with client(own_cluster.settings.facade.address) as http:

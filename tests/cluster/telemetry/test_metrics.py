@@ -50,7 +50,7 @@ def test_the_metrics_have_every_series_of_the_rules_and_the_dashboard(cluster):
     assert (3.0, 1.0) == (own["threefold_hazelcast_members"], own['threefold_node_state{state="ready"}'])
     assert 3.0 == own["threefold_replica_in_sync"]
     assert own["threefold_replica_term"] >= 1
-    assert own["threefold_replica_unconfirmed_records"] >= 0
+    assert 0 == own["threefold_replica_unconfirmed_records"]
     for page in pages:
         checked = subprocess.run(
             ["promtool", "check", "metrics"], input=page, capture_output=True, text=True, check=False

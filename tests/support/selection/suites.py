@@ -1,7 +1,11 @@
 """Which tests `make test` runs (the quick suite), and which are left to `make test-all` (the rest)."""
 
 WALK = "tests/cluster/interface/test_readme.py"
-QUICK = ("tests/unit/", "tests/simulation/test_simulation.py", "tests/simulation/test_core_schedules.py", WALK)
+QUICK = (
+    "tests/unit/",
+    *(f"tests/simulation/test_{name}.py" for name in ("simulation", "core_schedules", "storage_schedules")),
+    WALK,
+)
 
 
 def suite_of(item):

@@ -36,6 +36,7 @@ def broken(verdict):
     return {name for name, count in asdict(verdict.broken).items() if count}
 
 
+@pytest.mark.slow
 @settings(max_examples=1_000, deadline=None)
 @given(st.integers(0, 2**32))
 def test_a_correct_history_has_no_violation(seed):

@@ -113,6 +113,7 @@ def test_the_shell_scripts_work_through_a_symbolic_link(tmp_path):
         ("POSIXLY_CORRECT", "1"),
     ],
 )
+@pytest.mark.slow
 def test_the_environment_changes_nothing(serve, name, value):
     """Variables for Python, proxies, locales and shells are those of other programs."""
     ended = shell(f'{name}="{value}" "$threefold" read', serve(Store("é")))

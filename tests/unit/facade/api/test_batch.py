@@ -44,6 +44,7 @@ def test_a_batch_has_at_most_ten_thousand_messages(http):
     assert 10_000 == len(http.simulate_get("/facade").json["logs"])
 
 
+@pytest.mark.slow
 def test_a_batch_that_no_node_confirmed_has_an_unknown_outcome(system, http):
     """The response is 503: the messages that were sent may be stored, the others were not sent; each has its id."""
     for node in NODES:

@@ -10,6 +10,7 @@ from facade.status.judgement import (
     changes,
     clock_warnings,
     disk_warnings,
+    feeder_warnings,
     key_warnings,
     map_warnings,
     member_warnings,
@@ -298,3 +299,11 @@ def test_keys_that_alone_exceed_the_size_limit_are_a_warning(limit, count):
     """0 is no limit."""
     reports = {A: Report(service="x", state=State.READY, key_bytes=8_000_000, retention_bytes=limit)}
     assert count == len(list(key_warnings(reports)))
+
+
+def test_a_map_without_a_feeder_is_a_warning():
+    """A listed node that has not reported may be the feeder."""
+    nodes, reports = list(map(node_status, NODES)), {A: report(""), B: report("", "m:7")}
+    assert [1, 0] == [len(list(feeder_warnings(some, reports))) for some in (nodes[:2], nodes)]
+    reports[B] = msgspec.structs.replace(reports[B], map=MapReport(shares=(), unverified_s=0.0))
+    assert [] == list(feeder_warnings(nodes[:2], reports))

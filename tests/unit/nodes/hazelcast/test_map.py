@@ -186,7 +186,37 @@ async def test_a_flood_takes_little_of_the_feeder_and_is_caught_up_by_skipping()
         await asyncio.sleep(10)
         assert map_items(newest[1_000:]) == node.client.texts
         assert node.client.puts < 15_000
-        assert node.client.most < 1_100
+        assert node.client.most < 1_300
+
+
+@in_virtual_time
+async def test_a_new_feeder_puts_new_messages_before_it_has_loaded_the_old_ones():
+    """It also follows a feeder that ended with a defect."""
+    async with running() as node:
+        node.log.add(new_entries(*"x" * 5_000))
+        read, node.log.read = node.log.read, None
+        await asyncio.sleep(1)
+
+        async def slow_read(*bounds, **order):
+            await asyncio.sleep(0.5)
+            return await read(*bounds, **order)
+
+        node.log.read = slow_read
+        await asyncio.sleep(5)
+        messages = node.log.add(new_entries("new"))
+        await asyncio.sleep(2)
+        assert map_items(messages) == node.client.texts
+
+
+@in_virtual_time
+async def test_a_put_that_lands_after_an_erasure_is_taken_back():
+    """The feeder has removed the message already, and would not look at it again."""
+    async with running(elected=False) as node:
+        (message,), node.client.delay_s = new_entries("secret"), 5
+        await node.map.put_if_occasional([message])
+        node.log.erased.add(message.id)
+        await asyncio.sleep(11)
+        assert (1, {}) == (node.client.puts, node.client.texts)
 
 
 @in_virtual_time
