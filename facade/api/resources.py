@@ -1,6 +1,7 @@
 """The Falcon resources: parse requests, call `facade.client`, and form responses."""
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
+from functools import partial
 from urllib.parse import urlencode
 
 import falcon
@@ -12,6 +13,7 @@ from common.errors import MissingError, OverloadError, RequestError, ServiceErro
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Page
 from common.protocol.position import NOW, PREFIX
+from common.telemetry.metrics import Timing
 from facade.api import batch, bodies, coding, counts, events, feed, middleware, query, records, responses, schema
 from facade.api.messages import MessageMaker
 from facade.api.openapi import EVENTS
@@ -41,7 +43,8 @@ class FacadeResource:
         """Store one message; the response is sent when it is stored."""
         content = _content(request, self._maker.limits.body_bytes)
         message = bodies.message(request.content_type, content, self._maker)
-        stored = _append(self._client, self._maker, message, request, response, compares_fields=False)
+        append_text = partial(self._client.append_or_replay, compares_fields=False)
+        stored = _append(append_text, self._maker, message, request, response)
         response.data = _json(schema.StoredReply("success", stored.id))
 
     def on_get(self, request: falcon.Request, response: falcon.Response) -> None:
@@ -84,9 +87,8 @@ class MessagesResource:
         content = _content(request, self._maker.limits.batch_bytes)
         found = bodies.messages(request.content_type, content, self._maker, shape)
         if isinstance(found, Message):
-            stored = _append(
-                self._client, self._maker, found, request, response, compares_fields=True if shape else None
-            )
+            append_record = partial(self._client.append_or_replay, compares_fields=True)
+            stored = _append(append_record if shape else self._client.append, self._maker, found, request, response)
             response.status = falcon.HTTP_201
             response.location = f"/v1/messages/{stored.id}"
             response.data = _json(schema.StoredMessage(stored.id, ids.time_text(stored.id)))
@@ -278,23 +280,15 @@ class LogsResource:
 
 
 def _append(
-    client: Client,
+    append: Callable[[Message, Timing], Acknowledgement],
     maker: MessageMaker,
     message: Message,
     request: falcon.Request,
     response: falcon.Response,
-    *,
-    compares_fields: bool | None,
 ) -> Acknowledgement:
-    """Store one message; set the headers that name the node and mark a repeated idempotency key.
-
-    `compares_fields` is as in `Client.append_or_replay`; None: a retry must be identical.
-    """
+    """Store one message with `append`; set the headers that name the node and mark a repeated idempotency key."""
     message = maker.with_key(message, request.get_header("Idempotency-Key"), request.context.client)
-    if compares_fields is None:
-        stored = client.append(message, request.context.timing)
-    else:
-        stored = client.append_or_replay(message, request.context.timing, compares_fields=compares_fields)
+    stored = append(message, request.context.timing)
     response.set_header("X-Logging-Node", stored.node)
     if stored.replayed:
         response.set_header("Idempotent-Replayed", "true")

@@ -74,7 +74,7 @@ class Batch:
         return self._matches[search]
 
     def after(self, read: Mapping[int, int]) -> "Batch":
-        """The part that a follower lacks which has `read` this version vector. Its positions cover the vector, too."""
+        """The entries that the version vector `read` does not cover, with `read` merged into their positions."""
         previous = self._start_vector
         if all(read.get(origin, 0) <= upto for origin, upto in previous.items()):
             return self
