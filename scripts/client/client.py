@@ -239,10 +239,10 @@ class Client:
         Raises:
             RefusedError: the facade refuses the request.
             UnavailableError: no facade answers it.
-            ValueError: `position` is combined with a time or an order.
+            ValueError: `position` is quoted or bytes, or is combined with a time or an order.
         """
         if position is not None and not _is_position(position):  # earlier releases took it for a field
-            more["position"], position = position, None
+            more["position"], position = _position_field(position), None
         query = _search(contains, fields, more)
         if position is not None:
             if since or until or newest_first:
@@ -292,8 +292,10 @@ class Client:
         Raises:
             RefusedError: the facade refuses the request.
             UnavailableError: no facade answers it.
-            ValueError: more than one start is given.
+            ValueError: more than one start is given, or `position` is bytes.
         """
+        if not isinstance(position, str | None):  # earlier releases took it for a field
+            more["position"], position = _position_field(position), None
         if (position is not None) + (since is not None) + bool(after) > 1:
             raise ValueError("give either position (or since, its earlier name), or after, the id of a message")
         start = next(given for given in (position, since, NOW) if given is not None)
@@ -379,6 +381,16 @@ class Client:
 
 def _is_position(value: object) -> bool:
     return isinstance(value, str) and bool(re.match(r"(now)?$|p\d+\.", value.strip()))
+
+
+def _position_field(value: Value) -> Value:
+    """A `position` argument as a field. A position in quotes or bytes is refused: it would silently match nothing."""
+    if re.search(r"""\bp\d+\.|^b?["'](now)?["']$""", str(value)):
+        raise ValueError(
+            f"expected a position as text without quotes, such as message.position, not {value!r}; "
+            'to search for a field, use fields={"position": ...}'
+        )
+    return value
 
 
 def _path(position: str, query: Mapping[str, str]) -> str:

@@ -8,20 +8,21 @@ import multiprocessing
 import multiprocessing.util
 import os
 import sys
-import threading
 import weakref
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from . import configuration
 from .client import Client
 from .exits import ExitHooks
 from .records import LONGEST, line_of, text_of
-from .sender import BATCH, GATHER_S, STALLED_S, WAITING, WAITING_BYTES, Sender, is_sending, report
+from .sender import BATCH, GATHER_S, STALLED_S, WAITING, WAITING_BYTES, Sender, is_sending
 
 __all__ = ["BATCH", "CLOSE_S", "GATHER_S", "LONGEST", "WAITING", "WAITING_BYTES", "Handler"]
 
-CLOSE_S = 10.0  # for which the end of a program waits for queued records: longer than the restart of a facade
-REATTACH_S = 0.1  # after a new logging configuration, in which a program may add a handler again
+CLOSE_S = 10.0  # the end of a program waits this long for queued records: longer than the restart of a facade
+FAILING_EXIT_S = 1.0  # os._exit waits this long once requests fail, because a forking worker waits in every job
+SECRETS = frozenset({"api_key", "auth", "credentials", "headers", "password"})  # arguments of other handlers
 
 
 class Handler(logging.Handler):
@@ -35,16 +36,18 @@ class Handler(logging.Handler):
     Args:
         client: a Client, or the URLs for a new one.
         token, url, urls, ca_file: arguments of a new Client; by default it uses FACADE_URL and FACADE_TOKEN.
-        level: records below this level are ignored.
+            Beside a Client, `url` and `urls` are fields.
+        level: records below this level are ignored. A text that names no level is a field.
         wait_s: seconds for which a log call waits for room in the queue, and in a daemon process until its record is
             stored. By default it waits only while the facade responds.
-        retry_s: seconds for which `flush`, `close` and the end of the program wait for a failing facade.
-        exit_hooks: also send queued records before `os._exit`, `os.exec*` and a fatal SIGTERM.
+        retry_s: seconds for which `flush`, `close` and the end of the program wait for a failing facade. By default
+            CLOSE_S, and FAILING_EXIT_S at `os._exit`.
+        exit_hooks: also send queued records before `os._exit`, `os.exec*` and `signal.raise_signal`.
         fields: fields of every message.
         more: further fields, each as an argument: `Handler(url, service="shop")`.
 
     Raises:
-        ValueError: an argument is invalid, or contradicts another one.
+        ValueError: an argument is invalid, contradicts another one, or would store a secret as a field.
     """
 
     def __init__(
@@ -57,15 +60,30 @@ class Handler(logging.Handler):
         ca_file: str | os.PathLike[str] | None = None,
         level: int | str = logging.NOTSET,
         wait_s: float | None = None,
-        retry_s: float = CLOSE_S,
+        retry_s: float | None = None,
         exit_hooks: bool = True,
         fields: Mapping[str, object] | None = None,
         **more: object,
     ) -> None:
+        if name := min(SECRETS & more.keys(), default=""):
+            raise ValueError(
+                f'{name} would be stored in every record: authenticate with token="..." or with '
+                f'url="http://user:password@localhost:5000", or store it with fields={{"{name}": ...}}'
+            )
+        if isinstance(level, str) and level not in (levels := logging.getLevelNamesMapping()):
+            if level.upper() not in levels:
+                more["level"] = level
+            level = levels.get(level.upper(), logging.NOTSET)
         if isinstance(client, Mapping):  # dictConfig does not call a nested factory
             client = Client(**{name: client[name] for name in client if name != "()"})
+        if hasattr(client, "store"):
+            more |= {name: value for name, value in (("url", url), ("urls", urls)) if value}
+            url = urls = ""
         if sum(map(bool, (client, url, urls))) > 1 or (isinstance(client, Client) and (token or ca_file)):
-            raise ValueError('give either a client or its arguments, such as Handler(url="http://localhost:5000")')
+            raise ValueError(
+                'give either a client or its arguments, such as Handler(url="http://localhost:5000"); '
+                "a field with the name of an argument goes in fields={...}"
+            )
         if client is None or isinstance(client, Sequence):
             client = Client(client or url or urls, token, ca_file=ca_file)
         elif not hasattr(client, "store"):
@@ -74,12 +92,13 @@ class Handler(logging.Handler):
             )
         self._client = client
         self._wait_s = None if wait_s is None else float(wait_s)
-        self._retry_s = float(retry_s)
+        self._retry_s = CLOSE_S if retry_s is None else float(retry_s)
+        self._failing_exit_s = FAILING_EXIT_S if retry_s is None else self._retry_s
         self._exit_hooks = exit_hooks
         self._fields = {**(fields or {}), **more}
         self._senders: dict[int, Sender] = {}  # by process id: a fork copies the queue of its parent, but no thread
         self._flushed_in_vain = False
-        super().__init__(level.upper() if isinstance(level, str) else level)
+        super().__init__(level)
         for module in ("connection", "connectionpool", "response", "util.retry"):
             logging.getLogger(f"urllib3.{module}").addFilter(_is_foreign)
         self._sender()
@@ -104,7 +123,9 @@ class Handler(logging.Handler):
             self._flushed_in_vain = False
             if _process.is_exiting or sys.is_finalizing():
                 sender.send_now(line, self._retry_s)
-            elif not _may_wait():
+                return
+            configuration.register(self)
+            if not _may_wait():
                 sender.put(line, 0.0)
             else:
                 sender.put(line, self._wait_s)
@@ -126,15 +147,14 @@ class Handler(logging.Handler):
         """Flush, and report lost records. When a new logging configuration calls this, sending simply continues."""
         if _may_wait():
             self._sender().finish(0.0 if self._flushed_in_vain else self._retry_s)  # logging.shutdown calls both
-        elif self in _attached():
-            with contextlib.suppress(RuntimeError):
-                threading.Timer(REATTACH_S, _report_removal).start()
+        elif configuration.is_configuring():
+            configuration.watch(self, Handler)
         super().close()
 
     def _sender(self) -> Sender:
         if (sender := self._senders.get(pid := os.getpid())) is None:
             sender = self._senders.setdefault(pid, Sender(self._client, self._fields))
-            _process.add(sender, self._retry_s, exit_hooks=self._exit_hooks)
+            _process.add(sender, self._retry_s, self._failing_exit_s, exit_hooks=self._exit_hooks)
         return sender
 
     def _line(self, record: logging.LogRecord) -> bytes:
@@ -153,15 +173,13 @@ class _Process:
 
     def __init__(self) -> None:
         self.is_exiting = False
-        self._senders = weakref.WeakKeyDictionary[Sender, tuple[int, float]]()  # with its process id and `retry_s`
+        self._senders = weakref.WeakKeyDictionary[Sender, tuple[int, float, float]]()  # process id, and time limits
         self._hooks = ExitHooks(self._finish)
         codecs.lookup("idna")  # sockets import it on first use, which fails while the interpreter exits
         atexit.register(self._exit)
-        if hasattr(os, "register_at_fork"):
-            os.register_at_fork(after_in_child=self._hooks.release_sigterm)
 
-    def add(self, sender: Sender, retry_s: float, *, exit_hooks: bool) -> None:
-        self._senders[sender] = os.getpid(), retry_s
+    def add(self, sender: Sender, retry_s: float, failing_exit_s: float, *, exit_hooks: bool) -> None:
+        self._senders[sender] = os.getpid(), retry_s, failing_exit_s
         if exit_hooks:
             self._hooks.install()
         else:
@@ -174,10 +192,11 @@ class _Process:
         else:
             multiprocessing.util.register_after_fork(self, _Process._add_finalizer)
 
-    def _finish(self) -> None:
-        for sender, (pid, retry_s) in list(self._senders.items()):
-            if pid == os.getpid():
-                sender.finish(retry_s)
+    def _finish(self, function: str = "") -> None:
+        with configuration.unlocked():
+            for sender, (pid, retry_s, failing_exit_s) in list(self._senders.items()):
+                if pid == os.getpid():
+                    sender.finish(retry_s, failing_exit_s if function == "_exit" else retry_s)
 
     def _exit(self) -> None:
         self.is_exiting = True  # other exit functions may still log
@@ -185,30 +204,13 @@ class _Process:
 
 
 def _may_wait() -> bool:
-    """False if the sending thread cannot proceed until the caller does.
-
-    `dictConfig` flushes and closes handlers while it holds the lock of the logging module, which urllib3 needs, too.
-    """
-    holds_lock = getattr(getattr(logging, "_lock", None), "_is_owned", bool)()
-    return not (holds_lock or is_sending() or sys.is_finalizing())
+    """False if the sending thread cannot proceed until the caller does."""
+    return not (configuration.is_configuring() or is_sending() or sys.is_finalizing())
 
 
 def _is_foreign(_record: logging.LogRecord) -> bool:
     """Hide urllib3's records about our requests from all handlers: a QueueHandler would pass them back to ours."""
     return not is_sending()
-
-
-def _attached() -> list[Handler]:
-    loggers = [logging.root, *logging.root.manager.loggerDict.copy().values()]
-    return [
-        handler for logger in loggers for handler in getattr(logger, "handlers", ()) if isinstance(handler, Handler)
-    ]
-
-
-def _report_removal() -> None:
-    logging.getLogger("threefold")  # takes the lock of the logging module, so the configuration is complete
-    if not _attached():
-        report("a new logging configuration removed the handler: add threefold.Handler to it, or attach it afterwards")
 
 
 _process = _Process()

@@ -3,6 +3,7 @@
 import collections
 import contextlib
 import logging
+import math
 import random
 import sys
 import threading
@@ -112,19 +113,24 @@ class Sender:
             goal = self._finished + len(self._queue)
             return self._wait(lambda: self._finished >= goal, timeout_s)
 
-    def drain(self, timeout_s: float) -> bool:
-        """As `flush`, but `timeout_s` is for each batch: a slow facade that works gets the whole queue."""
+    def drain(self, timeout_s: float, failing_s: float = math.inf) -> bool:
+        """As `flush`, but the limits are for each batch: a slow facade that works gets the whole queue.
+
+        A batch has `timeout_s` in all, and at most `failing_s` once a request has failed.
+        """
         with self._changed:
             goal = self._finished + len(self._queue)
             while (before := self._finished) < goal:
-                if not self._wait(lambda: self._finished > before, timeout_s):
+                end_s = time.monotonic() + timeout_s
+                self._wait(lambda: self._finished > before or self._is_failing, timeout_s)
+                if not self._wait(lambda: self._finished > before, min(end_s - time.monotonic(), failing_s)):
                     return False
         return True
 
-    def finish(self, timeout_s: float) -> None:
+    def finish(self, timeout_s: float, failing_s: float = math.inf) -> None:
         """Drain the queue, drop what is left, and report all losses."""
         with self._changed:
-            if not self.drain(timeout_s):
+            if not self.drain(timeout_s, failing_s):
                 self._has_given_up = True
                 self.lost += len(self._queue)
                 self._remove(len(self._queue))

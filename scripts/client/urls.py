@@ -9,8 +9,12 @@ from urllib.parse import unquote_to_bytes, urlsplit
 
 
 def split_urls(text: str) -> list[str]:
-    """Split a list of URLs at blanks and commas, but not at a comma in a password."""
-    return re.findall(r"(?:\w+://[^\s/]*@)?[^\s,]+", text)
+    """Split a list of URLs at blanks and commas; raises ValueError if that may have split a password."""
+    urls = re.findall(r"(?:\w+://[^\s/]*@)?[^\s,]+", text)
+    if any("@" in url and not re.match(r"(?i)https?://", url) for url in urls[1:]):
+        example = "http://user:password@localhost:5000, with a percent-encoded password"
+        raise ValueError(f"expected URLs such as {example}, not {redacted(text)}")
+    return urls
 
 
 def checked_url(url: str) -> str:

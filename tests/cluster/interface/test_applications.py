@@ -79,7 +79,16 @@ PROGRAMS = {
     "handler made in atexit": "atexit.register(lambda: (attach(), log()))",
     "late thread": "attach(); threading.Thread(target=lambda: (threading.main_thread().join(), log())).start()",
     "finalizer": "attach(); last = type('Last', (), {'__del__': log})()",
-    "SIGTERM": "attach(); log(); os.kill(os.getpid(), signal.SIGTERM)",
+    "SIGTERM": "attach(); log(); signal.raise_signal(signal.SIGTERM)",
+    "SIGTERM as an exit": "signal.signal(signal.SIGTERM, lambda *_: sys.exit()); attach(); log()\n"
+    "os.kill(os.getpid(), signal.SIGTERM)",
+    "_exit in dictConfig": "attach()\n"
+    "logging.config.dictConfig({'version': 1, 'filters': {'end': {'()': lambda: (log(), os._exit(0))}}})",
+    "shutdown after dictConfig": "attach(exit_hooks=False); logging.config.dictConfig({'version': 1})\n"
+    "log(); logging.shutdown(); os._exit(0)",
+    "supports_fd": "attach(); assert os.execve in os.supports_fd; log()",
+    "pool with default wait_s": "import threefold.handler; threefold.handler.STALLED_S = RETRY_S; attach(wait_s=None)"
+    f"{MAIN}with multiprocessing.Pool(1) as pool: pool.apply(log)",
     "own signal handler": "signal.signal(signal.SIGTERM, log); attach(); signal.raise_signal(signal.SIGTERM)",
     "no hooks": f"attach(exit_hooks=False){MAIN}multiprocessing.get_context('forkserver').Process(target=log).start()",
     **{name: f"attach(){MAIN}multiprocessing.get_context('{name}').Process(target=log).start()" for name in METHODS},
@@ -211,3 +220,37 @@ def test_a_program_ends_although_its_facade_stays_down(start, code):
         process = start(code, facade.url)
 
         assert (True, 0) == (any("not stored" in line for line in complaints(process)), process.returncode)
+
+
+REMOVE = "logging.config.dictConfig({'version': 1, 'root': {'level': 'INFO'}})"
+REMOVALS = {
+    "second configuration": "logging.config.dictConfig({'version': 1})\n"
+    f"[thread.join() for thread in threading.enumerate()[1:]]; {REMOVE}",
+    "another handler stays": f"logging.getLogger('audit').addHandler(new()); {REMOVE}",
+    "basicConfig": "logging.basicConfig(force=True)",
+}
+
+
+@pytest.mark.parametrize("name", REMOVALS)
+def test_a_removed_handler_says_so(start, name):
+    """In one line."""
+    with collecting() as facade:
+        (line,) = complaints(start(f"attach(); {REMOVALS[name]}", facade.url))
+
+    assert "removed the handler" in line
+
+
+def test_sigterm_keeps_its_default_action(start):
+    """A signal handler would not run during a call into C."""
+    code = "attach(); log(); assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL"
+    with collecting() as facade:
+        assert [] == complaints(start(code, facade.url))
+
+
+def test_a_forked_job_does_not_wait_out_an_outage(start):
+    """It reports what it loses."""
+    code = "import threefold.handler; threefold.handler.CLOSE_S = RETRY_S; attach(retry_s=None); fork(log)"
+    with collecting() as facade:
+        facade.status = lambda _records: 503
+
+        assert "threefold: 5 log records were not stored" in complaints(start(code, facade.url))

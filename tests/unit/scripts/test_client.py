@@ -243,6 +243,29 @@ def test_read_takes_fields_as_send_does(serve):
     assert fields | {"limit": "1000"} == dict(parse_qsl(facade.seen[0]["QUERY_STRING"]))
 
 
+@pytest.mark.parametrize("position", [b"p1.0", '"p1.0"', "b'p1.0'", b""])
+def test_a_position_in_bytes_or_quotes_is_refused(serve, position):
+    """As a field it would match nothing."""
+    with Client(serve(Facade(page()))) as client, pytest.raises(ValueError, match="as text without quotes"):
+        client.read(position=position)
+
+
+def test_follow_takes_a_numeric_position_for_a_field(serve):
+    """As earlier releases did."""
+    facade = Facade(page(following="p1.0"), ("200 OK", event("1")))
+    with Client(serve(facade)) as client:
+        next(client.follow(position=3))
+
+    assert "field.position=3&since=p1.0" == facade.seen[1]["QUERY_STRING"]
+
+
+@pytest.mark.parametrize("user", ["me:sec,ret", "http://me:sec ret", "http://me:sec,r/et", "me:123,sec"])
+def test_a_password_with_a_separator_is_not_shown(user):
+    """Nor is its first part taken for a URL."""
+    with pytest.raises(ValueError, match=r"not (http://)?\*\*\*@localhost$"):
+        Client(f"{user}@localhost")
+
+
 def test_errors_and_clients_pass_between_processes(serve):
     """A pool hangs if it cannot unpickle the error of a worker."""
     for error in (RefusedError(400, "no"), UnavailableError("later", may_be_stored=True, results=[STORED])):

@@ -59,6 +59,35 @@ def test_wrong_arguments_fail_at_once(facade):
             new_handler(*arguments)
 
 
+def test_fields_of_earlier_programs_stay_fields(facade):
+    """A level that is no threshold, and a URL beside a client."""
+    with closing(new_handler(Client(facade.url), level="audit", url="/shop")) as handler:
+        logger_of(handler).debug("stored")
+
+    assert [("audit", "/shop")] == [(record["level"], record["url"]) for record in facade.records]
+
+
+@pytest.mark.parametrize("name", ["api_key", "auth", "credentials", "headers", "password"])
+def test_a_secret_does_not_become_a_field(facade, name):
+    """Other handlers authenticate with these arguments."""
+    with pytest.raises(ValueError, match=f"{name} would be stored"):
+        new_handler(facade.url, **{name: "sesame"})
+
+
+@pytest.mark.parametrize("wait_s", [None, 600])
+def test_a_burst_waits_for_room_in_the_queue(facade, monkeypatch, wait_s):
+    """With `wait_s` it also waits through a failure."""
+    monkeypatch.setattr("scripts.client.sender.WAITING", 10)
+    monkeypatch.setattr("scripts.client.sender.STALLED_S", 600)
+    facade.status = lambda _records: 503 if wait_s and len(facade.requests) == 1 else 200
+    texts = [str(number) for number in range(100)]
+    with closing(new_handler(facade.url, wait_s=wait_s)) as handler:
+        for text in texts:
+            logger_of(handler).info(text)
+
+    assert texts == facade.texts()
+
+
 class Broken(dict):
     """A value that can neither be listed nor printed."""
 

@@ -1,0 +1,66 @@
+"""Keeps a handler working when logging is configured again. This needs private names of `logging`."""
+
+import contextlib
+import logging
+import threading
+import weakref
+from collections.abc import Iterator
+from typing import Any
+
+from .sender import report
+
+REATTACH_S = 0.1  # a program has this long after a new configuration to add a handler again
+
+_lock: Any = getattr(logging, "_lock", threading.RLock())
+
+
+def is_configuring() -> bool:
+    """True if this thread holds the lock of `logging`, as in `dictConfig`. urllib3 needs that lock to send."""
+    return _is_held(_lock)
+
+
+@contextlib.contextmanager
+def unlocked() -> Iterator[None]:
+    """Let other threads send, if the process ends in the middle of a configuration."""
+    with contextlib.ExitStack() as stack:
+        while is_configuring():
+            _lock.release()
+            stack.callback(_lock.acquire)
+        yield
+
+
+def register(handler: logging.Handler) -> None:
+    """Keep a handler in the list of those that `shutdown` and `dictConfig` close. Each `dictConfig` empties it."""
+    if weakref.ref(handler) not in (handlers := getattr(logging, "_handlerList", [])):
+        handlers.insert(0, weakref.ref(handler, getattr(logging, "_removeHandlerRef", None)))
+
+
+def watch(handler: logging.Handler, kind: type[logging.Handler]) -> None:
+    """Report if the configuration that is closing a handler removes it, and puts none of `kind` in its place."""
+    # basicConfig has detached it from the root already. Unlike dictConfig, it does not take the handler's lock.
+    loggers = _loggers_of(handler) if _is_held(handler.lock) else [logging.root]
+
+    def check() -> None:
+        with _lock:  # the configuration is complete
+            register(handler)
+            if _loggers_of(handler) or all(_reaches(logger, kind) for logger in loggers):
+                return
+        report("a new logging configuration removed the handler: add threefold.Handler to it, or attach it afterwards")
+
+    with contextlib.suppress(RuntimeError):
+        threading.Timer(REATTACH_S, check).start()
+
+
+def _is_held(lock: object) -> bool:
+    return bool(getattr(lock, "_is_owned", bool)())
+
+
+def _loggers_of(handler: logging.Handler) -> list[logging.Logger]:
+    loggers = [logging.root, *logging.root.manager.loggerDict.values()]
+    return [logger for logger in loggers if isinstance(logger, logging.Logger) and handler in logger.handlers]
+
+
+def _reaches(logger: logging.Logger, kind: type[logging.Handler]) -> bool:
+    if any(isinstance(handler, kind) for handler in logger.handlers):
+        return True
+    return logger.propagate and logger.parent is not None and _reaches(logger.parent, kind)
