@@ -25,7 +25,7 @@ REMOVING = ("erasures", "erased_keys", "cutoffs")
 SUMMED = (*REMOVING, "keys", "aliases", "twins")
 
 _NEWEST = f"SELECT {RECORD}, crc, arrival FROM messages WHERE arrival < ? ORDER BY arrival DESC"  # noqa: S608
-_DEFINITIONS = "SELECT 'definition of ' || name, checksum(type, tbl_name, sql) FROM sqlite_master"
+_DEFINITIONS = "SELECT 'definition of ' || name, checksum(type, name, tbl_name, sql) FROM sqlite_master"
 _HOUR = "SELECT count(*), coalesce(sum(crc), 0) FROM messages WHERE id >= ? AND id < ?"
 _RULES = {  # queries that find a row only in a damaged journal
     "the version vector is damaged": "SELECT 1 FROM incarnations WHERE seal IS NOT incarnation - upto",

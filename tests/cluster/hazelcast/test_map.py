@@ -149,7 +149,9 @@ def test_the_last_node_takes_over_when_the_feeder_and_another_node_die(own_clust
     wait_until_equal(the_map, api)
 
 
-def test_the_default_heap_holds_200_000_ordinary_lines(own_cluster, api, the_map):
+def test_the_default_heap_holds_200_000_ordinary_lines(own_cluster, the_map):
     """They arrive as a flood."""
-    fill(own_cluster, (f"line {number} ".ljust(200, "x") for number in range(200_000)))
-    assert len(wait_until_equal(the_map, api)) >= 200_000
+    before, lines = the_map.size(), [f"line {number} ".ljust(200, "x") for number in range(200_000)]
+    fill(own_cluster, lines)
+    patiently(lambda: the_map.size() == before + len(lines))
+    assert all(map(the_map.contains_value, lines[::49_999]))

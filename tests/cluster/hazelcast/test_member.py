@@ -84,7 +84,7 @@ def test_a_member_without_memory_ends_and_is_started_again(runtime, tmp_path, lo
             member.keep_running(
                 lambda: starting(runtime, address, tmp_path / "member.log", options=["-Xms8m", "-Xmx32m"])
             ),
-            (client := MapClient("alone", [address], large_bytes=2**30)).run(),
+            (client := MapClient("alone", [address])).run(),
         ]
         tasks = [asyncio.create_task(work) for work in works]
 

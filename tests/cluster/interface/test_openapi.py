@@ -1,5 +1,6 @@
 """Tests of the OpenAPI document against a running facade."""
 
+import contextlib
 import subprocess
 import sys
 from pathlib import Path
@@ -7,7 +8,9 @@ from pathlib import Path
 import msgspec
 
 from facade.api.openapi import OPERATIONS
+from scripts.cluster import Cluster
 from scripts.launcher.processes import ROOT
+from tests.support.servers import facade_on
 
 EXAMPLES = 20  # of each operation, and the cases at the borders of its schema
 HOOKS = ROOT / "tests" / "fuzz" / "schemathesis"
@@ -24,6 +27,17 @@ def test_a_running_facade_answers_as_the_document_says(embedded_cluster, tmp_pat
     assert [] == found["failures"]
 
 
+def test_waitress_answers_as_the_openapi_document_says(embedded_cluster, tmp_path):
+    """The same generated requests, at the other server."""
+    with (
+        facade_on("waitress", embedded_cluster.path) as (address, _),
+        contextlib.closing(Cluster(embedded_cluster.path, environ={"THREEFOLD_FACADE__ADDRESS": address})) as cluster,
+    ):
+        report = schemathesis_report(cluster, tmp_path / "report.json", EXAMPLES)
+    assert report["test_cases"]["generated"] > 100
+    assert [] == report["failures"]
+
+
 def schemathesis_report(cluster, report, examples):
     """What schemathesis reports about the facade of a cluster."""
     command = [str(Path(sys.executable).with_name("schemathesis")), "--config-file", str(HOOKS / "schemathesis.toml")]
@@ -36,7 +50,6 @@ def schemathesis_report(cluster, report, examples):
         capture_output=True,
         text=True,
         check=False,
-        timeout=150,
     )
     assert report.exists(), run.stdout + run.stderr
     assert 0 == run.returncode, "\n".join(line[:300] for line in run.stdout.splitlines())

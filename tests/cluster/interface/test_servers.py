@@ -15,8 +15,6 @@ from common.hostport import split
 from facade.api.openapi import OPERATIONS
 from facade.auth.tokens import Scope, Token, digest_of
 from scripts import tokens
-from scripts.cluster import Cluster
-from tests.cluster.interface.test_openapi import EXAMPLES, schemathesis_report
 from tests.support.clusters import fill
 from tests.support.servers import facade_on, metric_values
 from tests.support.waiting import eventually
@@ -68,17 +66,6 @@ def call(request, module_cluster, tmp_path_factory):
         with served.pool:
             eventually(lambda: served("GET", "/readyz").status == 200)
             yield served
-
-
-def test_waitress_answers_as_the_openapi_document_says(module_cluster, tmp_path):
-    """The generated requests that test_openapi.py sends to the built-in server."""
-    with (
-        facade_on("waitress", module_cluster.path) as (address, _),
-        contextlib.closing(Cluster(module_cluster.path, environ={"THREEFOLD_FACADE__ADDRESS": address})) as cluster,
-    ):
-        report = schemathesis_report(cluster, tmp_path / "report.json", EXAMPLES)
-    assert report["test_cases"]["generated"] > 100
-    assert [] == report["failures"]
 
 
 def test_every_route_answers_get_head_and_options(call):

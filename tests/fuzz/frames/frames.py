@@ -124,6 +124,9 @@ def _of(info):  # noqa: C901, PLR0911, PLR0912 (a table of types)
             return st.tuples(*map(_of, types)).map(list)
         case inspect.NamedTupleType(fields=fields):
             return st.tuples(*(_of(field.type) for field in fields)).map(list)
+        case inspect.StructType(cls=cls):
+            tag = cls.__struct_config__.tag
+            return fields_of(cls).map(lambda fields: {"type": tag, **fields} if tag else fields)
         case inspect.UnionType(types=types):
             return st.one_of(*map(_of, types))
         case inspect.NoneType():

@@ -8,7 +8,7 @@ GROUPS = (
     *((f"tests/cluster/test_{name}.py", "own clusters") for name in ("demo", "hosts", "launcher")),
     ("tests/cluster/hazelcast/test_split.py", "own clusters"),
     ("tests/cluster/chaos/", "own clusters"),
-    ("tests/cluster/hazelcast/test_map.py", "nodes"),
+    *((f"tests/cluster/hazelcast/test_{name}.py", "nodes") for name in ("budget", "map")),
     ("tests/cluster/test_", "nodes"),
     ("tests/cluster/interface/", "interface"),
     ("tests/cluster/telemetry/", "interface"),

@@ -7,11 +7,16 @@ from contextlib import closing
 
 import pytest
 
+from common import ids
 from common.errors import FatalError, StoreError
+from common.protocol.content import Message
 from common.protocol.replication import InSyncSet, Member
 from nodes import retention
 from nodes.storage import integrity
+from nodes.storage.sqlite import SqliteJournal
 from tests.support.nodes.journals import commit_own, execute, expire, numbered_entries, opened, range_of
+
+MADE_S = 1_790_000_000  # with fixed times and ids, every run flips the same bits
 
 
 @pytest.fixture(scope="module")
@@ -20,10 +25,10 @@ def intact(tmp_path_factory):
     path = tmp_path_factory.mktemp("intact") / "x.sqlite"
 
     async def fill():
-        old, plain, secret, first, twin = numbered_entries(5, "needle")
+        old, plain, secret, first, twin = (Message(ids.id_at(MADE_S * 10**9, n), f"{n} needle") for n in range(5))
         ranges = [range_of([old, plain, plain]), range_of([secret], origin=12, key="secret")]
         ranges.append(range_of([first, twin._replace(msg=first.msg)], origin=13, key="twice"))
-        with opened(path) as journal:
+        with closing(SqliteJournal(path, "test", "a:1", draw=lambda _known: 2**60, clock=lambda: MADE_S)) as journal:
             await journal.commit(ranges, InSyncSet(1, (Member("b:2", 12, 1, True),)))
             await commit_own(journal, await journal.plan_erasure(secret.id))
             await expire(journal, old.id)
@@ -42,10 +47,10 @@ def content(path):
 def test_a_flipped_bit_is_found_or_changes_nothing(tmp_path, intact, flips):
     """The opening checks a journal of this size as a whole."""
     (original := tmp_path / "intact").write_bytes(intact)
-    chance, used, missed = random.Random(flips), [place for place, byte in enumerate(intact) if byte], []
-    for place in chance.sample(used, flips):
+    places, missed = random.Random(flips).sample(range(len(intact)), len(intact)), []
+    for place in [place for place in places if intact[place]][:flips]:
         damaged = bytearray(intact)
-        damaged[place] ^= 1 << chance.randrange(8)
+        damaged[place] ^= 1 << random.Random(place).randrange(8)
         (path := tmp_path / "damaged").write_bytes(damaged)
         try:
             with opened(path):
