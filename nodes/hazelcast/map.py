@@ -28,7 +28,7 @@ READ_S = 0.03  # how long a read waits for the map
 READ_MESSAGES = 1_000  # the newest messages whose texts a read of the whole log takes from the map
 HUNG_S = 0.5  # while a request has been open for longer, posts and reads bypass the map
 # A node puts posts itself up to this burst and rate. A long text counts once more for each OCCASIONAL_CHARACTERS.
-OCCASIONAL_BURST, OCCASIONAL_PER_S, OCCASIONAL_CHARACTERS = 30, 15, 4_096
+OCCASIONAL_BURST, OCCASIONAL_PER_S, OCCASIONAL_CHARACTERS = 15, 6, 8_192
 ELECTION_S = 0.5  # interval between two checks of whether this node is the feeder
 RETRY_S = 2.0  # pause after a feeder has failed
 SIZE_S = 10.0  # a node that is not the feeder counts the map for its report at most this often

@@ -16,7 +16,7 @@ from . import configuration
 from .client import Client
 from .exits import ExitHooks
 from .records import LONGEST, line_of, text_of
-from .sender import BATCH, GATHER_S, STALLED_S, WAITING, WAITING_BYTES, Sender, is_sending
+from .sender import BATCH, GATHER_S, STALLED_S, WAITING, WAITING_BYTES, Sender, is_sending, report
 
 __all__ = ["BATCH", "CLOSE_S", "GATHER_S", "LONGEST", "WAITING", "WAITING_BYTES", "Handler"]
 
@@ -65,9 +65,10 @@ class Handler(logging.Handler):
         fields: Mapping[str, object] | None = None,
         **more: object,
     ) -> None:
-        if name := min(SECRETS & more.keys(), default=""):
-            raise ValueError(
-                f'{name} would be stored in every record: authenticate with token="..." or with '
+        for name in sorted(SECRETS & more.keys()):
+            del more[name]
+            report(
+                f'{name} is ignored, because it may be a secret: authenticate with token="..." or with '
                 f'url="http://user:password@localhost:5000", or store it with fields={{"{name}": ...}}'
             )
         if isinstance(level, str) and level not in (levels := logging.getLevelNamesMapping()):

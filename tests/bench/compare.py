@@ -46,12 +46,13 @@ class Side:
 @click.argument("commit", required=False)
 @click.option("--waitress", is_flag=True, help="Instead of a commit: compare waitress with the built-in server.")
 @click.option("--engine", type=click.Choice(["hazelcast", "embedded"]), default="hazelcast", show_default=True)
+@click.option("--connections", "counts", multiple=True, default=CONNECTIONS, show_default=True, help="Repeatable.")
 @click.option("--rounds", default=5, show_default=True, help="Runs of each side for each number of connections.")
 @click.option("--seconds", default=3, show_default=True, help="Length of a run.")
 @click.option("--warm", default=10, show_default=True, help="Seconds of load on each side before the first run.")
 @click.option("--idle", default=20, show_default=True, help="Seconds over which idle CPU is measured; 0: not at all.")
 @click.option("--faults", default=0, show_default=True, help="Runs of each fault: two nodes killed, one node paused.")
-def main(*, commit, waitress, engine, rounds, seconds, warm, idle, faults):
+def main(*, commit, waitress, engine, counts, rounds, seconds, warm, idle, faults):
     """Print medians as `this checkout / baseline = ratio`: posts, idle CPU and failover."""
     if bool(commit) == waitress:
         raise click.UsageError("give either a commit, such as HEAD~1, or --waitress")
@@ -68,7 +69,7 @@ def main(*, commit, waitress, engine, rounds, seconds, warm, idle, faults):
             sides = [ours, stack.enter_context(_running(checkout, folder / "baseline", engine))]
         for side in sides:
             _posts(side, 8, warm)
-        for connections in CONNECTIONS:
+        for connections in counts:
             run = partial(_posts, connections=connections, seconds=seconds)
             _alternate(f"POST, {connections} connections", sides, rounds, run)
         if idle:

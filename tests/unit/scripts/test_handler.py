@@ -68,10 +68,14 @@ def test_fields_of_earlier_programs_stay_fields(facade):
 
 
 @pytest.mark.parametrize("name", ["api_key", "auth", "credentials", "headers", "password"])
-def test_a_secret_does_not_become_a_field(facade, name):
+def test_a_secret_does_not_become_a_field(facade, name, capfd):
     """Other handlers authenticate with these arguments."""
-    with pytest.raises(ValueError, match=f"{name} would be stored"):
-        new_handler(facade.url, **{name: "sesame"})
+    with closing(new_handler(facade.url, **{name: "sesame"})) as handler:
+        logger_of(handler).warning("stored")
+
+    (record,) = facade.records
+    assert "sesame" not in str(record)
+    assert f"{name} is ignored" in capfd.readouterr().err
 
 
 @pytest.mark.parametrize("wait_s", [None, 600])

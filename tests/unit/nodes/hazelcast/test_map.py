@@ -276,13 +276,13 @@ async def test_with_an_age_limit_messages_leave_by_the_time_in_their_ids():
 async def test_occasional_posts_are_put_before_they_are_answered_and_frequent_ones_are_not():
     """Any node does this, not only the feeder. An erased message is never put."""
     async with running(elected=False) as node:
-        for message in new_entries(*"x" * 20):
+        for message in new_entries(*"x" * 15):
             await node.map.put_if_occasional([message])
             assert message.id in node.client.texts
         for message in new_entries(*"x" * 1_000):
             await node.map.put_if_occasional([message])
             await asyncio.sleep(0.01)
-        assert node.client.puts < 50
+        assert node.client.puts < 20
         await asyncio.sleep(2)
         kept, erased = new_entries("kept", "erased")
         node.log.erased.add(erased.id)
