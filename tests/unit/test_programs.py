@@ -6,6 +6,8 @@ from scripts.launcher.ports import write_config
 from tests.support.processes import run_program
 from tests.support.servers import handle, serving
 
+pytestmark = pytest.mark.slow  # each test starts programs
+
 
 def test_a_missing_configuration_is_one_sentence(tmp_path):
     """Without config.toml a program says so and exits with 1, without a traceback."""

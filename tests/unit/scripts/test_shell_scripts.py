@@ -10,6 +10,8 @@ import pytest
 from scripts.launcher.processes import ROOT
 from tests.support.servers import respond
 
+pytestmark = pytest.mark.slow  # each test starts programs
+
 THREEFOLD = ROOT / "scripts" / "threefold"
 MESSAGE = {"id": "01a20c21-40b9-743e-8cff-65c316df4a96", "time": "2026-11-24T08:00:00.000Z"}
 
@@ -113,7 +115,6 @@ def test_the_shell_scripts_work_through_a_symbolic_link(tmp_path):
         ("POSIXLY_CORRECT", "1"),
     ],
 )
-@pytest.mark.slow
 def test_the_environment_changes_nothing(serve, name, value):
     """Variables for Python, proxies, locales and shells are those of other programs."""
     ended = shell(f'{name}="{value}" "$threefold" read', serve(Store("é")))
