@@ -242,7 +242,8 @@ def test_a_removed_handler_says_so(start, name):
 
 def test_sigterm_keeps_its_default_action(start):
     """A signal handler would not run during a call into C."""
-    code = "attach(); log(); assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL"
+    code = "signal.signal(signal.SIGTERM, signal.SIG_DFL); "  # coverage installs a handler of its own
+    code += "attach(); log(); assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL"
     with collecting() as facade:
         assert [] == complaints(start(code, facade.url))
 

@@ -28,7 +28,9 @@ def intact(tmp_path_factory):
         old, plain, secret, first, twin = (Message(ids.id_at(MADE_S * 10**9, n), f"{n} needle") for n in range(5))
         ranges = [range_of([old, plain, plain]), range_of([secret], origin=12, key="secret")]
         ranges.append(range_of([first, twin._replace(msg=first.msg)], origin=13, key="twice"))
-        with closing(SqliteJournal(path, "test", "a:1", draw=lambda _known: 2**60, clock=lambda: MADE_S)) as journal:
+        with closing(
+            SqliteJournal(path, "test", "a:1", draw=lambda known: 2**60 + len(known), clock=lambda: MADE_S)
+        ) as journal:
             await journal.commit(ranges, InSyncSet(1, (Member("b:2", 12, 1, True),)))
             await commit_own(journal, await journal.plan_erasure(secret.id))
             await expire(journal, old.id)
