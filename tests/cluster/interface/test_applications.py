@@ -170,36 +170,36 @@ def complaints(process):
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
-def test_every_record_is_stored_once(embedded_cluster, start, run_id, name):
+def test_every_record_is_stored_once(module_cluster, start, run_id, name):
     """Nothing else is stored or printed, and the program ends as it would without the handler."""
-    process = start(PROGRAMS[name], url(embedded_cluster))
+    process = start(PROGRAMS[name], url(module_cluster))
 
     assert ([], -signal.SIGTERM if name == "SIGTERM" else 0) == (complaints(process), process.returncode)
-    assert RECORDS == stored(embedded_cluster, run_id)
+    assert RECORDS == stored(module_cluster, run_id)
 
 
 @pytest.mark.parametrize("name", SERVERS)
-def test_a_web_application_logs_until_it_is_stopped(embedded_cluster, start, run_id, name):
+def test_a_web_application_logs_until_it_is_stopped(module_cluster, start, run_id, name):
     """Django's own record of an exception is stored, too, and so are the last records before the exit."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
         number, port = listening.fileno(), listening.getsockname()[1]
-        process = start(DJANGO, url(embedded_cluster), SERVERS[name].format(number), name, pass_fds=[number])
+        process = start(DJANGO, url(module_cluster), SERVERS[name].format(number), name, pass_fds=[number])
     with urllib3.PoolManager(retries=False) as pool:
         assert 500 == pool.request("GET", f"http://127.0.0.1:{port}/pay").status
     process.terminate()
     assert [] == [line for line in complaints(process) if line.startswith("threefold")]
 
-    texts = stored(embedded_cluster, run_id)
+    texts = stored(module_cluster, run_id)
     assert RECORDS == [text for text in texts if text.startswith("record")]
     assert any("ZeroDivisionError" in text for text in texts)
     assert name.startswith("uvicorn") == ("lifespan.shutdown" in texts)
 
 
-def test_a_refusal_in_a_pool_reaches_the_parent(embedded_cluster, start):
+def test_a_refusal_in_a_pool_reaches_the_parent(module_cluster, start):
     """The pool does not hang."""
     code = f"import threefold{MAIN}with multiprocessing.Pool(1) as pool: pool.map(threefold.Client(URL).send, [''])"
 
-    assert complaints(start(code, url(embedded_cluster)))[-1].endswith("RefusedError: 400: No message provided")
+    assert complaints(start(code, url(module_cluster)))[-1].endswith("RefusedError: 400: No message provided")
 
 
 def test_a_wrong_url_is_reported_at_once_and_delays_no_configuration(start):

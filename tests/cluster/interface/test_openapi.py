@@ -16,9 +16,9 @@ EXAMPLES = 20  # of each operation, and the cases at the borders of its schema
 HOOKS = ROOT / "tests" / "fuzz" / "schemathesis"
 
 
-def test_a_running_facade_answers_as_the_document_says(embedded_cluster, tmp_path):
+def test_a_running_facade_answers_as_the_document_says(module_cluster, tmp_path):
     """All responses to the requests that schemathesis generates, valid and invalid ones, are as documented."""
-    found = schemathesis_report(embedded_cluster, tmp_path / "report.json", EXAMPLES)
+    found = schemathesis_report(module_cluster, tmp_path / "report.json", EXAMPLES)
 
     assert found["complete"]
     operations = sum(map(len, OPERATIONS.values())) - 1  # it leaves out the description itself
@@ -27,11 +27,11 @@ def test_a_running_facade_answers_as_the_document_says(embedded_cluster, tmp_pat
     assert [] == found["failures"]
 
 
-def test_waitress_answers_as_the_openapi_document_says(embedded_cluster, tmp_path):
+def test_waitress_answers_as_the_openapi_document_says(module_cluster, tmp_path):
     """The same generated requests, at the other server."""
     with (
-        facade_on("waitress", embedded_cluster.path) as (address, _),
-        contextlib.closing(Cluster(embedded_cluster.path, environ={"THREEFOLD_FACADE__ADDRESS": address})) as cluster,
+        facade_on("waitress", module_cluster.path) as (address, _),
+        contextlib.closing(Cluster(module_cluster.path, environ={"THREEFOLD_FACADE__ADDRESS": address})) as cluster,
     ):
         report = schemathesis_report(cluster, tmp_path / "report.json", EXAMPLES)
     assert report["test_cases"]["generated"] > 100
