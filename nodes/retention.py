@@ -123,7 +123,7 @@ class _AgreedClock:
         self, journal: SqliteJournal, transport: Network, peers: Sequence[str], now_ms: Callable[[], int]
     ) -> None:
         self._journal, self._transport, self._peers, self._now_ms = journal, transport, peers, now_ms
-        self._offset_ms: int | None = None  # of the last time that a peer confirmed, from the monotonic clock
+        self._offset_ms: int | None = None  # the last time that a peer confirmed, minus the monotonic clock
 
     async def read(self) -> int:
         """The time by the slowest clock of this node and its peers, in milliseconds since 1970; 0 if it is unknown.

@@ -22,7 +22,7 @@ from nodes.hazelcast.window import ENTRY_BYTES, Window
 from nodes.storage.sqlite import SqliteJournal
 
 POLL_S = 0.5  # pause when there is no work; messages that gather meanwhile are put at a fraction of the cost
-START_SHARE = 0.1  # of the budget, by which the map may exceed it while a new feeder audits it
+START_SHARE = 0.1  # the map may exceed its budget by this fraction until a new feeder has audited it
 COUNT_S = 4.0  # interval between two counts of the map while nothing changes
 AUDIT_S = 30.0  # shortest interval between two routine audits
 AUDITED_PER_S = 100  # a larger map is audited less often: 300,000 messages every 50 minutes

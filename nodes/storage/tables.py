@@ -139,7 +139,7 @@ class Contents:
         expiring: a cut-off is pending.
         erased: the ids of all erased messages.
         unannounced: those that were erased by their key, and that no erasure record names yet.
-        superseded: the ids in that table.
+        superseded: the ids that earlier versions merged into other messages.
         old_floor: the highest id that the local retention of an earlier version has removed.
         swept: the id at which a pending cut-off continues, so that it does not scan the messages that stay again.
     """

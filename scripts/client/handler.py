@@ -47,7 +47,7 @@ class Handler(logging.Handler):
         more: further fields, each as an argument: `Handler(url, service="shop")`.
 
     Raises:
-        ValueError: an argument is invalid, contradicts another one, or would store a secret as a field.
+        ValueError: an argument is invalid, or contradicts another one.
     """
 
     def __init__(
