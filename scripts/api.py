@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import time
-import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, AnyStr
@@ -13,6 +12,7 @@ from common import batches, files
 from common.errors import FatalError
 from scripts.client import Client, Error
 from scripts.client import client as defaults
+from scripts.client.keys import new_key
 
 BATCH_MESSAGES, BATCH_BYTES = defaults.BATCH_MESSAGES, defaults.BATCH_BYTES
 PAUSE_S = 0.5  # before the first retry
@@ -149,7 +149,7 @@ def stored(
     ]
     more = {"fields": dict(fields)} if fields else {}
     sent = (
-        json.dumps({"msg": line.decode(), **more, **({"key": uuid.uuid4().hex} if may_repeat else {})}).encode() + b"\n"
+        json.dumps({"msg": line.decode(), **more, **({"key": new_key()} if may_repeat else {})}).encode() + b"\n"
         for line, error in zip(lines, errors, strict=True)
         if not error
     )

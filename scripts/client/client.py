@@ -7,7 +7,6 @@ import math
 import os
 import re
 import time
-import uuid
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -17,6 +16,7 @@ from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
 from .connection import EVENTS, FIRST_PAUSE_S, LINES, Connection
 from .errors import BrokenStreamError, TruncatedWarning, UnavailableError
+from .keys import new_key
 from .records import KEY, MSG, TIME, text_of
 from .urls import split_urls
 
@@ -405,7 +405,7 @@ def _warn_truncated() -> None:
 def _line(text: str, fields: Mapping[str, Value] | None = None, key: str = "") -> bytes:
     """A message as JSON, with a key by which a retry is noticed."""
     values = {name: _field(value) for name, value in (fields or {}).items() if value is not None}
-    return encoded({"msg": text, "key": key or uuid.uuid4().hex, "fields": values})
+    return encoded({"msg": text, "key": key or new_key(), "fields": values})
 
 
 def _field(value: object) -> Value:

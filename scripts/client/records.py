@@ -3,9 +3,10 @@
 import itertools
 import json
 import logging
-import uuid
 from collections.abc import Mapping
 from typing import Any
+
+from .keys import new_key
 
 MSG, TIME, KEY = "_msg", "_time", "_key"  # the members of a line that are not fields
 LONGEST = 100_000  # characters of a text that are sent: a facade keeps 65,536 bytes, and marks the text as cut
@@ -22,7 +23,7 @@ def line_of(record: logging.LogRecord, text: str, fields: Mapping[str, object]) 
     own = {
         MSG: text[:LONGEST] if text.strip("\r\n") else "-",  # a facade skips empty lines
         TIME: record.created,
-        KEY: uuid.uuid4().hex,
+        KEY: new_key(),
         "level": text_of(record.levelname).lower(),
         "logger": record.name,
     }

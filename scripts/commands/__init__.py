@@ -1,0 +1,1 @@
+"""The commands of `threefold` that talk to a facade."""

@@ -1,0 +1,60 @@
+"""`threefold status` and `top`: the state of the cluster."""
+
+import contextlib
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import click
+from rich.live import Live
+
+from scripts import output
+from scripts.commands.terminal import Terminal, form_option
+
+DEGRADED = 3  # exit code of `status` and `top` when the cluster is not safe
+REFRESH_S = 1.0  # between two updates of `top`
+
+
+@click.command()
+@form_option
+@click.pass_obj
+def status(terminal: Terminal) -> None:
+    """Show the cluster as this facade sees it. Exit with 3 when it is not safe."""
+    found = terminal.client().cluster()
+    with output.while_read():
+        output.cluster(found, terminal.form)
+    if sys.stderr.isatty():
+        for line in output.catching_up(found["logging_nodes"]):
+            click.echo(line, err=True)
+    sys.exit(0 if found["safe"] else DEGRADED)
+
+
+@click.command()
+@click.option("--seconds", type=click.FloatRange(0.1), help="Stop after this time instead of at Ctrl-C.")
+@form_option
+@click.pass_obj
+def top(terminal: Terminal, seconds: float | None) -> None:
+    """Show load, errors and latency of each node, every second. Exit codes are those of `status`."""
+    client = terminal.client()
+    before, at_s = client.cluster(), time.monotonic()
+    ends_s = at_s + (seconds or float("inf"))  # after the first answer: a table is shown at least once
+    pause = threading.Event()
+    with contextlib.suppress(KeyboardInterrupt), _updating() as update:
+        while (left_s := ends_s - time.monotonic()) > 0:
+            pause.wait(min(REFRESH_S, left_s))
+            after, now_s = client.cluster(), time.monotonic()
+            output.top(before, after, now_s - at_s, terminal.form, update)
+            before, at_s = after, now_s
+    sys.exit(0 if before["safe"] else DEGRADED)
+
+
+@contextlib.contextmanager
+def _updating() -> Iterator[Callable[[Any], None] | None]:
+    """A function that replaces the table shown on the terminal; None if stdout is no terminal."""
+    if not sys.stdout.isatty():
+        yield None
+        return
+    with Live(console=output.PlainConsole(), auto_refresh=False) as live:
+        yield lambda table: live.update(table, refresh=True)

@@ -1,0 +1,43 @@
+"""What all commands share: the client and the output format."""
+
+from collections.abc import Callable
+
+import click
+
+from scripts import output
+from scripts.client import Client
+
+NAME = "threefold"
+
+
+class Terminal:
+    """What the commands of the client need: a function that makes a client of the facades, and the output format.
+
+    The function takes the seconds for which a request is sent again.
+    """
+
+    def __init__(self, new_client: Callable[[float], Client], form: output.Format) -> None:
+        self.new_client = new_client
+        self.form = form
+
+    def client(self, retry_s: float = 0.0) -> Client:
+        """A client. It is made when a command needs it: others run without a facade, and whatever its URL is."""
+        made = self.new_client(retry_s)
+        click.get_current_context().call_on_close(made.close)
+        return made
+
+
+def _set_form(context: click.Context, _parameter: click.Parameter, form: output.Format | None) -> None:
+    """Let `-o` after a command override that before it."""
+    if form and isinstance(context.obj, Terminal):
+        context.obj.form = form
+
+
+form_option = click.option(
+    "-o",
+    "--output",
+    type=click.Choice(output.FORMATS),
+    callback=_set_form,
+    expose_value=False,
+    help="Output format; also before the command.",
+)
