@@ -79,7 +79,8 @@ PROGRAMS = {
     "handler made in atexit": "atexit.register(lambda: (attach(), log()))",
     "late thread": "attach(); threading.Thread(target=lambda: (threading.main_thread().join(), log())).start()",
     "finalizer": "attach(); last = type('Last', (), {'__del__': log})()",
-    "SIGTERM": "attach(); log(); signal.raise_signal(signal.SIGTERM)",
+    "SIGTERM": "signal.signal(signal.SIGTERM, signal.SIG_DFL)\n"  # coverage installs a handler of its own
+    "attach(); log(); signal.raise_signal(signal.SIGTERM)",
     "SIGTERM as an exit": "signal.signal(signal.SIGTERM, lambda *_: sys.exit()); attach(); log()\n"
     "os.kill(os.getpid(), signal.SIGTERM)",
     "_exit in dictConfig": "attach()\n"
@@ -179,8 +180,10 @@ def test_every_record_is_stored_once(module_cluster, start, run_id, name):
 
 
 @pytest.mark.parametrize("name", SERVERS)
-def test_a_web_application_logs_until_it_is_stopped(module_cluster, start, run_id, name):
+def test_a_web_application_logs_until_it_is_stopped(module_cluster, start, run_id, name, monkeypatch):
     """Django's own record of an exception is stored, too, and so are the last records before the exit."""
+    for variable in [variable for variable in os.environ if variable.startswith("COVERAGE_")]:
+        monkeypatch.delenv(variable)  # uvicorn would restore coverage's SIGTERM handler, which kills the process
     with socket.create_server(("127.0.0.1", 0)) as listening:
         number, port = listening.fileno(), listening.getsockname()[1]
         process = start(DJANGO, url(module_cluster), SERVERS[name].format(number), name, pass_fds=[number])
