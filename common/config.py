@@ -133,7 +133,7 @@ class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = ()
     cors_origins: Annotated[Origins, Meta(description="other sites whose pages may use this facade in a browser")] = ()
     attempt_timeout_s: Annotated[
-        Seconds, Meta(description="seconds for one attempt at one node; then the next node is tried")
+        Seconds, Meta(description="seconds for one attempt at one node, except with a batch; then the next is tried")
     ] = 1.0
     deadline_s: Annotated[Seconds, Meta(description="seconds for all attempts of one request; then 503")] = 10.0
 

@@ -15,6 +15,7 @@ from common.protocol.admin import HEALTH, Inspect, Report, report
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message, Vector, VectorEntry, check_fields
 from common.protocol.messages import (
+    BATCH_S,
     PAGE_MESSAGES,
     REASON_CHARACTERS,
     TAIL_S,
@@ -184,6 +185,8 @@ class LoggingNode:
         if type(request) not in self._answers:
             raise InvalidMessageError(f"a logging node does not answer {type(request).__name__}")
         answer, limit_s = self._answers[type(request)]
+        if isinstance(request, Append) and request.is_batch:
+            limit_s = BATCH_S
         is_client = isinstance(request, Append | Erase | Read | ReadSince | Tail | Count)
         if is_client and (refusal := self._refusal()):
             return refusal

@@ -32,6 +32,7 @@ RENEWAL_S = 1.0  # interval between two renewals
 LEASE_S = 3.0  # three renewals: one may be late, and a dead process is listed no longer than this
 
 PAGE_MESSAGES = 1_000  # limit on the messages of one page; facades serve other requests after each page
+BATCH_S = 7.5  # time limit of a node for a batch; just below the time that a facade waits for it by default
 TAIL_S = 1.0  # duration of the long poll of a Tail when there are no new messages
 COUNTED_VALUES = 20  # limit on the values that are counted for each step; levels have ten
 PAGE_BYTES = 1_048_576  # limit on the texts and fields of one page; a page ends after the message that reaches it
@@ -121,6 +122,11 @@ class Append(WireMessage, frozen=True, kw_only=True):
     forwarded: bool = False
     contexts: Annotated[tuple[RequestContext, ...], Meta(max_length=PAGE_MESSAGES)] = ()
     arrived_ms: Timestamp = 0
+
+    @property
+    def is_batch(self) -> bool:
+        """True if a client sent these messages together; False for single posts, also if they share this request."""
+        return len(self.entries) > 1 and not self.contexts
 
     def __post_init__(self) -> None:
         if self.contexts and len(self.contexts) != len(self.entries):

@@ -58,7 +58,8 @@ from common.registry_client import ANSWER_S, LookupOutcome, RegistryLookup
 from common.rpc.client import Transport, ask
 from common.telemetry.metrics import Timing
 from facade.client.health import FailureDetector, NodeStatistics
-from facade.client.posts import REFUSAL_S, Acknowledgement, AheadError, KeyTakenError, Posts, acknowledged
+from facade.client.posts import BATCH_BYTES, REFUSAL_S, Acknowledgement, AheadError, KeyTakenError, Posts, acknowledged
+from facade.client.throttle import Throttle
 from facade.scheduler import Scheduler, Semaphore, SingleFlight
 
 log = structlog.get_logger()
@@ -73,6 +74,7 @@ SESSION_ORIGINS = 256  # most incarnations that a session remembers; each start 
 SESSION_PROBE_S = 0.5  # without a read for this long, a ping checks that some replica still covers the session
 RESET_SHARE = 0.85  # of `reset_after_s` is waited; the rest is for noticing, and for the next attempt of a read
 FEED_READS = 8  # limit on reads by position in flight: a message wakes all their readers, and posts must get through
+BATCH_SHARE = 0.8  # of the deadline is the timeout of one attempt with a batch
 RESET_AFTER_S = 10.0  # the default of `[storage] assemble_s`
 
 ReplyType = TypeVar("ReplyType", bound=WireMessage)
@@ -244,13 +246,24 @@ class Client:
         self._listed: dict[str, tuple[str, ...]] = {}  # the addresses of each service at its last lookup
         self._abandon = abandon
         self._feed_reads = Semaphore(scheduler, FEED_READS)
+        self._throttle = Throttle(scheduler, policy.deadline_s, clock)
         self.posts = Posts(scheduler, self._append, policy.deadline_s, clock, now_ms)
         self.append, self.append_all = self.posts.append, self.posts.append_all
 
     def _append(self, request: Append, left_s: float, failures: list[PeerError], timing: Timing) -> Appended:
         """Send messages to any logging node within `left_s`; there is always time for one attempt. See `ask`."""
-        policy = replace(self._policy, deadline_s=max(left_s, self._policy.attempt_timeout_s))
-        return self.ask("logging-service", request, Appended, failures=failures, policy=policy, timing=timing)
+        send = partial(self.ask, "logging-service", request, Appended, failures=failures, timing=timing)
+        attempt_s = self._policy.attempt_timeout_s
+        if not request.is_batch:
+            return send(policy=replace(self._policy, deadline_s=max(left_s, attempt_s)))
+        # A slow node keeps a batch, because the next node would repeat the same work. A node that hangs or is cut off
+        # loses it long before this timeout: its connection breaks, or it is no longer listed.
+        timeout_s = max(attempt_s, BATCH_SHARE * self._policy.deadline_s)
+        try:
+            with self._throttle.turn(_fullness(request)) as stalled_s:
+                return send(policy=RetryPolicy(timeout_s, max(left_s - stalled_s, attempt_s), self._policy.rounds))
+        except TimeoutError as error:
+            raise UnavailableError("logging-service", "earlier batches still wait for a logging node") from error
 
     def append_or_replay(self, entry: Message, timing: Timing, *, compares_fields: bool) -> Acknowledgement:
         """Like `append`, but a retry need not be identical to the message that owns its idempotency key.
@@ -533,6 +546,12 @@ class Client:
             raise
         self.detector.clear(address)
         return reply
+
+
+def _fullness(request: Append) -> float:
+    """The size of a request as a share of the largest one, by messages or by text."""
+    characters = sum(len(entry.msg) + len(entry.fields) for entry in request.entries)
+    return max(len(request.entries) / PAGE_MESSAGES, characters / BATCH_BYTES)
 
 
 def _all_refuse(failures: Sequence[PeerError], code: Code) -> bool:

@@ -1,0 +1,79 @@
+"""Backpressure for batches: they queue in the facade, so that nodes get only as much work as they finish promptly.
+
+A queue at a node would delay single posts and the node's answers to its peers, which would then fence it.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import NamedTuple
+
+from facade.scheduler import Event, Scheduler
+
+SMALLEST_WINDOW, LARGEST_WINDOW = 1.0, 4.0  # in full requests; four keep three nodes and a facade busy
+GROWTH = 0.25  # the window grows by this share of each request that was answered promptly
+SLOW_S = 0.5  # a slower answer halves the window; replicas fence a peer that is usually this slow
+
+
+class _QueuedBatch(NamedTuple):
+    size: float
+    admitted: Event
+
+
+class Throttle:
+    """A congestion window over the batches that a facade has in flight. Batches are admitted in order of arrival.
+
+    Args:
+        scheduler: runs the requests.
+        patience_s: a queued batch gives up when the nodes have stored no batch for this long.
+        clock: seconds from any start.
+    """
+
+    def __init__(self, scheduler: Scheduler, patience_s: float, clock: Callable[[], float]) -> None:
+        self._scheduler = scheduler
+        self._patience_s = patience_s
+        self._clock = clock
+        self._window = LARGEST_WINDOW
+        self._in_flight: list[float] = []
+        self._queue: deque[_QueuedBatch] = deque()
+        self._progress_s = float("-inf")
+
+    @contextmanager
+    def turn(self, size: float) -> Iterator[float]:
+        """Run the block, which stores a batch or raises, when the window has room.
+
+        Args:
+            size: the size of the batch, as a share of a full request.
+
+        Yields:
+            The seconds that the batch has waited while the nodes made no progress. Only these count for its deadline.
+
+        Raises:
+            TimeoutError: the nodes made no progress for `patience_s`.
+        """
+        queued_s, batch = self._clock(), _QueuedBatch(size, self._scheduler.event())
+
+        def stalled_s() -> float:
+            return self._clock() - max(queued_s, self._progress_s)
+
+        self._queue.append(batch)
+        self._admit()
+        while not batch.admitted.wait(max(self._patience_s - stalled_s(), 0.0)):
+            if stalled_s() >= self._patience_s:
+                self._queue.remove(batch)
+                raise TimeoutError
+        sent_s = self._clock()
+        try:
+            yield stalled_s()
+            self._progress_s = self._clock()
+        finally:
+            window = self._window / 2 if self._clock() - sent_s > SLOW_S else self._window + GROWTH * size
+            self._window = min(max(window, SMALLEST_WINDOW), LARGEST_WINDOW)
+            self._in_flight.remove(size)
+            self._admit()
+
+    def _admit(self) -> None:
+        while self._queue and sum(self._in_flight) < self._window:
+            batch = self._queue.popleft()
+            self._in_flight.append(batch.size)
+            batch.admitted.set()
