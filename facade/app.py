@@ -1,15 +1,18 @@
 """Builds the Falcon application of a facade: its routes, middleware and error handlers."""
 
 from collections.abc import Mapping
+from functools import partial
+from types import SimpleNamespace
 
 import falcon
 
 from common.errors import ThreefoldError
-from facade.api import middleware, responses
-from facade.api.documents import DocumentResource, MakeDocument, MetricsResource
+from facade.api import middleware, openapi, responses
+from facade.api.documents import REVALIDATE, Document, MakeDocument, constant
 from facade.api.messages import MessageMaker
-from facade.api.resources import CountsResource, FacadeResource, LogsResource, MessageResource, MessagesResource
 from facade.api.responses import StreamSemaphore
+from facade.api.routes import ROUTES
+from facade.api.services import Services
 from facade.auth.access import Access, Origins
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions
@@ -40,19 +43,17 @@ def create_app(
         maker: makes messages of what clients post, with the limits on them.
     """
     access, maker = access or Access(), maker or MessageMaker()
-    app = falcon.App(middleware=[middleware.Middleware(metrics, access, origins or Origins())])
+    app = falcon.App(middleware=[middleware.Middleware(ROUTES, metrics, access, origins or Origins())])
     app.req_options.keep_blank_qs_values = True
-    app.set_error_serializer(middleware.on_http_error)
+    app.set_error_serializer(
+        partial(middleware.on_http_error, [path for path in openapi.OPERATIONS if "{" not in path])
+    )
     app.add_error_handler(Exception, middleware.on_defect)
     app.add_error_handler(ThreefoldError, middleware.on_error)
     check_interval_s = responses.CHECK_INTERVAL_S if access.may_be_revoked else responses.KEEP_ALIVE_S
-    messages = MessagesResource(client, subscriptions, streams, maker=maker, check_interval_s=check_interval_s)
-    app.add_route("/facade", FacadeResource(client, streams, maker=maker))
-    app.add_route("/v1/messages", messages)
-    app.add_route("/v1/messages/{message_id}", MessageResource(client))
-    app.add_route("/v1/counts", CountsResource(client))
-    app.add_route("/v1/logs", LogsResource(client, maker=maker))
-    app.add_route("/metrics", MetricsResource(metrics))
-    for path, make in documents.items():
-        app.add_route(path, DocumentResource(make))
+    documents = {**documents, "/openapi.json": constant(Document(openapi.description(), headers=REVALIDATE))}
+    services = Services(client, subscriptions, streams, documents, metrics, maker, check_interval_s)
+    for path, route in ROUTES.items():
+        responders = {f"on_{method}": partial(entry.handler, services) for method, entry in route.operations.items()}
+        app.add_route(path, SimpleNamespace(**responders, on_head=responders.get("on_get")))
     return app

@@ -1,23 +1,20 @@
-"""Complete (not streamed) responses, such as health, cluster status and metrics, and the resource that serves them."""
+"""Complete (not streamed) responses, such as health and cluster status."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-import falcon
 import msgspec
 
 from common import config
 from common.protocol.messages import PAGE_MESSAGES, State
 from common.telemetry.request_context import REQUEST_ID_CHARACTERS
 from facade import problem
-from facade.api import coding, openapi
 from facade.api.bodies import JSON
 from facade.api.schema import ClientLimits
 from facade.client.client import Client
 from facade.scheduler import SingleFlight
 from facade.status.collector import StatusCollector
-from facade.status.metrics import FORMATS, FacadeMetrics
 from facade.status.schema import RequestRateHistory
 
 READINESS_MAX_AGE_S = 0.25  # readiness probes within this time share one question to the nodes
@@ -69,7 +66,6 @@ def facade_documents(
             msgspec.json.encode(RequestRateHistory(samples=collector.request_rate.samples())), headers=NO_STORE
         ),
         "/v1/limits": constant(Document(msgspec.json.encode(limits), headers=REVALIDATE)),
-        "/openapi.json": constant(Document(openapi.description(), headers=REVALIDATE)),
     }
 
 
@@ -114,45 +110,3 @@ def _readiness(client: Client, draining: Callable[[], bool]) -> MakeDocument:
         return Document(msgspec.json.encode({"status": "ready", **details}), headers=NO_STORE)
 
     return make
-
-
-class DocumentResource:
-    """Serves a document, with its entity tag if it has one."""
-
-    def __init__(self, make: MakeDocument) -> None:
-        self._make = make
-
-    def on_get(self, request: falcon.Request, response: falcon.Response, **path_params: str) -> None:
-        """Answer with the document, or with 304 if the client has it already."""
-        document = self._make({**request.params, **path_params})
-        response.status = falcon.code_to_http_status(document.status)
-        response.content_type = document.media_type
-        response.set_headers(document.headers)
-        if document.gzipped:
-            response.append_header("Vary", "Accept-Encoding")
-        if document.etag:
-            response.etag = falcon.ETag.loads(f'W/"{document.etag}"')  # weak, because gzip changes the bytes
-            if any(tag in ("*", document.etag) for tag in request.if_none_match or ()):
-                response.status = falcon.HTTP_304
-                return
-        response.data = document.body
-        if document.gzipped and coding.accepts(request.get_header("Accept-Encoding"), coding.GZIP):
-            response.data = document.gzipped
-            response.set_header("Content-Encoding", "gzip")
-
-    on_head = on_get
-
-
-class MetricsResource:
-    """`/metrics`: what Prometheus scrapes, in the format that it prefers."""
-
-    def __init__(self, metrics: FacadeMetrics) -> None:
-        self._metrics = metrics
-
-    def on_get(self, request: falcon.Request, response: falcon.Response) -> None:
-        """Answer with all metrics."""
-        response.content_type = request.client_prefers(FORMATS) or FORMATS[0]
-        response.data = self._metrics.text(response.content_type)
-        response.set_headers(NO_STORE)
-
-    on_head = on_get

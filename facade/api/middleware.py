@@ -2,7 +2,7 @@
 
 import difflib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import Any
@@ -21,21 +21,22 @@ from common.errors import (
 from common.telemetry import request_context, tracing
 from common.telemetry.metrics import Timing
 from facade import problem
-from facade.api import coding, records
-from facade.api.openapi import OPERATIONS
+from facade.api import coding
+from facade.api.route import Route
 from facade.auth.access import Access, Origins, cors_headers, preflight_headers
 from facade.scheduler import CONNECTION_CLOSED
 from facade.status.metrics import FacadeMetrics
 
 log = structlog.get_logger()
 
-KNOWN_PATHS = [path for path in OPERATIONS if "{" not in path]  # one of them is suggested for an unknown path
+_NO_ROUTE = Route()
 
 
 class Middleware:
     """Counts requests, checks their permission, and adds the headers that every response has.
 
     Args:
+        routes: the route table.
         metrics: counts requests.
         access: decides which requests are allowed.
         origins: decides which pages of other sites may use this facade.
@@ -44,12 +45,14 @@ class Middleware:
 
     def __init__(
         self,
+        routes: Mapping[str, Route],
         metrics: FacadeMetrics,
         access: Access,
         origins: Origins,
         *,
         clock: Callable[[], float] = time.perf_counter,
     ) -> None:
+        self._routes = routes
         self._origins = origins
         self._clock = clock
         self._metrics = metrics
@@ -60,6 +63,7 @@ class Middleware:
 
         Raises: see `Origins.check`; MissingError for a path with a slash at its end.
         """
+        request.context.route = route = self._routes.get(request.path, _NO_ROUTE)  # until the request is routed
         headers = (request.get_header(name) for name in ("X-Request-ID", "traceparent", "tracestate"))
         request.context.span = tracing.start_request(f"HTTP {request.method}", *headers)
         if context := request_context.current():
@@ -73,8 +77,8 @@ class Middleware:
             response.append_header("Vary", "Origin")
         if origin and self._origins.is_allowed(origin):
             _allow_origin(request, response, origin)
-        self._origins.check(request.method, request.path, request.get_header)
-        if len(request.path) > 1 and request.path.endswith("/"):
+        self._origins.check(request.method, request.get_header, any_host=route.any_host)
+        if route is _NO_ROUTE and request.path.endswith("/"):
             raise MissingError(f"there is nothing at {request.path[:100]}: the path ends without a slash")
 
     def process_resource(self, request: falcon.Request, _response: Any, _resource: object, _params: Any) -> None:
@@ -82,10 +86,11 @@ class Middleware:
 
         Raises: see `Access.check`.
         """
-        path = f"{request.uri_template}{'?verbose' if 'verbose' in request.params else ''}"
-        request.context.client = self._access.check(request.method, path, request.auth, request.remote_addr)
+        request.context.route = route = self._routes[str(request.uri_template)]
+        scope = route.scope(request.method, verbose="verbose" in request.params)
+        request.context.client = self._access.check(scope, request.auth, request.remote_addr)
         closed = request.env.get(CONNECTION_CLOSED)
-        is_allowed = partial(self._access.is_allowed, request.method, path, request.auth)
+        is_allowed = partial(self._access.is_allowed, scope, request.auth)
         request.context.must_end = lambda: (closed is not None and closed.is_set()) or not is_allowed()
 
     def process_response(
@@ -95,7 +100,13 @@ class Middleware:
         response.set_header("Server-Timing", request.context.timing.header())
         spent_s = self._clock() - request.context.began_s
         tracing.end_request(request.context.span, response.status_code)
-        self._metrics.request_ended(request.method, request.uri_template, response.status_code, spent_s)
+        self._metrics.request_ended(
+            request.method,
+            request.uri_template,
+            response.status_code,
+            spent_s,
+            in_history=request.context.route.in_history,
+        )
 
 
 def _allow_origin(request: falcon.Request, response: falcon.Response, origin: str) -> None:
@@ -130,11 +141,13 @@ def on_defect(request: falcon.Request, response: falcon.Response, error: Excepti
     set_problem(request, response, 500, "internal error")
 
 
-def on_http_error(request: falcon.Request, response: falcon.Response, error: falcon.HTTPError) -> None:
-    """Answer one of Falcon's own errors, such as an unknown path or a method that is not allowed."""
+def on_http_error(
+    paths: Sequence[str], request: falcon.Request, response: falcon.Response, error: falcon.HTTPError
+) -> None:
+    """Answer one of Falcon's own errors, such as an unknown path, for which it suggests one of `paths`."""
     match error:
         case falcon.HTTPNotFound():
-            near = difflib.get_close_matches(request.path, KNOWN_PATHS, n=1)
+            near = difflib.get_close_matches(request.path, paths, n=1)
             message = f"there is nothing at {request.path[:100]}{f'; did you mean {near[0]}?' if near else ''}"
         case falcon.HTTPMethodNotAllowed():
             message = f"{request.method} is not allowed for {request.path}"
@@ -157,9 +170,9 @@ def set_problem(
     kind: str = problem.ABOUT_BLANK,
     **more: Any,
 ) -> None:
-    """Turn a response into a problem document, or into what OTLP has for it; for the arguments see `problem.body`."""
+    """Turn a response into an error in the format of its route; for the arguments see `problem.body`."""
     response.status = falcon.code_to_http_status(status)
     response.data = problem.body(status, message, path=request.path, kind=kind, **more)
     response.set_headers(problem.headers(status))
-    if request.path == "/v1/logs":
-        response.content_type, response.data = records.failure(request.content_type, message)
+    if errors := request.context.route.errors:
+        response.content_type, response.data = errors.encode(request.content_type, status, message)

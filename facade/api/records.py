@@ -120,7 +120,7 @@ def response(content_type: str | None, errors: Mapping[int, str]) -> tuple[str, 
     return JSON, json_format.MessageToJson(answer, indent=None).encode()
 
 
-def failure(content_type: str | None, reason: str) -> tuple[str, bytes]:
+def failure(content_type: str | None, _status: int, reason: str) -> tuple[str, bytes]:
     """The media type and the body of an error: a `google.rpc.Status`, of which OTLP uses the message alone."""
     if type_and_charset(content_type)[0] == PROTOBUF:
         # On the wire this is the same: the text is field 2 of both.

@@ -8,6 +8,8 @@ from common.config import Limits
 from common.protocol.content import MESSAGE_BYTES, UUID
 from common.protocol.search import NAME_CHARACTERS
 
+EVENTS = "text/event-stream"
+
 _LIMITS = Limits()
 
 Id = Annotated[

@@ -1,5 +1,6 @@
 """Which requests are allowed: by the client's token and rate, and by the page that caused them. No I/O."""
 
+import base64
 import ipaddress
 import math
 import time
@@ -14,10 +15,7 @@ from limits.strategies import SlidingWindowCounterRateLimiter
 from common.errors import CrossSiteError, ForbiddenError, MisdirectedError, RateError, UnauthenticatedError
 from facade.auth.tokens import Scope, Token, Tokens
 
-OPEN = ("/livez", "/readyz", "/v1/limits", "/openapi.json", "/", "/cluster", "/api", "/assets/{name}")  # need no token
-STATUS = ("/v1/cluster", "/v1/history", "/metrics")
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")  # change nothing; a browser keeps their answers from pages of other sites
-ANY_HOST_PATHS = ("/livez", "/readyz", "/metrics")  # answered for every name, because probes have names of their own
 ANY_HOST = "*"  # in `[facade] hosts`: every name is known
 PREFLIGHT_S = 600  # how long a browser may keep the answer to a preflight request
 
@@ -49,12 +47,11 @@ class Access:
         """True if an admitted request can lose its permission, because its token can be removed."""
         return self._tokens is not None
 
-    def check(self, method: str, path: str, authorization: str | None, address: str) -> str:
+    def check(self, scope: Scope | None, authorization: str | None, address: str) -> str:
         """The name of the token of a request, "" if it needs none; raises an error if the request is not allowed.
 
         Args:
-            method: in capitals.
-            path: the template of the route, such as `/v1/messages/{message_id}`, with `?verbose` if the request has it.
+            scope: what the token must allow; None if no token is needed.
             authorization: the value of the Authorization header.
             address: the client's IP address.
 
@@ -63,7 +60,7 @@ class Access:
             ForbiddenError: the token does not allow the request.
             RateError: the client has sent too many requests.
         """
-        if path in OPEN:
+        if scope is None:
             return ""
         if self._tokens is None:
             self._count("address", address)
@@ -74,16 +71,16 @@ class Access:
             self._count("address", address)  # limits how many tokens a client can try
             raise
         self._count("token", token.name)
-        if not token.allows(scope := _needed(method, path)):
+        if not token.allows(scope):
             raise ForbiddenError(f"the token {token.name} does not allow this: it needs the scope {scope}")
         return token.name
 
-    def is_allowed(self, method: str, path: str, authorization: str | None) -> bool:
+    def is_allowed(self, scope: Scope | None, authorization: str | None) -> bool:
         """True if a request that was allowed still is, because its token still exists. Does not count the request."""
-        if self._tokens is None or path in OPEN:
+        if self._tokens is None or scope is None:
             return True
         with suppress(UnauthenticatedError):
-            return _find_token(self._tokens, authorization).allows(_needed(method, path))
+            return _find_token(self._tokens, authorization).allows(scope)
         return False
 
     def _count(self, kind: str, client: str) -> None:
@@ -95,19 +92,22 @@ class Access:
 
 def _find_token(tokens: Tokens, authorization: str | None) -> Token:
     """The token of an Authorization header; raises UnauthenticatedError."""
-    kind, _, sent = (authorization or "").partition(" ")
-    if not sent or kind.lower() != "bearer":
-        raise UnauthenticatedError("a token is needed: Authorization: Bearer TOKEN")
-    if (token := tokens.find(sent.strip())) is None:
+    if not (secret := _secret(authorization or "")):
+        raise UnauthenticatedError(
+            "a token is needed: Authorization: Bearer TOKEN, or Basic authentication with the token as the password"
+        )
+    if (token := tokens.find(secret)) is None:
         raise UnauthenticatedError("the token is not known")
     return token
 
 
-def _needed(method: str, path: str) -> Scope:
-    """The scope that a request needs."""
-    if method == "DELETE" or path in STATUS or path.endswith("?verbose"):
-        return Scope.ADMIN
-    return Scope.WRITE if method == "POST" else Scope.READ
+def _secret(authorization: str) -> str:
+    """The bearer token or the Basic password in an Authorization header; "" if it has neither."""
+    scheme, _, credentials = authorization.partition(" ")
+    if scheme.lower() == "basic":
+        with suppress(ValueError):
+            return base64.b64decode(credentials).decode().partition(":")[2].strip()
+    return credentials.strip() if scheme.lower() == "bearer" else ""
 
 
 class Origins:
@@ -138,20 +138,20 @@ class Origins:
         """True if pages of some other site may use this facade, so that answers differ between origins."""
         return bool(self._allowed)
 
-    def check(self, method: str, path: str, header: Callable[[str], str | None]) -> None:
+    def check(self, method: str, header: Callable[[str], str | None], *, any_host: bool = False) -> None:
         """Raise an error if a page of another site may have caused a request.
 
         Args:
             method: in capitals.
-            path: without the query.
             header: returns a header of the request; None if it is missing, as Host may be in HTTP/1.0.
+            any_host: the route is answered for unknown hosts, too.
 
         Raises:
             MisdirectedError: the host is not known.
             CrossSiteError: the request may change something, and comes from a page of another site.
         """
         host, origin, fetch_site = header("Host"), header("Origin"), header("Sec-Fetch-Site")
-        is_checked = path not in ANY_HOST_PATHS and _is_of_browser(header)
+        is_checked = not any_host and _is_of_browser(header)
         if host is not None and is_checked and not self._is_known(host_name(host)):
             raise MisdirectedError(
                 f"this facade does not answer browsers for the host {host[:100]!r}; add its name to `[facade] hosts`"

@@ -13,6 +13,7 @@ import structlog
 
 from common.config import Limits
 from common.errors import FatalError
+from facade.api.routes import ROUTES
 from facade.scheduler import Event, Scheduler
 from facade.server.connection import Connection
 from facade.server.parser import DEFAULT, Rejection
@@ -23,7 +24,7 @@ WAITRESS = "3.0."  # versions whose private parts `facade.server.connection` rel
 BACKLOG = 2_048  # connections that the kernel holds until they are accepted
 SPARE = 32  # connections above the limit, only for health and status requests
 UNREAD_BYTES = 67_108_864  # of responses that their clients do not read; above it, their requests count as running
-EXEMPT_PATHS = ("/livez", "/v1/limits", "/v1/history", "/metrics", "/readyz", "/v1/cluster")  # health and status
+EXEMPT_PATHS = frozenset(path for path, route in ROUTES.items() if route.unqueued)  # health and status
 TOO_MANY_REQUESTS = "too many requests wait already, nothing was done"
 TOO_MANY_CONNECTIONS = "too many connections are open already, nothing was done"
 CHECK_S = 0.1  # between two checks for clients that are too slow

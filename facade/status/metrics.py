@@ -14,7 +14,6 @@ from facade.client.client import Client
 from facade.status.collector import StatusCollector
 
 SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)  # the default deadline is 10 s
-MESSAGES = ("/facade", "/v1/messages")  # prefixes of the paths of requests for messages
 METHODS = ("GET", "HEAD", "POST", "DELETE", "OPTIONS")  # all other methods share one label
 TEXT, OPENMETRICS = prometheus_client.CONTENT_TYPE_PLAIN_0_0_4, openmetrics.CONTENT_TYPE_LATEST
 FORMATS = (TEXT, prometheus_client.CONTENT_TYPE_PLAIN_1_0_0, OPENMETRICS)  # the first one for who names none
@@ -58,14 +57,14 @@ class FacadeMetrics:
         """Count a request as in flight."""
         self._in_flight.inc()
 
-    def request_ended(self, method: str, route: str | None, status: int, seconds: float) -> None:
+    def request_ended(self, method: str, route: str | None, status: int, seconds: float, *, in_history: bool) -> None:
         """Count an answered request; `route` is the template of its path, None for an unknown path."""
         route = route or "none"
         requests, request_s = self._series(method if method in METHODS else "other", route, status)
         self._in_flight.dec()
         requests.inc()
         request_s.observe(seconds)
-        if route.startswith(MESSAGES):
+        if in_history:
             self._request_rate.record(seconds)
 
     def _find_series(self, method: str, route: str, status: int) -> tuple[Counter, Histogram]:

@@ -1,12 +1,13 @@
 """Tests of facade.auth.access: which requests are allowed, how many, and from which pages."""
 
+import base64
 import threading
 from functools import partial
 
 import pytest
 
 from common.errors import CrossSiteError, ForbiddenError, MisdirectedError, RateError, UnauthenticatedError
-from facade.api.openapi import OPERATIONS
+from facade.api.routes import ROUTES
 from facade.auth.access import Access, Origins
 from facade.auth.tokens import Scope, Token, Tokens, digest_of
 from scripts import tokens
@@ -50,10 +51,11 @@ def file(tmp_path):
 def test_a_token_allows_what_its_scope_says(file, method, path, allowed):
     """Each path needs a scope; a request without a token gets only the open paths, and another error."""
     access = Access(Tokens(file))
+    scope = ROUTES[path.removesuffix("?verbose")].scope(method, verbose=path.endswith("?verbose"))
 
     def is_allowed(name):
         try:
-            access.check(method, path, f"Bearer {name}" if name else None, "127.0.0.1")
+            access.check(scope, f"Bearer {name}" if name else None, "127.0.0.1")
         except ForbiddenError:
             assert name
             return False
@@ -69,21 +71,39 @@ def test_a_token_allows_what_its_scope_says(file, method, path, allowed):
 def test_an_unknown_token_is_refused(file, header):
     """A header without a known token is refused, however it looks."""
     with pytest.raises(UnauthenticatedError):
-        Access(Tokens(file)).check("GET", "/facade", header, "127.0.0.1")
+        Access(Tokens(file)).check(Scope.READ, header, "127.0.0.1")
 
 
 def test_without_a_token_file_every_request_is_allowed():
     """Tokens are optional."""
-    for path, operations in OPERATIONS.items():
-        for method in operations:
-            Access().check(method.upper(), path, None, "127.0.0.1")
+    for scope in Scope:
+        assert "" == Access().check(scope, None, "127.0.0.1")
+
+
+@pytest.mark.parametrize(
+    ("credentials", "status"),
+    [
+        (b"any:writer", 200),
+        (b":writer", 200),
+        (b"any:reader", 403),
+        (b"writer:", 401),
+        (b"writer", 401),
+        (b"a:\xff", 401),
+    ],
+)
+def test_a_token_is_the_password_of_basic_authentication(system, file, credentials, status):
+    """The user name is ignored, and the scope applies."""
+    headers = {"Authorization": f"Basic {base64.b64encode(credentials).decode()}"}
+    response = system.http(access=Access(Tokens(file))).simulate_post("/facade", json={"msg": "a"}, headers=headers)
+
+    assert status == response.status_code
 
 
 def test_a_stream_is_not_allowed_any_more_when_its_token_loses_the_scope(file):
     """A stream must end when its token is removed or loses its scope; without a token file it goes on."""
     clock = ManualClock()
     access = Access(Tokens(file, clock=clock))
-    may_follow = partial(access.is_allowed, "GET", "/v1/messages")
+    may_follow = partial(access.is_allowed, Scope.READ)
     assert may_follow("Bearer reader")
     assert may_follow("Bearer boss")
     tokens.write(file, [Token("reader", (Scope.WRITE,), digest_of("reader"))])
@@ -91,7 +111,7 @@ def test_a_stream_is_not_allowed_any_more_when_its_token_loses_the_scope(file):
 
     assert not may_follow("Bearer reader")
     assert not may_follow("Bearer boss")
-    assert Access().is_allowed("GET", "/v1/messages", None)
+    assert Access().is_allowed(Scope.READ, None)
 
 
 def test_each_client_has_a_rate_of_its_own(file):
@@ -99,23 +119,23 @@ def test_each_client_has_a_rate_of_its_own(file):
     by_address, by_token = Access(None, "2/hour"), Access(Tokens(file), "2/hour")
     for access, header in ((by_address, None), (by_token, "Bearer boss")):
         for _ in range(2):
-            access.check("POST", "/facade", header, "10.0.0.1")
+            access.check(Scope.WRITE, header, "10.0.0.1")
         with pytest.raises(RateError) as refused:
-            access.check("POST", "/facade", header, "10.0.0.1")
+            access.check(Scope.WRITE, header, "10.0.0.1")
         assert 1 <= refused.value.retry_after_s <= 3_600
-        access.check("GET", "/livez", header, "10.0.0.1")
-    by_address.check("POST", "/facade", None, "10.0.0.2")
-    by_token.check("POST", "/facade", "Bearer writer", "10.0.0.1")
+        access.check(None, header, "10.0.0.1")
+    by_address.check(Scope.WRITE, None, "10.0.0.2")
+    by_token.check(Scope.WRITE, "Bearer writer", "10.0.0.1")
 
 
 def test_a_client_that_waits_as_long_as_it_is_told_is_allowed_again():
     """The seconds in the error suffice; this waits for one real second."""
     access = Access(None, "1/second")
-    access.check("POST", "/facade", None, "10.0.0.1")
+    access.check(Scope.WRITE, None, "10.0.0.1")
     with pytest.raises(RateError) as refused:
-        access.check("POST", "/facade", None, "10.0.0.1")
+        access.check(Scope.WRITE, None, "10.0.0.1")
     threading.Event().wait(refused.value.retry_after_s)
-    access.check("POST", "/facade", None, "10.0.0.1")
+    access.check(Scope.WRITE, None, "10.0.0.1")
 
 
 @pytest.mark.parametrize(
@@ -126,14 +146,14 @@ def test_refused_requests_count_for_the_rate_of_their_address(file, header, refu
     access = Access(Tokens(file), "2/hour")
     for expected in (refusal, refusal, RateError):
         with pytest.raises(expected):
-            access.check("POST", "/facade", header, "10.0.0.1")
-    access.check("POST", "/facade", "Bearer writer", "10.0.0.1")
+            access.check(Scope.WRITE, header, "10.0.0.1")
+    access.check(Scope.WRITE, "Bearer writer", "10.0.0.1")
 
 
 def check(origins, method, host, origin=None, site=None, path="/facade"):
     """Check a request of a browser with these headers."""
     headers = {"Host": host, "Accept-Language": "en", "Origin": origin, "Sec-Fetch-Site": site}
-    origins.check(method, path, headers.get)
+    origins.check(method, headers.get, any_host=ROUTES[path].any_host)
 
 
 @pytest.mark.parametrize(
@@ -177,9 +197,9 @@ def test_programs_may_use_any_name(headers, is_browser):
     for method in ("GET", "POST"):
         if is_browser:
             with pytest.raises(MisdirectedError):
-                HOME.check(method, "/facade", ({"Host": "facade:5000"} | headers).get)
+                HOME.check(method, ({"Host": "facade:5000"} | headers).get)
         else:
-            HOME.check(method, "/facade", ({"Host": "facade:5000"} | headers).get)
+            HOME.check(method, ({"Host": "facade:5000"} | headers).get)
 
 
 def test_a_facade_at_all_addresses_answers_browsers_for_any_address_but_no_name():

@@ -11,7 +11,6 @@ from common.protocol.content import Message
 from facade.api import bodies, query
 from facade.api.messages import MessageMaker
 from facade.api.openapi import IN_PATHS, OPERATIONS
-from facade.api.page import files
 from tests.support.facade import MemorySystem
 
 MESSAGES = OPERATIONS["/v1/messages"]
@@ -26,16 +25,7 @@ def fits(value, kind):
     return True
 
 
-def test_every_path_is_described():
-    """The table has every path of a facade, except the pages for people."""
-    pages = {*files.PAGES, "/assets/{name}"}
-    served = {"/facade", "/v1/messages", "/v1/messages/{message_id}", "/v1/counts", "/v1/logs", "/metrics"}
-    served |= {*MemorySystem().documents} | pages
-
-    assert served - pages == set(OPERATIONS)
-
-
-@pytest.mark.parametrize("path", [path for path in OPERATIONS if path not in {"/metrics", "/openapi.json", "/v1/logs"}])
+@pytest.mark.parametrize("path", [path for path in OPERATIONS if "get" in OPERATIONS[path] and path != "/metrics"])
 def test_a_response_has_exactly_the_fields_of_its_type(path):
     """The JSON of each GET can be read as the type in the table, and nothing of it is lost."""
     system = MemorySystem()

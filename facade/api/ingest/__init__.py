@@ -1,0 +1,1 @@
+"""Storing messages: one module for each format, and one pipeline for all of them."""

@@ -1,0 +1,1 @@
+"""Reading messages: pages, feeds, counts and fields."""

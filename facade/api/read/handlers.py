@@ -1,0 +1,192 @@
+"""The handlers of requests that read messages."""
+
+from collections.abc import Generator
+from urllib.parse import urlencode
+
+import falcon
+import msgspec
+
+from common.errors import MissingError, OverloadError, RequestError
+from common.protocol.messages import PAGE_MESSAGES, Page
+from common.protocol.position import NOW, PREFIX
+from facade.api import bodies, coding, counts, events, feed, query, responses, schema
+from facade.api.schema import EVENTS
+from facade.api.services import Services
+from facade.scheduler import CONNECTION_CLOSED
+
+
+def get_logs(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Stream all messages in the order of their ids; the first page is read before the status is sent."""
+    first = services.client.page(after="", timing=request.context.timing)
+    response.content_type = falcon.MEDIA_JSON
+    response.set_header("X-Logging-Node", first.node)
+    _stream(request, response, responses.logs(services.client, first), services.streams if first.next else None)
+
+
+def list_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Answer with a page, with all matching messages as NDJSON, or with new ones as server-sent events."""
+    last = request.get_header("Last-Event-ID")
+    response.append_header("Vary", "Accept, Accept-Encoding")
+    match form := request.client_prefers((falcon.MEDIA_JSON, bodies.NDJSON, EVENTS)):
+        case _ if request.params.keys() & {"position", "since"} or (
+            form == EVENTS and last and last.startswith(PREFIX)
+        ):
+            _since(services, request, response, form, last if form == EVENTS else None)
+        case "text/event-stream":
+            _follow(services, request, response, last)
+        case "application/x-ndjson":
+            if "limit" in request.params:
+                raise RequestError(f"limit is for pages: {bodies.NDJSON} has no limit")
+            _everything(services, request, response, query.parse(query.single(request.params)))
+        case _:
+            _page(services, request, response, query.parse(query.single(request.params)))
+
+
+def get_message(services: Services, request: falcon.Request, response: falcon.Response, message_id: str) -> None:
+    """Answer with one message, or with 404."""
+    entry, node = services.client.find(query.message_id(message_id, "the id"), request.context.timing)
+    response.set_header("X-Logging-Node", node)
+    if entry is None:
+        raise MissingError(f"there is no message {message_id}")
+    response.data = msgspec.json.encode(responses.message_body(entry))
+    response.cache_control = ["no-store"]  # a cache would go on showing it when it is erased
+
+
+def count_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Answer with the number of messages in each step of time."""
+    params = query.single(request.params)
+    found = counts.count(services.client, counts.parse(params), params.get("step", "1h"), request.context.timing)
+    response.data = msgspec.json.encode(found)
+
+
+def _since(
+    services: Services, request: falcon.Request, response: falcon.Response, form: str | None, last: str | None
+) -> None:
+    """Answer with what a position lacks; that of a client which reconnects is `last`."""
+    params = query.single(request.params)
+    name = "since" if "since" in params else "position"
+    if params.keys() >= {"position", "since"}:
+        raise RequestError("since is the earlier name of position: give one of them, such as position=now")
+    if form in (EVENTS, bodies.NDJSON):
+        query.refuse_unknown(params, feed.STREAM_PARAMETERS, f" beside {name} for {form}")
+    else:
+        query.refuse_unknown(params, feed.PAGE_PARAMETERS, f" beside {name}")
+    position = feed.position(last, "Last-Event-ID") if last else feed.position(params[name], name)
+    reader = _feed(services, request, position, params)
+    response.cache_control = ["no-store"]
+    if form == EVENTS:
+        _send_events(
+            services, request, response, events.by_position(reader, check_interval_s=services.check_interval_s)
+        )
+        return
+    if form == bodies.NDJSON:
+        if position == NOW:
+            raise RequestError(f"{name}=now has no lines: ask for a page, whose `next` is the position of now")
+        response.content_type = bodies.NDJSON
+        _stream(request, response, reader.lines(lambda: response.set_header("X-Truncated", "true")), services.streams)
+        return
+    limit, wait_s = query.limit(params), feed.wait_s(params)
+    page = reader.page(limit)
+    if wait_s and not (page.entries or page.truncated):
+        _acquire(services.streams)  # else readers that wait could take the place of all posts
+        try:
+            page = reader.awaited_page(limit, wait_s)
+        finally:
+            services.streams.release()
+    response.set_header("X-Logging-Node", page.node)
+    response.append_link(f"/v1/messages?{urlencode({**params, name: page.next})}", "next")
+    messages = list(map(responses.message_body, page.entries))
+    response.data = msgspec.json.encode(
+        schema.MessagePage(messages, page.next, page.more, page.truncated or msgspec.UNSET)
+    )
+
+
+def _feed(services: Services, request: falcon.Request, position: str, params: dict[str, str]) -> feed.Feed:
+    return feed.Feed(
+        services.client,
+        services.subscriptions,
+        position,
+        query.search(params),
+        must_end=request.context.must_end,
+        closed=request.env.get(CONNECTION_CLOSED),
+        timing=request.context.timing,
+    )
+
+
+def _page(services: Services, request: falcon.Request, response: falcon.Response, wanted: query.Query) -> None:
+    page = _read(services, request, response, wanted, wanted.limit)
+    if wanted.search:
+        page = responses.searched(services.client, page, wanted)
+    response.data = msgspec.json.encode(
+        schema.MessagePage([responses.message_body(entry) for entry in page.entries], page.next)
+    )
+    if page.next:
+        response.append_link(f"/v1/messages?{wanted.following(page.next)}", "next")
+
+
+def _everything(services: Services, request: falcon.Request, response: falcon.Response, wanted: query.Query) -> None:
+    first = _read(services, request, response, wanted, PAGE_MESSAGES)
+    response.content_type = bodies.NDJSON
+    _stream(request, response, responses.ndjson(services.client, first, wanted), services.streams)
+
+
+def _follow(services: Services, request: falcon.Request, response: falcon.Response, last: str | None) -> None:
+    params = query.single(request.params)
+    query.refuse_unknown(params, ("after", *query.SEARCH), f" for {EVENTS}")
+    given = last or params.get("after")
+    after = query.message_id(given, "Last-Event-ID" if last else "after") if given else None
+    reader = _feed(services, request, NOW, params)
+    chunks = events.by_id(reader, after=after, reconnected=last is not None, check_interval_s=services.check_interval_s)
+    _send_events(services, request, response, chunks)
+
+
+def _send_events(
+    services: Services, request: falcon.Request, response: falcon.Response, chunks: Generator[bytes, None, None]
+) -> None:
+    response.content_type = EVENTS
+    response.cache_control = ["no-store"]
+    response.set_header("X-Accel-Buffering", "no")  # else nginx holds events back until 4 KiB have come
+    _stream(request, response, chunks, services.streams)
+
+
+def _read(
+    services: Services, request: falcon.Request, response: falcon.Response, wanted: query.Query, limit: int
+) -> Page:
+    page = services.client.page(
+        wanted.after,
+        before=wanted.before,
+        limit=limit,
+        newest_first=wanted.newest_first,
+        search=wanted.search,
+        timing=request.context.timing,
+    )
+    response.set_header("X-Logging-Node", page.node)
+    return page
+
+
+def _stream(
+    request: falcon.Request,
+    response: falcon.Response,
+    chunks: Generator[bytes, None, None],
+    streams: responses.StreamSemaphore | None,
+) -> None:
+    """Stream chunks, as gzip if the client asks for it; nothing for HEAD, whose response has no length either.
+
+    Raises:
+        OverloadError: `streams` has none left. None: this stream is not counted.
+    """
+    if request.method == "HEAD":
+        response.stream = iter(())
+        return
+    if streams:
+        _acquire(streams)
+    compress = coding.accepts(request.get_header("Accept-Encoding"), coding.GZIP)
+    release = streams.release if streams else lambda: None
+    response.stream = responses.Stream(coding.compressed(chunks) if compress else chunks, release)
+    if compress:  # only now: an error in the first chunk is answered without a coding
+        response.set_header("Content-Encoding", coding.GZIP)
+
+
+def _acquire(streams: responses.StreamSemaphore) -> None:
+    if not streams.acquire():
+        raise OverloadError(f"{streams.limit} streams are open, which is the limit")

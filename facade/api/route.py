@@ -1,0 +1,88 @@
+"""The types of the route table in `facade.api.routes`."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import KW_ONLY, dataclass, field
+from typing import Any
+
+from facade.auth.tokens import Scope
+
+Named = dict[str, tuple[Any, str]]  # type and description by name
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    """One method of one path: its handler, its scope and its OpenAPI entry.
+
+    Attributes:
+        handler: called with `Services`, the request, the response and the path parameters.
+        scope: what a token must allow; None if no token is needed.
+        id: the name of the operation in generated clients; "" leaves it out of the OpenAPI document.
+        summary: one line.
+        answers: types of the bodies of successful responses, by status and media type.
+        fails: statuses of error responses, besides those that every path has.
+        body: types of the request body, by media type.
+        verbose_scope: replaces `scope` if the request has the parameter `verbose`.
+        query, headers: parameters of the request.
+        response_headers: headers of successful responses.
+        links: follow-up operations, with the pointers into the response that give their path parameters.
+    """
+
+    handler: Callable[..., None]
+    scope: Scope | None
+    id: str = ""
+    summary: str = ""
+    answers: Mapping[int, Mapping[str, Any]] = field(default_factory=dict)
+    fails: tuple[int, ...] = ()
+    body: Mapping[str, Any] = field(default_factory=dict)
+    _: KW_ONLY
+    verbose_scope: Scope | None = None
+    query: Named = field(default_factory=dict)
+    headers: Named = field(default_factory=dict)
+    response_headers: Named = field(default_factory=dict)
+    links: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class ErrorFormat:
+    """The error responses of a protocol whose clients do not read problem documents.
+
+    Attributes:
+        encode: returns media type and body, given the request's content type, the status and the message.
+        bodies: their types for the OpenAPI document, by media type.
+    """
+
+    encode: Callable[[str | None, int, str], tuple[str, bytes]]
+    bodies: Mapping[str, Any]
+
+
+class Route:
+    """One path.
+
+    Args:
+        in_history: its requests count towards the rate and latency in `/v1/history`.
+        unqueued: it is answered at once under any load. Only for paths without parameters.
+        any_host: it is answered for every `Host`, because probes use names of their own.
+        errors: the format of its errors; None for problem documents.
+        operations: by method in lower case; `get` also serves HEAD.
+    """
+
+    def __init__(
+        self,
+        *,
+        in_history: bool = False,
+        unqueued: bool = False,
+        any_host: bool = False,
+        errors: ErrorFormat | None = None,
+        **operations: Operation,
+    ) -> None:
+        self.in_history = in_history
+        self.unqueued = unqueued
+        self.any_host = any_host
+        self.errors = errors
+        self.operations = operations
+
+    def scope(self, method: str, *, verbose: bool = False) -> Scope | None:
+        """The scope that a request needs. An undeclared method needs that of GET, or else of the first operation."""
+        operations = self.operations
+        operation = operations.get(method.lower()) or operations.get("get") or next(iter(operations.values()))
+        return operation.verbose_scope if verbose and operation.verbose_scope else operation.scope

@@ -1,0 +1,255 @@
+"""The route table. Routing, permissions, load exemptions, metrics and the OpenAPI document are derived from it.
+
+A new route needs a handler and an entry here.
+"""
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Literal
+
+from msgspec import Meta
+
+from common.protocol.content import UUID
+from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
+from facade.api import records, resources
+from facade.api.bodies import DEFAULT, JSON, NDJSON, TEXT
+from facade.api.feed import WAIT_S
+from facade.api.ingest import handlers as ingest
+from facade.api.page.files import PAGES
+from facade.api.query import LIMIT
+from facade.api.read import handlers as read
+from facade.api.records import PROTOBUF
+from facade.api.route import ErrorFormat, Named, Operation, Route
+from facade.api.schema import (
+    EVENTS,
+    BatchResults,
+    ClientLimits,
+    Counts,
+    Events,
+    FieldName,
+    HealthStatus,
+    Id,
+    Lines,
+    LogsReply,
+    MessageBody,
+    MessagePage,
+    NewMessage,
+    NewRecord,
+    OtlpRequest,
+    OtlpResponse,
+    OtlpStatus,
+    StoredMessage,
+    StoredReply,
+    Text,
+)
+from facade.auth.tokens import Scope
+from facade.status.schema import ClusterStatus, RequestRateHistory
+
+_Key = Annotated[
+    str,
+    Meta(
+        pattern='^("[!-~]{1,255}"|[!#-~][!-~]{0,254}|"[!-~]{0,253}[!#-~]|")$',
+        description="1 to 255 visible ASCII characters; a pair of quotes around them is not part of the key",
+    ),
+]
+_Moment = Annotated[  # other forms are taken, too: common.times
+    str,
+    Meta(
+        extra_json_schema={
+            "anyOf": [{"format": "date-time"}, {"pattern": "^1[0-9]{9}$"}, {"pattern": "^[1-9][0-9]{0,3}[smhdw]$"}]
+        },
+        examples=["2026-11-24T08:00:00Z", "1795507200", "1h"],
+    ),
+]
+_Cursor = Annotated[str, Meta(pattern=f"^({UUID})?$")]
+_Position = Annotated[str, Meta(pattern=r"^\s*(now|p1\.[A-Za-z0-9_-]+)?\s*$")]
+_Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
+_Name = Annotated[str, Meta(max_length=NAME_CHARACTERS)]
+_Batch = Annotated[list[NewRecord], Meta(min_length=1, max_length=DEFAULT.batch_messages)]
+_NewLines = Annotated[NewRecord, Meta(description="One such object in each line")]
+_NODE: Named = {"X-Logging-Node": (str, "host:port of the logging node that answered")}
+_KEY: Named = {"Idempotency-Key": (_Key, "Repeating a post with the same key does not store the message again")}
+_REPLAYED: Named = {"Idempotent-Replayed": (Literal["true"], "The message was already stored under its key")}
+_WRITE_FAILS = (400, 413, 415, 422, 503)
+IN_PATHS: Named = {"message_id": (Id, "Id of a message")}
+
+ROUTES: Mapping[str, Route] = {
+    "/facade": Route(
+        in_history=True,
+        post=Operation(
+            ingest.post_facade,
+            Scope.WRITE,
+            "post",
+            "Store one message",
+            {200: {JSON: StoredReply}},
+            _WRITE_FAILS,
+            {JSON: NewMessage},
+            headers=_KEY,
+            response_headers=_NODE | _REPLAYED,
+        ),
+        get=Operation(
+            read.get_logs, Scope.READ, "read", "All messages", {200: {JSON: LogsReply}}, (503,), response_headers=_NODE
+        ),
+    ),
+    "/v1/messages": Route(
+        in_history=True,
+        post=Operation(
+            ingest.post_messages,
+            Scope.WRITE,
+            "postMessages",
+            "Store one message (201), or a batch (200) with a result for each message",
+            {201: {JSON: StoredMessage}, 200: {JSON: BatchResults}},
+            _WRITE_FAILS,
+            {JSON: NewRecord | _Batch, NDJSON: _NewLines, TEXT: Text},
+            query={
+                "msg_field": (FieldName, "The member of each record that has its text; all others become fields"),
+                "time_field": (_Name, "The member of each record that has its time; only with msg_field"),
+                "key_field": (_Name, "The member of each record that has its idempotency key; only with msg_field"),
+                "results": (Literal["all"], "A result for each record, however many there are"),
+            },
+            headers=_KEY,
+            response_headers=_NODE | _REPLAYED,
+            links={"getMessage": {"message_id": "$response.body#/id"}},
+        ),
+        get=Operation(
+            read.list_messages,
+            Scope.READ,
+            "listMessages",
+            "One page; all messages for Accept: application/x-ndjson; new messages for text/event-stream",
+            {200: {JSON: MessagePage, NDJSON: Lines, EVENTS: Events}},
+            (400, 414, 503),
+            query={
+                "after": (_Cursor, "Only messages after this id; also for server-sent events"),
+                "contains": (_Wanted, "Only messages whose text contains this, in any case; also for events"),
+                "field.NAME": (_Wanted, "Only messages whose field NAME has this value, in any case; also for events"),
+                "position": (
+                    _Position,
+                    "What this position lacks, in the order of arrival: empty, `now`, or an earlier `next`",
+                ),
+                "since": (_Position, "The earlier name of `position`"),
+                "wait": (
+                    Annotated[float, Meta(ge=0, le=WAIT_S)],
+                    "Seconds to wait for a message; only with `position`",
+                ),
+                "order": (Literal["asc", "desc"], "Ascending or descending order of the ids"),
+                "from": (_Moment, "Only messages whose ids were made at or after this time"),
+                "to": (_Moment, "Only messages whose ids were made before this time"),
+                "limit": (
+                    Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)],
+                    f"Most messages in a page, by default {LIMIT}; only for JSON",
+                ),
+            },
+            response_headers=_NODE,
+        ),
+    ),
+    "/v1/counts": Route(
+        get=Operation(
+            read.count_messages,
+            Scope.READ,
+            "countMessages",
+            "The number of messages in each step of time",
+            {200: {JSON: Counts}},
+            (400, 414, 503),
+            query={
+                "step": (Annotated[str, Meta(pattern="^[1-9][0-9]{0,4}[smhd]$")], "Length of a step, by default 1h"),
+                "by": (str, "Count the values of this field, too; of up to 4 names, the first that a message has"),
+                "after": (_Cursor, "Continue after this cursor"),
+                "from": (_Moment, "Only messages whose ids were made at or after this time"),
+                "to": (_Moment, "Only messages whose ids were made before this time"),
+                "contains": (_Wanted, "Only messages whose text contains this, in any case"),
+                "field.NAME": (_Wanted, "Only messages whose field NAME has this value, in any case"),
+            },
+        ),
+    ),
+    "/v1/messages/{message_id}": Route(
+        in_history=True,
+        get=Operation(
+            read.get_message,
+            Scope.READ,
+            "getMessage",
+            "One message",
+            {200: {JSON: MessageBody}},
+            (400, 404, 503),
+            response_headers=_NODE,
+        ),
+        delete=Operation(
+            resources.erase_message,
+            Scope.ADMIN,
+            "eraseMessage",
+            "Erase one message for good",
+            {204: {}},
+            (400, 404, 503),
+            response_headers=_NODE,
+        ),
+    ),
+    "/v1/logs": Route(
+        in_history=True,
+        errors=ErrorFormat(records.failure, {JSON: OtlpStatus, PROTOBUF: bytes}),
+        post=Operation(
+            ingest.post_otlp,
+            Scope.WRITE,
+            "postLogs",
+            "Store log records of OpenTelemetry (OTLP)",
+            {200: {JSON: OtlpResponse, PROTOBUF: bytes}},
+            _WRITE_FAILS,
+            {JSON: OtlpRequest, PROTOBUF: bytes},
+            response_headers=_NODE,
+        ),
+    ),
+    "/v1/cluster": Route(
+        unqueued=True,
+        get=Operation(
+            resources.get_document,
+            Scope.ADMIN,
+            "getCluster",
+            "Current status of the cluster",
+            {200: {JSON: ClusterStatus}},
+        ),
+    ),
+    "/v1/history": Route(
+        unqueued=True,
+        get=Operation(
+            resources.get_document, Scope.ADMIN, "getHistory", "Recent request rate", {200: {JSON: RequestRateHistory}}
+        ),
+    ),
+    "/v1/limits": Route(
+        unqueued=True,
+        get=Operation(resources.get_document, None, "getLimits", "Limits on requests", {200: {JSON: ClientLimits}}),
+    ),
+    "/livez": Route(
+        unqueued=True,
+        any_host=True,
+        get=Operation(resources.get_document, None, "live", "Liveness: the process runs", {200: {JSON: HealthStatus}}),
+    ),
+    "/readyz": Route(
+        unqueued=True,
+        any_host=True,
+        get=Operation(
+            resources.get_document,
+            None,
+            "ready",
+            "Readiness: a message can be stored now",
+            {200: {JSON: HealthStatus}},
+            (503,),
+            verbose_scope=Scope.ADMIN,
+            query={"verbose": (str, "If given, report the state of each logging node")},
+        ),
+    ),
+    "/metrics": Route(
+        unqueued=True,
+        any_host=True,
+        get=Operation(
+            resources.get_metrics,
+            Scope.ADMIN,
+            "metrics",
+            "Metrics for Prometheus",
+            {200: {TEXT: str, "application/openmetrics-text": str}},
+        ),
+    ),
+    "/openapi.json": Route(
+        get=Operation(
+            resources.get_document, None, "openapi", "This description of the API", {200: {JSON: dict[str, Any]}}
+        ),
+    ),
+    **dict.fromkeys((*PAGES, "/assets/{name}"), Route(get=Operation(resources.get_document, None))),
+}

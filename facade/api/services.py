@@ -1,0 +1,29 @@
+"""What the handlers of requests work with."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from facade.api.documents import MakeDocument
+from facade.api.messages import MessageMaker
+from facade.api.responses import StreamSemaphore
+from facade.client.client import Client
+from facade.client.subscriptions import Subscriptions
+from facade.status.metrics import FacadeMetrics
+
+
+@dataclass(frozen=True, slots=True)
+class Services:
+    """The first argument of every handler.
+
+    Attributes:
+        client, subscriptions, streams, documents, metrics, maker: see `facade.app.create_app`.
+        check_interval_s: how often an idle event stream checks whether it must end.
+    """
+
+    client: Client
+    subscriptions: Subscriptions
+    streams: StreamSemaphore
+    documents: Mapping[str, MakeDocument]
+    metrics: FacadeMetrics
+    maker: MessageMaker
+    check_interval_s: float
