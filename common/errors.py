@@ -108,6 +108,14 @@ class RequestError(ThreefoldError):
     """Raised when a client's request is not valid: the text names the field and the limit."""
 
 
+class QueryError(RequestError):
+    """Raised when a query is not understood; `position` is the number of characters before the mistake."""
+
+    def __init__(self, message: str, position: int) -> None:
+        super().__init__(message)
+        self.position = position
+
+
 class MediaTypeError(RequestError):
     """Raised when the Content-Type of a body, its charset or its Content-Encoding is not supported."""
 

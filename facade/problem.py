@@ -18,6 +18,7 @@ from common.errors import (
     MissingError,
     OutcomeUnknownError,
     OverloadError,
+    QueryError,
     RateError,
     RequestError,
     ThreefoldError,
@@ -38,6 +39,7 @@ SECURITY = (  # headers of every response; the web pages have their own policy
 
 STATUS: dict[type[ThreefoldError], int] = {
     RequestError: 400,
+    QueryError: 400,
     UnauthenticatedError: 401,
     ForbiddenError: 403,
     CrossSiteError: 403,

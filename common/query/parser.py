@@ -1,0 +1,200 @@
+"""Parses the query language of docs/search.md by recursive descent.
+
+    query   = all ("OR" all)*
+    all     = operand ("AND"? operand)*
+    operand = ("NOT" | "-") operand | "(" query ")" | name operator value | phrase | word
+
+What ends a word depends on its context, so that pasted URLs and calls stay words; there is no separate lexer.
+"""
+
+import json
+import re
+from typing import Any, NoReturn
+
+from common.errors import QueryError
+from common.query import levels
+from common.query.text import composed, folded
+from common.query.tree import (
+    EVERYTHING,
+    NUMBER,
+    RELATIONS,
+    And,
+    Builtin,
+    Compare,
+    Condition,
+    Contains,
+    Equals,
+    Not,
+    Or,
+    Regex,
+    Subject,
+    Wildcard,
+)
+
+QUERY_CHARACTERS = 4_000
+PATTERN_CHARACTERS = 1_000
+TERMS = 100
+DEPTH = 20  # of parentheses and negations
+
+_BUILTINS = {"msg": Builtin.TEXT, "level": Builtin.LEVEL}  # in quotes, these are names of fields like any other
+_OPERATOR = "!=|!~|<=|>=|[=~<>]"
+_LETTER = r"(?:[0-9A-Za-z_@]|[^\s\x00-\x7f])"
+_NAME = rf"{_LETTER}(?:[./-]*{_LETTER})*(?={_OPERATOR})"
+_KEYWORD_END = r'(?![^\s()"])'
+_WORD_END = r"(?![^\s)])"
+_LOOSE_OPERATOR = rf"(?:{_OPERATOR}|==)(?:{NUMBER})?{_WORD_END}|[!<>]?=[\w\"]"  # as in `status >= 500`
+_ESCAPES = re.compile(r'(?:\\["\\nrt]|\\u[0-9a-fA-F]{4})+')  # any other backslash stands for itself
+
+
+def parse(query: str) -> Condition:
+    """The tree of a query; EVERYTHING for a blank one.
+
+    Raises:
+        QueryError: the query is not understood, or exceeds a limit.
+    """
+    return _QueryParser(query).parse() if query.strip() else EVERYTHING
+
+
+class _QueryParser:
+    def __init__(self, query: str) -> None:
+        self._query = query
+        self._position = 0
+        self._terms = 0
+
+    def parse(self) -> Condition:
+        if len(self._query) > QUERY_CHARACTERS:
+            self._fail(f"a query has at most {QUERY_CHARACTERS} characters", "disk full", QUERY_CHARACTERS)
+        condition = self._any(0)
+        if self._position < len(self._query):
+            self._fail("this parenthesis was not opened", "(disk OR memory) full")
+        return condition
+
+    def _any(self, depth: int) -> Condition:
+        operands = [self._all(depth)]
+        while self._take(f"OR{_KEYWORD_END}"):
+            operands.append(self._all(depth))
+        return Or(tuple(operands)) if len(operands) > 1 else operands[0]
+
+    def _all(self, depth: int) -> Condition:
+        operands = [self._operand(depth)]
+        while not self._take(rf"\s*(?=\Z|\)|OR{_KEYWORD_END})"):
+            self._take(rf"\s*AND{_KEYWORD_END}")
+            operands.append(self._operand(depth))
+        return And(tuple(operands)) if len(operands) > 1 else operands[0]
+
+    def _operand(self, depth: int) -> Condition:
+        self._take(r"\s*")
+        start = self._position
+        if depth > DEPTH:
+            self._fail(f"parentheses and negations nest at most {DEPTH} deep", "(disk OR memory) -cron")
+        if self._take(rf"\Z|\)|(?:AND|OR){_KEYWORD_END}"):
+            self._fail("expected a word or a condition", "timeout OR status>=500", start)
+        if self._take(rf"NOT{_KEYWORD_END}|-(?![\s>-])"):  # `a - b`, `->` and `--force` are words
+            return Not(self._operand(depth + 1))
+        if self._take(r"\("):
+            condition = self._any(depth + 1)
+            if not self._take(r"\)"):
+                self._fail("this parenthesis is not closed", "(disk OR memory) full", start)
+            return condition
+        return self._term()
+
+    def _term(self) -> Condition:
+        start = self._position
+        self._terms += 1
+        if self._terms > TERMS:
+            self._fail(f"a query has at most {TERMS} terms", 'host~"^web-(1|2|3)$"')
+        if self._take(_LOOSE_OPERATOR):
+            self._fail("an operator follows a field name without a space", "status>=500", start)
+        subject: Subject
+        if name := self._take(_NAME):
+            subject = _BUILTINS.get(name[0], composed(name[0]))
+        elif (phrase := self._quoted()) is not None:
+            subject = composed(phrase)
+        else:
+            word = self._word()
+            return EVERYTHING if word == "*" else Contains(Builtin.ANY_TEXT, folded(word))
+        if not (operator := self._take(_OPERATOR)):
+            return Contains(Builtin.ANY_TEXT, folded(str(subject)))
+        if self._take(f"(?=[=~<>])|{_WORD_END}"):
+            self._fail(f"expected a value after {operator[0]}", 'host=web-1, or "a==b" in quotes to search the text')
+        match operator[0].removeprefix("!"):
+            case "=":
+                condition = self._equality(subject)
+            case "~":
+                condition = self._regex(subject)
+            case relation:
+                condition = self._comparison(subject, relation)
+        if not self._take(_WORD_END):
+            self._fail("expected a space after the closing quote", r'msg="say \"hello\"" host=web-1')
+        return Not(condition) if operator[0].startswith("!") else condition
+
+    def _equality(self, subject: Subject) -> Condition:
+        start = self._position
+        if self._take(r"[(']"):
+            self._fail("expected one value, bare or in double quotes", '(host="web 1" OR host=db)', start)
+        before = [""] if self._take(r'\*(?=")') else []
+        if (text := self._quoted()) is None:
+            parts = re.split(r"\*+", self._word())
+        else:
+            parts = [*before, text, *([""] if self._take(r"\*") else [])]
+        if len(parts) == 1:
+            return Equals(subject, self._level(parts[0], start) if subject is Builtin.LEVEL else folded(parts[0]))
+        return Wildcard(subject, tuple(map(folded, parts))) if any(parts) else Contains(subject, "")
+
+    def _regex(self, subject: Subject) -> Condition:
+        start, example = self._position, 'msg~"fail(ed|ure)"'
+        pattern = self._quoted(is_raw=True)
+        pattern = self._word() if pattern is None else pattern
+        if len(pattern) > PATTERN_CHARACTERS:
+            self._fail(f"a regular expression has at most {PATTERN_CHARACTERS} characters", example, start)
+        try:
+            return Regex(subject, composed(pattern))
+        except ValueError as error:
+            self._fail(f"RE2 does not accept this regular expression ({error})", example, start)
+
+    def _comparison(self, subject: Subject, relation: Any) -> Condition:
+        start = self._position
+        value = self._quoted() or self._word()
+        if subject is Builtin.LEVEL:
+            bound, holds = levels.LEVELS.index(self._level(value, start)), RELATIONS[relation]
+            return Or(tuple(Equals(subject, level) for rank, level in enumerate(levels.LEVELS) if holds(rank, bound)))
+        if not re.fullmatch(NUMBER, value):
+            self._fail(
+                f"expected a number after {relation}", 'took_ms<2.5, or "a<b" in quotes to search the text', start
+            )
+        return Compare(subject, relation, value)
+
+    def _level(self, name: str, start: int) -> str:
+        if name.lower() not in levels.NAMES:
+            example = 'level>=warn, or "level"=30 for the field as it is stored'
+            self._fail(f"the levels are {', '.join(levels.LEVELS)}", example, start)
+        return levels.NAMES[name.lower()]
+
+    def _quoted(self, *, is_raw: bool = False) -> str | None:
+        """Consume a quoted text, if one starts here. `is_raw` keeps its escapes, which RE2 interprets itself."""
+        start = self._position
+        if not self._take('"'):
+            return None
+        if not (match := self._take(r'(?s)((?:[^"\\]|\\.)*)"')):
+            self._fail("this quote is not closed", '"disk full"', start)
+        text = match[1] if is_raw else _ESCAPES.sub(lambda escapes: json.loads(f'"{escapes[0]}"'), match[1])
+        if re.search("[\ud800-\udfff]", text):
+            self._fail("an escape is half of a surrogate pair", r'"\ud83d\ude00"', start)
+        return text
+
+    def _word(self) -> str:
+        """Consume everything up to a space, or up to a closing parenthesis that the word has not opened."""
+        start, depth = self._position, 0
+        while piece := self._take(r"\\[()]|[^\s()\\]+|[\\(]" + (r"|\)" if depth else "")):
+            depth += {"(": 1, ")": -1}.get(piece[0], 0)
+        return self._query[start : self._position]
+
+    def _take(self, pattern: str) -> re.Match[str] | None:
+        """Consume a match of `pattern`, if one starts here."""
+        if match := re.compile(pattern).match(self._query, self._position):
+            self._position = match.end()
+        return match
+
+    def _fail(self, reason: str, example: str, position: int | None = None) -> NoReturn:
+        position = self._position if position is None else position
+        raise QueryError(f"the query is not understood at position {position}: {reason}. Example: {example}", position)

@@ -1,0 +1,40 @@
+"""The forms in which texts and field values are compared.
+
+Case is ignored for all of Unicode, and so is whether a letter such as é is one character or an e with an accent, as in
+file names on macOS.
+"""
+
+import json
+import re
+import unicodedata
+
+FieldValue = str | int | float | bool
+
+# Turkish pairs I with a dotless i, and i with a dotted capital, which folds to i and a combining dot. All four are equal.
+TURKISH_I = "[i\u0131]\u0307+|\u0131"
+
+
+def composed(text: str) -> str:
+    """The text in Unicode normalisation form C."""
+    return text if text.isascii() else unicodedata.normalize("NFC", text)
+
+
+def folded(text: str) -> str:
+    """The form in which texts are compared; for ASCII, that is lower case."""
+    if text.isascii():
+        return text.lower()
+    return composed(re.sub(TURKISH_I, "i", text.casefold()))  # in this order, because folding may decompose a letter
+
+
+def fields_of(fields: str) -> dict[str, FieldValue]:
+    """The decoded fields of a message; {} for "", and for invalid JSON from a broken peer."""
+    try:
+        decoded = json.loads(fields) if fields else {}
+    except (ValueError, RecursionError):
+        return {}
+    return decoded if isinstance(decoded, dict) else {}
+
+
+def as_text(value: FieldValue) -> str:
+    """A field value as text; numbers and booleans are spelled as in JSON."""
+    return value if isinstance(value, str) else json.dumps(value)

@@ -1,0 +1,159 @@
+"""The expression tree of a search. The facade builds it, and nodes evaluate it (`nodes.storage.scan.filters`).
+
+A leaf is a term: a test of one value. It is false for a message that lacks the value. To add an operator, add its term
+here, its syntax to the parser, and its Arrow kernel to the evaluator.
+"""
+
+import enum
+import functools
+import operator
+import re
+from collections.abc import Iterator
+from decimal import Decimal
+from typing import Annotated, Any, Literal
+
+import re2
+from msgspec import Meta, Struct
+
+from common.query.text import composed, folded
+
+NUMBER = r"[-+]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][-+]?[0-9]{1,3})?"  # a text that counts as a number
+EXACT_FLOATS = 2**53  # from here on, different integers may be equal as floats
+PATTERN_INSTRUCTIONS = 3_000  # limit on a compiled regular expression; the class of all letters takes about 1,200
+RELATIONS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+
+
+class Builtin(enum.IntEnum):
+    """What a term can test besides a field."""
+
+    TEXT = 0
+    LEVEL = 1  # the normalised level
+    ANY_TEXT = 2  # the text, and each field whose value is a string
+
+
+Subject = Builtin | str  # a string is the composed name of a field
+
+
+class Expression(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=str.lower):
+    """A node of the tree."""
+
+
+class Term(Expression, frozen=True):
+    """A leaf of the tree."""
+
+    subject: Subject
+
+    def accepts(self, value: str) -> bool:
+        """True if a value, spelled by `as_text`, passes the test."""
+        raise NotImplementedError
+
+
+class Contains(Term, frozen=True):
+    """The value contains `text`, which is folded. Every value contains ""."""
+
+    text: str
+
+    def accepts(self, value: str) -> bool:
+        """Search the folded value."""
+        return self.text in folded(value)
+
+
+class Equals(Term, frozen=True):
+    """The whole value is `text`, which is folded."""
+
+    text: str
+
+    def accepts(self, value: str) -> bool:
+        """Compare the folded value."""
+        return self.text == folded(value)
+
+
+class Wildcard(Term, frozen=True):
+    """The whole value consists of `parts`, which are folded, with anything between them."""
+
+    parts: tuple[str, ...]
+
+    @property
+    def expression(self) -> str:
+        """The equivalent regular expression."""
+        return f"(?s)^{'.*'.join(map(re2.escape, self.parts))}$"
+
+    def accepts(self, value: str) -> bool:
+        """Match the folded value."""
+        return bool(compiled(self.expression).search(folded(value)))
+
+
+class Regex(Term, frozen=True):
+    """The value contains a match of an RE2 pattern. The constructor raises ValueError for an invalid or large one."""
+
+    pattern: str
+
+    def __post_init__(self) -> None:
+        if compiled(self.expression).programsize > PATTERN_INSTRUCTIONS:
+            raise ValueError("pattern too large")
+
+    @property
+    def expression(self) -> str:
+        """The pattern with its flags."""
+        return f"(?i){self.pattern}"
+
+    def accepts(self, value: str) -> bool:
+        """Search the composed value."""
+        return bool(compiled(self.expression).search(composed(value)))
+
+
+class Compare(Term, frozen=True):
+    """The value is a number, or spells one, and has a relation to `number`."""
+
+    relation: Literal["<", "<=", ">", ">="]
+    number: Annotated[str, Meta(pattern=rf"^{NUMBER}\Z")]
+
+    def accepts(self, value: str) -> bool:
+        """Compare as floats, unless they are too coarse."""
+        convert = float if abs(float(self.number)) < EXACT_FLOATS else Decimal
+        return bool(re.fullmatch(NUMBER, value) and RELATIONS[self.relation](convert(value), convert(self.number)))
+
+
+class Not(Expression, frozen=True):
+    """The operand is false."""
+
+    operand: "Condition"
+
+
+class And(Expression, frozen=True):
+    """All operands are true; without operands, every message matches."""
+
+    operands: "tuple[Condition, ...]"
+
+
+class Or(Expression, frozen=True):
+    """At least one operand is true."""
+
+    operands: "tuple[Condition, ...]"
+
+
+Condition = Contains | Equals | Wildcard | Regex | Compare | Not | And | Or
+EVERYTHING = And(())
+
+
+def terms(condition: Condition, *, is_positive: bool = True) -> Iterator[tuple[Term, bool]]:
+    """Each term of a tree, with False if it is negated."""
+    match condition:
+        case Not(operand):
+            yield from terms(operand, is_positive=not is_positive)
+        case And(operands) | Or(operands):
+            for operand in operands:
+                yield from terms(operand, is_positive=is_positive)
+        case _:
+            yield condition, is_positive
+
+
+@functools.lru_cache(maxsize=128)
+def compiled(expression: str) -> Any:
+    """A compiled RE2 expression; raises ValueError with the reason if it is invalid."""
+    options = re2.Options()
+    options.log_errors, options.never_capture, options.max_mem = False, True, 1 << 20
+    try:
+        return re2.compile(expression, options)
+    except re2.error as error:
+        raise ValueError(error.args[0].decode(errors="replace").partition(":")[0]) from error
