@@ -34,11 +34,15 @@ class Side:
         self.address = cluster.settings.facade.address
         self.parts = {}
 
-    def up(self):
-        """Start what does not run, with the launcher of the checkout."""
+    def run(self, *arguments):
+        """Run a command of the checkout's launcher."""
         options = ["--config", str(self.cluster.path), "--engine", self.cluster.engine]
-        command = [sys.executable, "-m", "scripts.cluster", *options, "up"]
+        command = [sys.executable, "-m", "scripts.cluster", *options, *arguments]
         subprocess.run(command, cwd=self.checkout, stdout=subprocess.DEVNULL, check=True)
+
+    def up(self):
+        """Start what does not run."""
+        self.run("up")
         self.parts = processes_of(self.cluster)
 
 
@@ -58,7 +62,7 @@ def main(*, commit, waitress, engine, counts, rounds, seconds, warm, idle, fault
         raise click.UsageError("give either a commit, such as HEAD~1, or --waitress")
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="threefold-compare-")))
-        ours = stack.enter_context(_running(ROOT, folder / "ours", engine))
+        ours = stack.enter_context(running(ROOT, folder / "ours", engine))
         if waitress:
             hosted = Side(ROOT, ours.cluster)
             hosted.address, process = stack.enter_context(facade_on("waitress", ours.cluster.path))
@@ -66,21 +70,22 @@ def main(*, commit, waitress, engine, counts, rounds, seconds, warm, idle, fault
             sides = [hosted, ours]
         else:
             checkout = checkout_of(commit, folder)
-            sides = [ours, stack.enter_context(_running(checkout, folder / "baseline", engine))]
+            sides = [ours, stack.enter_context(running(checkout, folder / "baseline", engine))]
         for side in sides:
             _posts(side, 8, warm)
         for connections in counts:
             run = partial(_posts, connections=connections, seconds=seconds)
-            _alternate(f"POST, {connections} connections", sides, rounds, run)
+            alternate(f"POST, {connections} connections", sides, rounds, run)
         if idle:
             time.sleep(idle / 4)
             _report(f"idle for {idle} s, % of a core", *_cpu_percent(sides, idle))
-        _alternate("two nodes killed", sides, faults, partial(_failover, fault=_two_killed))
-        _alternate("one node paused", sides, faults, partial(_failover, fault=_one_paused))
+        alternate("two nodes killed", sides, faults, partial(_failover, fault=_two_killed))
+        alternate("one node paused", sides, faults, partial(_failover, fault=_one_paused))
 
 
 @contextmanager
-def _running(checkout, folder, engine):
+def running(checkout, folder, engine):
+    """A side with a new cluster, which is killed at the end of the block."""
     folder.mkdir()
     write_config(folder / "config.toml")
     with closing(Cluster(folder / "config.toml", engine=engine)) as cluster:
@@ -92,15 +97,22 @@ def _running(checkout, folder, engine):
             cluster.end()
 
 
-def _alternate(name, sides, rounds, run):
+def alternate(name, sides, rounds, run):
     """Run both sides in the order AB BA AB …, so that a drift of the machine affects both alike."""
     runs = {side: [] for side in sides}
     for number in range(rounds):
         for side in reversed(sides) if number % 2 else sides:
             runs[side].append(run(side))
     if rounds:
-        totals = (medians(taken) | {"errors": sum(row["errors"] for row in taken)} for taken in runs.values())
+        totals = (medians(taken) | {"errors": sum(row.get("errors", 0) for row in taken)} for taken in runs.values())
         _report(f"{name}, N={rounds}", *totals)
+
+
+def settle(side):
+    """Wait until a cluster has finished its background work."""
+    ends_s = time.monotonic() + SETTLE_S
+    while _cpu_percent([side], 0.2)[0]["all"] > 100 * SETTLED_CORES and time.monotonic() < ends_s:
+        pass
 
 
 def _report(name, ours, baseline):
@@ -112,9 +124,7 @@ def _report(name, ours, baseline):
 
 def _posts(side, connections, seconds):
     result, used = with_cpu(side.parts, partial(wrk, side.address, connections, seconds))
-    ends_s = time.monotonic() + SETTLE_S
-    while _cpu_percent([side], 0.2)[0]["all"] > 100 * SETTLED_CORES and time.monotonic() < ends_s:
-        pass
+    settle(side)
     return {
         "posts a second": result["rate"],
         "p99 ms": result["p99"],
