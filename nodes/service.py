@@ -13,7 +13,7 @@ from common import ids
 from common.errors import InvalidMessageError, RefusedError, StoreError
 from common.protocol.admin import HEALTH, Inspect, Report, report
 from common.protocol.codec import Reply, Request
-from common.protocol.content import Message, Vector, VectorEntry, check_fields
+from common.protocol.content import Message, Vector, VectorEntry, check_all_fields
 from common.protocol.messages import (
     BATCH_S,
     PAGE_MESSAGES,
@@ -50,7 +50,7 @@ from nodes.hazelcast.map import MessageMap
 from nodes.replication.anti_entropy import ANSWER_S, AntiEntropy
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.state import Phase, covers
-from nodes.replication.runtime import Replicator
+from nodes.replication.runtime import Part, Replicator
 from nodes.storage.sqlite import SqliteJournal
 
 log = structlog.get_logger()
@@ -69,7 +69,7 @@ def ahead(entries: Sequence[Message], now_ms: int, address: str) -> Failure | No
 
     Such a message would stay the newest one until the clock reaches its time.
     """
-    highest = max((entry.id for entry in entries), default="")
+    highest = max([entry.id for entry in entries], default="")
     if not highest or (ahead_ms := ids.time_ms(highest) - now_ms) <= ids.AHEAD_MS:
         return None
     return Failure(
@@ -102,6 +102,27 @@ def vector_of(finishes: Iterable[FinishAppend]) -> tuple[VectorEntry, ...]:
         if one.outcome is AppendOutcome.STORED:
             versions[one.origin] = max(one.upto, versions.get(one.origin, 0))
     return tuple(VectorEntry(*version) for version in versions.items())
+
+
+def appended(node: str, entries: Sequence[Message], parts: Sequence[Part]) -> Appended:
+    """The reply to a request whose messages were appended in these parts."""
+    stored_as = [entry.id for entry in entries] if any(places for places, _ in parts) else []
+    for places, finish in parts:
+        for place, message_id in zip(places, finish.stored_as, strict=True):
+            stored_as[place] = message_id
+    return Appended(
+        node=node,
+        vector=vector_of(finish for _, finish in parts),
+        stored_as=tuple(stored_as),
+        conflicts=tuple(sorted(places[index] for places, finish in parts for index in finish.conflicts)),
+        expired=tuple(sorted(places[index] for places, finish in parts for index in finish.expired)),
+    )
+
+
+def stored_places(request: Append, reply: Appended) -> Sequence[int]:
+    """The indexes of the messages of a request that the reply confirms."""
+    places, refused = range(len(request.entries)), {*reply.conflicts, *reply.expired}
+    return [place for place in places if place not in refused] if refused else places
 
 
 class LoggingNode:
@@ -220,61 +241,39 @@ class LoggingNode:
     async def _append(self, request: Append) -> Reply:
         began_s = time.perf_counter()
         entries = request.entries
-        for entry in entries:
-            if entry.fields:
-                check_fields(entry.fields)
+        check_all_fields([entry.fields for entry in entries if entry.fields])
         # The node that forwards the message of a key has compared its id with its clock; two clocks may disagree.
         if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
             return refusal
         is_upgrading = 0 < self._replicator.wire < CUTOFF_WIRE  # older replicas cannot store a time of arrival
         arrived_ms = 0 if is_upgrading else min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS)
-        # Each key has an append of its own.
-        keyed = {place: entry for place, entry in enumerate(entries) if entry.key}
-        appends = [
-            self._replicator.append([entry], forwarded=request.forwarded, arrived_ms=arrived_ms)
-            for entry in keyed.values()
-        ]
-        if plain := [entry for entry in entries if not entry.key]:
-            appends.append(self._replicator.append(plain))
-        finishes = [await appends[0]] if len(appends) == 1 else await asyncio.gather(*appends)
-        if refusal := not_stored(finishes):
+        parts = await self._replicator.append_request(structs.replace(request, arrived_ms=arrived_ms))
+        if refusal := not_stored(finish for _, finish in parts):
             return refusal
-        reply, contexts = Appended(node=self._address, vector=vector_of(finishes)), request.contexts
-        if len(plain) < len(entries):
-            ended = dict(zip(keyed, finishes, strict=False))
-            conflicts = [place for place, finish in ended.items() if finish.outcome is AppendOutcome.CONFLICT]
-            expired = [place for place, finish in ended.items() if finish.outcome is AppendOutcome.EXPIRED]
-            if conflicts:  # the facade may read the messages that own these keys, from any node
-                await self._replicator.may_be_shown(dict(self._replicator.core.replica.pending))
-            stored_as = [
-                ended[place].message_id or entry.id if place in ended else entry.id
-                for place, entry in enumerate(entries)
-            ]
-            reply = structs.replace(
-                reply, stored_as=tuple(stored_as), conflicts=tuple(conflicts), expired=tuple(expired)
-            )
-            refused = {*conflicts, *expired}
-            places = [place for place in range(len(entries)) if place not in refused]
-            entries = tuple(entries[place]._replace(id=stored_as[place]) for place in places)
-            contexts = tuple(contexts[place] for place in places) if contexts else ()
-        self._log_stored(entries, contexts)
+        reply = appended(self._address, entries, parts)
+        if reply.conflicts:  # the facade may read the messages that own these keys, from any node
+            await self._replicator.may_be_shown(dict(self._replicator.core.replica.pending))
+        self._log_stored(request, reply)
         # A forwarded message is put by the node that forwarded it. After a slow append there is no time to wait.
         if self._map and not request.forwarded and time.perf_counter() - began_s < STEP_S / 2:
             if reply.stored_as:  # the original of a replayed message may have left the log
-                entries = tuple(set(entries).intersection(request.entries))
+                places = stored_places(request, reply)
+                entries = tuple([entries[place] for place in places if entries[place].id == reply.stored_as[place]])
             await self._map.put_if_occasional(entries)
         return structs.replace(reply, took_ms=ms_since(began_s))
 
-    def _log_stored(self, entries: Sequence[Message], contexts: Sequence[RequestContext]) -> None:
+    def _log_stored(self, request: Append, reply: Appended) -> None:
         """Log each message; for several without request contexts, such as an import, log only their number."""
-        if contexts or len(entries) == 1:
-            more = [context.fields() for context in contexts] or [{}]
+        places = stored_places(request, reply)
+        stored_as = reply.stored_as or [entry.id for entry in request.entries]
+        if request.contexts or len(places) == 1:
             with logs.in_one_write():
-                for entry, context in zip(entries, more, strict=True):
-                    text = {"msg": entry.msg[:LOGGED_CHARACTERS]} if self._logs_texts else {}
-                    log.info("stored", id=entry.id, node=self._address, **text, **context)
-        elif entries:
-            log.info("stored", messages=len(entries), node=self._address, first=entries[0].id)
+                for place in places:
+                    text = {"msg": request.entries[place].msg[:LOGGED_CHARACTERS]} if self._logs_texts else {}
+                    context = request.contexts[place].fields() if request.contexts else {}
+                    log.info("stored", id=stored_as[place], node=self._address, **text, **context)
+        elif places:
+            log.info("stored", messages=len(places), node=self._address, first=stored_as[places[0]])
 
     async def _erase(self, request: Erase) -> Reply:
         """Erase a message. One that is erased already gets another record, because the first may be unconfirmed."""

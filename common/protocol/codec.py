@@ -53,6 +53,7 @@ from common.protocol.replication import (
     Heartbeat,
     Join,
     ListEntries,
+    Record,
     Renew,
     Renewed,
     ReplicaState,
@@ -136,7 +137,7 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
     """The frame of a message; `context` is the request context of a request."""
     framed = replace(message, v=OLDEST_WIRE, context=context or UNSET)
     if isinstance(message, Replicate):  # a list never grows on the wire, so the last member travels in a named field
-        arrivals = tuple(record.arrived_ms for record in message.records)
+        arrivals = tuple([record.arrived_ms for record in message.records])
         force_setattr(framed, "records", [record[:-1] for record in message.records])
         force_setattr(framed, "arrivals", arrivals if any(arrivals) else ())
     for name in message.ADDED:
@@ -152,7 +153,8 @@ def decode_request(frame: bytes) -> tuple[Request, RequestContext | None]:
         if len(request.arrivals) != len(request.records):
             raise InvalidMessageError(f"Replicate: {len(request.arrivals)} arrivals for {len(request.records)} records")
         pairs = zip(request.records, request.arrivals, strict=True)
-        request = replace(request, records=tuple(record._replace(arrived_ms=ms) for record, ms in pairs), arrivals=())
+        records = tuple([Record._make((*record[:-1], arrived_ms)) for record, arrived_ms in pairs])
+        request = replace(request, records=records, arrivals=())
     return request, context
 
 

@@ -29,13 +29,14 @@ from nodes.replication.core.effects import (
     AskRegistries,
     Commit,
     Effect,
-    FindKey,
+    FindKeys,
     FinishAppend,
     Forward,
     LoadRecords,
     NewIncarnation,
     Send,
 )
+from nodes.replication.core.claims import KeyedAppend
 from nodes.replication.core.machine import Core, PeerRequest
 from nodes.replication.core.state import Phase, Versions
 from nodes.storage.sqlite import SqliteJournal
@@ -46,9 +47,10 @@ log = structlog.get_logger()
 TICK_S = 0.05  # between two ticks while the core waits for an answer
 IDLE_S = 0.25  # between two ticks while it does not, so that an idle node uses little CPU
 FORWARDS = 32  # batches of forwarded appends in flight to one peer; the rest is for records and heartbeats
-FORWARD_BYTES = 524_288  # of texts and fields in one of them, which stays below the limit of a frame
 REQUEST_S = 5.0  # timeout for a peer's answer; a peer that is silent is fenced long before
 FORWARD_S = 0.8  # timeout for a forwarded append; below the node's own limit (STEP_S), so that the reply has a reason
+
+Part = tuple[Sequence[int], FinishAppend]  # the indexes of the keyed messages of one append, and how it ended
 
 
 class Replicator:
@@ -78,8 +80,6 @@ class Replicator:
         self._refusing: set[str] = set()  # peers that have refused this version on their present connection
         self._older: set[str] = set()  # those among them that need records in the form of wire version 5
         self._forwards: dict[str, asyncio.Semaphore] = {}  # by the owners of the keys
-        # The messages to forward in this turn, by owner and time of arrival.
-        self._forwarding: dict[tuple[str, int], list[tuple[Message, asyncio.Future[FinishAppend]]]] = {}
         self._waiting: list[tuple[Callable[[], bool], asyncio.Future[None]]] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self.broken = asyncio.Event()
@@ -112,29 +112,50 @@ class Replicator:
             self._end_node(error)
         self._wake()
 
-    async def append(
-        self, entries: Sequence[Message | Record], *, forwarded: bool = False, arrived_ms: int = 0
-    ) -> FinishAppend:
-        """Append messages without keys, or one with a key; return when all in-sync disks have them, or never will.
-
-        `forwarded` is true if another replica forwarded a message to this one, as the owner of its key. `arrived_ms` is
-        as in Append. Prepared records, such as erasures, are appended as they are.
-        """
+    async def append(self, entries: Sequence[Message | Record]) -> FinishAppend:
+        """Append messages without keys, or prepared records; return when all in-sync disks have them, or never will."""
         token = self._next_token()
+        self.core.append(token, entries, self._loop.time())
+        return cast(FinishAppend, await self._outcome(token))
+
+    async def append_request(self, request: Append) -> list[Part]:
+        """Append the messages of a client: those without keys here, and the others at the owners of their keys."""
+        entries = request.entries
+        keyed = [place for place, entry in enumerate(entries) if entry.key]
+        if not keyed:
+            return [((), await self.append(entries))] if entries else []
+        if len(keyed) == len(entries):
+            return await self._append_keyed(request, keyed, self.core.replica.own)
+        parts, plain = await asyncio.gather(
+            self._append_keyed(request, keyed, self.core.replica.own),
+            self.append([entry for entry in entries if not entry.key]),
+        )
+        return [*parts, ((), plain)]
+
+    async def _append_keyed(self, request: Append, places: Sequence[int], owner: str) -> list[Part]:
+        """Append some messages of a request at a replica. This one splits them again unless it owns all their keys."""
+        entries = tuple([request.entries[place] for place in places])
+        if owner != self.core.replica.own:
+            forward = Append(entries=entries, forwarded=True, arrived_ms=request.arrived_ms)
+            return [(places, forwarded(owner, await self._forward(owner, forward), len(entries)))]
+        token = self._next_token()
+        self.core.append_keyed(KeyedAppend(token, entries, request.forwarded, request.arrived_ms), self._loop.time())
+        outcome = await self._outcome(token)
+        if isinstance(outcome, FinishAppend):
+            return [(places, outcome)]
+        appends = [
+            self._append_keyed(request, [places[index] for index in indexes], address)
+            for address, indexes in outcome.places.items()
+        ]
+        return [part for parts in await asyncio.gather(*appends) for part in parts]
+
+    async def _outcome(self, token: int) -> FinishAppend | Forward:
         self._finishes[token] = self._loop.create_future()
-        first, now_s = entries[0], self._loop.time()
-        if isinstance(first, Message) and first.key:
-            self.core.append_keyed(token, first, digest(first), now_s, forwarded=forwarded, arrived_ms=arrived_ms)
-        else:
-            self.core.append(token, entries, now_s)
         self._wake()
         try:
-            finish = await self._finishes[token]
+            return await self._finishes[token]
         finally:
             del self._finishes[token]
-        if isinstance(finish, Forward):
-            return await self._forward(cast(Message, first), finish.owner, arrived_ms)
-        return finish
 
     async def may_be_shown(self, versions: Versions) -> None:
         """Return when all records that a vector covers may be shown to readers, or this replica was fenced."""
@@ -276,8 +297,8 @@ class Replicator:
                 self._loop.call_soon(self._commit, effect)
             case LoadRecords():
                 self._start(self._load(effect))
-            case FindKey(key=key):
-                self._start(self._find_key(key))
+            case FindKeys(keys=keys):
+                self._start(self._find_keys(keys))
             case AskRegistries():
                 self._start(self._ask(effect))
             case NewIncarnation():
@@ -355,40 +376,18 @@ class Replicator:
         if await self._network.refuses(address) and not self.core.replica.peer(address).connected:
             self.core.connection(address, self._loop.time(), up=False, refused=True)
 
-    async def _forward(self, entry: Message, owner: str, arrived_ms: int) -> FinishAppend:
-        """Forward a message to the owner of its key, together with others of this turn; return how its append ended."""
-        waiting = self._forwarding.setdefault((owner, arrived_ms), [])
-        if not waiting:
-            self._loop.call_soon(self._forward_all, owner, arrived_ms)  # with the request context of this first message
-        finish: asyncio.Future[FinishAppend] = self._loop.create_future()
-        waiting.append((entry, finish))
-        return await finish
-
-    def _forward_all(self, owner: str, arrived_ms: int) -> None:
-        """Send the messages that wait for one owner, in as few requests as their sizes allow."""
-        waiting = self._forwarding.pop((owner, arrived_ms))
-        for batch in batched(
-            waiting, lambda one: content_bytes(one[0]), max_bytes=FORWARD_BYTES, max_items=PAGE_MESSAGES
-        ):
-            self._start(self._forward_batch(owner, arrived_ms, batch))
-
-    async def _forward_batch(
-        self, owner: str, arrived_ms: int, batch: "Sequence[tuple[Message, asyncio.Future[FinishAppend]]]"
-    ) -> None:
-        request = Append(entries=tuple(entry for entry, _ in batch), forwarded=True, arrived_ms=arrived_ms)
-        reply: Reply | PeerError
+    async def _forward(self, owner: str, request: Append) -> Reply | PeerError:
+        """Send keyed messages to the owner of their keys; return its answer, or why there is none."""
         try:
             async with asyncio.timeout(FORWARD_S), self._forwards.setdefault(owner, asyncio.Semaphore(FORWARDS)):
                 reply = await self._network.call(owner, request, timeout_s=FORWARD_S)
                 if isinstance(reply, Failure) and (older := older_form(request, reply.reason)):
                     reply = await self._network.call(owner, older, timeout_s=FORWARD_S)
         except PeerError as error:
-            reply = error
+            return error
         except TimeoutError:
-            reply = TimedOutError(owner, f"no answer within {FORWARD_S} s")
-        for place, (_, finish) in enumerate(batch):
-            if not finish.done():
-                finish.set_result(forwarded(owner, reply, place))
+            return TimedOutError(owner, f"no answer within {FORWARD_S} s")
+        return reply
 
     # Disk
 
@@ -430,14 +429,13 @@ class Replicator:
         else:
             self.core.loaded(effect.address, found, self._loop.time())
 
-    async def _find_key(self, key: str) -> None:
-        """Look up the message of an idempotency key."""
+    async def _find_keys(self, keys: Sequence[str]) -> None:
         try:
-            claim = await self._journal.find_key(key)
+            claims = await self._journal.find_keys(keys)
         except StoreError as error:
-            self.core.key_found(key, None, self._loop.time(), failed=str(error))
+            self.core.keys_found({}, self._loop.time(), failed=str(error))
         else:
-            self.core.key_found(key, claim, self._loop.time())
+            self.core.keys_found(claims, self._loop.time())
 
     async def _begin_incarnation(self) -> None:
         """Draw a new incarnation and store it; after a failure the core asks again."""
@@ -445,15 +443,13 @@ class Replicator:
             self.core.begin_incarnation(await self._journal.new_incarnation(), self._loop.time())
 
 
-def forwarded(owner: str, reply: Reply | PeerError, place: int) -> FinishAppend:
-    """How a forwarded append ended, by the answer to its batch."""
+def forwarded(owner: str, reply: Reply | PeerError, count: int) -> FinishAppend:
+    """How the append of `count` forwarded messages ended, by the answer of their owner."""
     match reply:
-        case Appended(conflicts=conflicts, stored_as=stored_as) if place in conflicts:
-            return FinishAppend(None, AppendOutcome.CONFLICT, stored_as[place] if place < len(stored_as) else "")
-        case Appended(expired=expired) if place in expired:
-            return FinishAppend(None, AppendOutcome.EXPIRED)
-        case Appended(stored_as=stored_as, vector=((origin, upto), *_)) if place < len(stored_as):
-            return FinishAppend(None, AppendOutcome.STORED, stored_as[place], origin, upto)
+        case Appended(stored_as=stored_as, conflicts=conflicts, expired=expired) if len(stored_as) == count:
+            origin, upto = reply.vector[0] if reply.vector else (0, 0)
+            outcome = AppendOutcome.STORED if reply.vector else AppendOutcome.CONFLICT
+            return FinishAppend(None, outcome, origin, upto, stored_as, conflicts, expired)
         case PeerError(reason=reason):
             outcome = AppendOutcome.REFUSED if isinstance(reply, UnreachableError) else AppendOutcome.UNKNOWN
             return FinishAppend(None, outcome, reason=f"{owner} decides about its key: {reason}")

@@ -139,9 +139,9 @@ class SimulatedJournal(MemoryJournal):
         await asyncio.sleep(READ_S)
         return await super().load(origin, after, upto)
 
-    async def find_key(self, key):
+    async def find_keys(self, keys):
         await asyncio.sleep(READ_S)
-        return await super().find_key(key)
+        return await super().find_keys(keys)
 
 
 class Host:

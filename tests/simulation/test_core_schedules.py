@@ -5,7 +5,7 @@ import itertools
 import msgspec
 
 from common.protocol.replication import Renew, Replicated, Standing
-from nodes.replication.core.effects import AppendOutcome, FindKey
+from nodes.replication.core.effects import AppendOutcome, FindKeys
 from nodes.replication.core.machine import DEFAULT
 from nodes.replication.core.state import Phase
 from registry.in_sync import InSyncDirectory
@@ -90,12 +90,12 @@ def test_a_new_owner_waits_for_what_the_last_one_sent_to_another_member():
     driven.registry_renews(survivors)
     key = inherited_key()
     driven.append_keyed(key, number=2)
-    assert [] == driven.effects_of(FindKey)
+    assert [] == driven.effects_of(FindKeys)
     driven.beats(C, survivors, has={A: 1})
-    assert [] == driven.effects_of(FindKey)
+    assert [] == driven.effects_of(FindKeys)
     driven.replicates(C, term=6, origin=A, upto=1)
 
-    assert [FindKey(key)] == driven.effects_of(FindKey)
+    assert [FindKeys([key])] == driven.effects_of(FindKeys)
 
 
 def test_a_new_owner_waits_for_what_another_member_was_about_to_commit():
@@ -106,10 +106,10 @@ def test_a_new_owner_waits_for_what_another_member_was_about_to_commit():
     key = inherited_key()
     driven.append_keyed(key, number=2)
     driven.beats(C, survivors, commits={A: 1})
-    assert [] == driven.effects_of(FindKey)
+    assert [] == driven.effects_of(FindKeys)
     driven.replicates(C, term=6, origin=A, upto=1)
 
-    assert [FindKey(key)] == driven.effects_of(FindKey)
+    assert [FindKeys([key])] == driven.effects_of(FindKeys)
 
 
 def test_records_of_a_fenced_sender_are_not_taken():

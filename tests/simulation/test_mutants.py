@@ -13,7 +13,8 @@ from common.protocol.replication import InSyncSet
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.machine import Core
 from nodes.replication.core.membership import Membership
-from nodes.replication.core.records import Claims, Records
+from nodes.replication.core.records import Records
+from nodes.replication.core.claims import Claims
 from nodes.replication.core.state import Phase, Replica
 from nodes.replication.runtime import Replicator
 from nodes.storage import cutoffs, erasures, feed, keys
@@ -264,8 +265,8 @@ def _any_start(renew, registry, request):
     schedules.test_a_repeated_message_is_acknowledged_when_it_is_on_every_disk,
 )
 def _known_key_at_once(decide, claims, append, known):
-    if known and known.digest == append.digest:
-        claims.replica.effects.append(FinishAppend(append.token, AppendOutcome.STORED, known.message_id))
+    if claim := known.get(append.entries[0].key):
+        claims.replica.effects.append(FinishAppend(append.token, AppendOutcome.STORED, stored_as=[claim.message_id]))
     else:
         decide(claims, append, known)
 

@@ -1,7 +1,7 @@
 """Settings and effects of the replication core: what it is given, and what its runtime must do. Values only."""
 
 import enum
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 
 from common.protocol.codec import Reply, Request
@@ -61,9 +61,9 @@ class Settings:
     hold_down_max_s: float = 16.0
     join_lag: int = 2_000
     window: int = 4
-    batch_records: int = 250
+    batch_records: int = 1_000
     batch_bytes: int = 524_288
-    commit_records: int = 500
+    commit_records: int = 2_000
     commit_bytes: int = 1_048_576
     pending_bytes: int = 67_108_864
     min_in_sync: int = 1
@@ -105,18 +105,18 @@ class LoadRecords:
 
 
 @dataclass(frozen=True, slots=True)
-class FindKey:
-    """Look up the message of an idempotency key; then call `Core.key_found`."""
+class FindKeys:
+    """Look up the claims of some idempotency keys; then call `Core.keys_found`."""
 
-    key: str
+    keys: Sequence[str]
 
 
 @dataclass(frozen=True, slots=True)
 class Forward:
-    """Report to the caller of an append that the owner of its key, host:port, must decide about it."""
+    """Tell the caller to split a keyed append: `places` has the indexes of its messages by the owner of their keys."""
 
     token: Token
-    owner: str
+    places: Mapping[str, Sequence[int]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,8 +136,7 @@ class AppendOutcome(enum.Enum):
 
     STORED = "stored"  # on the disk of each in-sync replica
     REFUSED = "refused"  # certainly nothing was stored
-    CONFLICT = "conflict"  # the idempotency key belongs to another content
-    EXPIRED = "expired"  # the owner of its key speaks wire version 5 or lower, and refuses it as too old
+    CONFLICT = "conflict"  # nothing was stored, because each message is in `conflicts` or `expired`
     UNKNOWN = "unknown"  # the message may be stored
 
 
@@ -148,17 +147,19 @@ class FinishAppend:
     Attributes:
         token: identifies the append.
         outcome: how it ended.
-        message_id: the id under which a keyed message is stored.
         origin, upto: the origin of the records, and the sequence number of the last one.
+        stored_as, conflicts, expired: for keyed messages, as in Appended.
         reason: why they are not stored.
     """
 
     token: Token
     outcome: AppendOutcome
-    message_id: str = ""
     origin: int = 0
     upto: int = 0
+    stored_as: Sequence[str] = ()
+    conflicts: Sequence[int] = ()
+    expired: Sequence[int] = ()
     reason: str = ""
 
 
-Effect = Send | AnswerPeer | Commit | LoadRecords | FindKey | Forward | AskRegistries | NewIncarnation | FinishAppend
+Effect = Send | AnswerPeer | Commit | LoadRecords | FindKeys | Forward | AskRegistries | NewIncarnation | FinishAppend

@@ -31,7 +31,8 @@ from nodes.replication.core.effects import (
     Token,
 )
 from nodes.replication.core.membership import Membership
-from nodes.replication.core.records import Claims, KeyedAppend, Records
+from nodes.replication.core.records import Records
+from nodes.replication.core.claims import Claims, KeyedAppend
 from nodes.replication.core.state import Phase, Replica
 from nodes.storage.values import Claim, Opened, Range
 
@@ -121,23 +122,18 @@ class Core:
         else:
             self.records.append(token, entries)
 
-    def append_keyed(
-        self, token: Token, entry: Message, digest: str, now_s: float, *, forwarded: bool, arrived_ms: int = 0
-    ) -> None:
-        """Store a keyed message, under the id of the first message with its key if there is one.
-
-        Its `digest` is compared with that of the first one; `forwarded`: another replica takes this one for the owner.
-        """
+    def append_keyed(self, append: KeyedAppend, now_s: float) -> None:
+        """Store keyed messages, each under the id of the first message with its key if there is one."""
         self.replica.now_s = now_s
         if reason := self.why_not_written():
-            self.replica.effects.append(FinishAppend(token, AppendOutcome.REFUSED, entry.id, reason=reason))
+            self.replica.effects.append(FinishAppend(append.token, AppendOutcome.REFUSED, reason=reason))
         else:
-            self._claims.append(KeyedAppend(token, entry, digest, forwarded, max(arrived_ms, time_ms(entry.id))))
+            self._claims.append(append)
 
-    def key_found(self, key: str, claim: Claim | None, now_s: float, *, failed: str = "") -> None:
-        """Handle the result of FindKey: the last claim of the key, None for none, or why it `failed`."""
+    def keys_found(self, claims: Mapping[str, Claim], now_s: float, *, failed: str = "") -> None:
+        """Handle the result of FindKeys: the last claim of each known key, or why it `failed`."""
         self.replica.now_s = now_s
-        self._claims.found(key, claim, failed)
+        self._claims.found(claims, failed if self.phase is Phase.READY else "this replica is not in sync")
 
     # Peers
 
@@ -201,7 +197,6 @@ class Core:
         """Handle the end of a commit: it is flushed."""
         self.replica.now_s, self._committing = now_s, None
         self.records.committed(commit.ranges)
-        self._claims.committed()
         if commit.in_sync:
             self.membership.adopted(commit.in_sync)
 

@@ -1,30 +1,25 @@
-"""The records of a replica, from acceptance through commit and confirmation to acknowledgement, and their keys."""
+"""The records of a replica, from acceptance through commit and confirmation to acknowledgement."""
 
-import hashlib
+import bisect
 import itertools
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from common.ids import time_ms
 from common.protocol.content import Message, content_bytes
 from common.protocol.replication import Identity, Record, Replicate, Replicated
-from nodes.replication.core.effects import AnswerPeer, AppendOutcome, FindKey, FinishAppend, Forward, LoadRecords, Token
+from nodes.replication.core.effects import AnswerPeer, AppendOutcome, FinishAppend, LoadRecords, Token
 from nodes.replication.core.state import Peer, Phase, Replica, covers, merge
-from nodes.storage.values import KEY_S, Claim, Range
+from nodes.storage.values import Range
 
 # Limit of own records kept in memory for peers, to bound memory. A peer that lacks older ones gets them from the disk.
-RECENT_RECORDS = 4_000
-WAITING_KEYS = 10_000  # limit of appends that wait for a lookup, to bound memory; further ones are refused
-FAILED_KEYS = 10_000  # limit of keys remembered after failed commits, to bound memory; the oldest are dropped
+RECENT_RECORDS = 16_000
 
 
 class _Append(NamedTuple):
-    """An append that waits for its confirmations."""
+    """An append that waits for its confirmations: its outcome if they arrive, and its size."""
 
-    upto: int
-    token: Token
-    message_id: str
+    finish: FinishAppend
     bytes: int
 
 
@@ -53,26 +48,35 @@ class Records:
 
     # Appends
 
-    def append(self, token: Token, entries: Sequence[Message | Record], message_id: str = "") -> None:
-        """Number, commit and send messages or records; FinishAppend follows when all in-sync disks have them."""
-        replica = self.replica
-        number = replica.pending.get(replica.incarnation, 0)
-        size = 0
-        for entry in entries:
-            number += 1
-            record = Record.of(entry, number) if isinstance(entry, Message) else entry._replace(sequence=number)
-            self._own_writes.append(record)
-            self.recent.append(record)
-            size += content_bytes(record)
-        replica.pending[replica.incarnation] = number
-        self._unstable.add(replica.incarnation)
+    @property
+    def next_sequence(self) -> int:
+        """The number of the next own record."""
+        return self.replica.pending.get(self.replica.incarnation, 0) + 1
+
+    def append(self, token: Token, entries: Sequence[Message | Record]) -> None:
+        """Number and accept messages without keys, or prepared records."""
+        records = [
+            Record.of(entry, number) if isinstance(entry, Message) else entry._replace(sequence=number)
+            for number, entry in enumerate(entries, self.next_sequence)
+        ]
+        self.accept(token, records)
+
+    def accept(
+        self, token: Token, records: Sequence[Record], stored_as: Sequence[str] = (), conflicts: Sequence[int] = ()
+    ) -> None:
+        """Commit and send records numbered from `next_sequence`; FinishAppend follows when all members have them."""
+        own, upto, size = self.replica.incarnation, records[-1].sequence, total_bytes(records)
+        self._own_writes += records
+        self.recent += records
+        self.replica.pending[own] = upto
+        self._unstable.add(own)
         self.pending_bytes += size
-        self._appends.append(_Append(number, token, message_id, size))
+        self._appends.append(_Append(FinishAppend(token, AppendOutcome.STORED, own, upto, stored_as, conflicts), size))
 
     def fail_appends(self, outcome: AppendOutcome, reason: str) -> None:
         """End all waiting appends with an outcome."""
         for append in self._appends:
-            self.replica.effects.append(FinishAppend(append.token, outcome, append.message_id, reason=reason))
+            self.replica.effects.append(FinishAppend(append.finish.token, outcome, reason=reason))
         self._appends.clear()
         self.pending_bytes = 0
 
@@ -86,12 +90,12 @@ class Records:
     def take_writes(self) -> tuple[Range, ...]:
         """The ranges for the next commit: at most `commit_records` and `commit_bytes`, and at least one range."""
         replica, settings = self.replica, self.replica.settings
-        if own := tuple(within(self._own_writes, settings.commit_records, settings.commit_bytes)):
+        if own := within(self._own_writes, settings.commit_records, settings.commit_bytes):
             del self._own_writes[: len(own)]
             self._writes.append(Range(replica.incarnation, own[0].sequence - 1, own[-1].sequence, own))
         taken = records = size = 0
         for one in self._writes:
-            records, size = records + len(one.records), size + sum(map(content_bytes, one.records))
+            records, size = records + len(one.records), size + total_bytes(one.records)
             if taken and (records > settings.commit_records or size > settings.commit_bytes):
                 break
             taken += 1
@@ -150,7 +154,7 @@ class Records:
             return
         have = replica.pending.get(request.origin, 0)
         if request.after <= have < request.upto:
-            new = tuple(record for record in request.records if record.sequence > have)
+            new = tuple([record for record in request.records if record.sequence > have])
             self._writes.append(Range(request.origin, have, request.upto, new))
             have = replica.pending[request.origin] = request.upto
             replica.changed.add(request.origin)
@@ -214,12 +218,11 @@ class Records:
         self._unstable.add(own)
         self._advance_stable()
         few = replica.too_few()  # replicas may have left since the message was accepted
-        outcome = AppendOutcome.UNKNOWN if few else AppendOutcome.STORED
-        while self._appends and self._appends[0].upto <= confirmed:
-            append = self._appends.popleft()
-            self.pending_bytes -= append.bytes
-            replica.effects.append(FinishAppend(append.token, outcome, append.message_id, own, append.upto, few))
-        while self.recent and (self.recent[0].sequence <= confirmed or len(self.recent) > RECENT_RECORDS):
+        while self._appends and self._appends[0].finish.upto <= confirmed:
+            finish, size = self._appends.popleft()
+            self.pending_bytes -= size
+            replica.effects.append(FinishAppend(finish.token, AppendOutcome.UNKNOWN, reason=few) if few else finish)
+        for _ in range(len(self.recent) - min(self.next_sequence - 1 - confirmed, RECENT_RECORDS)):
             self.recent.popleft()
 
     def _advance_stable(self) -> None:
@@ -292,7 +295,7 @@ class Records:
         """The next own records after a number, as many as fit one Replicate."""
         settings, first = self.replica.settings, self.recent[0].sequence
         following = itertools.islice(self.recent, after + 1 - first, None)
-        return tuple(within(following, settings.batch_records, settings.batch_bytes))
+        return within(following, settings.batch_records, settings.batch_bytes)
 
     def _replicate(
         self, peer: Peer, origin: int, after: int, records: tuple[Record, ...], upto: int | None = None
@@ -355,164 +358,23 @@ class Records:
         return self._advanced_s + self.replica.settings.watermark_s if waits else None
 
 
-def within(records: Iterable[Record], most: int, most_bytes: int) -> Iterator[Record]:
-    """The first records, at most `most` with at most `most_bytes` of text in total; at least one, however large."""
-    size = 0
-    for count, record in enumerate(records):
-        size += content_bytes(record)
-        if count and (count >= most or size > most_bytes):
-            return
-        yield record
+def within(records: Iterable[Record], most: int, most_bytes: int) -> tuple[Record, ...]:
+    """The first records, at most `most` with at most `most_bytes` of content in total; at least one, however large."""
+    first = tuple(itertools.islice(records, most))
+    sizes = list(itertools.accumulate(_sizes(first)))
+    return first[: bisect.bisect(sizes, most_bytes) or 1]
 
 
-# Idempotency keys
+def total_bytes(records: Iterable[Record]) -> int:
+    """The size of the texts and fields of some records."""
+    return sum(_sizes(records))
 
 
-class KeyedAppend(NamedTuple):
-    """An append of one message with an idempotency key.
-
-    Attributes:
-        token: identifies the append at the runtime.
-        entry: the message with its key, and the id under which it is stored if the key is new.
-        digest: the digest of the message, by which two messages with one key are compared.
-        forwarded: another replica forwarded it to this one, as the owner of the key.
-        made_ms: when it arrived at its facade.
-    """
-
-    token: Token
-    entry: Message
-    digest: str
-    forwarded: bool
-    made_ms: int
-
-
-class Claims:
-    """Appends keyed messages that this replica decides about, and forwards the others to the owners of their keys.
-
-    One replica, the owner, decides about each key, so that each key has one message. Rendezvous hashing among the
-    listed replicas chooses it. A key is stored in the record of its message, and so is replicated with it. When the
-    in-sync set changes, a new owner may lack records that the previous one accepted. It decides only when it has
-    everything that the other members had when they adopted the new set.
-
-    Args:
-        replica: the state of this replica.
-        records: accepts the messages.
-    """
-
-    def __init__(self, replica: Replica, records: Records) -> None:
-        self.replica = replica
-        self._records = records
-        self._waiting: dict[str, list[KeyedAppend]] = {}
-        self._count = 0  # of the appends in `_waiting`
-        self._looked_up: tuple[int, Phase, bool] | None = None  # the state in which all waiting keys were looked up
-        self._finding: dict[str, int] = {}  # keys being looked up, and the term in which the lookup began
-        self._uncommitted: dict[str, tuple[int, Claim]] = {}  # accepted keys, with their sequence numbers
-        self._failed: dict[str, Claim] = {}  # keys whose commit failed; peers may have them
-
-    def append(self, append: KeyedAppend) -> None:
-        """Store a keyed message, under the id of the first message with its key if there is one."""
-        if self._count >= WAITING_KEYS:
-            self._finish(append, AppendOutcome.REFUSED, f"{WAITING_KEYS} messages wait for a lookup of their keys")
-            return
-        self._waiting.setdefault(append.entry.key, []).append(append)
-        self._count += 1
-        self._look_up(append.entry.key)
-
-    def advance(self) -> None:
-        """Look up the waiting keys, if what decides about them has changed since they were looked up."""
-        state = (self.replica.in_sync.term, self.replica.phase, self.may_decide())
-        if state != self._looked_up:
-            self._looked_up = state
-            for key in tuple(self._waiting):
-                self._look_up(key)
-
-    def committed(self) -> None:
-        """Forget keys whose records are on the disk: from now on the journal finds them."""
-        upto = self.replica.vector.get(self.replica.incarnation, 0)
-        while self._uncommitted and (first := next(iter(self._uncommitted.items())))[1][0] <= upto:
-            del self._uncommitted[first[0]]
-
-    def commit_failed(self) -> None:
-        """Remember the ids of uncommitted keys: a peer may have stored them, so a retry must get the same id."""
-        self._failed |= {key: claim for key, (_, claim) in self._uncommitted.items()}
-        while len(self._failed) > FAILED_KEYS:
-            del self._failed[next(iter(self._failed))]
-
-    def fail(self, reason: str) -> None:
-        """Refuse all waiting appends: this replica is not in sync."""
-        for appends in self._waiting.values():
-            for append in appends:
-                self._finish(append, AppendOutcome.REFUSED, reason)
-        self._waiting.clear()
-        self._count = 0
-        self._uncommitted.clear()
-
-    def found(self, key: str, claim: Claim | None, failed: str = "") -> None:
-        """Decide about a key that the journal has looked up.
-
-        Args:
-            key: the idempotency key.
-            claim: its last claim; None if there is none.
-            failed: why the lookup failed; "" if it did not.
-        """
-        if failed:
-            self._finding.pop(key, None)
-            for append in self._take(key):
-                self._finish(append, AppendOutcome.REFUSED, failed)
-        elif self._finding.pop(key, -1) != self.replica.in_sync.term or not self.may_decide():
-            self._looked_up = None  # if it cannot be looked up now, `advance` does it
-            self._look_up(key)
-        else:
-            for append in self._take(key):
-                self._decide(append, self._uncommitted.get(key, (0, claim))[1])
-
-    def may_decide(self) -> bool:
-        """True if this replica has everything that the other members had when they adopted the current set."""
-        replica = self.replica
-        return replica.adopting is None and all(
-            peer.target is not None and covers(replica.vector, peer.target) for peer in replica.members
-        )
-
-    def _take(self, key: str) -> list[KeyedAppend]:
-        appends = self._waiting.pop(key, [])
-        self._count -= len(appends)
-        return appends
-
-    def _look_up(self, key: str) -> None:
-        replica = self.replica
-        appends = self._waiting.get(key, [])
-        if replica.phase is not Phase.READY or not appends:
-            return
-        if (owner := self.owner(key)) != replica.own:
-            for append in self._take(key):
-                if append.forwarded:
-                    self._finish(append, AppendOutcome.REFUSED, f"{owner} decides about this idempotency key")
-                else:
-                    replica.effects.append(Forward(append.token, owner))
-        elif key in self._uncommitted:
-            for append in self._take(key):
-                self._decide(append, self._uncommitted[key][1])
-        elif key not in self._finding and self.may_decide():
-            self._finding[key] = replica.in_sync.term
-            replica.effects.append(FindKey(key))
-
-    def _decide(self, append: KeyedAppend, known: Claim | None) -> None:
-        replica, entry = self.replica, append.entry
-        claims = (known, self._failed.get(entry.key), Claim(entry.id, append.digest, made_ms=append.made_ms))
-        claim = next(claim for claim in claims if claim and append.made_ms - claim.made_ms <= 1_000 * KEY_S)
-        if claim.digest != append.digest:
-            reason = "this idempotency key came with another message before"
-            replica.effects.append(FinishAppend(append.token, AppendOutcome.CONFLICT, claim.message_id, reason=reason))
-            return
-        arrived_ms = 0 if claim.made_ms == time_ms(claim.message_id) else claim.made_ms
-        record = Record.of(entry._replace(id=claim.message_id), 0, replica.in_sync.term, arrived_ms)
-        self._records.append(append.token, [record], claim.message_id)
-        self._uncommitted[entry.key] = (replica.pending[replica.incarnation], claim)
-
-    def owner(self, key: str) -> str:
-        """The address of the listed replica that decides about a key."""
-        addresses = [one.address for one in self.replica.in_sync.listed]
-        return max(addresses, key=lambda address: hashlib.sha256(f"{address} {key}".encode()).digest())
-
-    def _finish(self, append: KeyedAppend, outcome: AppendOutcome, reason: str) -> None:
-        self.replica.effects.append(FinishAppend(append.token, outcome, append.entry.id, reason=reason))
+def _sizes(records: Iterable[Record]) -> list[int]:
+    """The `content_bytes` of each record. ASCII text is not encoded for this, which is three times as fast."""
+    return [
+        len(msg) + len(fields)
+        if (msg := record.msg).isascii() and (fields := record.fields).isascii()
+        else content_bytes(record)
+        for record in records
+    ]

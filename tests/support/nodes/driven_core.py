@@ -23,6 +23,7 @@ from nodes.replication.core.effects import (
     Forward,
     Send,
 )
+from nodes.replication.core.claims import KeyedAppend
 from nodes.replication.core.machine import DEFAULT, Core
 from nodes.storage.values import Opened, digest
 
@@ -190,7 +191,7 @@ class DrivenCore:
     def append_keyed(self, key, *, text="text", number=1, forwarded=False):
         """Append a message with an idempotency key and the id of a number."""
         entry = Message(id_of(number), text, key=key)
-        self.core.append_keyed(TOKEN, entry, digest(entry), self.now_s, forwarded=forwarded)
+        self.core.append_keyed(KeyedAppend(TOKEN, [entry], forwarded), self.now_s)
         self.run()
 
     # Peers
@@ -310,7 +311,7 @@ def owner_of(driven, key):
     """The owner of a key in the current set of B."""
     driven.clear_effects()
     driven.append_keyed(key)
-    return next((forward.owner for forward in driven.effects_of(Forward)), B)
+    return next((owner for forward in driven.effects_of(Forward) for owner in forward.places), B)
 
 
 def asks_to_be_listed(driven):

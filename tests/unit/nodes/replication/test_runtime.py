@@ -247,7 +247,7 @@ async def test_the_last_replica_continues_without_any_registry():
     ("outcome", "answer"),
     [
         (AppendOutcome.STORED, Appended(node=OWNER, stored_as=("other", "first"), vector=(VectorEntry(3, 9),))),
-        (AppendOutcome.CONFLICT, Appended(node=OWNER, stored_as=("id",) * 2, conflicts=(1,))),
+        (AppendOutcome.CONFLICT, Appended(node=OWNER, stored_as=("id",) * 2, conflicts=(0, 1))),
         (AppendOutcome.UNKNOWN, Failure(code=Code.FAILED, reason="a full disk")),
         (AppendOutcome.REFUSED, Failure(code=Code.STARTING, reason="joining")),
         (AppendOutcome.UNKNOWN, Status(service="logging-service", state=State.READY)),
@@ -258,19 +258,23 @@ async def test_the_last_replica_continues_without_any_registry():
 )
 def test_a_forwarded_append_ends_as_its_owner_says(outcome, answer):
     """Only what was certainly not done is refused; no answer, or a strange one, leaves the outcome unknown."""
-    finish = forwarded(OWNER, answer, 1)
+    finish = forwarded(OWNER, answer, 2)
 
     assert outcome is finish.outcome
     if outcome is AppendOutcome.STORED:
-        assert ("first", 3, 9) == (finish.message_id, finish.origin, finish.upto)
+        assert ("first", 3, 9) == (finish.stored_as[1], finish.origin, finish.upto)
 
 
-async def test_keyed_messages_of_one_turn_are_forwarded_together(logged):
-    """Each learns its own outcome from the answer to the batch."""
+async def test_a_keyed_batch_is_one_append_at_each_owner(logged):
+    """Each message keeps its own outcome: new, replayed, in conflict, or without a key."""
     async with three() as replicas:
-        entries = [Message(ids.new_id(), "text", key=f"key-{number}") for number in range(60)]
-        finishes = await asyncio.gather(*(replicas[0].replicator.append([entry]) for entry in entries))
-        assert [(AppendOutcome.STORED, entry.id) for entry in entries] == [
-            (finish.outcome, finish.message_id) for finish in finishes
-        ]
-        assert 2 == len([line for line in logged if line["event"] == "stored"])  # one line for each other owner
+        new = [Message(ids.new_id(), f"text {number}", key=f"key-{number}") for number in range(90)]
+        plain = Message(ids.new_id(), "plain")
+        replayed = [entry._replace(id=ids.new_id()) for entry in new[:20]]
+        conflicting = [entry._replace(id=ids.new_id(), msg="another") for entry in new[20:40]]
+        reply = await replicas[0].node.handle(Append(entries=(plain, *new, *replayed, *conflicting)))
+
+        assert tuple(entry.id for entry in (plain, *new, *new[:40])) == reply.stored_as
+        assert tuple(range(111, 131)) == reply.conflicts
+        assert 3 == len([line for line in logged if line["event"] == "stored"])
+        await all_have(replicas, [entry.msg for entry in (plain, *new)])

@@ -5,7 +5,7 @@ import pytest
 from common.ids import time_ms
 from common.protocol.content import Message
 from common.protocol.replication import Heartbeat, Record, Replicate, Replicated
-from nodes.replication.core.effects import AppendOutcome, FindKey, Forward, LoadRecords, Send, Settings
+from nodes.replication.core.effects import AppendOutcome, FindKeys, Forward, LoadRecords, Send, Settings
 from nodes.replication.core.machine import DEFAULT
 from nodes.storage.values import Claim, Range, digest
 from tests.support.nodes.driven_core import INCARNATION, A, B, C, DrivenCore, id_of, owner_of, set_of
@@ -242,7 +242,7 @@ def stored(driven):
     """The outcome and the id of each append that has ended once both peers have confirmed."""
     driven.confirms(A)
     driven.confirms(C)
-    return [(finish.outcome, finish.message_id) for finish in driven.finished()]
+    return [(finish.outcome, *finish.stored_as) for finish in driven.finished()]
 
 
 def test_a_new_key_is_stored_if_the_journal_lacks_it():
@@ -250,8 +250,8 @@ def test_a_new_key_is_stored_if_the_journal_lacks_it():
     driven = DrivenCore.in_sync()
     key = key_of(B)
     driven.append_keyed(key, number=1)
-    assert [FindKey(key)] == driven.effects_of(FindKey)
-    driven.core.key_found(key, None, driven.now_s)
+    assert [FindKeys([key])] == driven.effects_of(FindKeys)
+    driven.core.keys_found({}, driven.now_s)
     driven.run()
 
     assert [] == driven.finished()
@@ -263,7 +263,7 @@ def test_a_known_key_is_acknowledged_with_its_first_id():
     driven = DrivenCore.in_sync()
     key = key_of(B)
     driven.append_keyed(key, text="text", number=2)
-    driven.core.key_found(key, Claim(id_of(1), digest(Message("", "text")), made_ms=time_ms(id_of(1))), driven.now_s)
+    driven.core.keys_found({key: Claim(id_of(1), digest(Message("", "text")), made_ms=time_ms(id_of(1)))}, driven.now_s)
     driven.run()
 
     assert [] == driven.finished()
@@ -275,8 +275,7 @@ def test_a_known_key_with_another_text_is_a_conflict():
     driven = DrivenCore.in_sync()
     key = key_of(B)
     driven.append_keyed(key, text="text")
-    driven.core.key_found(
-        key, Claim(id_of(1), digest(Message("", "another text")), made_ms=time_ms(id_of(1))), driven.now_s
+    driven.core.keys_found({key: Claim(id_of(1), digest(Message("", "another text")), made_ms=time_ms(id_of(1)))}, driven.now_s
     )
     driven.run()
 
@@ -288,10 +287,25 @@ def test_an_append_is_forwarded_to_the_replica_that_decides():
     driven = DrivenCore.in_sync()
     key = key_of(C)
     driven.append_keyed(key)
-    assert [C] == [forward.owner for forward in driven.effects_of(Forward)]
+    assert [{C: [0]}] == [forward.places for forward in driven.effects_of(Forward)]
     driven.append_keyed(key, forwarded=True)
 
     assert [AppendOutcome.REFUSED] == driven.outcomes()
+
+
+def test_a_key_that_is_committed_during_a_lookup_keeps_its_id():
+    """The lookup may have read the journal just before that commit."""
+    driven, key = DrivenCore.in_sync(), key_of(B)
+    driven.disk_waits = True
+    driven.append_keyed(key, number=1)
+    driven.append_keyed(key, number=2)
+    driven.core.keys_found({}, driven.now_s)
+    driven.run()
+    driven.flush()
+    driven.core.keys_found({}, driven.now_s)
+    driven.run()
+
+    assert [(AppendOutcome.STORED, id_of(1))] * 2 == stored(driven)
 
 
 def test_a_key_whose_commit_failed_keeps_its_id():
@@ -300,7 +314,7 @@ def test_a_key_whose_commit_failed_keeps_its_id():
     key = key_of(B)
     driven.disk_waits = True
     driven.append_keyed(key, number=1)
-    driven.core.key_found(key, None, driven.now_s)
+    driven.core.keys_found({}, driven.now_s)
     driven.run()
     driven.core.commit_failed("the disk is full", driven.now_s)
     driven.run()
@@ -309,15 +323,15 @@ def test_a_key_whose_commit_failed_keeps_its_id():
     driven.clear_effects()
     driven.takes_incarnation(9, set_of(5, A, B, C))
     driven.append_keyed(key, number=2)
-    driven.core.key_found(key, None, driven.now_s)
+    driven.core.keys_found({}, driven.now_s)
     driven.run()
 
     assert [(AppendOutcome.STORED, id_of(1))] == stored(driven)
 
 
-@pytest.mark.parametrize(("count", "characters", "most"), [(40, 65_536, 16), (1_200, 1, 500)])
+@pytest.mark.parametrize(("count", "characters", "most"), [(40, 65_536, 16), (4_200, 1, 2_000)])
 def test_a_large_batch_is_committed_in_parts(count, characters, most):
-    """No commit holds the disk for long: each has at most 1 MiB and 500 records."""
+    """No commit holds the disk for long: each has at most 1 MiB and 2,000 records."""
     records = DrivenCore.in_sync().core.records
     records.append(1, [Message(id_of(number), "x" * characters) for number in range(count)])
     commits = [sum(len(one.records) for one in ranges) for ranges in iter(records.take_writes, ())]

@@ -1,0 +1,166 @@
+"""Idempotency keys: which replica owns a key, and how the owner decides about a batch of keyed messages."""
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from hashlib import sha256
+from typing import NamedTuple
+
+from common.ids import time_ms
+from common.protocol.content import Message
+from common.protocol.replication import Record
+from nodes.replication.core.effects import AppendOutcome, FindKeys, FinishAppend, Forward, Token
+from nodes.replication.core.records import Records
+from nodes.replication.core.state import Replica, covers
+from nodes.storage.values import KEY_S, Claim, digest, key_time_ms
+
+WAITING_KEYS = 20_000  # limit of messages that wait for a lookup, to bound memory; further ones are refused
+FAILED_KEYS = 10_000  # limit of keys remembered after failed commits, to bound memory; the oldest are dropped
+
+
+class KeyedAppend(NamedTuple):
+    """An append of messages with idempotency keys.
+
+    Attributes:
+        token: identifies the append at the runtime.
+        entries: the messages, each with the id under which it is stored if its key is new.
+        forwarded: another replica has forwarded them to this one, as the owner of their keys.
+        arrived_ms: when they arrived at their facade; 0: at the times in their ids.
+    """
+
+    token: Token
+    entries: Sequence[Message]
+    forwarded: bool = False
+    arrived_ms: int = 0
+
+
+class Claims:
+    """Appends the keyed messages whose keys this replica owns, and has the others forwarded.
+
+    One replica, the owner, decides about each key, so that each key has one message. Rendezvous hashing among the
+    listed replicas chooses it. A key is stored in the record of its message, and so is replicated with it. When the
+    in-sync set changes, a new owner may lack records that the previous one accepted. It decides only when it has
+    everything that the other members had when they adopted the new set.
+
+    One lookup in the journal runs at a time, for all appends that wait. So nothing is decided while it runs, and a key
+    that it misses is either new or in `_uncommitted`.
+
+    Args:
+        replica: the state of this replica.
+        records: accepts the messages.
+    """
+
+    def __init__(self, replica: Replica, records: Records) -> None:
+        self.replica = replica
+        self._records = records
+        self._term = 0  # in which this replica was found to own the keys of all appends below
+        self._waiting: list[KeyedAppend] = []  # for the next lookup
+        self._finding: list[KeyedAppend] = []  # for the result of the running one
+        self._is_looking_up = False
+        self._uncommitted: dict[str, Record] = {}  # by key; not on the disk when the last lookup began
+        self._failed: dict[str, Claim] = {}  # keys whose commit failed; peers may have them
+
+    def append(self, append: KeyedAppend) -> None:
+        """Store keyed messages, each under the id of the first message with its key if there is one."""
+        places = self._places_by_owner(append.entries)
+        others = sorted(places.keys() - {self.replica.own})
+        if others and append.forwarded:
+            self._refuse([append], f"{others[0]} decides about this idempotency key")
+        elif others:
+            self.replica.effects.append(Forward(append.token, places))
+        elif sum(len(waiting.entries) for waiting in self._waiting) >= WAITING_KEYS:
+            self._refuse([append], f"{WAITING_KEYS} messages wait for a lookup of their keys")
+        else:
+            self._waiting.append(append)
+
+    def advance(self) -> None:
+        """Find the owners again if the in-sync set has changed, and start the next lookup."""
+        if self._term != self.replica.in_sync.term:
+            self._term = self.replica.in_sync.term
+            for append in self._take_all():
+                self.append(append)
+        if self._waiting and not self._is_looking_up and self.may_decide():
+            self._forget_committed()
+            self._finding, self._waiting, self._is_looking_up = self._waiting, [], True
+            self.replica.effects.append(FindKeys([entry.key for append in self._finding for entry in append.entries]))
+
+    def found(self, claims: Mapping[str, Claim], failed: str = "") -> None:
+        """Handle the result of the lookup: the last claim of each known key, or why it `failed`."""
+        appends, self._finding, self._is_looking_up = self._finding, [], False
+        if failed:
+            self._refuse(appends, failed)
+        elif self._term != self.replica.in_sync.term or not self.may_decide():
+            self._waiting[:0] = appends
+        else:
+            for append in appends:
+                self._decide(append, claims)
+
+    def may_decide(self) -> bool:
+        """True if this replica has everything that the other members had when they adopted the current set."""
+        replica = self.replica
+        return replica.adopting is None and all(
+            peer.target is not None and covers(replica.vector, peer.target) for peer in replica.members
+        )
+
+    def commit_failed(self) -> None:
+        """Remember the ids of uncommitted keys: a peer may have stored them, so a retry must get the same id."""
+        self._forget_committed()
+        self._failed |= {key: _claim_of(record) for key, record in self._uncommitted.items()}
+        self._failed = dict(list(self._failed.items())[-FAILED_KEYS:])
+
+    def fail(self, reason: str) -> None:
+        """Refuse all waiting appends: this replica is not in sync."""
+        self._refuse(self._take_all(), reason)
+        self._uncommitted.clear()
+
+    def _decide(self, append: KeyedAppend, stored: Mapping[str, Claim]) -> None:
+        """Accept a record for each message, unless its key belongs to another content."""
+        records: list[Record] = []
+        stored_as, conflicts, first = [], [], self._records.next_sequence
+        for place, entry in enumerate(append.entries):
+            message_id, id_ms = entry.id, time_ms(entry.id)
+            made_ms = max(append.arrived_ms, id_ms)
+            if claim := self._unexpired_claim(entry.key, made_ms, stored):
+                message_id, id_ms, made_ms = claim.message_id, time_ms(claim.message_id), claim.made_ms
+            stored_as.append(message_id)
+            if claim and claim.digest != digest(entry):
+                conflicts.append(place)
+                continue
+            sequence, arrived_ms = first + len(records), 0 if made_ms == id_ms else made_ms
+            records.append(Record(sequence, message_id, entry.msg, entry.key, self._term, entry.fields, arrived_ms))
+            self._uncommitted[entry.key] = records[-1]
+        if records:
+            self._records.accept(append.token, records, stored_as, conflicts)
+        else:
+            finish = FinishAppend(append.token, AppendOutcome.CONFLICT, stored_as=stored_as, conflicts=conflicts)
+            self.replica.effects.append(finish)
+
+    def _unexpired_claim(self, key: str, made_ms: int, stored: Mapping[str, Claim]) -> Claim | None:
+        known = _claim_of(self._uncommitted[key]) if key in self._uncommitted else stored.get(key)
+        for claim in (known, self._failed.get(key)):
+            if claim and made_ms - claim.made_ms <= 1_000 * KEY_S:
+                return claim
+        return None
+
+    def _places_by_owner(self, entries: Sequence[Message]) -> dict[str, list[int]]:
+        """The indexes of the entries, by the address of the replica that owns their keys."""
+        addresses = [member.address for member in self.replica.in_sync.listed]
+        weights = [[sha256(f"{address} {entry.key}".encode()).digest() for entry in entries] for address in addresses]
+        places = defaultdict(list)
+        for place, of_key in enumerate(zip(*weights, strict=True)):
+            places[addresses[of_key.index(max(of_key))]].append(place)
+        return places
+
+    def _forget_committed(self) -> None:
+        upto = self.replica.vector.get(self.replica.incarnation, 0)
+        self._uncommitted = {key: record for key, record in self._uncommitted.items() if record.sequence > upto}
+
+    def _take_all(self) -> list[KeyedAppend]:
+        appends, self._finding, self._waiting = self._finding + self._waiting, [], []
+        return appends
+
+    def _refuse(self, appends: Sequence[KeyedAppend], reason: str) -> None:
+        self.replica.effects += [FinishAppend(append.token, AppendOutcome.REFUSED, reason=reason) for append in appends]
+
+
+def _claim_of(record: Record) -> Claim:
+    return Claim(record.id, digest(record), record.term, key_time_ms(record))
