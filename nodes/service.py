@@ -13,7 +13,7 @@ from common import ids
 from common.errors import InvalidMessageError, RefusedError, StoreError
 from common.protocol.admin import HEALTH, Inspect, Report, report
 from common.protocol.codec import Reply, Request
-from common.protocol.content import Message, Vector, VectorEntry, check_all_fields
+from common.protocol.content import Message, Vector, VectorEntry, check_fields
 from common.protocol.messages import (
     BATCH_S,
     PAGE_MESSAGES,
@@ -44,7 +44,6 @@ from common.protocol.replication import CUTOFF_WIRE, ERASURE_WIRE, Digest, ListE
 from common.protocol.versions import for_sender
 from common.rpc.server import IN_FLIGHT
 from common.telemetry import logs
-from common.telemetry.request_context import RequestContext
 from nodes import retention
 from nodes.hazelcast.map import MessageMap
 from nodes.replication.anti_entropy import ANSWER_S, AntiEntropy
@@ -241,7 +240,9 @@ class LoggingNode:
     async def _append(self, request: Append) -> Reply:
         began_s = time.perf_counter()
         entries = request.entries
-        check_all_fields([entry.fields for entry in entries if entry.fields])
+        for entry in entries:
+            if entry.fields:
+                check_fields(entry.fields)
         # The node that forwards the message of a key has compared its id with its clock; two clocks may disagree.
         if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
             return refusal

@@ -13,16 +13,16 @@ from typing import Any, cast, get_args
 
 import structlog
 
-from common.batches import batched
-from common.errors import PeerError, StoreError, TimedOutError, UnreachableError
+from common.errors import DisconnectedError, PeerError, StoreError, TimedOutError, UnreachableError
 from common.protocol.codec import Reply, Request
-from common.protocol.content import Message, content_bytes
-from common.protocol.messages import PAGE_MESSAGES, Append, Appended, Code, Failure, failure
+from common.protocol.content import Message
+from common.protocol.messages import BATCH_S, Append, Appended, Code, Failure, failure
 from common.protocol.replication import Fence, InSyncSet, Record, Renew, Replicate, Standing
 from common.protocol.versions import for_version_5, older_form, refuses_version_6
 from common.registry_client import InSyncRegistries
 from common.rpc.client import Network, decoded
 from common.rpc.server import DirectHandler
+from nodes.replication.core.claims import KeyedAppend
 from nodes.replication.core.effects import (
     AnswerPeer,
     AppendOutcome,
@@ -36,11 +36,9 @@ from nodes.replication.core.effects import (
     NewIncarnation,
     Send,
 )
-from nodes.replication.core.claims import KeyedAppend
 from nodes.replication.core.machine import Core, PeerRequest
 from nodes.replication.core.state import Phase, Versions
 from nodes.storage.sqlite import SqliteJournal
-from nodes.storage.values import digest
 
 log = structlog.get_logger()
 
@@ -48,7 +46,9 @@ TICK_S = 0.05  # between two ticks while the core waits for an answer
 IDLE_S = 0.25  # between two ticks while it does not, so that an idle node uses little CPU
 FORWARDS = 32  # batches of forwarded appends in flight to one peer; the rest is for records and heartbeats
 REQUEST_S = 5.0  # timeout for a peer's answer; a peer that is silent is fenced long before
-FORWARD_S = 0.8  # timeout for a forwarded append; below the node's own limit (STEP_S), so that the reply has a reason
+# Timeouts for a forwarded append; below the node's own limits, so that the reply has a reason.
+FORWARD_S = 0.8
+FORWARD_BATCH_S = BATCH_S - 0.2
 
 Part = tuple[Sequence[int], FinishAppend]  # the indexes of the keyed messages of one append, and how it ended
 
@@ -137,7 +137,8 @@ class Replicator:
         entries = tuple([request.entries[place] for place in places])
         if owner != self.core.replica.own:
             forward = Append(entries=entries, forwarded=True, arrived_ms=request.arrived_ms)
-            return [(places, forwarded(owner, await self._forward(owner, forward), len(entries)))]
+            reply = await (self._forward_batch if request.is_batch else self._forward)(owner, forward)
+            return [(places, forwarded(owner, reply, len(entries)))]
         token = self._next_token()
         self.core.append_keyed(KeyedAppend(token, entries, request.forwarded, request.arrived_ms), self._loop.time())
         outcome = await self._outcome(token)
@@ -376,17 +377,28 @@ class Replicator:
         if await self._network.refuses(address) and not self.core.replica.peer(address).connected:
             self.core.connection(address, self._loop.time(), up=False, refused=True)
 
-    async def _forward(self, owner: str, request: Append) -> Reply | PeerError:
+    async def _forward_batch(self, owner: str, request: Append) -> Reply | PeerError:
+        """Forward a part of a batch. A busy owner is waited for as long as it stays in the in-sync set."""
+        replica = self.core.replica
+        answer = asyncio.create_task(self._forward(owner, request, FORWARD_BATCH_S))
+        answer.add_done_callback(lambda _: self._wake())
+        try:
+            await self.until(lambda: answer.done() or replica.peer(owner) not in replica.members)
+            return answer.result() if answer.done() else DisconnectedError(owner, "it is no longer in sync")
+        finally:
+            answer.cancel()
+
+    async def _forward(self, owner: str, request: Append, timeout_s: float = FORWARD_S) -> Reply | PeerError:
         """Send keyed messages to the owner of their keys; return its answer, or why there is none."""
         try:
-            async with asyncio.timeout(FORWARD_S), self._forwards.setdefault(owner, asyncio.Semaphore(FORWARDS)):
-                reply = await self._network.call(owner, request, timeout_s=FORWARD_S)
+            async with asyncio.timeout(timeout_s), self._forwards.setdefault(owner, asyncio.Semaphore(FORWARDS)):
+                reply = await self._network.call(owner, request, timeout_s=timeout_s)
                 if isinstance(reply, Failure) and (older := older_form(request, reply.reason)):
-                    reply = await self._network.call(owner, older, timeout_s=FORWARD_S)
+                    reply = await self._network.call(owner, older, timeout_s=timeout_s)
         except PeerError as error:
             return error
         except TimeoutError:
-            return TimedOutError(owner, f"no answer within {FORWARD_S} s")
+            return TimedOutError(owner, f"no answer within {timeout_s} s")
         return reply
 
     # Disk

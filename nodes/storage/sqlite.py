@@ -257,6 +257,10 @@ class SqliteJournal:
         """
         return await self._run(self._reader, lambda connection: load(connection, origin, after, upto))
 
+    async def find_keys(self, wanted: Sequence[str]) -> dict[str, Claim]:
+        """The last claim of each known idempotency key; it may have expired."""
+        return await self._run(self._reader, lambda one: {key: c for key in wanted if (c := keys.find(one, key))})
+
     async def find_key(self, key: str) -> Claim | None:
         """The last claim of an idempotency key, which may have expired; None if there is none."""
         return await self._run(self._reader, partial(keys.find, key=key))

@@ -10,11 +10,11 @@ import msgspec
 import pytest
 
 from common.protocol.replication import InSyncSet
+from nodes.replication.core.claims import Claims
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.machine import Core
 from nodes.replication.core.membership import Membership
 from nodes.replication.core.records import Records
-from nodes.replication.core.claims import Claims
 from nodes.replication.core.state import Phase, Replica
 from nodes.replication.runtime import Replicator
 from nodes.storage import cutoffs, erasures, feed, keys

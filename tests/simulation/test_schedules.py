@@ -5,8 +5,10 @@ from dataclasses import replace
 
 import msgpack
 
-from common.protocol.messages import LEASE_S, WIRE, Erase, Erased
+from common.protocol.content import Message
+from common.protocol.messages import LEASE_S, WIRE, Append, Appended, Code, Erase, Erased
 from common.protocol.replication import ERASURE, Record
+from common.rpc.server import answer_request
 from nodes.replication.core.machine import DEFAULT
 from nodes.storage.values import Range
 from tests.chaos.checker import WriteOutcome
@@ -452,6 +454,36 @@ def test_a_replica_that_becomes_slow_stays():
             assert simulation.written(f"m{step}-{number}", within_s=1.0)
 
     assert term == simulation.nodes[A].core.in_sync.term
+
+
+def keyed_batch_at(simulation, address, *, within_s):
+    """The reply of one node to a batch with keys of all owners."""
+    node, message_ids = simulation.nodes[address], [simulation.new_id() for _ in range(30)]
+    request, tasks = Append(entries=tuple(Message(one, one, key=one) for one in message_ids)), []
+    node.process.run(lambda: tasks.append(node.process.create_task(answer_request(node.service.handle, request, None))))
+    assert simulation.until(lambda: tasks and tasks[0].done(), within_s, 0.01)
+    return tasks[0].result()
+
+
+def test_a_keyed_batch_waits_for_replicas_that_are_all_slow():
+    """On an overloaded machine nobody is fenced, and nothing has to be sent again."""
+    simulation = started()
+    term = simulation.nodes[A].core.in_sync.term
+    for step in range(1, 25):
+        for node in simulation.nodes.values():
+            node.disk.slow_s = min(step / 20, 0.7)
+        assert isinstance(keyed_batch_at(simulation, A, within_s=5.0), Appended)
+
+    assert term == simulation.nodes[A].core.in_sync.term
+
+
+def test_a_keyed_batch_does_not_wait_for_a_fenced_owner():
+    """The facade can repeat it as soon as the keys have new owners."""
+    simulation = started()
+    simulation.nodes[B].hang()
+
+    assert Code.FAILED is keyed_batch_at(simulation, A, within_s=1.0).code
+    assert isinstance(keyed_batch_at(simulation, A, within_s=0.5), Appended)
 
 
 def test_the_larger_side_wins():

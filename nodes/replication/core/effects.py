@@ -19,7 +19,7 @@ class Settings:
     Attributes:
         confirm_s, confirm_max_s: a member that leaves a request unanswered for longer is fenced: the first if its
             answers are quick (a commit takes about a millisecond), at most the second if they are slow.
-        usual_max_s: a member whose answers usually take longer is fenced: a client waits for a second.
+        usual_max_s: a member whose answers usually take longer is fenced, unless this replica is as slow.
         join_confirm_s: a joiner whose answers take longer is not admitted, unless the members are as slow.
         heartbeat_s: interval of renewals, and of heartbeats to a peer.
         lease_s: how long a registry lists a replica after a renewal.
@@ -63,7 +63,7 @@ class Settings:
     window: int = 4
     batch_records: int = 1_000
     batch_bytes: int = 524_288
-    commit_records: int = 2_000
+    commit_records: int = 1_000
     commit_bytes: int = 1_048_576
     pending_bytes: int = 67_108_864
     min_in_sync: int = 1

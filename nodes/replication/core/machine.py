@@ -5,7 +5,6 @@ Each event is a method call with the current time; `take` returns the effects th
 
 from collections.abc import Mapping, Sequence
 
-from common.ids import time_ms
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message
 from common.protocol.messages import Code, Failure, failure
@@ -20,6 +19,7 @@ from common.protocol.replication import (
     Replicate,
     Replicated,
 )
+from nodes.replication.core.claims import Claims, KeyedAppend
 from nodes.replication.core.effects import (
     AnswerPeer,
     AppendOutcome,
@@ -32,7 +32,6 @@ from nodes.replication.core.effects import (
 )
 from nodes.replication.core.membership import Membership
 from nodes.replication.core.records import Records
-from nodes.replication.core.claims import Claims, KeyedAppend
 from nodes.replication.core.state import Phase, Replica
 from nodes.storage.values import Claim, Opened, Range
 
@@ -62,7 +61,7 @@ class Core:
         self.membership = Membership(self.replica, self.records, configured)
         self._claims = Claims(self.replica, self.records)
         self._committing: Commit | None = None
-        self._retry_write_s = self._retry_set_s = 0.0
+        self._commit_began_s = self._retry_write_s = self._retry_set_s = 0.0
         self._watches = False  # members are to be looked at
 
     # State
@@ -196,6 +195,7 @@ class Core:
     def committed(self, commit: Commit, now_s: float) -> None:
         """Handle the end of a commit: it is flushed."""
         self.replica.now_s, self._committing = now_s, None
+        self.replica.commit_s = max(now_s - self._commit_began_s, 0.9 * self.replica.commit_s)
         self.records.committed(commit.ranges)
         if commit.in_sync:
             self.membership.adopted(commit.in_sync)
@@ -323,4 +323,5 @@ class Core:
         if self._committing or not (adopting or (self.records.unwritten and not replica.read_only)):
             return
         self._committing = Commit(() if replica.read_only else self.records.take_writes(), adopting)
+        self._commit_began_s = replica.now_s
         replica.effects.append(self._committing)

@@ -10,6 +10,7 @@ from nodes.replication.core.effects import Effect, Send, Settings
 from nodes.storage.values import Opened
 
 HOPS = 4  # times that a process waits for a processor between a request and its answer: two at each end
+COMMITS = 3  # that records may wait for at a sound peer: the one that runs, one of another origin, and their own
 CALM_S = 60.0  # a slow answer lengthens the patience with a peer for this time
 Versions = dict[int, int]  # a version vector: for each incarnation, the sequence number up to which it is complete
 
@@ -142,6 +143,7 @@ class Replica:
         source: the address of the peer from which it catches up; empty for none.
         registry_s: when a registry answered last.
         late_s: how late the ticks of this process were in the last seconds, which shows how busy the machine is.
+        commit_s: how long its recent commits took; it follows a rise at once.
         read_only: why nothing can be written; empty if it can.
         leaving: it was asked to leave the in-sync set.
         suspended: nothing is accepted, acknowledged or shown until a registry, or all members, have answered.
@@ -166,7 +168,7 @@ class Replica:
         self.watermark = 0
         self.source = ""
         self.registry_s = float("-inf")
-        self.late_s = 0.0
+        self.late_s = self.commit_s = 0.0
         self.suspended = False
         self.suspended_s = float("-inf")
         self.leaving = False
@@ -220,7 +222,7 @@ class Replica:
 
     def patience_s(self, peer: Peer) -> float:
         """How long a peer may leave a request unanswered: longer if it, or this process, has been slow lately."""
-        usual_s = min(max(peer.likely_s, self.settings.confirm_s), self.settings.confirm_max_s)
+        usual_s = min(max(peer.likely_s, COMMITS * self.commit_s, self.settings.confirm_s), self.settings.confirm_max_s)
         return usual_s + HOPS * self.late_s
 
     def why_suspect(self, peer: Peer) -> str:
@@ -229,7 +231,7 @@ class Replica:
             return "it has left or restarted"
         if not peer.connected:
             return "its connection broke"
-        if peer.usual_s > self.settings.usual_max_s:
+        if peer.usual_s > max(self.settings.usual_max_s, COMMITS * self.commit_s + HOPS * self.late_s):
             return f"its answers usually take {peer.usual_s:.2f} s, and clients do not wait that long"
         waited_s, patience_s = peer.waited_s(self.now_s), self.patience_s(peer)
         if waited_s > patience_s:

@@ -15,6 +15,7 @@ from common.protocol.replication import (
     Replicated,
     Standing,
 )
+from nodes.replication.core.claims import KeyedAppend
 from nodes.replication.core.effects import (
     AnswerPeer,
     AskRegistries,
@@ -23,9 +24,8 @@ from nodes.replication.core.effects import (
     Forward,
     Send,
 )
-from nodes.replication.core.claims import KeyedAppend
 from nodes.replication.core.machine import DEFAULT, Core
-from nodes.storage.values import Opened, digest
+from nodes.storage.values import Opened
 
 A, B, C = ADDRESSES = ("a:1", "b:1", "c:1")
 INCARNATION = {A: 1, B: 2, C: 3}

@@ -275,7 +275,8 @@ def test_a_known_key_with_another_text_is_a_conflict():
     driven = DrivenCore.in_sync()
     key = key_of(B)
     driven.append_keyed(key, text="text")
-    driven.core.keys_found({key: Claim(id_of(1), digest(Message("", "another text")), made_ms=time_ms(id_of(1)))}, driven.now_s
+    driven.core.keys_found(
+        {key: Claim(id_of(1), digest(Message("", "another text")), made_ms=time_ms(id_of(1)))}, driven.now_s
     )
     driven.run()
 
@@ -329,9 +330,9 @@ def test_a_key_whose_commit_failed_keeps_its_id():
     assert [(AppendOutcome.STORED, id_of(1))] == stored(driven)
 
 
-@pytest.mark.parametrize(("count", "characters", "most"), [(40, 65_536, 16), (4_200, 1, 2_000)])
+@pytest.mark.parametrize(("count", "characters", "most"), [(40, 65_536, 16), (2_200, 1, 1_000)])
 def test_a_large_batch_is_committed_in_parts(count, characters, most):
-    """No commit holds the disk for long: each has at most 1 MiB and 2,000 records."""
+    """No commit holds the disk for long: each has at most 1 MiB and 1,000 records."""
     records = DrivenCore.in_sync().core.records
     records.append(1, [Message(id_of(number), "x" * characters) for number in range(count)])
     commits = [sum(len(one.records) for one in ranges) for ranges in iter(records.take_writes, ())]
