@@ -1,0 +1,120 @@
+"""Batches: messages as Arrow columns. A scan sees rows and segments only in this form."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Sequence
+from functools import cache
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.protocol.content import Message
+from nodes.storage.members import Members, split
+
+__all__ = ["Batch", "JsonBatch", "Members", "MessageBatch"]
+
+
+class Batch(ABC):
+    """Some messages, whose columns are read on demand. Each column is an array with one element per message.
+
+    Attributes:
+        columns: the names of the fields that have a column of their own. All others are in `overflow`.
+    """
+
+    columns: Collection[str] = ()
+
+    @abstractmethod
+    def __len__(self) -> int: ...
+
+    @abstractmethod
+    def ids(self) -> pa.Array:
+        """The ids, as strings."""
+
+    @abstractmethod
+    def texts(self) -> pa.Array:
+        """The texts."""
+
+    @abstractmethod
+    def overflow(self) -> Members:
+        """The fields that are not in `columns`."""
+
+    @abstractmethod
+    def messages(self, rows: Sequence[int]) -> list[Message]:
+        """The whole messages at some indices."""
+
+    def ids_at(self, rows: Sequence[int]) -> list[str]:
+        """The ids at some indices."""
+        return list(self.ids().take(pa.array(rows, pa.int64())).to_pylist())
+
+    def times(self) -> pa.Array:
+        """The times in the ids, in milliseconds since 1970."""
+        digits = pc.binary_replace_slice(pc.binary_replace_slice(self.ids(), 13, 36, ""), 8, 9, "")
+        return pc.binary_replace_slice(digits, 0, 0, "0x").cast(pa.int64())
+
+    def stored_levels(self) -> pa.Array | None:
+        """The normalised levels as a dictionary array; None if they have to be computed."""
+        return None
+
+    def names(self) -> list[str]:
+        """The names of all fields. It may include names that only neighbours of these messages have."""
+        return [*self.columns, *self.overflow().names.dictionary.to_pylist()]
+
+    def field(self, name: str) -> pa.Array | None:
+        """The values of a field as a dictionary array of strings, null where it is absent; None if it is unknown."""
+        members = self.overflow()
+        if (index := members.names.dictionary.index(name).as_py()) < 0:
+            return None
+        is_named = pc.equal(members.names.indices, pa.scalar(index, pa.int32()))
+        used = members.values.indices.filter(is_named).dictionary_encode()
+        indices = pc.scatter(used.indices, members.rows.filter(is_named), max_index=len(self) - 1)
+        return pa.DictionaryArray.from_arrays(indices, members.values.dictionary.take(used.dictionary))
+
+    def is_text(self, name: str) -> pa.Array:
+        """Whether the value of one of the `columns` is a JSON string."""
+        raise KeyError(name)
+
+
+class JsonBatch(Batch):
+    """A batch whose fields are stored as JSON texts.
+
+    Args:
+        length: the number of messages.
+        strings: reads "id", "msg" or "fields" of all messages.
+        messages: reads the messages at some indices.
+    """
+
+    def __init__(
+        self, length: int, strings: Callable[[str], Sequence[str]], messages: Callable[[Sequence[int]], list[Message]]
+    ) -> None:
+        self._length, self._messages = length, messages
+        self._array = array = cache(lambda name: pa.array(strings(name), pa.string()))
+        self._members = cache(lambda: split(array("fields"))[0])
+
+    def __len__(self) -> int:
+        return self._length
+
+    def ids(self) -> pa.Array:
+        """The ids, as strings."""
+        return self._array("id")
+
+    def texts(self) -> pa.Array:
+        """The texts."""
+        return self._array("msg")
+
+    def overflow(self) -> Members:
+        """All fields."""
+        return self._members()
+
+    def messages(self, rows: Sequence[int]) -> list[Message]:
+        """The whole messages at some indices."""
+        return self._messages(rows)
+
+
+class MessageBatch(JsonBatch):
+    """A list of messages as a batch."""
+
+    def __init__(self, messages: Sequence[Message]) -> None:
+        super().__init__(
+            len(messages),
+            lambda name: [getattr(message, name) for message in messages],
+            lambda rows: [messages[row] for row in rows],
+        )
