@@ -199,8 +199,10 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     body_bytes: Annotated[
         int, Meta(ge=1_024, le=1_048_576, description="body with one message; JSON escapes can be 6 times as long")
     ] = 1_048_576
-    fields: Annotated[int, Meta(ge=1, le=256, description="fields of one message")] = 32
-    fields_bytes: Annotated[int, Meta(ge=2, le=FIELDS_BYTES, description="fields of one message as JSON")] = 4_096
+    fields: Annotated[int, Meta(ge=1, le=256, description="fields of one message")] = 128
+    fields_bytes: Annotated[int, Meta(ge=2, le=FIELDS_BYTES, description="fields of one message as JSON")] = (
+        FIELDS_BYTES
+    )
     batch_messages: Annotated[int, Meta(ge=1, le=100_000, description="messages in one request")] = 10_000
     batch_bytes: Annotated[int, Meta(ge=1_024, le=104_857_600, description="body with a batch")] = 20_971_520
     key_characters: Annotated[int, Meta(ge=1, le=255, description="length of an Idempotency-Key")] = 255

@@ -1,8 +1,11 @@
 """Message ids: UUIDv7 (RFC 9562), which sort by the time of their creation."""
 
 import functools
+import secrets
+import struct
 import time
 import uuid
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 
 import uuid_utils
@@ -10,11 +13,46 @@ import uuid_utils
 AHEAD_MS = 60_000  # how far the time of an id may be ahead of a clock of another process: clocks differ a little
 HIGHEST_MS = (1 << 48) - 1  # the highest time that an id can carry
 _LAST_MS = 253_402_300_799_999  # the last millisecond of the year 9999
+_THREE_DIGITS = [f"{number:03x}" for number in range(16**3)]
+_HALVES = struct.Struct(">QQ")
 
 
 def new_id() -> str:
     """A new id in canonical text form; the ids of one process are strictly increasing, also within a millisecond."""
     return str(uuid_utils.uuid7())
+
+
+def consecutive(make_id: Callable[[], str] = new_id) -> Iterator[str]:
+    """Increasing ids for the messages of a batch. They are cheap to make, and compress to almost nothing.
+
+    Each run begins with an id of `make_id`, and counts its last three digits up. These digits are random and below the
+    counter that orders the ids of a process, so a run neither meets nor overtakes the next id of `make_id`.
+    """
+    while True:
+        yield (first := make_id())
+        yield from map(first[:-3].__add__, _THREE_DIGITS[int(first[-3:], 16) + 1 :])
+
+
+class RecordIds:
+    """Makes ids with the times of records. Records of one time sort in the order of their arrival.
+
+    Of the 62 bits after the time, 12 say how late the record arrived, which orders the records of different facades.
+    The other 50 are a counter with a random start, which keeps facades apart and compresses well.
+    """
+
+    LATE_MS, LATEST = 250, 4_095  # the unit of lateness; over 17 minutes count as 17
+
+    def __init__(self) -> None:
+        self._counter = secrets.randbits(49)
+        self._arrival_ms = 0
+
+    def id_at(self, made_ns: int, arrival_ms: int) -> str:
+        """A new id for a record that was made and has arrived at these times since 1970."""
+        self._counter += 1
+        if arrival_ms > self._arrival_ms:  # noqa: PLR1730 (`max` is slower); a clock that steps back must not reorder
+            self._arrival_ms = arrival_ms
+        late = (self._arrival_ms - made_ns // 1_000_000) // self.LATE_MS
+        return id_at(made_ns, (0 if late < 0 else late if late < self.LATEST else self.LATEST) << 50 | self._counter)
 
 
 def id_at(made_ns: int, last: int) -> str:
@@ -23,8 +61,8 @@ def id_at(made_ns: int, last: int) -> str:
     The 12 bits after the milliseconds are the fraction of a millisecond (RFC 9562, method 3).
     """
     made_ms, rest_ns = divmod(made_ns, 1_000_000)
-    number = (min(made_ms, HIGHEST_MS) << 80) | (0x7 << 76) | ((rest_ns << 12) // 1_000_000 << 64)
-    digits = f"{number | (0b10 << 62) | last:032x}"
+    first = (made_ms if made_ms < HIGHEST_MS else HIGHEST_MS) << 16 | 0x7000 | (rest_ns << 12) // 1_000_000
+    digits = _HALVES.pack(first, 1 << 63 | last).hex()
     return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
 
 

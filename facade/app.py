@@ -9,7 +9,8 @@ import falcon
 from common.errors import ThreefoldError
 from facade.api import middleware, openapi, responses
 from facade.api.documents import REVALIDATE, Document, MakeDocument, constant
-from facade.api.messages import MessageMaker
+from facade.api.ingest.maker import MessageMaker
+from facade.api.ingest.pipeline import IngestPipeline
 from facade.api.responses import StreamSemaphore
 from facade.api.routes import ROUTES
 from facade.api.services import Services
@@ -52,7 +53,9 @@ def create_app(
     app.add_error_handler(ThreefoldError, middleware.on_error)
     check_interval_s = responses.CHECK_INTERVAL_S if access.may_be_revoked else responses.KEEP_ALIVE_S
     documents = {**documents, "/openapi.json": constant(Document(openapi.description(), headers=REVALIDATE))}
-    services = Services(client, subscriptions, streams, documents, metrics, maker, check_interval_s)
+    services = Services(
+        client, subscriptions, streams, documents, metrics, maker, IngestPipeline(client, maker), check_interval_s
+    )
     for path, route in ROUTES.items():
         responders = {f"on_{method}": partial(entry.handler, services) for method, entry in route.operations.items()}
         app.add_route(path, SimpleNamespace(**responders, on_head=responders.get("on_get")))

@@ -9,7 +9,7 @@ from common import config, hostport, keyring
 from common.registry_client import Registration
 from common.rpc.client import PooledTransport, WaitingTransport
 from facade.api.documents import client_limits, facade_documents
-from facade.api.messages import MessageMaker
+from facade.api.ingest.maker import MessageMaker
 from facade.api.page.files import page_documents
 from facade.api.responses import StreamSemaphore
 from facade.app import create_app

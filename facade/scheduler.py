@@ -73,18 +73,21 @@ class Event:
 
 
 class Semaphore:
-    """Lets at most `limit` greenlets run a block at once; the others wait in the order in which they came."""
+    """Lets at most `limit` greenlets run a block at once; up to `queue` others wait in the order of arrival."""
 
-    def __init__(self, scheduler: "Scheduler", limit: int) -> None:
+    def __init__(self, scheduler: "Scheduler", limit: int, *, queue: int | None = None) -> None:
         self._scheduler = scheduler
+        self._queue = queue
         self._free = limit
         self._waiting: deque[Event] = deque()
 
     @contextmanager
     def held(self, timeout_s: float) -> Iterator[None]:
-        """Run the block when it is its turn; raises TimeoutError if that does not come within `timeout_s`."""
+        """Run the block in its turn; raises TimeoutError after `timeout_s`, or at once if the queue is full."""
         if self._free:
             self._free -= 1
+        elif len(self._waiting) == self._queue:
+            raise TimeoutError
         else:
             self._waiting.append(turn := self._scheduler.event())
             if not turn.wait(timeout_s):

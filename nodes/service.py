@@ -13,7 +13,7 @@ from common import ids
 from common.errors import InvalidMessageError, RefusedError, StoreError
 from common.protocol.admin import HEALTH, Inspect, Report, report
 from common.protocol.codec import Reply, Request
-from common.protocol.content import Message, Vector, VectorEntry, check_fields
+from common.protocol.content import Message, Vector, VectorEntry, check_fields, has_large_fields
 from common.protocol.messages import (
     BATCH_S,
     PAGE_MESSAGES,
@@ -41,7 +41,7 @@ from common.protocol.messages import (
     failure,
 )
 from common.protocol.replication import CUTOFF_WIRE, ERASURE_WIRE, Digest, ListEntries, Verify
-from common.protocol.versions import for_sender
+from common.protocol.versions import LARGE_FIELDS_WIRE, OLD_FIELDS_LIMIT, for_sender
 from common.rpc.server import IN_FLIGHT
 from common.telemetry import logs
 from nodes import retention
@@ -243,6 +243,10 @@ class LoggingNode:
         for entry in entries:
             if entry.fields:
                 check_fields(entry.fields)
+        if self._replicator.wire < LARGE_FIELDS_WIRE and not request.forwarded and any(map(has_large_fields, entries)):
+            await self._replicator.until(lambda: self._replicator.wire > 0)
+            if self._replicator.wire < LARGE_FIELDS_WIRE:
+                return failure(Code.INVALID, OLD_FIELDS_LIMIT)
         # The node that forwards the message of a key has compared its id with its clock; two clocks may disagree.
         if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
             return refusal

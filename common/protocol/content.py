@@ -11,7 +11,8 @@ from common.errors import InvalidMessageError
 # Limit on the incarnations in a version vector, one for each start of a node; about 150 kB in a frame.
 VECTOR_ENTRIES = 10_000
 MESSAGE_BYTES = 65_536  # limit on one text in UTF-8; a log line with a long stack trace is below 10 kB
-FIELDS_BYTES = 16_384  # limit on the fields of one message as JSON in UTF-8; `[limits] fields_bytes` may be lower
+FIELDS_BYTES = 65_536  # limit on the fields of one message as JSON in UTF-8; `[limits] fields_bytes` may be lower
+OLD_FIELDS_BYTES = 16_384  # the same up to wire version 5
 
 Term = Annotated[int, Meta(ge=0)]
 Incarnation = Annotated[int, Meta(ge=0, le=2**63 - 1)]  # drawn at a start, and never 0; 63 bits fit SQLite's integers
@@ -71,6 +72,11 @@ def content_bytes(content: Content) -> int:
     return text_bytes(content.msg) + (text_bytes(content.fields, "fields") if content.fields else 0)
 
 
+def has_large_fields(content: Content) -> bool:
+    """True if processes of wire version 5 or lower can neither store nor read a message."""
+    return len(content.fields) > OLD_FIELDS_BYTES // 4 and text_bytes(content.fields) > OLD_FIELDS_BYTES
+
+
 def text_bytes(text: str, name: str = "msg") -> int:
     """The length of `text` in bytes of UTF-8.
 
@@ -92,7 +98,7 @@ def check_fields(fields: str) -> None:
     if (length := text_bytes(fields, "fields")) > FIELDS_BYTES:
         raise InvalidMessageError(f"fields has {length} bytes of UTF-8, over the limit of {FIELDS_BYTES}")
     try:
-        decoded = msgspec.json.decode(fields, type=dict[str, str | int | float | bool])
+        decoded = _decode_fields(fields)
     except msgspec.MsgspecError as error:
         raise InvalidMessageError(f"fields is not a flat JSON object: {error}") from error
     if canonical(decoded) != fields:
@@ -105,7 +111,23 @@ def canonical(value: object) -> str:
     Raises:
         ValueError: a number is infinite; RecursionError: a value is nested too deeply.
     """
+    if type(value) is dict:  # msgspec is several times as fast, and writes ordinary fields the same way
+        for member in value.values():
+            kind = type(member)
+            if not (kind is str or kind is int or kind is bool or (kind is float and is_plain_float(member))):
+                break
+        else:
+            try:
+                return msgspec.json.encode(value).decode()
+            except UnicodeEncodeError:
+                pass
     return _ENCODER.encode(value)
 
 
+def is_plain_float(number: float) -> bool:
+    """True if a number is finite and written without an exponent, so that msgspec and `json` write it alike."""
+    return 1e-4 <= abs(number) < 1e16 or not number  # noqa: PLR2004
+
+
 _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False)  # json.dumps makes one a call
+_decode_fields = msgspec.json.Decoder(dict[str, str | int | float | bool]).decode

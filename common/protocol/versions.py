@@ -12,12 +12,16 @@ from msgspec import UNSET, structs
 
 from common.errors import RefusedError
 from common.protocol.codec import ADDED_DEFAULTS, Reply, Request
+from common.protocol.content import OLD_FIELDS_BYTES
 from common.protocol.messages import WIRE
 from common.protocol.replication import CUTOFF, Replicate
 
 # Fields that a sender can do without: an older peer then gives the guarantees of its own version. A field that selects
 # messages must never be listed here.
 DISPENSABLE = ("wire", "session", "prefetch", "arrived_ms")
+
+LARGE_FIELDS_WIRE = 6  # the first version whose messages may have fields of over OLD_FIELDS_BYTES
+OLD_FIELDS_LIMIT = f"fields is over the limit of {OLD_FIELDS_BYTES} bytes, which holds until every process is upgraded"
 
 T = TypeVar("T")
 
@@ -47,6 +51,11 @@ def older_form(request: Request, reason: str) -> Request | None:
 def refuses_version_6(reason: str) -> bool:
     """True if this is why an older peer refuses a Replicate: it has `arrivals`, or a term that marks a cut-off."""
     return "unknown field `arrivals`" in reason or bool(re.search(r">= (0|-1) - at `\$\.records\[\d+]\[4]`", reason))
+
+
+def refuses_large_fields(reason: str) -> bool:
+    """True if this is why a node of any version refuses an Append: it has fields of over OLD_FIELDS_BYTES."""
+    return bool(re.search(rf"(over the limit of|of length <=) {OLD_FIELDS_BYTES}\b", reason))
 
 
 def for_version_5(request: Replicate) -> Replicate:

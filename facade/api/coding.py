@@ -9,9 +9,12 @@ import zlib
 from collections.abc import Generator
 from encodings import aliases
 
+import cramjam
 import falcon
 
 from common.errors import MediaTypeError, RequestError, TooLargeError
+
+JSON, NDJSON, TEXT, PROTOBUF = "application/json", "application/x-ndjson", "text/plain", "application/x-protobuf"
 
 # Codecs of Python that are no character sets: escapes of its own source, names of domains, and one that only fails.
 _NO_CHARSETS = ("idna", "punycode", "raw-unicode-escape", "undefined", "unicode-escape")
@@ -19,7 +22,7 @@ _UTF_8 = "utf-8"
 _ALIASES = {*aliases.aliases, *(module.name for module in pkgutil.iter_modules(encodings.__path__))} - {"aliases"}
 NAME_CHARACTERS = 40  # limit on the name of a character set; the longest of Python's has 25
 _BYTE_ORDER_MARK = "\ufeff"
-GZIP = "gzip"
+GZIP, SNAPPY = "gzip", "snappy"
 TAKEN = (GZIP, "deflate")  # of request bodies
 MEMBERS = 16  # limit on the gzip members of a body: zlib copies the rest of the body after each
 _GZIP_BITS, _ZLIB_BITS = 31, 15  # zlib's names for the two formats: gzip, and zlib, which HTTP calls deflate
@@ -94,6 +97,17 @@ def decoded(body: bytes, content_encoding: str | None, limit_bytes: int) -> byte
     if len(names) > 1 or names[0] not in TAKEN:  # each further coding would cost as much work as the first
         raise MediaTypeError(f"Content-Encoding must be {' or '.join(TAKEN)}, not {', '.join(names)[:40]!r}")
     return _decompressed(body, names[0], limit_bytes)
+
+
+def snappy_decoded(body: bytes, content_encoding: str | None, limit_bytes: int) -> bytes:
+    """Like `decoded`, for a body in snappy's block format, which the Content-Encoding need not name."""
+    body = decoded(body, (content_encoding or "").lower().replace(SNAPPY, ""), limit_bytes)
+    try:
+        if cramjam.snappy.decompress_raw_len(body) > limit_bytes:
+            raise TooLargeError(f"the decompressed body is over the limit of {limit_bytes} bytes")
+        return bytes(cramjam.snappy.decompress_raw(body))
+    except cramjam.DecompressionError as error:
+        raise RequestError(f"the body is not valid {SNAPPY}: {error}") from error
 
 
 def compressed(chunks: Generator[bytes, None, None]) -> Generator[bytes, None, None]:

@@ -10,7 +10,7 @@ from common import config
 from common.protocol.messages import PAGE_MESSAGES, State
 from common.telemetry.request_context import REQUEST_ID_CHARACTERS
 from facade import problem
-from facade.api.bodies import JSON
+from facade.api.coding import JSON
 from facade.api.schema import ClientLimits
 from facade.client.client import Client
 from facade.scheduler import SingleFlight

@@ -12,7 +12,7 @@ from common.errors import RequestError
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NAME_CHARACTERS, NO_SEARCH, Search
-from facade.api.records import RecordShape
+from facade.api.ingest.records import RecordShape
 
 LIMIT = 100  # messages in a page by default
 SEARCH = ("contains", "field.NAME")  # parameters of pages, lines and events

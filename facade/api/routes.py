@@ -8,17 +8,18 @@ from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
+from common.config import Limits
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
-from facade.api import records, resources
-from facade.api.bodies import DEFAULT, JSON, NDJSON, TEXT
+from facade.api import resources
+from facade.api.coding import JSON, NDJSON, PROTOBUF, TEXT
 from facade.api.feed import WAIT_S
 from facade.api.ingest import handlers as ingest
+from facade.api.ingest import otlp
 from facade.api.page.files import PAGES
 from facade.api.query import LIMIT
 from facade.api.read import handlers as read
-from facade.api.records import PROTOBUF
 from facade.api.route import ErrorFormat, Named, Operation, Route
 from facade.api.schema import (
     EVENTS,
@@ -65,7 +66,7 @@ _Cursor = Annotated[str, Meta(pattern=f"^({UUID})?$")]
 _Position = Annotated[str, Meta(pattern=r"^\s*(now|p1\.[A-Za-z0-9_-]+)?\s*$")]
 _Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
 _Name = Annotated[str, Meta(max_length=NAME_CHARACTERS)]
-_Batch = Annotated[list[NewRecord], Meta(min_length=1, max_length=DEFAULT.batch_messages)]
+_Batch = Annotated[list[NewRecord], Meta(min_length=1, max_length=Limits().batch_messages)]
 _NewLines = Annotated[NewRecord, Meta(description="One such object in each line")]
 _NODE: Named = {"X-Logging-Node": (str, "host:port of the logging node that answered")}
 _KEY: Named = {"Idempotency-Key": (_Key, "Repeating a post with the same key does not store the message again")}
@@ -184,7 +185,7 @@ ROUTES: Mapping[str, Route] = {
     ),
     "/v1/logs": Route(
         in_history=True,
-        errors=ErrorFormat(records.failure, {JSON: OtlpStatus, PROTOBUF: bytes}),
+        errors=ErrorFormat(otlp.failure, {JSON: OtlpStatus, PROTOBUF: bytes}),
         post=Operation(
             ingest.post_otlp,
             Scope.WRITE,

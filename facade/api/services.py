@@ -4,7 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from facade.api.documents import MakeDocument
-from facade.api.messages import MessageMaker
+from facade.api.ingest.maker import MessageMaker
+from facade.api.ingest.pipeline import IngestPipeline
 from facade.api.responses import StreamSemaphore
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions
@@ -17,6 +18,7 @@ class Services:
 
     Attributes:
         client, subscriptions, streams, documents, metrics, maker: see `facade.app.create_app`.
+        pipeline: stores what clients post.
         check_interval_s: how often an idle event stream checks whether it must end.
     """
 
@@ -26,4 +28,5 @@ class Services:
     documents: Mapping[str, MakeDocument]
     metrics: FacadeMetrics
     maker: MessageMaker
+    pipeline: IngestPipeline
     check_interval_s: float

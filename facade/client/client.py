@@ -26,7 +26,7 @@ from common.errors import (
     UnreachableError,
 )
 from common.protocol.codec import Request
-from common.protocol.content import MESSAGE_BYTES, Message, Vector, VectorEntry, text_bytes
+from common.protocol.content import Message, Vector, VectorEntry
 from common.protocol.messages import (
     PAGE_MESSAGES,
     TAIL_S,
@@ -53,12 +53,12 @@ from common.protocol.messages import (
     WireMessage,
 )
 from common.protocol.search import NO_SEARCH, Search
-from common.protocol.versions import negotiate
+from common.protocol.versions import negotiate, refuses_large_fields
 from common.registry_client import ANSWER_S, LookupOutcome, RegistryLookup
 from common.rpc.client import Transport, ask
 from common.telemetry.metrics import Timing
 from facade.client.health import FailureDetector, NodeStatistics
-from facade.client.posts import BATCH_BYTES, REFUSAL_S, Acknowledgement, AheadError, KeyTakenError, Posts, acknowledged
+from facade.client.posts import BATCH_BYTES, REFUSAL_S, AheadError, OldLimitError, Posts
 from facade.client.throttle import Throttle
 from facade.scheduler import Scheduler, Semaphore, SingleFlight
 
@@ -265,31 +265,6 @@ class Client:
         except TimeoutError as error:
             raise UnavailableError("logging-service", "earlier batches still wait for a logging node") from error
 
-    def append_or_replay(self, entry: Message, timing: Timing, *, compares_fields: bool) -> Acknowledgement:
-        """Like `append`, but a retry need not be identical to the message that owns its idempotency key.
-
-        Args:
-            entry: the message.
-            timing: records the durations of this request.
-            compares_fields: False: only the texts must be equal. True: the fields must be equal too, and the stored
-                text may have a line end that the retry lacks, because 50c0d90 kept those of shippers.
-        """
-        outcome = self.posts.outcome_of(entry, timing)
-        if not isinstance(outcome, KeyTakenError):
-            return acknowledged(outcome)
-        first, _ = self.find(outcome.message_id, timing)
-        # If retention has removed the first message, or an older node does not name it, try what 50c0d90 stored.
-        first = first or (entry._replace(msg=f"{entry.msg}\n") if compares_fields else entry._replace(fields=""))
-        if (
-            compares_fields
-            and first.msg.removesuffix("\n").removesuffix("\r") == entry.msg
-            and text_bytes(first.msg) <= MESSAGE_BYTES
-        ):
-            return self.append(entry._replace(msg=first.msg), timing)
-        if not compares_fields and first.msg == entry.msg:
-            return self.append(entry._replace(fields=first.fields), timing)
-        return acknowledged(outcome)
-
     def erase(self, message_id: str, timing: Timing) -> Erased:
         """Erase a message at all nodes; raises UnavailableError, after which it may be erased or not."""
         return self.ask("logging-service", Erase(id=message_id), Erased, timing=timing)
@@ -397,6 +372,7 @@ class Client:
 
         Raises:
             AheadError: all nodes refused the request in one round, because a message is ahead of their clocks.
+            OldLimitError: a node refused large fields, because an earlier release runs.
             UnavailableError: no node gave a good answer.
         """
         failures = [] if failures is None else failures
@@ -424,6 +400,8 @@ class Client:
                         return self._attempt(step, request, expect, timing)
                     except PeerError as error:
                         failures.append(error)
+                        if isinstance(request, Append) and refuses_large_fields(error.reason):
+                            raise OldLimitError from error
                         if isinstance(error, RefusedError) and error.code == Code.AHEAD:
                             self._refused_ends_s[error.address] = self._clock() + REFUSAL_S
                         log.warning("trying the next node", service=service, node=step.address, reason=error.reason)

@@ -10,10 +10,9 @@ After a failure it is safe to send a message to the next node, because a node ig
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
 
 import structlog
-from msgspec import structs
+from msgspec import Struct, structs
 
 from common import ids
 from common.batches import batched
@@ -24,10 +23,12 @@ from common.errors import (
     PeerError,
     RequestError,
     ServiceError,
+    TooLargeError,
     UnavailableError,
 )
-from common.protocol.content import Message, content_bytes
+from common.protocol.content import Message, content_bytes, has_large_fields
 from common.protocol.messages import Append, Appended
+from common.protocol.versions import OLD_FIELDS_LIMIT
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
 from common.telemetry.request_context import RequestContext
@@ -62,6 +63,13 @@ class AheadError(UnavailableError):
         self.nodes = nodes
 
 
+class OldLimitError(TooLargeError):
+    """Raised for fields that are too large for a process of an earlier release."""
+
+    def __init__(self) -> None:
+        super().__init__(OLD_FIELDS_LIMIT)
+
+
 class KeyTakenError(KeyConflictError):
     """The outcome when an idempotency key belongs to the message `message_id`, which has another content."""
 
@@ -70,7 +78,7 @@ class KeyTakenError(KeyConflictError):
         self.message_id = message_id
 
 
-class Acknowledgement(NamedTuple):
+class Acknowledgement(Struct, frozen=True, gc=False):
     """A message is stored under `id`; `node` (host:port) accepted it, or found it under its key.
 
     Attributes:
@@ -105,9 +113,6 @@ class Posts:
         deadline_s: seconds for one message, including its wait for a batch.
         clock: seconds from any start.
         now_ms: milliseconds since 1970.
-
-    Attributes:
-        requests: the number of calls of `append_all` that run.
     """
 
     def __init__(
@@ -127,7 +132,6 @@ class Posts:
         self._free = BATCHES_IN_FLIGHT
         self._scheduled = False
         self._refusal, self._refusal_ends_s = "", 0.0
-        self.requests = 0
 
     @property
     def refusal(self) -> str:
@@ -167,14 +171,10 @@ class Posts:
         acknowledgement, or the error that `append` would raise for it. After an OutcomeUnknownError all may be sent
         again.
         """
-        now_ms, oldest = self._now_ms(), min((entry.id for entry in entries if entry.key), default="")
+        now_ms, oldest = self._now_ms(), min([entry.id for entry in entries if entry.key], default="")
         is_late = oldest and now_ms - ids.time_ms(oldest) > CLOCKS_MS  # a key counts from its arrival
         request = Append(entries=tuple(entries), arrived_ms=now_ms if is_late else 0)
-        self.requests += 1
-        try:
-            return self._store(request, self._clock(), timing or Timing())
-        finally:
-            self.requests -= 1
+        return self._store(request, self._clock(), timing or Timing())
 
     # Batches
 
@@ -246,6 +246,11 @@ class Posts:
             part = request if len(sent) == len(entries) else _only(request, sent)
             try:
                 appended = self._send(part, began_s + self._deadline_s - self._clock(), failures, timing)
+            except OldLimitError:
+                large = [place for place in left if has_large_fields(entries[place])]
+                outcomes |= dict.fromkeys(large or left, OldLimitError())
+                left = [place for place in left if place not in outcomes]
+                continue
             except AheadError as error:
                 if len(sent) > 1:
                     left.sort(key=lambda place: entries[place].id)
@@ -266,7 +271,9 @@ class Posts:
                     request_ids=[context.request_id for context in part.contexts],
                     traceparents=[context.traceparent for context in part.contexts],
                 )
-            outcomes |= {place: _outcome(entries[place], at, appended) for at, place in enumerate(sent)}
+            if part is request:
+                return _outcomes(entries, appended)
+            outcomes.update(zip(sent, _outcomes(part.entries, appended), strict=True))
             left = left[count:]
         return [outcomes[place] for place in range(len(entries))]
 
@@ -300,14 +307,17 @@ def _only(request: Append, places: Sequence[int]) -> Append:
     return structs.replace(request, entries=tuple(request.entries[place] for place in places), contexts=contexts)
 
 
-def _outcome(entry: Message, place: int, appended: Appended) -> Outcome:
-    """What a node answered about the message at `place` of a request."""
-    stored_as = appended.stored_as[place] if appended.stored_as else entry.id
-    if place in appended.conflicts:
-        return KeyTakenError(stored_as)
-    if place in appended.expired:
-        return RequestError(EXPIRED)
-    return Acknowledgement(stored_as, appended.node, replayed=stored_as != entry.id)
+def _outcomes(entries: Sequence[Message], appended: Appended) -> list[Outcome]:
+    """What a node answered about each message of a request."""
+    node, stored_as = appended.node, appended.stored_as or [entry.id for entry in entries]
+    outcomes: list[Outcome] = [
+        Acknowledgement(stored, node, stored != entry.id) for entry, stored in zip(entries, stored_as, strict=True)
+    ]
+    for index in appended.expired:
+        outcomes[index] = RequestError(EXPIRED)
+    for index in appended.conflicts:
+        outcomes[index] = KeyTakenError(stored_as[index])
+    return outcomes
 
 
 def _write_error(message_id: str, failures: Sequence[PeerError], error: UnavailableError) -> ServiceError:

@@ -10,7 +10,8 @@ from .keys import new_key
 
 MSG, TIME, KEY = "_msg", "_time", "_key"  # the members of a line that are not fields
 LONGEST = 100_000  # characters of a text that are sent: a facade keeps 65,536 bytes, and marks the text as cut
-FIELDS = 1_000  # limit on the fields that are sent: a facade keeps 32, and counts the others
+GAP = "[...]"  # replaces the middle of a longer text
+FIELDS = 1_000  # limit on the fields that are sent: a facade keeps 128, and counts the others
 NAME_CHARACTERS = 128  # a facade keeps no more of a name
 VALUE_COST = 20  # characters that each value counts for beside its text, so that LONGEST also limits their number
 DEPTH = 16  # limit on nested containers
@@ -21,7 +22,7 @@ _STANDARD = frozenset(vars(logging.LogRecord("", 0, "", 0, "", (), None))) | {"m
 def line_of(record: logging.LogRecord, text: str, fields: Mapping[str, object]) -> bytes:
     """A record with its formatted text and a new idempotency key. Its `extra` overrides `fields`."""
     own = {
-        MSG: text[:LONGEST] if text.strip("\r\n") else "-",  # a facade skips empty lines
+        MSG: text if text.strip("\r\n") else "-",  # a facade skips empty lines
         TIME: record.created,
         KEY: new_key(),
         "level": text_of(record.levelname).lower(),
@@ -65,7 +66,10 @@ class _Converter:
         if value is None or issubclass(kind, float):
             return value
         if not issubclass(kind, dict | list | tuple):
-            text = (str.__str__(value) if issubclass(kind, str) else text_of(value))[: max(self.room, VALUE_COST)]
+            text = str.__str__(value) if issubclass(kind, str) else text_of(value)
+            if len(text) > (room := max(self.room, VALUE_COST)):  # a stack trace has its cause at either end
+                half = (room - len(GAP)) // 2
+                text = f"{text[:half]}{GAP}{text[-half:]}"
             self.room -= len(text)
             return text
         if id(value) in parents or len(parents) == DEPTH:

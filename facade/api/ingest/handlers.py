@@ -1,88 +1,93 @@
-"""The handlers of requests that store messages."""
+"""The handlers of `/facade`, `/v1/messages` and `/v1/logs` that store messages."""
 
-from collections.abc import Callable
+import itertools
+from collections.abc import Iterator
 from functools import partial
+from typing import Any
 
 import falcon
 import msgspec
 
 from common import ids
-from common.errors import RequestError, ServiceError, TooLargeError
-from common.protocol.content import Message
-from common.telemetry.metrics import Timing
-from facade.api import batch, bodies, coding, middleware, query, records, schema
-from facade.api.messages import MessageMaker
+from common.errors import RequestError, ServiceError
+from facade.api import middleware, query, schema
+from facade.api.ingest import native, otlp, upgrade
+from facade.api.ingest.pipeline import BatchOutcome
+from facade.api.ingest.records import ExactRecord, LogRecord
 from facade.api.services import Services
 from facade.client.posts import Acknowledgement
 
-GZIP_BEGIN = b"\x1f\x8b"  # no text and no JSON begins so: the header was forgotten
+RESULTS_BYTES = 3_000  # Fluent Bit takes a response of over 4,096 bytes, with its headers, as a failure, and retries
+RESULTS_THAT_FIT = 80  # more results are always longer than that
+FAILURES = 5  # results in a response that only counts the stored messages
 
 
 def post_facade(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Store one message; the response is sent when it is stored."""
-    content = _content(request, services.maker.limits.body_bytes)
-    message = bodies.message(request.content_type, content, services.maker)
-    append_text = partial(services.client.append_or_replay, compares_fields=False)
-    stored = _append(append_text, services.maker, message, request, response)
+    limits = services.maker.limits
+    with services.pipeline.open(request, response, limit_bytes=limits.body_bytes) as upload:
+        record = native.parse_legacy(request.content_type, upload.body, limits)
+        record.key = native.key_of(request.get_header("Idempotency-Key"), record.key, limits)
+        stored = upload.store_one(record, upgrade.same_text)
     response.data = msgspec.json.encode(schema.StoredReply("success", stored.id))
 
 
 def post_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Store one message, or a batch."""
-    params = query.single(request.params)
+    params, header, limits = query.single(request.params), request.get_header("Idempotency-Key"), services.maker.limits
     shape = query.shape(params)
-    content = _content(request, services.maker.limits.batch_bytes)
-    found = bodies.messages(request.content_type, content, services.maker, shape)
-    if isinstance(found, Message):
-        append_record = partial(services.client.append_or_replay, compares_fields=True)
-        stored = _append(append_record if shape else services.client.append, services.maker, found, request, response)
-        response.status = falcon.HTTP_201
-        response.location = f"/v1/messages/{stored.id}"
-        response.data = msgspec.json.encode(schema.StoredMessage(stored.id, ids.time_text(stored.id)))
-        return
-    if request.get_header("Idempotency-Key") is not None:
-        raise RequestError("Idempotency-Key belongs to one message; give each message of a batch a key of its own")
-    outcome = batch.store_batch(services.client, services.maker, found, request.context)
-    response.set_header("X-Logging-Node", ", ".join(outcome.nodes))
-    body = outcome.body(counted=shape is not None and "results" not in params)
-    if outcome.error is None:
-        response.data = msgspec.json.encode(body)
+    with services.pipeline.open(request, response) as upload:
+        parsed = native.parse(request.content_type, upload.body, limits, shape)
+        if isinstance(parsed, LogRecord | ExactRecord):
+            parsed.key = native.key_of(header, parsed.key, limits)
+            stored = upload.store_one(parsed, upgrade.same_line if shape else None)
+            response.status = falcon.HTTP_201
+            response.location = f"/v1/messages/{stored.id}"
+            response.data = msgspec.json.encode(schema.StoredMessage(stored.id, ids.time_text(stored.id)))
+            return
+        if header is not None:
+            raise RequestError("Idempotency-Key belongs to one message; give each message of a batch a key of its own")
+        batch = upload.store_all(parsed)
+    body = _summary(batch) if shape and "results" not in params else {"results": list(_results(batch))}
+    if error := batch.error:
+        middleware.set_error(request, response, error, **body)
     else:
-        middleware.set_error(request, response, outcome.error, **body)
+        response.data = msgspec.json.encode(body)
 
 
 def post_otlp(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    """Store the records; the answer counts those that are not valid."""
-    content = _content(request, services.maker.limits.batch_bytes)
-    found = records.messages_of_otlp(request.content_type, content, services.maker)
-    outcome = batch.store_batch(services.client, services.maker, found, request.context)
-    if isinstance(outcome.error, ServiceError):
-        raise outcome.error
-    response.set_header("X-Logging-Node", ", ".join(outcome.nodes))
-    response.content_type, response.data = records.response(request.content_type, outcome.refused)
+    """Store the records; the response counts those that are not valid."""
+    batch = services.pipeline.store(request, response, partial(otlp.parse, request.content_type))
+    if isinstance(error := batch.error, ServiceError):
+        raise error
+    response.content_type, response.data = otlp.response(request.content_type, batch.refused)
 
 
-def _append(
-    append: Callable[[Message, Timing], Acknowledgement],
-    maker: MessageMaker,
-    message: Message,
-    request: falcon.Request,
-    response: falcon.Response,
-) -> Acknowledgement:
-    """Store one message with `append`; set the headers that name the node and mark a repeated idempotency key."""
-    message = maker.with_key(message, request.get_header("Idempotency-Key"), request.context.client)
-    stored = append(message, request.context.timing)
-    response.set_header("X-Logging-Node", stored.node)
-    if stored.replayed:
-        response.set_header("Idempotent-Replayed", "true")
-    return stored
+def _summary(batch: BatchOutcome) -> dict[str, Any]:
+    """All results if they are short; else the number of stored messages, and the first results of the others."""
+    if len(batch.outcomes) <= RESULTS_THAT_FIT:
+        results = list(_results(batch))
+        if len(msgspec.json.encode(results)) <= RESULTS_BYTES:
+            return {"results": results}
+    failed = (index for index, outcome in enumerate(batch.outcomes) if not isinstance(outcome, Acknowledgement))
+    return {"stored": batch.stored, "results": [_failure(batch, index) for index in itertools.islice(failed, FAILURES)]}
 
 
-def _content(request: falcon.Request, limit_bytes: int) -> bytes:
-    """The body of a request without its content coding; raises TooLargeError if it exceeds the limit."""
-    content: bytes = request.bounded_stream.read(limit_bytes + 1)
-    named = request.get_header("Content-Encoding") or (coding.GZIP if content[:2] == GZIP_BEGIN else None)
-    content = coding.decoded(content, named, limit_bytes)
-    if len(content) > limit_bytes:
-        raise TooLargeError(f"the body has over {limit_bytes} bytes, which is the limit")
-    return content
+def _results(batch: BatchOutcome) -> Iterator[dict[str, Any]]:
+    millisecond = time = "none"
+    for index, outcome in enumerate(batch.outcomes):
+        if not isinstance(outcome, Acknowledgement):
+            yield _failure(batch, index)
+            continue
+        if not outcome.id.startswith(millisecond):
+            millisecond, time = outcome.id[:13], ids.time_text(outcome.id)
+        result = {"id": outcome.id, "time": time}
+        yield result | {"replayed": True} if outcome.replayed else result
+
+
+def _failure(batch: BatchOutcome, index: int) -> dict[str, Any]:
+    """The result of a message that is not stored; with its id if it may be stored after all."""
+    reason = str(batch.outcomes[index] or "an empty line is not stored")
+    if message_id := batch.unconfirmed.get(index):
+        return {"index": index, "id": message_id, "time": ids.time_text(message_id), "message": reason}
+    return {"index": index, "message": reason}

@@ -9,7 +9,7 @@ import msgspec
 from common.errors import MissingError, OverloadError, RequestError
 from common.protocol.messages import PAGE_MESSAGES, Page
 from common.protocol.position import NOW, PREFIX
-from facade.api import bodies, coding, counts, events, feed, query, responses, schema
+from facade.api import coding, counts, events, feed, query, responses, schema
 from facade.api.schema import EVENTS
 from facade.api.services import Services
 from facade.scheduler import CONNECTION_CLOSED
@@ -27,7 +27,7 @@ def list_messages(services: Services, request: falcon.Request, response: falcon.
     """Answer with a page, with all matching messages as NDJSON, or with new ones as server-sent events."""
     last = request.get_header("Last-Event-ID")
     response.append_header("Vary", "Accept, Accept-Encoding")
-    match form := request.client_prefers((falcon.MEDIA_JSON, bodies.NDJSON, EVENTS)):
+    match form := request.client_prefers((falcon.MEDIA_JSON, coding.NDJSON, EVENTS)):
         case _ if request.params.keys() & {"position", "since"} or (
             form == EVENTS and last and last.startswith(PREFIX)
         ):
@@ -36,7 +36,7 @@ def list_messages(services: Services, request: falcon.Request, response: falcon.
             _follow(services, request, response, last)
         case "application/x-ndjson":
             if "limit" in request.params:
-                raise RequestError(f"limit is for pages: {bodies.NDJSON} has no limit")
+                raise RequestError(f"limit is for pages: {coding.NDJSON} has no limit")
             _everything(services, request, response, query.parse(query.single(request.params)))
         case _:
             _page(services, request, response, query.parse(query.single(request.params)))
@@ -67,7 +67,7 @@ def _since(
     name = "since" if "since" in params else "position"
     if params.keys() >= {"position", "since"}:
         raise RequestError("since is the earlier name of position: give one of them, such as position=now")
-    if form in (EVENTS, bodies.NDJSON):
+    if form in (EVENTS, coding.NDJSON):
         query.refuse_unknown(params, feed.STREAM_PARAMETERS, f" beside {name} for {form}")
     else:
         query.refuse_unknown(params, feed.PAGE_PARAMETERS, f" beside {name}")
@@ -79,10 +79,10 @@ def _since(
             services, request, response, events.by_position(reader, check_interval_s=services.check_interval_s)
         )
         return
-    if form == bodies.NDJSON:
+    if form == coding.NDJSON:
         if position == NOW:
             raise RequestError(f"{name}=now has no lines: ask for a page, whose `next` is the position of now")
-        response.content_type = bodies.NDJSON
+        response.content_type = coding.NDJSON
         _stream(request, response, reader.lines(lambda: response.set_header("X-Truncated", "true")), services.streams)
         return
     limit, wait_s = query.limit(params), feed.wait_s(params)
@@ -126,7 +126,7 @@ def _page(services: Services, request: falcon.Request, response: falcon.Response
 
 def _everything(services: Services, request: falcon.Request, response: falcon.Response, wanted: query.Query) -> None:
     first = _read(services, request, response, wanted, PAGE_MESSAGES)
-    response.content_type = bodies.NDJSON
+    response.content_type = coding.NDJSON
     _stream(request, response, responses.ndjson(services.client, first, wanted), services.streams)
 
 

@@ -6,8 +6,7 @@ from functools import partial
 import pytest
 
 from common import ids
-from common.errors import KeyConflictError, UnavailableError
-from common.ids import new_id
+from common.errors import UnavailableError
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import Append, Code, Failure, Lookup, LookupResult, Read
 from common.telemetry.metrics import Timing
@@ -374,31 +373,3 @@ def test_a_session_is_reset_when_replicas_have_been_behind_without_a_break(inter
 
     assert (resets, resets == 0) == (session.resets, (1, 5) in session.vector)
     assert (2, 1) in session.vector
-
-
-@pytest.mark.parametrize("expired", [False, True])
-@pytest.mark.parametrize(
-    ("first", "retry", "compares_fields", "is_replayed"),
-    [
-        (("paid", ""), ("paid", '{"attempt":2}'), False, True),  # 50c0d90 ignored other members at /facade
-        (("paid", '{"attempt":1}'), ("paid", '{"attempt":2}'), False, "while stored"),
-        (("paid", ""), ("paid\n", ""), False, False),
-        (("paid\n", '{"a":1}'), ("paid", '{"a":1}'), True, True),  # 50c0d90 kept the line end of a record
-        (("paid\n", '{"a":1}'), ("paid", '{"a":2}'), True, False),
-        (("paid", ""), ("sent", ""), True, False),
-    ],
-)
-def test_a_retry_that_differs_in_unimportant_ways_is_replayed(first, retry, compares_fields, is_replayed, expired):
-    """The first message stays as it is."""
-    system = MemorySystem()
-    stored = system.client.append(Message(new_id(), *first, key="k"))
-    if expired:
-        system.tables.query("DELETE FROM messages")
-    again = partial(system.client.append_or_replay, Message(new_id(), *retry, key="k"), Timing())
-
-    if is_replayed is True or (is_replayed and not expired):
-        assert stored._replace(replayed=True) == again(compares_fields=compares_fields)
-        assert [Message(stored.id, *first)] == list(system.tables.entries.values())
-    else:
-        with pytest.raises(KeyConflictError):
-            again(compares_fields=compares_fields)

@@ -5,11 +5,10 @@ import json
 import msgspec
 import pytest
 
-from common import ids
+from common.config import Limits
 from common.errors import RequestError
-from common.protocol.content import Message
-from facade.api import bodies, query
-from facade.api.messages import MessageMaker
+from facade.api import coding, query
+from facade.api.ingest import native
 from facade.api.openapi import IN_PATHS, OPERATIONS
 from tests.support.facade import MemorySystem
 
@@ -31,7 +30,7 @@ def test_a_response_has_exactly_the_fields_of_its_type(path):
     system = MemorySystem()
     entry = system.store_message("hi")
     response = system.http().simulate_get(path.format(message_id=entry.id))
-    kind = OPERATIONS[path]["get"].answers[response.status_code][bodies.JSON]
+    kind = OPERATIONS[path]["get"].answers[response.status_code][coding.JSON]
 
     assert json.loads(msgspec.json.encode(msgspec.json.decode(response.content, type=kind))) == response.json
 
@@ -47,7 +46,7 @@ def test_the_pattern_of_keys_accepts_what_a_facade_accepts(key):
     """A generated client refuses exactly the idempotency keys that are answered with 400."""
     kind, _ = MESSAGES["post"].headers["Idempotency-Key"]
     try:
-        accepted = bool(MessageMaker().with_key(Message(ids.new_id(), "a"), key, "").key)
+        accepted = bool(native.key_of(key, "", Limits()))
     except RequestError:
         accepted = False
 

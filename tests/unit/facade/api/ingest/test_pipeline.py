@@ -1,15 +1,15 @@
-"""Tests of facade.api.batch: many messages in one POST, over HTTP."""
+"""Tests of facade.api.ingest.pipeline: many messages in one POST, over HTTP."""
 
 import json
 import time
 
 import pytest
 
-from facade.api import bodies
+from facade.api import coding
 from tests.support.facade import NODES
 
 
-@pytest.mark.parametrize("content_type", [bodies.JSON, bodies.NDJSON])
+@pytest.mark.parametrize("content_type", [coding.JSON, coding.NDJSON])
 def test_each_message_of_a_batch_has_its_own_result(http, content_type):
     """Results are in order; an invalid message is named by its index and the reason, and the others are stored.
 
@@ -17,7 +17,7 @@ def test_each_message_of_a_batch_has_its_own_result(http, content_type):
     """
     sent = [{"msg": "a"}, {"msg": ""}, {"msg": "b"}, 5, {"msg": "x" * 70_000}, {"msg": "c"}]
     lines = [json.dumps(one) for one in sent]
-    text = "\n".join(lines) + "\n\n" if content_type == bodies.NDJSON else f"[{','.join(lines)}]"
+    text = "\n".join(lines) + "\n\n" if content_type == coding.NDJSON else f"[{','.join(lines)}]"
     posted = http.simulate_post("/v1/messages", body=text, content_type=content_type)
     results = posted.json["results"]
 
@@ -36,8 +36,8 @@ def test_each_message_of_a_batch_has_its_own_result(http, content_type):
 def test_a_batch_has_at_most_ten_thousand_messages(http):
     """A batch at the limit is stored, in several requests to a node; one more message is refused."""
     lines = '{"msg":"x"}\n' * 10_000
-    posted = http.simulate_post("/v1/messages", body=lines, content_type=bodies.NDJSON)
-    refused = http.simulate_post("/v1/messages", body=lines + '{"msg":"x"}', content_type=bodies.NDJSON)
+    posted = http.simulate_post("/v1/messages", body=lines, content_type=coding.NDJSON)
+    refused = http.simulate_post("/v1/messages", body=lines + '{"msg":"x"}', content_type=coding.NDJSON)
 
     assert (200, 10_000) == (posted.status_code, len({one["id"] for one in posted.json["results"]}))
     assert (400, "a batch has 1 to 10000 messages, not more") == (refused.status_code, refused.json["message"])
@@ -49,7 +49,7 @@ def test_a_batch_that_no_node_confirmed_has_an_unknown_outcome(system, http):
     """The response is 503: the messages that were sent may be stored, the others were not sent; each has its id."""
     for node in NODES:
         system.transport.cut(node)
-    posted = http.simulate_post("/v1/messages", body='{"msg":"x"}\n' * 4_001, content_type=bodies.NDJSON)
+    posted = http.simulate_post("/v1/messages", body='{"msg":"x"}\n' * 4_001, content_type=coding.NDJSON)
     results = posted.json["results"]
 
     assert (503, "1") == (posted.status_code, posted.headers["retry-after"])

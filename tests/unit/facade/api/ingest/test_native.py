@@ -1,7 +1,8 @@
-"""Tests of facade.api.bodies: what is accepted as the body of a POST."""
+"""Tests of facade.api.ingest.native: what is accepted as the body of a POST."""
 
 import json
 import tracemalloc
+from collections.abc import Iterator
 
 import pytest
 from hypothesis import given
@@ -11,24 +12,23 @@ from common import ids
 from common.config import Limits
 from common.errors import MediaTypeError, RequestError, TooLargeError
 from common.protocol.content import MESSAGE_BYTES, Message
-from facade.api import bodies
-from facade.api.messages import MessageMaker
-from facade.api.records import RecordShape
-
-JSON = "application/json"
+from facade.api.coding import JSON, NDJSON, TEXT
+from facade.api.ingest import native
+from facade.api.ingest.records import RecordShape
+from tests.support.ingest import converted
 
 
 def read(content_type, body, shape=None, limits=None):
     """Text and fields of the only message, or of each of a batch; the text of each error."""
-    found = bodies.messages(content_type, body, MessageMaker(limits), shape)
-    if isinstance(found, Message):
-        return found.msg, found.fields
-    return [(one.msg, one.fields) if isinstance(one, Message) else one and str(one) for one in found]
+    parsed = native.parse(content_type, body, limits or Limits(), shape)
+    if not isinstance(parsed, Iterator):
+        return converted([parsed], limits)[0][1:3]
+    return [item[1:3] if isinstance(item, Message) else item and str(item) for item in converted(parsed, limits)]
 
 
 def message(content_type, body):
     """The text of the body of `POST /facade`."""
-    return bodies.message(content_type, body, MessageMaker()).msg
+    return native.parse_legacy(content_type, body, Limits()).text
 
 
 @given(st.text(st.characters(exclude_categories=["Cs"]), min_size=1))
@@ -80,7 +80,7 @@ def test_a_text_or_body_over_its_limit_is_refused_with_both_sizes():
     with pytest.raises(TooLargeError, match="msg has 65537 bytes of UTF-8, over the limit of 65536"):
         message(JSON, json.dumps({"msg": text + "x"}).encode())
     with pytest.raises(TooLargeError, match="the body has 1048577 bytes, over the limit of 1048576"):
-        message(JSON, b" " * (bodies.DEFAULT.body_bytes + 1))
+        message(JSON, b" " * (Limits().body_bytes + 1))
 
 
 @pytest.mark.parametrize(
@@ -93,21 +93,21 @@ def test_only_json_is_accepted(content_type):
 
 
 @pytest.mark.parametrize(
-    ("content_type", "item", "between"), [(JSON, b"1", b","), (JSON, b"[]", b","), (bodies.NDJSON, b"1", b"\n")]
+    ("content_type", "item", "between"), [(JSON, b"1", b","), (JSON, b"[]", b","), (NDJSON, b"1", b"\n")]
 )
 @pytest.mark.slow
 def test_a_batch_with_too_many_items_costs_little_memory(content_type, item, between):
     """The items are counted before they are decoded: 10 MiB of the smallest ones would take hundreds of MiB."""
-    joined = between.join([item] * (bodies.DEFAULT.batch_bytes // 3))
-    sent = joined if content_type == bodies.NDJSON else b"[%b]" % joined
+    joined = between.join([item] * (Limits().batch_bytes // 3))
+    sent = joined if content_type == NDJSON else b"[%b]" % joined
     tracemalloc.start()
     try:
         with pytest.raises(RequestError, match="a batch has 1 to 10000 messages, not more"):
-            read(content_type, sent)
+            all(native.parse(content_type, sent, Limits()))
         _, peak_bytes = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert peak_bytes < 16 * 2**20
+    assert peak_bytes < 8 * 2**20
 
 
 def test_only_the_items_of_a_batch_are_counted():
@@ -117,8 +117,8 @@ def test_only_the_items_of_a_batch_are_counted():
     lines = b'\n \n{"msg": "a"}\r\n\n\t{"msg": "b"}\n{"msg": "c"}\n\n'
 
     assert [("a,b,c", '{"x":1,"y":2}'), ("d", ""), ("e", "")] == read(JSON, array, limits=limits)
-    assert [("a", ""), ("b", ""), ("c", "")] == read(bodies.NDJSON, lines, limits=limits)
-    for empty, content_type in ((b"[]", JSON), (b" \n", bodies.NDJSON)):
+    assert [("a", ""), ("b", ""), ("c", "")] == read(NDJSON, lines, limits=limits)
+    for empty, content_type in ((b"[]", JSON), (b" \n", NDJSON)):
         with pytest.raises(RequestError, match="a batch has 1 to 3 messages, not 0"):
             read(content_type, empty, limits=limits)
 
@@ -142,12 +142,12 @@ def test_objects_may_follow_each_other(content_type, body):
 
 def test_what_follows_an_object_and_is_none_is_an_error_of_its_own():
     """The messages before it are stored."""
-    first, second, third = read(bodies.NDJSON, b'{"msg":"a"} x\n{"msg":"b"}')
+    first, second, third = read(NDJSON, b'{"msg":"a"} x\n{"msg":"b"}')
 
     assert [("a", ""), ("b", "")] == [first, third]
     assert "the body is not valid JSON" in second
     with pytest.raises(RequestError, match="a batch has 1 to 3 messages, not more"):
-        read(bodies.NDJSON, b'{"msg":"a"}{"msg":"a"}\n' * 2, limits=Limits(batch_messages=3))
+        read(NDJSON, b'{"msg":"a"}{"msg":"a"}\n' * 2, limits=Limits(batch_messages=3))
 
 
 @pytest.mark.parametrize(
@@ -179,6 +179,8 @@ def test_json_is_read_in_its_encoding(content_type, encoding):
         (b'{"level":"x"}', ('{"level":"x"}', '{"level":"x"}')),
         (b'{"log":null,"level":"x"}', ('{"log":null,"level":"x"}', '{"level":"x"}')),
         (b'{"log":"\\n"}', None),
+        (b'{"log":"","file":"app.log"}', None),
+        (b'{"log":" ","stream":"stdout","kubernetes":{"pod":"web-1"},"log.file.path":"/a"}', None),
         (b'{"log":"","user":"7"}', ('{"log":"","user":"7"}', '{"user":"7"}')),
         (b'{"log":"cut \\ud83d"}', ("cut \N{REPLACEMENT CHARACTER}", "")),
         (b'{"log":"GET \\x22/\\x22 \\\\x22"}', ('GET "/" \\x22', "")),
@@ -190,7 +192,7 @@ def test_json_is_read_in_its_encoding(content_type, encoding):
 def test_an_odd_value_never_costs_a_record(record, expected):
     """Only what is no record at all is an error, and it costs itself alone; an empty line is left out."""
     lines = [b'{"log":"first"}', record, b'{"log":"last"}']
-    bodies_of_both = [(bodies.NDJSON, b"\n".join(lines))]
+    bodies_of_both = [(NDJSON, b"\n".join(lines))]
     if record != b"{":  # then an array has no end
         bodies_of_both.append((JSON, b"[%b]" % b",".join(lines)))
     for content_type, body in bodies_of_both:
@@ -202,7 +204,7 @@ def test_an_odd_value_never_costs_a_record(record, expected):
 
 def test_a_number_of_any_length_is_kept_as_far_as_it_fits():
     """Python reads no number of over 4,300 digits."""
-    found = read(JSON, b'{"log":"a","n":' + b"9" * 5_000 + b"}", RecordShape("log"))
+    found = read(JSON, b'{"log":"a","n":' + b"9" * 70_000 + b"}", RecordShape("log"))
 
     assert found[1].startswith('{"n":"99999')
     assert found[1].endswith('99","threefold.cut":"n"}')
@@ -213,12 +215,12 @@ def test_a_number_of_any_length_is_kept_as_far_as_it_fits():
 )
 def test_an_array_may_be_sent_as_lines(body):
     """Some shippers do."""
-    assert [("a", ""), ("b", ""), ("c", "")] == read(bodies.NDJSON, body, RecordShape("log"))
+    assert [("a", ""), ("b", ""), ("c", "")] == read(NDJSON, body, RecordShape("log"))
 
 
 def test_records_are_limited_by_their_bytes():
     """A shipper cannot send them in smaller batches."""
-    assert 15_000 == len(read(bodies.NDJSON, b'{"log":"a"}\n' * 15_000, RecordShape("log")))
+    assert 15_000 == len(read(NDJSON, b'{"log":"a"}\n' * 15_000, RecordShape("log")))
     assert 15_000 == len(read(JSON, b"[%b]" % b",".join([b'{"log":"a"}'] * 15_000), RecordShape("log")))
 
 
@@ -227,17 +229,17 @@ def test_a_text_in_utf_16_is_read_or_refused(mark):
     """By its mark; without one it would be stored as garbage."""
     body = f"{mark}disk full".encode("utf-16-le")
     if mark:
-        assert ("disk full", "") == read(bodies.TEXT, body)
+        assert ("disk full", "") == read(TEXT, body)
     else:
         with pytest.raises(RequestError, match="looks like UTF-16 without a byte order mark: name its charset"):
-            read(bodies.TEXT, body)
+            read(TEXT, body)
 
 
 def test_a_name_with_dots_finds_a_nested_member():
     """For the text and for the time."""
     record = b'{"log":{"message":"a","level":"x"},"event":{"created":"2026-11-24T08:00:00Z"}}'
     shape = RecordShape("log.message", "event.created")
-    found = bodies.messages(JSON, record, MessageMaker(), shape)
+    (found,) = converted([native.parse(JSON, record, Limits(), shape)])
 
     assert ("a", '{"log.level":"x"}') == (found.msg, found.fields)
     assert 1_795_507_200_000 == ids.time_ms(found.id)
@@ -246,16 +248,16 @@ def test_a_name_with_dots_finds_a_nested_member():
 @pytest.mark.parametrize("first", [b"[INFO] started", b"[1]"])
 def test_a_first_line_that_begins_like_an_array_costs_itself_alone(first):
     """The lines after it are stored."""
-    assert [("a", "")] == read(bodies.NDJSON, first + b'\n{"log":"a"}', RecordShape("log"))[1:]
+    assert [("a", "")] == read(NDJSON, first + b'\n{"log":"a"}', RecordShape("log"))[1:]
 
 
 @pytest.mark.parametrize("body", ['\ufeff{"log":"a"}\r\n\ufeff{"log":"b"}', r'{"log":"\x61"}{"log":"\x62"}'])
 def test_records_that_were_joined_are_read_as_each_alone(body):
     """Files of Windows after `cat`, and lines of nginx after `curl -d`."""
-    assert [("a", ""), ("b", "")] == read(bodies.NDJSON, body.encode(), RecordShape("log"))
+    assert [("a", ""), ("b", "")] == read(NDJSON, body.encode(), RecordShape("log"))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-be", "utf-32-le", "utf-32-be"])
 def test_a_text_is_read_by_its_mark(encoding):
     """That of UTF-32 begins like that of UTF-16."""
-    assert ("café", "") == read(bodies.TEXT, "\ufeffcafé".encode(encoding))
+    assert ("café", "") == read(TEXT, "\ufeffcafé".encode(encoding))

@@ -1,4 +1,4 @@
-"""Tests of facade.api.records, and of what an exporter gets from a facade in memory."""
+"""Tests of facade.api.ingest.otlp, and of what an exporter gets from a facade in memory."""
 
 import json
 
@@ -13,9 +13,10 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
 from common import ids
 from common.errors import MediaTypeError, RequestError
 from common.protocol.content import Message
-from facade.api import records
-from facade.api.messages import MessageMaker
+from facade.api.coding import JSON, PROTOBUF
+from facade.api.ingest import otlp
 from tests.support.facade import NODES
+from tests.support.ingest import converted
 
 NS = 1_795_507_200_123_456_789
 RECORD = {
@@ -47,10 +48,10 @@ def request(*records):
     return {"resourceLogs": [{"resource": resource, "scopeLogs": scope_logs}], "unknown": 1}
 
 
-def read(body, content_type=records.JSON):
+def read(body, content_type=JSON):
     """What becomes of a request."""
     body = body if isinstance(body, bytes) else json.dumps(body).encode()
-    return list(records.messages_of_otlp(content_type, body, MessageMaker()))
+    return converted(otlp.parse(content_type, body))
 
 
 def test_a_log_record_becomes_a_message():
@@ -60,6 +61,7 @@ def test_a_log_record_becomes_a_message():
     assert ("disk full", NS // 1_000_000) == (message.msg, ids.time_ms(message.id))
     assert {
         "severity": "ERROR",
+        "severity_number": 17,
         "trace_id": "4bf92f3577b34da6a3ce929d0e0e4736",
         "span_id": "00f067aa0ba902b7",
         "http.status": 500,
@@ -81,7 +83,7 @@ def test_protobuf_and_json_are_the_same():
     sent = json_format.ParseDict(request(RECORD), ExportLogsServiceRequest(), ignore_unknown_fields=True)
     record = sent.resource_logs[0].scope_logs[0].log_records[0]
     record.trace_id, record.span_id = bytes.fromhex(RECORD["traceId"]), bytes.fromhex(RECORD["spanId"])
-    (in_json,), (in_protobuf,) = read(request(RECORD)), read(sent.SerializeToString(), records.PROTOBUF)
+    (in_json,), (in_protobuf,) = read(request(RECORD)), read(sent.SerializeToString(), PROTOBUF)
     renamed = json.dumps(request(RECORD)).replace("resourceLogs", "resource_logs").replace("ngValue", "ng_value")
 
     assert in_json[1:] == in_protobuf[1:]
@@ -115,7 +117,7 @@ def test_a_text_that_is_not_utf_8_costs_nothing():
     sent.resource_logs.add().scope_logs.add().log_records.add().body.string_value = "cafe"
 
     assert ["caf\N{REPLACEMENT CHARACTER}"] == [
-        one.msg for one in read(sent.SerializeToString().replace(b"cafe", b"caf\xe9"), records.PROTOBUF)
+        one.msg for one in read(sent.SerializeToString().replace(b"cafe", b"caf\xe9"), PROTOBUF)
     ]
 
 
@@ -135,12 +137,11 @@ def test_a_severity_without_a_text_has_the_name_of_its_range(number, severity):
     [
         (None, b"", MediaTypeError, "Content-Type must be application/x-protobuf or application/json, not missing"),
         ("text/plain", b"a", MediaTypeError, "not text/plain"),
-        (records.JSON, b"{", RequestError, "the body is not an OTLP request for logs"),
-        (records.JSON, b"[]", RequestError, "it must be a JSON object, not an array"),
-        (records.JSON, b'{"msg":"hi"}', RequestError, "it must have resourceLogs"),
-        (records.JSON, b'{"resourceLogs":{"0":{}}}', RequestError, "resourceLogs must be a list, not an object"),
-        (records.JSON, b"[" * 100_000, RequestError, "the body is not an OTLP request for logs"),
-        (records.PROTOBUF, b"\xff\xff", RequestError, "the body is not an OTLP request for logs"),
+        (JSON, b"{", RequestError, "the body is not an OTLP request for logs"),
+        (JSON, b"[]", RequestError, "it must be a JSON object, not an array"),
+        (JSON, b'{"resourceLogs":{"0":{}}}', RequestError, "resourceLogs must be a list, not an object"),
+        (JSON, b"[" * 100_000, RequestError, "the body is not an OTLP request for logs"),
+        (PROTOBUF, b"\xff\xff", RequestError, "the body is not an OTLP request for logs"),
     ],
 )
 def test_another_body_is_refused(content_type, body, error, reason):
@@ -176,9 +177,9 @@ def test_an_exporter_of_protobuf_gets_protobuf(http):
     """Without anything to report, the message is empty."""
     found = ExportLogsServiceRequest()
     found.resource_logs.add().scope_logs.add().log_records.add().body.string_value = "a"
-    posted = http.simulate_post("/v1/logs", body=found.SerializeToString(), content_type=records.PROTOBUF)
+    posted = http.simulate_post("/v1/logs", body=found.SerializeToString(), content_type=PROTOBUF)
 
-    assert (200, records.PROTOBUF) == (posted.status_code, posted.headers["content-type"])
+    assert (200, PROTOBUF) == (posted.status_code, posted.headers["content-type"])
     assert not ExportLogsServiceResponse.FromString(posted.content).HasField("partial_success")
     assert ["a"] == http.simulate_get("/facade").json["logs"]
 
@@ -192,7 +193,7 @@ def test_an_exporter_tries_again_when_no_node_confirmed(system, http):
     assert (503, "1") == (posted.status_code, posted.headers["retry-after"])
 
 
-@pytest.mark.parametrize("content_type", [records.JSON, records.PROTOBUF])
+@pytest.mark.parametrize("content_type", [JSON, PROTOBUF])
 def test_an_error_is_a_status_in_the_encoding_of_the_request(http, content_type):
     """As OTLP has it: exporters log its message."""
     refused = http.simulate_post("/v1/logs", body=b"{", content_type=content_type)
@@ -200,7 +201,7 @@ def test_an_error_is_a_status_in_the_encoding_of_the_request(http, content_type)
     assert (400, content_type) == (refused.status_code, refused.headers["content-type"])
     # A `google.rpc.Status` has its text in field 2, as this message has.
     of_protobuf = ExportLogsPartialSuccess.FromString
-    message = refused.json["message"] if content_type == records.JSON else of_protobuf(refused.content).error_message
+    message = refused.json["message"] if content_type == JSON else of_protobuf(refused.content).error_message
     assert message.startswith("the body is not an OTLP request for logs")
 
 
@@ -208,7 +209,10 @@ def test_an_error_is_a_status_in_the_encoding_of_the_request(http, content_type)
     ("record", "fields"),
     [
         ({"traceId": "AB" * 16, "spanId": "CD" * 8}, {"trace_id": "ab" * 16, "span_id": "cd" * 8}),
-        ({"severityNumber": "13"}, {"severity": "WARN"}),
+        ({"severityNumber": "13"}, {"severity": "WARN", "severity_number": 13}),
+        ({"severityNumber": "SEVERITY_NUMBER_ERROR2", "severityText": "E"}, {"severity": "E", "severity_number": 18}),
+        ({"attributes": [{"key": "n", "value": {"intValue": "5e2"}}]}, {"n": 500}),
+        ({"attributes": [{"key": "n", "value": {"later": 1}}]}, {"n": None, "n.later": None}),
         ({"severityNumber": 9.0}, {"severity": "INFO"}),
         ({"severityNumber": "SEVERITY_NUMBER_UNSPECIFIED"}, {"severity": None}),
         ({"body": {"stringValue": "a", "later": 1, "intValue": None}}, {}),
@@ -226,6 +230,14 @@ def test_every_json_spelling_of_protobuf_has_the_same_meaning(record, fields):
     assert repr(fields) == repr({name: json.loads(message.fields).get(name) for name in fields})
 
 
-def test_a_null_list_is_an_empty_request():
-    """Go encodes an empty list so."""
-    assert [] == list(read({"resourceLogs": None}))
+@pytest.mark.parametrize("body", [{"resourceLogs": None}, {"resourceLogs": {}}, {"later": 1}, {}])
+def test_a_request_may_be_empty(body):
+    """Go and Lua encode an empty list so, and unknown members are ignored."""
+    assert [] == read(body)
+
+
+def test_a_blank_line_of_a_file_is_skipped():
+    """The collector adds the name of the file to every line."""
+    attributes = [{"key": "log.file.name", "value": {"stringValue": "app.log"}}]
+
+    assert [None] == read(request({"body": {"stringValue": ""}, "attributes": attributes}))

@@ -1,5 +1,6 @@
-"""Tests of facade.api.messages."""
+"""Tests of how posted objects and records become messages."""
 
+import itertools
 import json
 
 import pytest
@@ -10,7 +11,11 @@ from common import ids
 from common.config import Limits
 from common.errors import RequestError, TooLargeError
 from common.protocol.content import Message, check_fields
-from facade.api.messages import CUT, DROPPED, MessageMaker
+from facade.api.coding import JSON
+from facade.api.ingest import native
+from facade.api.ingest.fields import CUT, DROPPED
+from facade.api.ingest.maker import MessageMaker
+from facade.api.ingest.records import LogRecord
 
 NOW_MS = 1_795_507_200_000
 DAY_MS = 86_400_000
@@ -22,9 +27,15 @@ def maker(limits=None, **more):
     return MessageMaker(limits, new_id=lambda: ids.first_id(NOW_MS), now_ms=lambda: NOW_MS, **more)
 
 
-def posted(value, limits=None, **more):
+def message_of(maker, *record):
+    """The message of a LogRecord with these arguments."""
+    return maker.converter()(LogRecord(*record))
+
+
+def posted(value, parse=native.parse):
     """Text, fields and key of the message of an object."""
-    _, text, fields, key, _ = maker(limits).of_object(value, **more)
+    body = json.dumps(value).replace("Infinity", "1e999").encode()
+    _, text, fields, key, _ = maker().converter()(parse(JSON, body, Limits()))
     return text, json.loads(fields or "{}"), key
 
 
@@ -34,6 +45,7 @@ def posted(value, limits=None, **more):
         ({"msg": "a"}, ("a", {}, "")),
         ({"msg": "a", "fields": None}, ("a", {}, "")),
         ({"msg": "a", "fields": {"é": "x", "n": 5, "on": True}}, ("a", {"é": "x", "n": 5, "on": True}, "")),
+        ({"msg": "a", "fields": {"b": None, "c": 1}}, ("a", {"c": 1}, "")),
         ({"msg": "a", "key": "order-7"}, ("a", {}, "order-7")),
         ({"msg": "a", "level": "info", "user": {"id": 7}, "none": None}, ("a", {"level": "info", "user.id": 7}, "")),
         ({"msg": "a", "level": "x", "fields": {"level": "y"}}, ("a", {"level": "y"}, "")),
@@ -55,21 +67,20 @@ def test_for_the_first_interface_every_other_member_is_a_field():
     """Its first version ignored them, so none of them may be refused, or be a key."""
     value = {"msg": "a", "fields": 5, "key": "login", "x": None, "y" * 200: ["b"]}
 
-    assert ("a", {"fields": 5, "key": "login", "y" * 128: '["b"]'}, "") == posted(value, is_legacy=True)
+    assert ("a", {"fields": 5, "key": "login", "y" * 128: '["b"]'}, "") == posted(value, native.parse_legacy)
 
 
 @pytest.mark.parametrize(
     ("more", "reason"),
     [
         ({"fields": [1]}, "fields must be a JSON object, not an array"),
-        ({"fields": {"a": None}}, "the field 'a' must be text, a number or a boolean, not null"),
         ({"fields": {"a": {"b": 1}}}, "the field 'a' must be text, a number or a boolean, not an object"),
         ({"fields": {"a": 1e999}}, "the field 'a' is not a finite number"),
         ({"fields": {"": 1}}, "the name of a field has 1 to 128 characters, not 0"),
         ({"fields": {"x" * 129: 1}}, "the name of a field has 1 to 128 characters, not 129"),
         ({"fields": {"a": "\ud800"}}, "not valid Unicode text"),
-        ({"fields": {str(number): 1 for number in range(33)}}, "fields has 33 members, over the limit of 32"),
-        ({"fields": {"a": "é" * 2_048}}, "fields has 4104 bytes of JSON, over the limit of 4096"),
+        ({"fields": {str(number): 1 for number in range(129)}}, "fields has 129 members, over the limit of 128"),
+        ({"fields": {"a": "é" * 32_768}}, "fields has 65544 bytes of JSON, over the limit of 65536"),
         ({"key": 5}, "key must be a JSON string, not a number"),
         ({"key": ""}, "key must be 1 to 255 visible ASCII characters"),
         ({"key": "two words"}, "key must be 1 to 255 visible ASCII characters"),
@@ -104,7 +115,7 @@ def test_a_wrong_part_is_named(more, reason):
 )
 def test_a_record_is_made_to_fit(text, fields, expected):
     """Nobody can mend a record: what is too long is cut, what is too much is counted, and both are said in a field."""
-    message = maker(SMALL).of_record(text, fields)
+    message = message_of(maker(SMALL), text, fields)
 
     assert text.encode()[:20].decode() == message.msg
     assert expected == json.loads(message.fields)
@@ -112,7 +123,9 @@ def test_a_record_is_made_to_fit(text, fields, expected):
 
 def test_the_longest_texts_are_cut():
     """Short ones, which people search for, stay whole."""
-    message = maker(Limits(fields_bytes=1_000)).of_record("a", {"level": "error", "trace": "x\n" * 90_000, "host": "h"})
+    message = message_of(
+        maker(Limits(fields_bytes=1_000)), "a", {"level": "error", "trace": "x\n" * 90_000, "host": "h"}
+    )
     fields = json.loads(message.fields)
 
     assert ("error", "h", "trace") == (fields["level"], fields["host"], fields[CUT])
@@ -132,7 +145,7 @@ json_values = st.recursive(
 def test_every_record_becomes_a_message_that_nodes_take(text, fields, is_small):
     """Whatever its values are."""
     limits = SMALL if is_small else Limits()
-    message = maker(limits).of_record(text, fields)
+    message = message_of(maker(limits), text, fields)
 
     assert len(message.msg.encode()) <= limits.message_bytes
     assert len(message.fields.encode()) <= limits.fields_bytes
@@ -144,7 +157,7 @@ def test_every_record_becomes_a_message_that_nodes_take(text, fields, is_small):
 @pytest.mark.parametrize("made", [None, "", 0, "0", "0001-01-01T00:00:00Z", "1900-01-01T00:00:00Z"])
 def test_a_record_without_a_time_has_that_of_its_arrival(made):
     """Zero and the year 1 mean that a program had none."""
-    assert Message(ids.first_id(NOW_MS), "a") == maker().of_record("a", {}, made, "ts")
+    assert Message(ids.first_id(NOW_MS), "a") == message_of(maker(), "a", {}, made, "ts")
 
 
 @pytest.mark.parametrize(
@@ -152,7 +165,7 @@ def test_a_record_without_a_time_has_that_of_its_arrival(made):
 )
 def test_a_time_that_is_none_or_in_the_future_becomes_a_field(made):
     """Its text stays, and the record has the time of its arrival."""
-    message = maker().of_record("a", {"b": 1}, made, "ts")
+    message = message_of(maker(), "a", {"b": 1}, made, "ts")
 
     assert NOW_MS == ids.time_ms(message.id)
     assert {"b", "ts" if not isinstance(made, dict) else "ts.a"} <= json.loads(message.fields).keys() | (
@@ -166,7 +179,7 @@ def test_records_of_one_time_keep_their_order():
     makers = [MessageMaker(now_ms=lambda: now_ms) for _ in range(2)]
     made = []
     for turn in range(40):
-        made += [makers[turn % 2].of_record("a", {}, (NOW_MS - 1_000) / 1_000).id for _ in range(500)]
+        made += [message_of(makers[turn % 2], "a", {}, (NOW_MS - 1_000) / 1_000).id for _ in range(500)]
         now_ms += 250
 
     assert made == sorted(set(made))
@@ -175,23 +188,34 @@ def test_records_of_one_time_keep_their_order():
 
 def test_a_record_older_than_retention_is_an_error():
     """Nodes would drop it in silence."""
-    with pytest.raises(RequestError, match="older than the 2 days of retention"):
-        maker(retention_days=2.0).of_record("a", {}, NOW_MS - 2 * DAY_MS)
+    error = message_of(maker(retention_days=2.0), "a", {}, NOW_MS - 2 * DAY_MS)
+
+    assert isinstance(error, RequestError)
+    assert "older than the 2 days of retention" in str(error)
 
 
 def test_keys_of_two_clients_are_different_keys():
-    """With tokens. A key in the header may have quotes, and must be that in the message."""
-    message = maker().of_text("a")
+    """With tokens. A record of any age keeps its key."""
+    record = LogRecord("paid", {}, "2020-01-01T00:00:00Z", key="k")
+    keys = [maker().converter(client)(record).key for client in ("", "alice", "bob")]
 
-    assert message is maker().with_key(message, None, "alice")
-    assert "k" == maker().with_key(message, '"k"', "").key
-    assert maker().with_key(message, "k", "alice").key != maker().with_key(message, "k", "bob").key
-    with pytest.raises(RequestError, match="Idempotency-Key and the key in the message differ"):
-        maker().with_key(message._replace(key="k"), "other", "")
+    assert ("k", 3) == (keys[0], len(set(keys)))
 
 
-def test_a_record_of_any_age_keeps_its_key():
-    """A key counts from its arrival."""
-    maker = MessageMaker()
+def test_a_key_in_the_header_may_have_quotes():
+    """As in the IETF draft."""
+    assert "k" == native.key_of('"k"', "k", Limits())
 
-    assert "order-7" == maker.with_key(maker.of_record("paid", {}, "2020-01-01T00:00:00Z"), "order-7", "").key
+
+def test_ids_of_batches_are_unique_ordered_and_compressible():
+    """Also with single posts between the batches, and at two facades that get records of the same times."""
+    first, second = MessageMaker(), MessageMaker()
+    untimed = [m.id for size in (5_000, 1, 5_000, 1) for m in map(first.converter(), [LogRecord("a", {})] * size)]
+    records = [LogRecord("a", {}, NOW_MS - DAY_MS + number // 3) for number in range(1_000)]
+    timed = [message.id for facade in (first, second) for message in map(facade.converter(), records)]
+
+    assert untimed == sorted(set(untimed))
+    assert 2_000 == len(set(timed))
+    for made in (untimed, timed):
+        counters = [int(message_id[-12:], 16) for message_id in made]
+        assert sum(after != before + 1 for before, after in itertools.pairwise(counters)) < 30

@@ -1,0 +1,199 @@
+"""Flattens the fields of a record, and encodes them within the limits.
+
+Nested members get names like `kubernetes.pod`, lists become JSON text, and null is left out. An ordinary record is
+encoded in one pass. Only an odd one is repaired; the fields CUT and DROPPED then say what it lost. Both ways give the
+same bytes for a record that loses nothing, because idempotency keys compare them.
+"""
+
+import json
+import math
+import re
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import msgspec
+
+from common.config import Limits
+from common.protocol.content import canonical, is_plain_float
+from common.protocol.search import NAME_CHARACTERS
+
+CUT, DROPPED = "threefold.cut", "threefold.dropped"  # the names of truncated values; the number of dropped fields
+NOTES_BYTES = 160  # of JSON for both
+GAP = "[...]"  # replaces the middle of a truncated value
+TOO_DEEP = "nested too deeply"  # replaces such a value
+SHORTEST_BYTES = 48  # values are not truncated below this, so that ids stay whole; fields are dropped instead
+
+# The fields that are dropped last: level, service and trace ids, under the names that loggers and shippers use.
+_IMPORTANT = re.compile(
+    r"(resource\.|attributes\.|fields\.|dd\.|otel|@|_)?"
+    r"((log[._-]?|detected_)?level([._]?(name|no))?|lvl|severity([._]?(text|number))?|priority"
+    r"|(service|app(lication)?)([._-]?name)?|(trace|span)[._-]?id|traceparent)",
+    re.IGNORECASE,
+)
+_encode = msgspec.json.Encoder().encode
+_encode_any = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode  # also NaN and Infinity
+
+Flat = dict[str, Any]
+
+
+class FieldEncoder:
+    """Encodes the records that have some fields in common; a record's own field wins over a shared one."""
+
+    def __init__(self, limits: Limits, shared: Mapping[str, object] | None = None) -> None:
+        self._limits = limits
+        self._shared: Flat = {}
+        self._suffix = b""
+        if shared:
+            self._shared = _fitted(shared, limits.fields, limits.fields_bytes)
+            if CUT in self._shared or DROPPED in self._shared:  # leave room for the records' own fields
+                self._shared = _fitted(shared, limits.fields * 3 // 4, limits.fields_bytes * 3 // 4)
+            self._suffix = canonical(self._shared).encode()[1:]
+
+    def encode(self, text: str, members: Mapping[str, object]) -> tuple[str, str]:
+        """The text and the fields as JSON ("" for none), both within the limits."""
+        limits, shared = self._limits, self._shared
+        flat: Flat = {}
+        try:
+            if len(text.encode()) <= limits.message_bytes and _flatten(members, "", flat) == len(flat):
+                if not shared:
+                    encoded = _encode(flat) if flat else b""
+                elif flat.keys().isdisjoint(shared.keys()):
+                    encoded = b"%b%b%b" % (_encode(flat)[:-1], b"," if flat else b"", self._suffix)
+                else:
+                    encoded = canonical(flat | shared | flat).encode()
+                if len(flat) + len(shared) <= limits.fields and len(encoded) <= limits.fields_bytes:
+                    return text, encoded.decode()
+        except ValueError:  # a lone surrogate, an unusual number, or an invalid name
+            pass
+        whole = as_unicode(text)
+        text = _truncated(whole, limits.message_bytes)
+        flat = _fitted(members, limits.fields, limits.fields_bytes, shared, is_text_cut=text != whole)
+        return text, canonical(flat) if flat else ""
+
+
+def as_unicode(text: str) -> str:
+    """The text with a replacement character for each lone surrogate, which UTF-8 cannot encode."""
+    try:
+        text.encode()
+    except UnicodeEncodeError:
+        return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+    return text
+
+
+def json_of(value: object) -> str:
+    """Any decoded value as compact JSON."""
+    try:
+        return _encode_any(value)
+    except RecursionError:
+        return TOO_DEEP
+
+
+def _flatten(members: Mapping[str, Any], prefix: str, flat: Flat) -> int:
+    """Add the members to `flat`, and count them. Raises ValueError for one that needs repair."""
+    count, room = len(members), NAME_CHARACTERS - len(prefix)
+    for name, value in members.items():
+        if not 0 < len(name) <= room:
+            raise ValueError("invalid name")
+        kind = type(value)
+        if kind is str or kind is int or kind is bool or (kind is float and is_plain_float(value)):
+            flat[prefix + name] = value
+        elif kind is dict:
+            count += _flatten(value, f"{prefix}{name}.", flat) - 1
+        elif value is None:
+            count -= 1
+        elif kind is list:
+            flat[prefix + name] = json_of(value)
+        else:
+            raise ValueError("unusual value")
+    return count
+
+
+def _fitted(
+    members: Mapping[str, object], most: int, most_bytes: int, shared: Flat | None = None, *, is_text_cut: bool = False
+) -> Flat:
+    """At most `most` valid fields, with at most `most_bytes` of JSON."""
+    fields, dropped = _repaired(members, most)
+    if shared:
+        fields = fields | shared | fields
+    if not is_text_cut and not dropped and len(fields) <= most and _json_bytes(fields) <= most_bytes:
+        return fields
+    cut = ["msg"] if is_text_cut else []
+    if CUT in fields:  # the notes of an earlier truncation are carried over
+        cut += str(fields.pop(CUT)).split(",")
+    if isinstance(earlier := fields.pop(DROPPED, 0), int):
+        dropped += earlier
+    by_priority = sorted(fields, key=lambda name: not _IMPORTANT.fullmatch(name))
+    dropped += len(fields)
+    while len(fields) > max(most - 2, 0):  # two are CUT and DROPPED
+        del fields[by_priority.pop()]
+    if _json_bytes(fields) > most_bytes - NOTES_BYTES:
+        cut += _shorten(fields, most_bytes - NOTES_BYTES)
+        while fields and _json_bytes(fields) > most_bytes - NOTES_BYTES:
+            del fields[by_priority.pop()]
+    dropped -= len(fields)
+    if cut:
+        fields[CUT] = _truncated(",".join(dict.fromkeys(cut)), NOTES_BYTES // 3, _json_bytes)
+    if dropped:
+        fields[DROPPED] = dropped
+    return fields if _json_bytes(fields) <= most_bytes else {}
+
+
+def _repaired(members: Mapping[str, object], most: int) -> tuple[Flat, int]:
+    """The first `most` fields and the important ones, made valid, and the number of the others."""
+    fields: Flat = {}
+    dropped = 0
+    stack = [("", iter(members.items()))]  # no recursion: a record may be nested as deeply as its decoder allows
+    while stack:
+        prefix, remaining = stack[-1]
+        for member, value in remaining:
+            name = full = as_unicode((prefix + member)[:NAME_CHARACTERS]) or "unnamed"
+            if isinstance(value, dict):
+                stack.append((f"{name}.", iter(value.items())))
+                break
+            if value is None:
+                continue
+            if len(fields) >= most and not _IMPORTANT.fullmatch(name):
+                dropped += 1
+                continue
+            number = 2
+            while name in fields:  # {"a.b": 1, "a": {"b": 2}}, or names that were truncated
+                name, number = f"{full[: NAME_CHARACTERS - 4]}_{number}", number + 1
+            fields[name] = _scalar(value)
+        else:
+            stack.pop()
+    return fields, dropped
+
+
+def _scalar(value: object) -> str | int | float:
+    if isinstance(value, int) or (isinstance(value, float) and math.isfinite(value)):
+        return value
+    return as_unicode(value if isinstance(value, str) else json_of(value))
+
+
+def _shorten(fields: Flat, most_bytes: int) -> list[str]:
+    """Truncate the longest texts to equal size until the fields fit, but not below SHORTEST_BYTES; return the names."""
+    sizes = {name: _json_bytes(value) for name, value in fields.items() if isinstance(value, str)}
+    room = most_bytes - _json_bytes(fields) + sum(sizes.values())
+    names = sorted(sizes, key=sizes.__getitem__)
+    for index, shortest in enumerate(names):
+        share = max(room // (len(names) - index), SHORTEST_BYTES)
+        if sizes[shortest] > share:
+            for name in names[index:]:
+                fields[name] = _truncated(fields[name], share, _json_bytes)
+            return names[index:]
+        room -= sizes[shortest]
+    return []
+
+
+def _truncated(text: str, most: int, size: Callable[[str], int] = lambda text: len(text.encode())) -> str:
+    """A text within a size. Its middle is removed, because a stack trace has its cause at either end."""
+    gap, kept = GAP if most >= SHORTEST_BYTES else "", min(len(text), most + 1)
+    result = text[:kept]
+    while (length := size(result)) > most:
+        kept = min(kept * most // length, kept - 1)
+        result = f"{text[: kept - kept // 2]}{gap}{text[len(text) - kept // 2 :]}" if gap else text[:kept]
+    return result
+
+
+def _json_bytes(value: object) -> int:
+    return len(canonical(value).encode())

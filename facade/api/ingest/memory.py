@@ -1,0 +1,61 @@
+"""Limits the memory of all bodies and batches that a facade holds at once.
+
+Every request may hold SMALL_BYTES. To hold more it needs one of a few medium slots, and beyond MEDIUM_BYTES also the
+only large slot. Slots are always taken in this order, so requests cannot deadlock.
+"""
+
+from contextlib import ExitStack
+
+from common.errors import OverloadError, TooLargeError
+from facade.scheduler import Scheduler, Semaphore
+
+SMALL_BYTES, MEDIUM_BYTES, LARGE_BYTES = 256 * 2**10, 4 * 2**20, 160 * 2**20
+EXPANSION = 8  # the large slot is at least this multiple of `[limits] batch_bytes`
+MEDIUM_SLOTS = 16
+MEDIUM_QUEUE = 80  # fewer than `[facade] threads`, so that small requests still run
+LARGE_QUEUE = 12  # fewer than MEDIUM_SLOTS, so that medium requests still run
+WAIT_S = 30.0  # for one slot
+
+
+class MemoryBudget:
+    """The slots of a facade.
+
+    Attributes:
+        tiers: each kind of slot, with the bytes above which a request needs it.
+        limit_bytes: the limit for one request.
+    """
+
+    def __init__(self, scheduler: Scheduler, batch_bytes: int) -> None:
+        self.tiers = (
+            (SMALL_BYTES, Semaphore(scheduler, MEDIUM_SLOTS, queue=MEDIUM_QUEUE)),
+            (MEDIUM_BYTES, Semaphore(scheduler, 1, queue=LARGE_QUEUE)),
+        )
+        self.limit_bytes = max(LARGE_BYTES, EXPANSION * batch_bytes)
+
+
+class Reservation(ExitStack):
+    """The slots of one request, which are released when its `with` block ends."""
+
+    def __init__(self, budget: MemoryBudget) -> None:
+        super().__init__()
+        self._tiers = list(budget.tiers)
+        self._limit_bytes = budget.limit_bytes
+
+    def grow_to(self, total_bytes: int) -> None:
+        """Wait until the request may hold this much.
+
+        Raises:
+            TooLargeError: no request may.
+            OverloadError: too many requests wait, or no slot became free within WAIT_S.
+        """
+        if total_bytes > self._limit_bytes:
+            raise TooLargeError(
+                f"the records, each with its shared fields, are over the limit of {self._limit_bytes} bytes of memory; "
+                "send smaller batches"
+            )
+        while self._tiers and total_bytes > self._tiers[0][0]:
+            _, slots = self._tiers.pop(0)
+            try:
+                self.enter_context(slots.held(WAIT_S))
+            except TimeoutError as error:
+                raise OverloadError("too many large batches are waiting; nothing was stored") from error

@@ -1,0 +1,118 @@
+"""What a format turns a body into, and how a JSON object of any shape becomes such a record."""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from types import MappingProxyType
+from typing import Any
+
+from msgspec import Struct
+
+from common.errors import RequestError
+from facade.api.ingest.fields import json_of
+
+RECORDS = 200_000  # limit on the records of one request: 20 MiB of short ones
+VALUES = 100_000  # limit on the values in one record, which is decoded in one step: up to 20 MB and 50 ms
+TOO_MANY_RECORDS = f"the body is over the limit of {RECORDS} records; send smaller batches"
+TOO_MANY_VALUES = f"a record is over the limit of {VALUES} values"
+KEY = re.compile("[!-~]+")  # visible ASCII
+NO_FIELDS: Mapping[str, Any] = MappingProxyType({})
+
+# Members that shippers add to every line: where and when it was read.
+_METADATA = re.compile(
+    r"[@_]?(file(name|path)?|(tailed_)?path|log(file|tag)?|offset|source|stream|tags?|p|input|agent|ecs|version"
+    r"|host(name)?|container|docker|kubernetes|k8s|service|app|job|env(ironment)?|time(stamp)?|date|ts)([._].*)?",
+    re.IGNORECASE,
+)
+
+
+class LogRecord(Struct):
+    """A record of a shipper. Invalid values are converted or truncated; the record is kept.
+
+    Attributes:
+        fields: any JSON values, also nested ones.
+        time: a text or a number. If it is unreadable or in the future, it becomes the field `time_field`.
+        key: a valid idempotency key, or "".
+        shared: further fields, such as labels. They are encoded once for consecutive records with the same object.
+    """
+
+    text: str
+    fields: Mapping[str, Any]
+    time: object = None
+    time_field: str = "time"
+    key: str = ""
+    shared: Mapping[str, Any] = NO_FIELDS
+
+
+class ExactRecord(Struct):
+    """A validated message, with its fields as JSON. It is stored unchanged or refused."""
+
+    text: str
+    fields: str = ""
+    key: str = ""
+
+
+Item = LogRecord | ExactRecord | RequestError | None  # an error rejects only its record; None is a blank line
+
+
+@dataclass(frozen=True, slots=True)
+class RecordShape:
+    """Where the records of a shipper have their text, time and key; all other members become fields.
+
+    Attributes:
+        msg_field: the member with the text; a name with dots may refer to a nested member.
+        time_field, key_field: the members with the time and with an idempotency key; "" for none.
+    """
+
+    msg_field: str
+    time_field: str = ""
+    key_field: str = ""
+
+
+def record_of(value: object, shape: RecordShape, key_characters: int = 255) -> LogRecord | RequestError | None:
+    """The record of a decoded JSON value; one without a text has its whole JSON as text. An error is passed on."""
+    if not isinstance(value, dict):
+        if isinstance(value, RequestError):
+            return value
+        return RequestError(f"a record must be a JSON object, not {json_type(value)}")
+    fields = value.copy()
+    text = _pop(fields, shape.msg_field)
+    time = _pop(fields, shape.time_field) if shape.time_field else None
+    key = ""
+    if shape.key_field:
+        found = _pop(without_key := fields.copy(), shape.key_field)
+        if isinstance(found, (str, int)) and len(given := str(found)) <= key_characters and KEY.fullmatch(given):
+            key, fields = given, without_key
+    if is_blank(text, fields) or not (text := line_of(value if text is None or text == "" else text)):
+        return None
+    return LogRecord(text, fields, time, shape.time_field, key)
+
+
+def is_blank(text: object, fields: Mapping[str, object]) -> bool:
+    """True for a blank line of a log. An event without a text is not blank if it has data of its own."""
+    if not isinstance(text, str) or (text and not text.isspace()):
+        return False
+    return all(value in (None, "") or _METADATA.fullmatch(name) for name, value in fields.items())
+
+
+def line_of(text: object) -> str:
+    """A text without its final newline, or the JSON of any other value."""
+    return text.removesuffix("\n").removesuffix("\r") if isinstance(text, str) else json_of(text)
+
+
+def json_type(value: object) -> str:
+    """The type of a JSON value, for an error message."""
+    names = {dict: "an object", list: "an array", str: "a string", bool: "a boolean", type(None): "null"}
+    return names.get(type(value), "a number")
+
+
+def _pop(members: dict[str, Any], name: str) -> Any:
+    """Remove and return a member, or None. For a name like `a.b`, the nested object is replaced by a copy."""
+    if name in members or "." not in name:
+        return members.pop(name, None)
+    for dot in re.finditer(r"\.", name):
+        outer, inner = name[: dot.start()], name[dot.end() :]
+        if isinstance(members.get(outer), dict) and (found := _pop(rest := members[outer].copy(), inner)) is not None:
+            members[outer] = rest
+            return found
+    return None

@@ -1,0 +1,47 @@
+"""Shares the facade's only thread between a long request and all others.
+
+Code that loops over a body calls `checkpoint`. The state is in a context variable, so that formats remain plain
+functions of bytes, which also work outside of a request.
+"""
+
+import time
+from contextvars import ContextVar
+
+from common.errors import TooLargeError
+from facade.scheduler import Scheduler
+
+TURN_S = 0.001  # a single POST waits for about four turns
+PAUSE_S = 0.002  # limit on the pause after a turn, so that a batch advances on a facade that is never idle
+CHECKPOINTS = 2_000_000  # limit for one body, several times what the largest real batch needs
+
+
+class Turns:
+    """A context manager in which `checkpoint` lets other requests run."""
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self.scheduler = scheduler
+        self.ends_s = time.perf_counter() + TURN_S
+        self.checkpoints = 0
+
+    def __enter__(self) -> None:
+        self._token = _current.set(self)
+
+    def __exit__(self, *_error: object) -> None:
+        _current.reset(self._token)
+
+
+_current: ContextVar[Turns | None] = ContextVar("turns", default=None)
+
+
+def checkpoint() -> None:
+    """Pause if this request's turn is over; raises TooLargeError after CHECKPOINTS calls."""
+    if (turns := _current.get()) is None:
+        return
+    turns.checkpoints += 1
+    if turns.checkpoints > CHECKPOINTS:
+        raise TooLargeError(f"the body is over the limit of {CHECKPOINTS} elements; send smaller batches")
+    if time.perf_counter() >= turns.ends_s:
+        idle = turns.scheduler.event()
+        turns.scheduler.when_idle(idle.set, PAUSE_S)
+        idle.wait()
+        turns.ends_s = time.perf_counter() + TURN_S
