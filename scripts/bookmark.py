@@ -5,7 +5,6 @@ import os
 import re
 import sys
 import time
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +13,7 @@ from common.errors import FatalError, InvalidMessageError
 from common.protocol.position import BEGINNING, NOW, PREFIX, Position
 from scripts import output
 from scripts.client import Client
-from scripts.client.client import PAGE_MESSAGES
+from scripts.client.search import PAGE_MESSAGES, Parameters
 
 WAIT_S = 5  # of one request while following; with the facade's own 10 s it is within the timeout of the client
 
@@ -22,13 +21,15 @@ WAIT_S = 5  # of one request while following; with the facade's own 10 s it is w
 def print_new(
     client: Client,
     file: Path,
-    search: Mapping[str, str],
+    search: Parameters,
     form: output.Format,
     *,
     limit: int | None = None,
     follow: bool = False,
-) -> None:
+) -> bool:
     """Print at most `limit` messages, or `follow` without an end. The file is replaced after each page was written.
+
+    Returns whether more messages may be waiting.
 
     Raises:
         FatalError: the file has no position, or cannot be read or written.
@@ -48,7 +49,7 @@ def print_new(
             if position != saved:
                 _save(file, saved := position)
         if is_last:
-            return
+            return bool(page["more"])
 
 
 def _load(file: Path) -> str:

@@ -20,7 +20,9 @@ from scripts import output
 from scripts.api import own_errors
 from scripts.client import Client
 from scripts.client.client import TRUNCATED
-from scripts.commands.read import erase, get, query, read, tail
+from scripts.commands.count import count, fields
+from scripts.commands.read import erase, get, read, tail
+from scripts.commands.search import query
 from scripts.commands.send import Duration, bench, send
 from scripts.commands.status import DEGRADED, status, top
 from scripts.commands.terminal import NAME, Terminal
@@ -81,7 +83,7 @@ class Program(click.Group):
     NAME,
     Program,
     commands=[
-        *(send, read, tail, get, erase, status, top, bench),
+        *(send, read, tail, count, fields, get, erase, status, top, bench),
         LazyCommand("cluster", "scripts.cluster", "Run a cluster on this machine."),
         LazyCommand("config", "scripts.config", "Check and show the configuration."),
         LazyCommand("demo", "scripts.demo", "Kill two nodes of a temporary cluster, and lose nothing."),

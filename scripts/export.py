@@ -146,13 +146,15 @@ def import_lines(
 
 
 class Line(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One line. An import ignores `time`, the time of the id for human readers, and `node`, which pages have."""
+    """One line. An import ignores the members after `fields`, which `threefold read` prints."""
 
     id: MessageId
     msg: Text
     fields: dict[str, str | int | float | bool] = {}
     time: str = ""
     node: str = ""
+    context: bool = False
+    gap: bool = False
 
 
 _decoder = msgspec.json.Decoder(Line | list[Line])  # `threefold -o json read` prints an array

@@ -24,27 +24,55 @@ SHOWN_MESSAGES = 1_000  # the same between two updates of a bar
 WIDE_COLUMNS = 100  # width of a terminal from which on `top` shows all columns
 BAR_COLUMNS = 40  # width of a bar
 
+_MATCH = {"fg": "red", "bold": True}
 _NODE_COLUMNS = ("address", "state", "in_sync", "term", "served", "errors", "p50_ms", "p99_ms")
 
 
-def messages(found: Iterable[dict[str, Any]], form: Format) -> None:
-    """Print messages as they arrive; as a JSON array, only after the last one."""
+def messages(found: Iterable[dict[str, Any]], form: Format, *, with_context: bool = False) -> None:
+    """Print messages as they arrive, but a JSON array only after the last one. `with_context` marks the matches."""
     if form == "json":
         _document(list(found))
         return
-    for one in found:
+    for message in found:
         if form == "ndjson":
-            _document(one)
+            _document(message)
             continue
-        fields = ""
-        for name, value in one.get("fields", {}).items():  # as JSON, but a text of one word without quotes
-            bare = isinstance(value, str) and value.isprintable() and " " not in value
-            fields += f"  {name}={value if bare else json.dumps(value)}"
-        # A terminal must not carry out the commands that a text may have.
-        time, fields = one["time"], printable(fields, sys.stdout)
-        if sys.stdout.isatty() and not os.environ.get("NO_COLOR"):
-            time, fields = click.style(time, dim=True), click.style(fields, dim=True) if fields else ""
-        click.echo(f"{time}  {printable(one['msg'], sys.stdout)}{fields}", color=True)  # else click strips a pipe
+        if message.get("gap"):
+            click.echo("--")
+        mark = ("  " if message.get("context") else "> ") if with_context else ""
+        click.echo(mark + _line(message), color=True)  # else click strips escape sequences in a pipe
+
+
+def has_colour() -> bool:
+    """True if stdout is a terminal, and the user has not turned colours off."""
+    return sys.stdout.isatty() and not os.environ.get("NO_COLOR")
+
+
+def _line(message: dict[str, Any]) -> str:
+    """Time, text and fields. On a terminal, matches are highlighted and stored control characters are escaped."""
+    is_coloured = has_colour()
+
+    def styled(text: str, **style: Any) -> str:
+        text = printable(text, sys.stdout)
+        return click.style(text, **style) if is_coloured and style else text
+
+    line, text, done = styled(message["time"], dim=True) + "  ", message["msg"], 0
+    matches = message.get("matches", {})
+    for start, end in matches.get("msg", ()):
+        line += styled(text[done:start]) + styled(text[start:end], **_MATCH)
+        done = end
+    line += styled(text[done:])
+    for name, value in message.get("fields", {}).items():  # as JSON, but a single word without quotes
+        is_word = isinstance(value, str) and value.isprintable() and " " not in value
+        style = _MATCH if name in matches.get("fields", ()) else {"dim": True}
+        line += styled(f"  {name}={value if is_word else json.dumps(value)}", **style)
+    return line
+
+
+def listing(document: dict[str, Any], member: str, form: Format) -> None:
+    """Print a document as JSON, or as NDJSON each item of one of its members."""
+    for item in document[member] if form == "ndjson" else [document]:
+        _document(item)
 
 
 def results(found: Iterable[dict[str, Any]], form: Format) -> None:

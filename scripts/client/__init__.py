@@ -4,14 +4,32 @@
 
     client = Client("http://localhost:5000")
     client.send("disk full", level="error", host="a")
-    for message in client.read(contains="disk"):
+    for message in client.read("disk level>=warn"):
         print(message.time, message.text, message.fields)
 
 `Handler` stores the records of Python's `logging`. Both may be used by several threads, and after a fork.
 """
 
-from .client import Client, Message, Sent
-from .errors import Error, RefusedError, TruncatedWarning, UnavailableError
+from .client import Client
+from .errors import Error, HintWarning, RefusedError, TruncatedWarning, UnavailableError
 from .handler import Handler
+from .messages import Message, Sent
+from .search import Results
+from .summaries import Counts, Field, Fields, Step
 
-__all__ = ["Client", "Error", "Handler", "Message", "RefusedError", "Sent", "TruncatedWarning", "UnavailableError"]
+__all__ = [
+    "Client",
+    "Counts",
+    "Error",
+    "Field",
+    "Fields",
+    "Handler",
+    "HintWarning",
+    "Message",
+    "RefusedError",
+    "Results",
+    "Sent",
+    "Step",
+    "TruncatedWarning",
+    "UnavailableError",
+]

@@ -3,74 +3,40 @@
 import contextlib
 import itertools
 import json
-import math
 import os
 import re
 import time
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from datetime import date, datetime, timedelta
 from typing import Any
-from urllib.parse import parse_qsl, quote, urlencode, urlsplit
+from urllib.parse import quote
 
 from .connection import EVENTS, FIRST_PAUSE_S, LINES, Connection
-from .errors import BrokenStreamError, TruncatedWarning, UnavailableError
-from .keys import new_key
-from .records import KEY, MSG, TIME, text_of
+from .context import stored_context
+from .errors import BrokenStreamError, HintWarning, TruncatedWarning, UnavailableError
+from .keys import new_key, new_keys
+from .messages import BATCH_BYTES, BATCH_MESSAGES, Message, Sent, Value, batches, encoded, message_line
+from .records import KEY, MSG, TIME
+from .search import (
+    PAGE_MESSAGES,
+    OnProgress,
+    Parameters,
+    Results,
+    Search,
+    Time,
+    path_of,
+    search_parameters,
+    time_parameters,
+)
+from .summaries import GROUPS, VALUES, WHOLE_RANGE, Counts, Fields, count_parameters, read_counts
 from .urls import split_urls
+
+__all__ = ["BATCH_BYTES", "BATCH_MESSAGES", "PAGE_MESSAGES", "Client", "Message", "Sent", "Value", "encoded"]
 
 URL = "http://localhost:5000"
 RETRY_S = 30.0  # for which a request is sent again: longer than the restart of a facade
-BATCH_MESSAGES, BATCH_BYTES = 1_000, 1_048_576  # of one request: what a facade stores within a second
-PAGE_MESSAGES = 1_000  # the most that a facade has in one page
 NOW = "now"  # the position at the end of the log
 TRUNCATED = "retention removed messages before they were read; reading continues with those that are left"
-
-Value = str | int | float | bool
-
-
-@dataclass(frozen=True, slots=True)
-class Message:
-    """A message that was read.
-
-    Attributes:
-        id: its id, by which messages are sorted.
-        time: when it was made, in UTC.
-        text: its text.
-        fields: its fields by name.
-        node: host:port of the node that accepted it; "" if unknown.
-        position: the position after it, if it was read by position or followed; else "".
-        truncated: retention removed unread messages before this one.
-    """
-
-    id: str
-    time: datetime
-    text: str
-    fields: Mapping[str, Value] = field(default_factory=dict)
-    node: str = ""
-    position: str = ""
-    truncated: bool = False
-
-    @classmethod
-    def of(cls, found: Mapping[str, Any]) -> "Message":
-        """The message in the JSON of a facade."""
-        made = datetime.fromisoformat(found["time"])
-        optional = {name: found[name] for name in ("fields", "node", "position", "truncated") if name in found}
-        return cls(found["id"], made, found["msg"], **optional)
-
-
-@dataclass(frozen=True, slots=True)
-class Sent:
-    """What became of one message of `send_many`: it is stored if it has no `error`.
-
-    Attributes:
-        id: its id; "" if it was refused.
-        error: why it is not stored, or may not be; "" if it is.
-    """
-
-    id: str
-    error: str = ""
 
 
 class Client:
@@ -154,7 +120,7 @@ class Client:
             RefusedError: the message is not valid, and not stored.
             UnavailableError: no facade confirmed it; `may_be_stored` says whether it may be stored all the same.
         """
-        body = _line(text, {**(fields or {}), **more}, key)
+        body = message_line(key or new_key(), text, {**(fields or {}), **more})
         stored, _ = self._connection.answer("POST", "/v1/messages", body, {"Content-Type": "application/json"})
         return str(stored["id"])
 
@@ -165,7 +131,10 @@ class Client:
             RefusedError: a batch is refused as a whole, such as for a wrong token.
             UnavailableError: no facade confirmed a batch. Those before it are stored, and those after it are not sent.
         """
-        lines = (_line(one) if isinstance(one, str) else _line(*one) for one in messages)
+        lines = (
+            message_line(key, message) if isinstance(message, str) else message_line(key, *message)
+            for key, message in zip(new_keys(), messages, strict=False)
+        )
         return [Sent(one.get("id", ""), one.get("message", "")) for one in self.store(lines)]
 
     def store(
@@ -188,7 +157,7 @@ class Client:
         Raises: see `send_many`.
         """
         query = f"?msg_field={MSG}&time_field={TIME}&key_field={KEY}&results=all" if are_records else ""
-        for body in _batches(lines):
+        for body in batches(lines):
             headers = {"Content-Type": LINES}
             try:
                 answer, _ = self._connection.answer(
@@ -213,25 +182,32 @@ class Client:
 
     def read(
         self,
+        query: str = "",
+        /,
         *,
-        contains: str = "",
-        since: str | date | timedelta = "",
-        until: str | date | timedelta = "",
+        contains: str | Sequence[str] = "",
+        since: Time = "",
+        until: Time = "",
         newest_first: bool = False,
         limit: int | None = None,
+        context_lines: int = 0,
+        on_progress: OnProgress | None = None,
         position: str | None = None,
         fields: Mapping[str, Value] | None = None,
         **more: Value,
-    ) -> Iterator[Message]:
-        """Yield the messages of the log, the oldest first.
+    ) -> Results:
+        """Iterate over the matching messages, the oldest first. A query that matches none may issue a HintWarning.
 
         Args:
-            contains: a part of their text, in any case.
+            query: such as `status>=500 -host=web-1`.
+            contains: a part of their text, in any case, or several parts.
             since: when the first of them was made: a datetime, or a text that a facade takes, such as `1h` for an hour
                 ago, or `2026-11-24T08:00:00Z`.
             until: the end, which is not included.
             newest_first: the newest one first.
-            limit: the most messages.
+            limit: the maximum number of matches.
+            context_lines: also yield this many messages before and after each match.
+            on_progress: called during a long search with the number of matches so far and the time it has reached.
             position: instead of times, read what arrived after this position, in the order of arrival; see `follow`.
             fields: values that fields must have.
             more: further fields, each as an argument: `client.read(level="error")`.
@@ -243,36 +219,83 @@ class Client:
         """
         if position is not None and not _is_position(position):  # earlier releases took it for a field
             more["position"], position = _position_field(position), None
-        query = _search(contains, fields, more)
+        search = search_parameters(query, contains, fields, more)
         if position is not None:
-            if since or until or newest_first:
-                raise ValueError("a position chooses the start and the order: leave out since, until and newest_first")
-            return map(Message.of, itertools.islice(self._lines_since(position, query), limit))
-        query |= {"order": "desc"} if newest_first else {}
-        query |= {name: _time(value) for name, value in (("from", since), ("to", until)) if value}
-        return map(Message.of, self.find(query, limit))
+            if since or until or newest_first or context_lines:
+                raise ValueError(
+                    "a position chooses the start and the order: leave out since, until, newest_first and context_lines"
+                )
+            return Results(itertools.islice(self._lines_since(position, search), limit))
+        search |= time_parameters(since, until) | ({"order": "desc"} if newest_first else {})
+        matches = self.find(search, limit, on_progress)
 
-    def find(self, query: Mapping[str, str], limit: int | None = None) -> Iterator[dict[str, Any]]:
-        """Yield the messages of a query, by the parameters of `GET /v1/messages`, each as its JSON has it."""
-        left, wanted = math.inf if limit is None else limit, dict(query)
-        while left > 0:
-            wanted["limit"] = str(min(left, PAGE_MESSAGES))
-            page, headers = self._connection.answer("GET", f"/v1/messages?{urlencode(wanted)}")
-            yield from page["messages"]
-            left -= len(page["messages"])
-            if page["next"] is None:
-                return
-            # The link has the cursor, and times such as `1h` as they were at the begin.
-            found = re.search("<([^>]*)>", headers.get("Link", ""))
-            wanted = dict(parse_qsl(urlsplit(found[1]).query, keep_blank_values=True)) if found else wanted
-            wanted["after"] = page["next"]
+        def messages() -> Iterator[dict[str, Any]]:
+            yield from stored_context(self.find, matches, context_lines, newest_first=newest_first)
+            if query and matches.hint:
+                warnings.warn(matches.hint, HintWarning, stacklevel=3)
+            elif matches.hint and more.keys() & {"q", "query"}:
+                warnings.warn('pass the query without a name: read("status>=500")', HintWarning, stacklevel=3)
+
+        return Results(messages(), matches)
+
+    def count(
+        self,
+        query: str = "",
+        *,
+        since: Time = "",
+        until: Time = "",
+        by: str = "",
+        top: int = GROUPS,
+        step: str = WHOLE_RANGE,
+        tz: str = "",
+        of: str = "",
+        percentiles: Sequence[float] = (),
+        on_progress: OnProgress | None = None,
+    ) -> Counts:
+        """Count the matching messages.
+
+        Args:
+            query: such as `level>=warn`.
+            since: the start, as for `read`.
+            until: the end, which is not included.
+            by: a field whose values are counted, such as `service`; `level` is the normalised level.
+            top: how many of its most frequent values are returned.
+            step: the length of a step, such as `5m` or `1d`; by default the whole range is one step.
+            tz: the time zone in which days begin, such as `Europe/Berlin`; by default UTC.
+            of: a numeric field whose sum, mean, maximum and percentiles are returned.
+            percentiles: such as `[50, 99.9]`.
+            on_progress: as for `read`.
+        """
+        asked = count_parameters(by=by, top=top, step=step, tz=tz, of=of, percentiles=",".join(map(str, percentiles)))
+        return Counts.of(self.find_counts({"q": query, **time_parameters(since, until), **asked}, on_progress))
+
+    def fields(
+        self, query: str = "", *, since: Time = "", until: Time = "", name: str = "", top: int = VALUES
+    ) -> Fields:
+        """The fields of the matching messages, or only the field `name`, each with its `top` most frequent values."""
+        asked = {"q": query, "top": str(top)} | ({"name": name} if name else {})
+        return Fields.of(self.find_fields(asked | time_parameters(since, until)))
+
+    def find(self, query: Parameters, limit: int | None = None, on_progress: OnProgress | None = None) -> Search:
+        """As `read`, with the parameters and the JSON objects of `GET /v1/messages`."""
+        return Search(self._connection, query, limit, on_progress)
+
+    def find_counts(self, query: Parameters, on_progress: OnProgress | None = None) -> dict[str, Any]:
+        """As `count`, with the parameters and the JSON of `GET /v1/counts`."""
+        return read_counts(self._connection, query, on_progress)
+
+    def find_fields(self, query: Parameters) -> dict[str, Any]:
+        """As `fields`, with the parameters and the JSON of `GET /v1/fields`."""
+        return self._connection.answer("GET", path_of("fields", query))[0]
 
     def follow(
         self,
+        query: str = "",
+        /,
         *,
         position: str | None = None,
         after: str = "",
-        contains: str = "",
+        contains: str | Sequence[str] = "",
         fields: Mapping[str, Value] | None = None,
         since: str | None = None,
         **more: Value,
@@ -282,9 +305,10 @@ class Client:
         No message is missed; after a failover one may be repeated.
 
         Args:
+            query: such as `level>=warn`.
             position: start after the message that had this `position`; "" is the beginning of the log.
             after: instead, first yield the stored messages with higher ids than this one. These have no position.
-            contains: a part of their text, in any case.
+            contains: a part of their text, in any case, or several parts.
             fields: values that fields must have.
             since: the earlier name of `position`.
             more: further fields, each as an argument.
@@ -299,10 +323,10 @@ class Client:
         if (position is not None) + (since is not None) + bool(after) > 1:
             raise ValueError("give either position (or since, its earlier name), or after, the id of a message")
         start = next(given for given in (position, since, NOW) if given is not None)
-        return map(Message.of, self._follow(start, after, _search(contains, fields, more)))
+        return map(Message.of, self._follow(start, after, search_parameters(query, contains, fields, more)))
 
     def events(
-        self, after: str = "", search: Mapping[str, str] | None = None, *, position: str = NOW
+        self, after: str = "", search: Parameters | None = None, *, position: str = NOW
     ) -> Iterator[dict[str, Any]]:
         """As `follow`, but yield the JSON objects that a page would have; `search` has query parameters."""
         return (
@@ -314,23 +338,23 @@ class Client:
         """The position at the current end of the log."""
         return str(self._page(NOW, {})["next"])
 
-    def page_since(self, position: str, query: Mapping[str, str]) -> dict[str, Any]:
+    def page_since(self, position: str, query: Parameters) -> dict[str, Any]:
         """The response of `GET /v1/messages` for a position and further parameters: `messages`, `next` and `more`."""
         page = self._page(position, query)
         if page.get("truncated"):
             self._on_truncated()
         return page
 
-    def _page(self, position: str, query: Mapping[str, str]) -> dict[str, Any]:
+    def _page(self, position: str, query: Parameters) -> dict[str, Any]:
         return self._connection.answer("GET", _path(position, query))[0]
 
-    def _follow(self, position: str, after: str, search: Mapping[str, str]) -> Iterator[dict[str, Any]]:
+    def _follow(self, position: str, after: str, search: Parameters) -> Iterator[dict[str, Any]]:
         """Not a generator, because "now" is the moment of the call, not that of the first iteration."""
         position = self.position() if str(position).strip() == NOW else position
         history = self._history(after, position, search) if after else ()
         return (message for part in (history, self._events_since(position, search)) for message in part)
 
-    def _history(self, after: str, position: str, search: Mapping[str, str]) -> Iterator[dict[str, Any]]:
+    def _history(self, after: str, position: str, search: Parameters) -> Iterator[dict[str, Any]]:
         """Yield the messages after an id, except those that arrived after `position`: the stream will bring them."""
         newest = max((message["id"] for message in self.find({"order": "desc"}, 1)), default="")
         stored = itertools.takewhile(lambda message: message["id"] <= newest, self.find({**search, "after": after}))
@@ -343,7 +367,7 @@ class Client:
                 position, has_more = page["next"], page["more"]
             yield from (message for message in messages if message["id"] not in arrived)
 
-    def _events_since(self, position: str, search: Mapping[str, str]) -> Iterator[dict[str, Any]]:
+    def _events_since(self, position: str, search: Parameters) -> Iterator[dict[str, Any]]:
         while True:
             event: dict[str, str] = {}
             with contextlib.suppress(BrokenStreamError):
@@ -359,7 +383,7 @@ class Client:
                     event = {}
             self._connection.pause()
 
-    def _lines_since(self, position: str, search: Mapping[str, str]) -> Iterator[dict[str, Any]]:
+    def _lines_since(self, position: str, search: Parameters) -> Iterator[dict[str, Any]]:
         is_told = False
 
         def check(is_truncated: object) -> None:
@@ -393,65 +417,10 @@ def _position_field(value: Value) -> Value:
     return value
 
 
-def _path(position: str, query: Mapping[str, str]) -> str:
-    return f"/v1/messages?{urlencode({**query, 'since': position})}"  # earlier facades do not know `position`
+def _path(position: str, query: Parameters) -> str:
+    return path_of("messages", {**query, "since": position})  # earlier facades do not know `position`
 
 
 def _warn_truncated() -> None:
     # Without a registry: `warnings.warn` would show only the first gap in the life of a program.
     warnings.warn_explicit(TRUNCATED, TruncatedWarning, "threefold", 0)
-
-
-def _line(text: str, fields: Mapping[str, Value] | None = None, key: str = "") -> bytes:
-    """A message as JSON, with a key by which a retry is noticed."""
-    values = {name: _field(value) for name, value in (fields or {}).items() if value is not None}
-    return encoded({"msg": text, "key": key or new_key(), "fields": values})
-
-
-def _field(value: object) -> Value:
-    """A value as a field can have it: text, a number or a boolean; others become text."""
-    if isinstance(value, str | int) or (isinstance(value, float) and math.isfinite(value)):
-        return value
-    return (
-        json.dumps(value, default=text_of, ensure_ascii=False)
-        if isinstance(value, list | dict | tuple)
-        else text_of(value)
-    )
-
-
-def encoded(value: object) -> bytes:
-    """A line of JSON; what is no JSON value becomes text."""
-    return json.dumps(value, default=text_of).encode() + b"\n"
-
-
-def _batches(lines: Iterable[bytes]) -> Iterator[bytes]:
-    """Lines joined to bodies of at most BATCH_MESSAGES and about BATCH_BYTES."""
-    batch, size = list[bytes](), 0
-    for line in lines:
-        batch.append(line)
-        size += len(line)
-        if len(batch) == BATCH_MESSAGES or size >= BATCH_BYTES:
-            yield b"".join(batch)
-            batch, size = [], 0
-    if batch:
-        yield b"".join(batch)
-
-
-def _search(contains: str, fields: Mapping[str, Value] | Value | None, more: Mapping[str, Value]) -> dict[str, str]:
-    """Query parameters that find what `send` stores for the same fields."""
-    given = {**(fields if isinstance(fields, Mapping) else {"fields": fields}), **more}
-    stored = {name: _field(value) for name, value in given.items() if value is not None}
-    values = {
-        name: str.__str__(value) if isinstance(value, str) else json.dumps(value) for name, value in stored.items()
-    }
-    return ({"contains": contains} if contains else {}) | {f"field.{name}": value for name, value in values.items()}
-
-
-def _time(value: str | date | timedelta) -> str:
-    """A time as a facade takes it; without a zone, it is that of this machine. A timedelta is so long ago."""
-    if isinstance(value, timedelta):
-        value = datetime.now().astimezone() - value
-    if isinstance(value, date):
-        value = value if isinstance(value, datetime) else datetime(value.year, value.month, value.day)
-        return value.astimezone().isoformat()
-    return value

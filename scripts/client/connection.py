@@ -91,11 +91,12 @@ class Connection:
         *,
         may_repeat: bool = True,
         retry_s: float | None = None,
+        timeout_s: float = ANSWER_S,
     ) -> tuple[dict[str, Any], Mapping[str, str]]:
         """The JSON object and the headers of a response.
 
         Unless it `may_repeat`, a request is not retried once a facade may have received it. `retry_s` overrides that of
-        the connection.
+        the connection. `timeout_s` limits the wait for one response.
 
         Raises:
             RefusedError: the facade refuses the request.
@@ -103,7 +104,7 @@ class Connection:
         """
 
         def send(endpoint: Endpoint) -> tuple[dict[str, Any], Mapping[str, str]]:
-            response = self._request(endpoint, method, path, body, headers or {})
+            response = self._request(endpoint, method, path, body, headers or {}, timeout_s=timeout_s)
             return _document(response), response.headers
 
         retry_s = self._retry_s if retry_s is None else retry_s
@@ -188,6 +189,7 @@ class Connection:
         headers: Mapping[str, str],
         *,
         preload_content: bool = True,
+        timeout_s: float = ANSWER_S,
     ) -> urllib3.BaseHTTPResponse:
         if sys.is_finalizing() and not endpoint.proxy:
             return self._last_request(endpoint.url, method, path, body, endpoint.headers | dict(headers))
@@ -198,6 +200,7 @@ class Connection:
             headers=endpoint.headers | dict(headers),
             preload_content=preload_content,
             redirect=False,
+            timeout=urllib3.Timeout(connect=ANSWER_S, read=timeout_s),
         )
 
     def _last_request(
@@ -220,7 +223,6 @@ class Connection:
         """The connections of this process. There is no lock, because a fork could copy it while it is held."""
         if (pool := self._pools.get(key := (os.getpid(), proxy))) is None:
             options: dict[str, Any] = {
-                "timeout": ANSWER_S,
                 "retries": False,
                 "maxsize": 8,
                 "ssl_context": self._context,
@@ -254,7 +256,7 @@ def _document(response: urllib3.BaseHTTPResponse) -> dict[str, Any]:
     if location := response.get_redirect_location():
         reason = f"the server redirects to {redacted(location)}; give the client the new URL"
     if not is_success and status not in AGAIN:
-        raise RefusedError(status, reason)
+        raise RefusedError(status, reason, document.get("position"))
     try:
         retry_after_s = urllib3.Retry().get_retry_after(response) or 0.0
     except (exceptions.InvalidHeader, ValueError, OverflowError):
@@ -285,7 +287,7 @@ def _failure(error: Exception) -> UnavailableError:
     error = getattr(error, "original_error", error)
     reason = str(error.__cause__ or (error.args[-1] if error.args else error))
     if isinstance(error, exceptions.ReadTimeoutError):
-        reason = f"there was no answer within {ANSWER_S:g} s"
+        reason = "there was no answer within the timeout"
     elif isinstance(error.__cause__, ConnectionRefusedError) and not is_proxy:
         reason = "connection refused: no facade runs there; `threefold cluster up` starts a cluster"
     is_unsent = isinstance(error, exceptions.ConnectTimeoutError | exceptions.NewConnectionError)

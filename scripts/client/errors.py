@@ -21,11 +21,17 @@ class Error(Exception):
 
 
 class RefusedError(Error):
-    """Raised when a facade refuses a request, so that a retry cannot help; `status` is the HTTP status."""
+    """Raised when a facade refuses a request, so that a retry cannot help.
 
-    def __init__(self, status: int, reason: str) -> None:
+    Attributes:
+        status: the HTTP status.
+        position: for a syntax error, its index in the query; else None.
+    """
+
+    def __init__(self, status: int, reason: str, position: int | None = None) -> None:
         super().__init__(f"{status}: {reason}")
         self.status = status
+        self.position = position
 
 
 class UnavailableError(Error):
@@ -55,6 +61,10 @@ class BrokenStreamError(UnavailableError):
 
 class TruncatedWarning(UserWarning):
     """Issued when retention has removed messages that a reader had not read yet."""
+
+
+class HintWarning(UserWarning):
+    """Issued when a query matched nothing for a likely reason, such as a field that no message has."""
 
 
 def _unpickle(kind: type[Error], args: tuple[object, ...]) -> Error:

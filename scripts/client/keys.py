@@ -1,21 +1,25 @@
-"""Idempotency keys: a random prefix for each process and a counter, which compress far better than UUIDs."""
+"""Idempotency keys: the time, a random part and a counter. They ascend, and compress far better than UUIDs."""
 
+import functools
 import itertools
 import os
 import secrets
+import time
 from collections.abc import Iterator
-
-_keys: dict[int, Iterator[str]] = {}  # by process id: a fork from C code, as in uWSGI, runs no hooks
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_keys.clear)  # a child may get the id of an ancestor that has ended
 
 
 def new_key() -> str:
     """A key that no thread or process has used before."""
-    pid = os.getpid()
-    return next(_keys.get(pid) or _keys.setdefault(pid, new_keys()))
+    return next(_shared_keys(os.getpid(), int(time.time())))
 
 
 def new_keys() -> Iterator[str]:
     """An endless series of keys with a new prefix. Unlike a generator, it may be shared between threads."""
-    return map(f"{secrets.token_urlsafe(16)}-{{}}".format, itertools.count())
+    prefix = f"{time.time_ns() // 1_000_000:012x}{secrets.token_hex(10)}"
+    return map((prefix + "{:08x}").format, itertools.count())
+
+
+@functools.lru_cache(maxsize=1)
+def _shared_keys(_pid: int, _second: int) -> Iterator[str]:
+    """One series for each process and second: neither a fork nor a restored snapshot may continue its original's."""
+    return new_keys()

@@ -2,54 +2,26 @@
 
 import contextlib
 import itertools
-import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from pathlib import Path
+from typing import Any
 
 import click
 from click.core import ParameterSource
 
-from common import ids, times
 from common.config import expanded
 from scripts import bookmark, output
-from scripts.api import ApiError, field_options
+from scripts.client.context import arriving_context, stored_context
+from scripts.client.search import Parameters
+from scripts.commands.search import SearchCommand, SearchProgress, notify, query, time_options
 from scripts.commands.terminal import Terminal, form_option
 
 FOLLOW_S = 10.0  # for which `tail -f` waits for a facade: as long as a restart may take
 
 
-def query(fields: Iterable[str] = (), **given: str | None) -> dict[str, str]:
-    """The query parameters that are given; `since` and `until` are named `from` and `to` in a query.
-
-    These two are times as people type them, in the time zone of this machine.
-
-    Args:
-        fields: each NAME=VALUE that a field must have.
-        given: parameters by name; those that are None are left out.
-
-    Raises:
-        ApiError: a field has no value, or a text is no time.
-    """
-    found = {name: value for name, value in given.items() if value is not None}
-    for option, name in (("since", "from"), ("until", "to")):
-        if text := found.pop(option, ""):
-            try:
-                typed_ns = times.ns_of_typed(text, time.time_ns(), "local")
-            except (ValueError, OverflowError) as error:
-                raise ApiError(f"--{name} is {text!r}: use a time such as 2026-11-24, 14:30 or 1h (ago)") from error
-            found[name] = ids.text_of_ms(max(-(-typed_ns // 10**6), 0))
-    return found | {f"field.{name}": value for name, value in field_options(fields).items()}
-
-
-def searchable(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the options of a search to a command."""
-    contains = click.option("--contains", metavar="TEXT", help="Only messages whose text contains TEXT, in any case.")
-    field = click.option(
-        "--field", "fields", metavar="NAME=VALUE", multiple=True, help="Only messages with this field; may be repeated."
-    )
-    return contains(field(command))
-
-
+context_option = click.option(
+    "-C", "--context", type=click.IntRange(0, 500), default=0, metavar="N", help="Also N messages around each match."
+)
 position_option = click.option(
     "--position-file",
     "--since",
@@ -60,60 +32,80 @@ position_option = click.option(
 )
 
 
-@click.command()
+@click.command(cls=SearchCommand)
 @click.option("--limit", type=click.IntRange(1, 1_000), default=100, show_default=True, help="Maximum number.")
 @click.option("--all", "everything", is_flag=True, help="Print all, without a limit.")
 @click.option("--after", help="Only messages after the one with this id.")
 @position_option
-@searchable
-@click.option("--from", "since", metavar="TIME", help="Only messages from 1h ago, 14:30 or 2026-11-24 on.")
-@click.option("--to", "until", metavar="TIME", help="Only messages before this time.")
+@context_option
+@time_options
 @click.option(
     "--order", type=click.Choice(["asc", "desc"]), default="asc", show_default=True, help="Sort order by time."
 )
 @form_option
 @click.pass_obj
 def read(
-    terminal: Terminal, /, limit: int, everything: bool, fields: tuple[str, ...], file: Path | None, **given: str | None
+    terminal: Terminal,
+    /,
+    *,
+    search: Parameters,
+    limit: int,
+    everything: bool,
+    context: int,
+    file: Path | None,
+    **given: str | None,
 ) -> None:
-    """Print stored messages, sorted by time; with --position-file, all new ones in the order of their arrival."""
+    """Print the messages that match QUERY, sorted by time; with --position-file, all new ones as they arrived."""
+    client, search = terminal.client(), _highlighted(search, terminal.form)
     if file:
-        _refuse_beside_position("--after", "--from", "--to", "--order")
+        _refuse_beside_position("--after", "--from", "--to", "--order", "-C")
         most = limit if _is_given("limit") and not everything else None
-        search = query(fields, contains=given["contains"])
-        bookmark.print_new(terminal.client(), expanded(file), search, terminal.form, limit=most)
+        if bookmark.print_new(client, expanded(file), search, terminal.form, limit=most):
+            notify("note", f"output was cut at the limit of {limit}; run the command again for more")
         return
-    output.messages(terminal.client().find(query(fields, **given), None if everything else limit), terminal.form)
+    with SearchProgress() as progress:
+        matches = client.find({**search, **query((), **given)}, None if everything else limit, progress.update)
+        messages = stored_context(client.find, matches, context, newest_first=given["order"] == "desc")
+        output.messages(progress.before_each(messages), terminal.form, with_context=context > 0)
+    notify("hint", matches.hint)
+    if matches.has_more():
+        notify("note", f"output was cut at the limit of {limit}; use --all or --limit for more")
 
 
-@click.command()
+@click.command(cls=SearchCommand)
 @click.option(
     "-n", "count", type=click.IntRange(0, 1_000), default=10, show_default=True, help="Number of newest messages."
 )
 @click.option("-f", "--follow", is_flag=True, help="Print new messages as they arrive, until Ctrl-C.")
 @position_option
-@searchable
+@context_option
 @form_option
 @click.pass_obj
-def tail(
-    terminal: Terminal, *, count: int, follow: bool, contains: str | None, fields: tuple[str, ...], file: Path | None
-) -> None:
-    """Print the newest messages. With -f, also print new ones as they arrive."""
-    search = query(fields, contains=contains)
+def tail(terminal: Terminal, *, search: Parameters, count: int, follow: bool, context: int, file: Path | None) -> None:
+    """Print the newest messages that match QUERY. With -f, also print new ones as they arrive."""
+    search = _highlighted(search, terminal.form)
     # A JSON array would never end.
     form: output.Format = "ndjson" if follow and terminal.form == "json" else terminal.form
     if file:
-        _refuse_beside_position("-n")
+        _refuse_beside_position("-n", "-C")
         with contextlib.suppress(KeyboardInterrupt):
             bookmark.print_new(terminal.client(FOLLOW_S), expanded(file), search, form, follow=follow)
         return
     client = terminal.client()
     position = client.position() if follow else ""  # before the search, which may take long
-    newest = list(client.find({"order": "desc"} | search, count if follow else max(count, 1)))[:count][::-1]
+    with SearchProgress() as progress:
+        matches = client.find({"order": "desc", **search}, count if follow else max(count, 1), progress.update)
+        newest = list(stored_context(client.find, list(matches)[:count][::-1], context, newest_first=False))
+    notify("hint", matches.hint)
+    arriving: Iterable[dict[str, Any]] = ()
+    if follow and context:
+        arriving = arriving_context(terminal.client(FOLLOW_S).page_since, position, search, context)
+    elif follow:
+        arriving = terminal.client(FOLLOW_S).events(search=search, position=position)
     shown = {message["id"] for message in newest}
-    followed = terminal.client(FOLLOW_S).events(search=search, position=position) if follow else ()
     with contextlib.suppress(KeyboardInterrupt):
-        output.messages(itertools.chain(newest, (new for new in followed if new["id"] not in shown)), form)
+        messages = itertools.chain(newest, (message for message in arriving if message["id"] not in shown))
+        output.messages(messages, form, with_context=context > 0)
 
 
 @click.command()
@@ -132,6 +124,11 @@ def erase(terminal: Terminal, message_id: str) -> None:
     """Erase the message with this ID for good."""
     terminal.client().erase(message_id)
     click.echo(f"erased {message_id}")
+
+
+def _highlighted(search: Parameters, form: output.Format) -> Parameters:
+    """The search, which also asks for the positions of matches if they can be shown."""
+    return {**search, "with": "matches"} if "q" in search and form == "table" and output.has_colour() else search
 
 
 def _is_given(name: str) -> bool:

@@ -1,0 +1,105 @@
+"""Messages as programs see them, and their JSON."""
+
+import json
+import math
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any
+
+from .records import text_of
+
+BATCH_MESSAGES, BATCH_BYTES = 1_000, 1_048_576  # of one request: what a facade stores within a second
+
+Value = str | int | float | bool
+
+_SCALARS = frozenset({str, int, float, bool})
+_encode_scalars = json.JSONEncoder(allow_nan=False, check_circular=False, separators=(",", ":")).encode
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """A message that was read.
+
+    Attributes:
+        id: its id, by which messages are sorted.
+        time: when it was made, in UTC.
+        text: its text.
+        fields: its fields by name.
+        node: host:port of the node that accepted it; "" if unknown.
+        position: the position after it, if it was read by position or followed; else "".
+        truncated: retention removed unread messages before this one.
+        context: it does not match the query, but is near a message that does.
+    """
+
+    id: str
+    time: datetime
+    text: str
+    fields: Mapping[str, Value] = field(default_factory=dict)
+    node: str = ""
+    position: str = ""
+    truncated: bool = False
+    context: bool = False
+
+    @classmethod
+    def of(cls, found: Mapping[str, Any]) -> "Message":
+        """The message in the JSON of a facade."""
+        made = datetime.fromisoformat(found["time"])
+        optional = {
+            name: found[name] for name in ("fields", "node", "position", "truncated", "context") if name in found
+        }
+        return cls(found["id"], made, found["msg"], **optional)
+
+
+@dataclass(frozen=True, slots=True)
+class Sent:
+    """What became of one message of `send_many`: it is stored if it has no `error`.
+
+    Attributes:
+        id: its id; "" if it was refused.
+        error: why it is not stored, or may not be; "" if it is.
+    """
+
+    id: str
+    error: str = ""
+
+
+def message_line(key: str, text: str, fields: Mapping[str, Value] | None = None) -> bytes:
+    """A message with its idempotency key as a line of JSON. Only unusual fields are converted one by one."""
+    fields = fields or {}
+    if _SCALARS.issuperset(map(type, fields.values())):
+        try:
+            return _encode_scalars({"msg": text, "key": key, "fields": fields}).encode() + b"\n"
+        except (ValueError, TypeError):  # such as NaN, or a mapping that is no dict
+            pass
+    values = {name: field_value(value) for name, value in fields.items() if value is not None}
+    return encoded({"msg": text, "key": key, "fields": values})
+
+
+def field_value(value: object) -> Value:
+    """A value as a field can have it: text, a number or a boolean; others become text."""
+    if isinstance(value, str | int) or (isinstance(value, float) and math.isfinite(value)):
+        return value
+    return (
+        json.dumps(value, default=text_of, ensure_ascii=False)
+        if isinstance(value, list | dict | tuple)
+        else text_of(value)
+    )
+
+
+def encoded(value: object) -> bytes:
+    """A line of JSON; what is no JSON value becomes text."""
+    return json.dumps(value, default=text_of).encode() + b"\n"
+
+
+def batches(lines: Iterable[bytes]) -> Iterator[bytes]:
+    """Lines joined to bodies of at most BATCH_MESSAGES and about BATCH_BYTES."""
+    batch, size = list[bytes](), 0
+    for line in lines:
+        batch.append(line)
+        size += len(line)
+        if len(batch) == BATCH_MESSAGES or size >= BATCH_BYTES:
+            yield b"".join(batch)
+            batch, size = [], 0
+    if batch:
+        yield b"".join(batch)

@@ -1,0 +1,128 @@
+"""Searches: their parameters, and reading their results page by page."""
+
+import json
+import math
+import re
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from datetime import UTC, date, datetime, timedelta
+from typing import Any
+from urllib.parse import parse_qs, urlencode, urlsplit
+
+from .connection import Connection
+from .messages import Message, Value, field_value
+
+PAGE_MESSAGES = 1_000  # the facade's limit on one page
+
+Parameters = Mapping[str, str | Sequence[str]]  # of a URL; one with several values is repeated
+Time = str | date | timedelta
+OnProgress = Callable[[int, datetime], object]  # gets the number of matches so far, and the time that was reached
+
+
+class Search(Iterator[dict[str, Any]]):
+    """Iterates over the messages that `GET /v1/messages` finds, as JSON objects.
+
+    Attributes:
+        hint: after a search without a match, the facade's explanation, if it has one.
+    """
+
+    def __init__(
+        self, connection: Connection, parameters: Parameters, limit: int | None, on_progress: OnProgress | None
+    ) -> None:
+        self.hint = ""
+        self._connection = connection
+        self._next: Parameters | None = parameters  # of the next page; None at the end
+        self._messages = self._read(math.inf if limit is None else limit, on_progress)
+
+    def __next__(self) -> dict[str, Any]:
+        return next(self._messages)
+
+    def close(self) -> None:
+        """End the iteration."""
+        self._messages.close()
+
+    def has_more(self) -> bool:
+        """After the iteration: whether the limit cut it. Also true if one more request cannot rule out a match."""
+        if self._next is None:
+            return False
+        page, _ = self._page(self._next, 1)
+        return bool(page["messages"] or page["next"])
+
+    def _read(self, limit: float, on_progress: OnProgress | None) -> Generator[dict[str, Any], None, None]:
+        count = 0
+        while self._next is not None and count < limit:
+            page, self._next = self._page(self._next, int(min(limit - count, PAGE_MESSAGES)))
+            yield from page["messages"]
+            count += len(page["messages"])
+            self.hint = "" if count else page.get("hint", "")
+            if on_progress and page["next"] and count < limit:
+                on_progress(count, time_of(page["next"]))
+
+    def _page(self, parameters: Parameters, limit: int) -> tuple[dict[str, Any], Parameters | None]:
+        """A page, and the parameters of the next one."""
+        page, headers = self._connection.answer("GET", path_of("messages", {**parameters, "limit": str(limit)}))
+        return page, following(parameters, page["next"], headers)
+
+
+class Results(Iterator[Message]):
+    """The messages of `Client.read`. After the iteration, `hint` and `has_more()` say how the search ended."""
+
+    def __init__(self, messages: Iterator[dict[str, Any]], search: Search | None = None) -> None:
+        self._messages = messages
+        self._search = search
+
+    def __next__(self) -> Message:
+        return Message.of(next(self._messages))
+
+    @property
+    def hint(self) -> str:
+        """Why nothing matched, if the facade can tell; else ""."""
+        return self._search.hint if self._search else ""
+
+    def has_more(self) -> bool:
+        """Whether more messages may match than the limit allowed; always true when reading by position."""
+        return self._search is None or self._search.has_more()
+
+
+def search_parameters(
+    query: str, contains: str | Sequence[str], fields: Mapping[str, Value] | Value | None, more: Mapping[str, Value]
+) -> dict[str, str | Sequence[str]]:
+    """The parameters of a search. Field values are converted as `send` converts them, so that they are found."""
+    parameters = {name: value for name, value in (("q", query), ("contains", contains)) if value}
+    for name, value in {**(fields if isinstance(fields, Mapping) else {"fields": fields}), **more}.items():
+        if value is not None:
+            stored = field_value(value)
+            parameters[f"field.{name}"] = str.__str__(stored) if isinstance(stored, str) else json.dumps(stored)
+    return parameters
+
+
+def time_parameters(since: Time, until: Time) -> dict[str, str]:
+    """The parameters of a time range. A time without a zone is local, and a timedelta is that long ago."""
+    return {name: _time_text(value) for name, value in (("from", since), ("to", until)) if value}
+
+
+def path_of(resource: str, parameters: Parameters) -> str:
+    """The path and query string of a request."""
+    return f"/v1/{resource}?{urlencode(parameters, doseq=True)}"
+
+
+def following(parameters: Parameters, cursor: str | None, headers: Mapping[str, str]) -> Parameters | None:
+    """The parameters that continue at a cursor. The Link header has times such as `1h` as they were at the start."""
+    if cursor is None:
+        return None
+    if link := re.search("<([^>]*)>", headers.get("Link", "")):
+        parameters = parse_qs(urlsplit(link[1]).query, keep_blank_values=True)
+    return {**parameters, "after": cursor}
+
+
+def time_of(cursor: str) -> datetime:
+    """The time in a cursor, which has the form of a UUIDv7."""
+    return datetime.fromtimestamp(int(cursor[:8] + cursor[9:13], 16) / 1_000, UTC)
+
+
+def _time_text(value: Time) -> str:
+    if isinstance(value, timedelta):
+        value = datetime.now().astimezone() - value
+    if isinstance(value, date):
+        value = value if isinstance(value, datetime) else datetime(value.year, value.month, value.day)
+        return value.astimezone().isoformat()
+    return value

@@ -1,0 +1,138 @@
+"""Counts and field summaries of the messages that match a search."""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Self
+
+from .connection import Connection
+from .search import OnProgress, Parameters, following, path_of, time_of
+
+COUNT_TIMEOUT_S = 60.0  # a facade may need 50 s for the percentiles of one step
+WHOLE_RANGE = "all"  # as a step
+GROUPS, VALUES = 20, 10  # default numbers of the most frequent groups of a count, and values of a field
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """The matches in one step of time.
+
+    Attributes:
+        time: its start; None if it is the whole range.
+        messages: their number.
+        by: their number for each of the most frequent values of the field `by`, in descending order.
+        stats: `count`, `sum`, `mean`, `min`, `max` and percentiles such as `p99` of the field `of`.
+        stats_by: the same for each value in `by`.
+        approximate: the numbers in `by` may be inexact.
+        more_values: less frequent values were left out of `by`.
+    """
+
+    time: datetime | None
+    messages: int
+    by: Mapping[str, int]
+    stats: Mapping[str, float]
+    stats_by: Mapping[str, Mapping[str, float]]
+    approximate: bool
+    more_values: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Counts:
+    """The result of `Client.count`: the number of matches, the steps that have any, and a hint if there are none."""
+
+    messages: int
+    steps: Sequence[Step]
+    hint: str
+
+    @classmethod
+    def of(cls, document: Mapping[str, Any]) -> Self:
+        """Convert a response of `GET /v1/counts`."""
+        steps = [
+            Step(
+                time=None if document["step"] == WHOLE_RANGE else datetime.fromisoformat(step["time"]),
+                messages=step["messages"],
+                by=dict(Counter(step.get("by", {})).most_common()),
+                stats=step.get("stats", {}),
+                stats_by=step.get("stats_by", {}),
+                approximate=step.get("approximate", False),
+                more_values=step.get("more_values", False),
+            )
+            for step in document["counts"]
+        ]
+        return cls(sum(step.messages for step in steps), steps, document.get("hint", ""))
+
+
+@dataclass(frozen=True, slots=True)
+class Field:
+    """The number of matches that have a field, and its most frequent values. A value that was cut ends with "…"."""
+
+    messages: int
+    values: Mapping[str, int]
+    approximate: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Fields:
+    """The result of `Client.fields`.
+
+    Attributes:
+        messages: the number of matches that were examined.
+        fields: by name, the most frequent first.
+        approximate: only the newest matches or the most frequent names are covered.
+        hint: why nothing matched, if the facade can tell.
+    """
+
+    messages: int
+    fields: Mapping[str, Field]
+    approximate: bool
+    hint: str
+
+    @classmethod
+    def of(cls, document: Mapping[str, Any]) -> Self:
+        """Convert a response of `GET /v1/fields`."""
+        fields = {
+            field["name"]: Field(
+                field["messages"],
+                {top["value"] + ("…" if top.get("truncated") else ""): top["messages"] for top in field["values"]},
+                field.get("approximate", False),
+            )
+            for field in document["fields"]
+        }
+        return cls(document["messages"], fields, document.get("approximate", False), document.get("hint", ""))
+
+
+def count_parameters(*, by: str, of: str, percentiles: str, step: str, tz: str, top: int) -> dict[str, str]:
+    """The parameters of a count. As in a query, `level` is the normalised level, and `"level"` the stored field."""
+    group = "@level" if by == "level" else by.strip('"')
+    given = {"by": group, "top": by and str(top), "of": of, "percentiles": percentiles, "step": step, "tz": tz}
+    return {name: value for name, value in given.items() if value}
+
+
+def read_counts(connection: Connection, parameters: Parameters, on_progress: OnProgress | None) -> dict[str, Any]:
+    """All parts of a response of `GET /v1/counts`, added up."""
+    steps: dict[str, dict[str, Any]] = {}
+    top = int(str(parameters.get("top", GROUPS)))
+    remaining: Parameters | None = parameters
+    while remaining is not None:
+        part, headers = connection.answer("GET", path_of("counts", remaining), timeout_s=COUNT_TIMEOUT_S)
+        for step in part["counts"]:
+            steps[step["time"]] = _added(steps[step["time"]], step, top) if step["time"] in steps else step
+        remaining = following(remaining, part["next"], headers)
+        if remaining and on_progress:
+            on_progress(sum(step["messages"] for step in steps.values()), time_of(part["next"]))
+    if steps:
+        part.pop("hint", None)
+    return part | {"counts": list(steps.values())}
+
+
+def _added(first: dict[str, Any], second: dict[str, Any], top: int) -> dict[str, Any]:
+    """The sum of two parts of one step. A facade never splits a step that has statistics."""
+    step = first | {"messages": first["messages"] + second["messages"]}
+    if "by" in step:
+        groups = Counter(first["by"]) + Counter(second["by"])
+        was_cut = any(part.get("more_values") for part in (first, second))
+        step["by"] = dict(groups.most_common(top))
+        step["more_values"] = was_cut or len(groups) > top
+        step["approximate"] = was_cut or any(part.get("approximate") for part in (first, second))
+    return step

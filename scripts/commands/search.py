@@ -1,0 +1,149 @@
+"""What the commands that search share: their arguments, and reports of progress, hints and syntax errors."""
+
+import re
+import sys
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import datetime
+from typing import Any, TypeVar
+
+import click
+from rich.cells import cell_len
+
+from common import ids, times
+from common.process import printable
+from scripts.api import ApiError, field_options
+from scripts.client import RefusedError
+from scripts.client.search import Parameters
+from scripts.output import FORMATS
+
+EXCERPT = 35  # characters that are shown on each side of a syntax error
+_SHORT_OPTIONS = re.compile(rf"-f?([A-Za-z]\d*|o({'|'.join(FORMATS)}))")  # also unknown ones, such as grep's -v or -A5
+
+Item = TypeVar("Item")
+
+
+class SearchCommand(click.Command):
+    """A command that takes a query, `--contains` and `--field`. Its function gets them as `search`, URL parameters."""
+
+    def __init__(self, name: str, params: Sequence[click.Parameter], **settings: Any) -> None:
+        own = [
+            click.Argument(["words"], nargs=-1, metavar="[QUERY]"),
+            click.Option(
+                ["--contains"], metavar="TEXT", multiple=True, help="The text contains TEXT; if repeated, all of them."
+            ),
+            click.Option(
+                ["--field", "fields"],
+                metavar="NAME=VALUE",
+                multiple=True,
+                help="A field has this value; if a name is repeated, any of its values.",
+            ),
+        ]
+        example = "\b\nExample of a QUERY:\n  '\"disk full\" -cron level>=warn (host=web-* OR status>=500)'"
+        super().__init__(name, params=[*own, *params], epilog=example, **settings)
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the command line, in which a word such as `-cron` belongs to the query."""
+        valued = {name for one in self.params if isinstance(one, click.Option) and not one.is_flag for name in one.opts}
+        options, words, rest = list[str](), list[str](), iter(args)
+        for argument in rest:
+            if argument == "--":
+                words += rest
+            elif "-n" in valued and re.fullmatch(r"-\d+f?", argument):  # the habit of `tail -20`
+                raise click.UsageError(f"use -n {argument[1:].rstrip('f')}, or the query 'NOT {argument[1:]}'", ctx)
+            elif argument.startswith("--") or _SHORT_OPTIONS.fullmatch(argument):
+                options.append(argument)
+                if re.sub("^-f", "-", argument) in valued:
+                    if (value := next(rest, None)) is None:
+                        return super().parse_args(ctx, options)  # which reports the missing value
+                    options.append(value)
+            else:
+                words.append(argument)
+        return super().parse_args(ctx, [*options, "--", *words])
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Run the command, and point at the position of a syntax error."""
+        text = " ".join(ctx.params.pop("words"))
+        ctx.params["search"] = _parameters(text, ctx.params.pop("contains"), ctx.params.pop("fields"))
+        try:
+            return super().invoke(ctx)
+        except RefusedError as error:
+            if error.position is None:
+                raise
+            line = re.sub(r"\s", " ", text)
+            before, after = line[: error.position][-EXCERPT:], line[error.position :][:EXCERPT]
+            raise ApiError(f"{error}\n  {before}{after}\n  {' ' * cell_len(before)}^") from error
+
+
+def time_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add `--from` and `--to` to a command."""
+    since = click.option("--from", "since", metavar="TIME", help="Only messages from 1h ago, 14:30 or 2026-11-24 on.")
+    until = click.option("--to", "until", metavar="TIME", help="Only messages before this time.")
+    return since(until(command))
+
+
+def query(fields: Iterable[str] = (), **given: str | None) -> dict[str, str]:
+    """The query parameters that are given; `since` and `until` are named `from` and `to` in a query.
+
+    These two are times as people type them, in the time zone of this machine.
+
+    Args:
+        fields: each NAME=VALUE that a field must have.
+        given: parameters by name; those that are None are left out.
+
+    Raises:
+        ApiError: a field has no value, or a text is no time.
+    """
+    found = {name: value for name, value in given.items() if value is not None}
+    for option, name in (("since", "from"), ("until", "to")):
+        if text := found.pop(option, ""):
+            try:
+                typed_ns = times.ns_of_typed(text, time.time_ns(), "local")
+            except (ValueError, OverflowError) as error:
+                raise ApiError(f"--{name} is {text!r}: use a time such as 2026-11-24, 14:30 or 1h (ago)") from error
+            found[name] = ids.text_of_ms(max(-(-typed_ns // 10**6), 0))
+    return found | {f"field.{name}": value for name, value in field_options(fields).items()}
+
+
+class SearchProgress:
+    """A line on stderr, if that is a terminal, that says how far a search is. It is erased before any output."""
+
+    def __init__(self) -> None:
+        self._width = 0  # of the line that is shown
+
+    def __enter__(self) -> "SearchProgress":
+        self._show("searching …")
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._show("")
+
+    def update(self, matches: int, reached: datetime) -> None:
+        """Show the number of matches so far, and the time that the search has reached."""
+        self._show(f"searching … {matches:,} found, at {reached.astimezone():%Y-%m-%d %H:%M:%S}")
+
+    def before_each(self, items: Iterable[Item]) -> Iterator[Item]:
+        """Yield items that will be printed, and erase the line before each."""
+        for item in items:
+            self._show("")
+            yield item
+        self._show("")
+
+    def _show(self, text: str) -> None:
+        if (text or self._width) and sys.stderr.isatty():
+            click.echo(f"\r{text.ljust(self._width)}\r", nl=False, err=True)
+            self._width = len(text)
+
+
+def notify(kind: str, text: str) -> None:
+    """Print a hint or a note on stderr, unless it is empty."""
+    if text:
+        click.secho(f"{kind}: {printable(text, sys.stderr)}", fg="yellow", err=True)
+
+
+def _parameters(text: str, contains: Sequence[str], fields: Sequence[str]) -> Parameters:
+    parameters = {"q": [text] if text else [], "contains": list(contains)}
+    for field in fields:
+        [(name, value)] = field_options([field]).items()
+        parameters.setdefault(f"field.{name}", []).append(value)
+    return {name: values for name, values in parameters.items() if values}
