@@ -33,7 +33,7 @@ from nodes.replication.core.effects import Settings
 from nodes.replication.core.machine import Core
 from nodes.replication.runtime import Replicator
 from nodes.service import LoggingNode
-from nodes.storage.opening import must_be_converted
+from nodes.storage.migrations import must_be_converted
 from nodes.storage.sqlite import SqliteJournal
 from nodes.storage.values import Retention
 

@@ -22,7 +22,7 @@ from common.protocol.messages import Ping, State, Status
 from common.protocol.replication import Verified, Verify
 from common.rpc.client import SingleTransport, ask
 from facade.status.collector import StatusCollector
-from nodes.storage.opening import ADOPTED, EMBEDDED
+from nodes.storage.migrations import ADOPTED, EMBEDDED
 from scripts import output
 from scripts.export import connected
 from scripts.launcher import ports, processes

@@ -62,7 +62,7 @@ _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 def level_of(text: str, fields: Mapping[str, object]) -> str:
     """One of LEVELS, or "" if the message has no recognisable level."""
-    for name, kind in _level_fields(tuple(fields)):
+    for name, kind in level_fields(tuple(fields)):
         if level := _level_of_value(str(fields[name])[:40], kind):
             return level
     start = text[: 2 * START_CHARACTERS]
@@ -71,10 +71,10 @@ def level_of(text: str, fields: Mapping[str, object]) -> str:
 
 
 @functools.lru_cache(maxsize=256)
-def _level_fields(names: tuple[str, ...]) -> list[tuple[str, str]]:
+def level_fields(names: tuple[str, ...]) -> list[tuple[str, str]]:
     """The names that may hold a level, each with its key in _FIELDS, in the order of precedence."""
     kinds = [(name, kind) for name in names if (kind := name.lower().translate(_PUNCTUATION)) in _FIELDS]
-    return sorted(kinds, key=lambda pair: list(_FIELDS).index(pair[1]))
+    return sorted(kinds, key=lambda pair: (list(_FIELDS).index(pair[1]), pair[0]))
 
 
 @functools.lru_cache(maxsize=256)

@@ -1,16 +1,17 @@
 """Batches: messages as Arrow columns. A scan sees rows and segments only in this form."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import cache
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.content import Message
+from common.query.levels import LEVELS, level_fields, level_of
 from nodes.storage.members import Members, split
 
-__all__ = ["Batch", "JsonBatch", "Members", "MessageBatch"]
+_LEVELS = pa.array(LEVELS)
 
 
 class Batch(ABC):
@@ -41,18 +42,27 @@ class Batch(ABC):
     def messages(self, rows: Sequence[int]) -> list[Message]:
         """The whole messages at some indices."""
 
-    def ids_at(self, rows: Sequence[int]) -> list[str]:
-        """The ids at some indices."""
-        return list(self.ids().take(pa.array(rows, pa.int64())).to_pylist())
-
     def times(self) -> pa.Array:
         """The times in the ids, in milliseconds since 1970."""
         digits = pc.binary_replace_slice(pc.binary_replace_slice(self.ids(), 13, 36, ""), 8, 9, "")
         return pc.binary_replace_slice(digits, 0, 0, "0x").cast(pa.int64())
 
-    def stored_levels(self) -> pa.Array | None:
-        """The normalised levels as a dictionary array; None if they have to be computed."""
-        return None
+    def levels(self) -> pa.Array:
+        """The result of `level_of` for each message, as a dictionary array with null for no level."""
+
+        def numbers(levels: Iterable[str]) -> pa.Array:
+            return pc.index_in(pa.array(levels, pa.string()), _LEVELS)
+
+        found = pa.nulls(len(self), pa.int32())
+        for name, _ in level_fields(tuple(name for name in self.names() if level_fields((name,)))):
+            if (values := self.field(name)) is not None:
+                of_values = numbers(level_of("", {name: value}) for value in values.dictionary.to_pylist())
+                found = pc.coalesce(found, of_values.take(values.indices))
+        if found.null_count:
+            texts = self.texts().filter(found.is_null()).dictionary_encode()
+            of_texts = numbers(level_of(text, {}) for text in texts.dictionary.to_pylist())
+            found = pc.replace_with_mask(found, found.is_null(), of_texts.take(texts.indices))
+        return pa.DictionaryArray.from_arrays(found, _LEVELS)
 
     def names(self) -> list[str]:
         """The names of all fields. It may include names that only neighbours of these messages have."""

@@ -5,21 +5,26 @@ is.
 """
 
 import json
+import re
 import sqlite3
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from common import ids
-from common.protocol.content import Message
+from common.protocol.content import Message, canonical
 from common.protocol.messages import COUNTED_VALUES, PAGE_MESSAGES, Count, StepCount
-from common.protocol.search import as_text, matcher
-from nodes.storage.tables import END_OF_WINDOW, FIRST_WINDOW, condition_of, next_size
-from nodes.storage.values import ABOVE_ALL, HOUR_MS
+from common.protocol.search import Search, as_text, matcher
+from nodes.storage import reads
+from nodes.storage.log import Log
+from nodes.storage.values import ABOVE_ALL, HOUR_MS, Matches
 
 VALUE_CHARACTERS = 100  # of a value that is counted
 KNOWN_VALUES = 1_000  # of one step; others count only in the total, so that a field with a value of its own is no load
 
+FIRST_WINDOW, LARGEST_WINDOW, WINDOW_S = 64, 8_192, 0.02
+END_OF_WINDOW = "SELECT id FROM messages WHERE id > ? AND id < ? ORDER BY id {} LIMIT 1 OFFSET ?"
+_NO_TEXT = re.compile(r"true|false|-?[0-9.e+-]+")
 _FIRST = "SELECT min(id) FROM messages WHERE id > ? AND id < ?"
 _LAST = "SELECT max(id) FROM messages WHERE id > ? AND id < ?"
 _HOUR = "SELECT messages FROM hours WHERE hour = ?"
@@ -110,3 +115,57 @@ def _scan(
         if row:
             size = next_size(size, now_s - began_s)
     return steps, None
+
+
+def next_size(size: int, took_s: float) -> int:
+    """The size of the next window, so that it takes about WINDOW_S: long texts and other alphabets take longer."""
+    likely = int(size * WINDOW_S / max(took_s, 1e-6))
+    return min(max(min(likely, 4 * size), 1), LARGEST_WINDOW)
+
+
+def _bounds(after: str, before: str, end: str | None, order: str) -> tuple[str, str]:
+    """The exclusive bounds of a window up to the id `end`, or of the last one."""
+    if end is None:
+        return after, before
+    return (ids.previous(end), before) if order == "DESC" else (after, f"{end}~")  # ~ is above all of an id
+
+
+def condition_of(wanted: Search) -> tuple[str, list[str]]:
+    """An SQL condition that holds for every message that can match, and its parameters."""
+    folded = matcher(wanted)
+    parts, values = ["1"], list[str]()
+    if folded.contains:
+        parts.append(_may_have("msg", [folded.contains], values))
+    for name, value in folded.fields:
+        start = f"{canonical(name)}:".lower()  # the whole column is compared in lower case, and names exactly below
+        forms = [start + canonical(value)]
+        if _NO_TEXT.fullmatch(value):  # so JSON may also have it without quotes
+            forms.append(start + value)
+        parts.append(_may_have("fields", forms, values))
+    return " AND ".join(parts), values
+
+
+def _may_have(column: str, parts: Sequence[str], values: list[str]) -> str:
+    """A condition that holds if a column can contain one of some folded texts; adds its parameters to `values`.
+
+    Case folding equals `lower` for ASCII text only, so any other column may match. SQLite counts characters up to the
+    first NUL, so a column is ASCII text without NUL if it has as many characters as bytes.
+    """
+    conditions = [f"length({column}) <> length(CAST({column} AS BLOB))"]
+    for part in parts:
+        if part.isascii():
+            conditions.append(f"instr(lower({column}), ?)")  # LIKE takes a thousand times longer for a repetitive text
+            values.append(part)
+    return f"({' OR '.join(conditions)})"
+
+
+def search(
+    log: Log, wanted: Search, after: str, before: str, limit: int, *, ends_s: float, newest_first: bool
+) -> Matches:
+    """The matches among the next messages."""
+    while True:
+        messages, cursor = reads.page(log, after, before, PAGE_MESSAGES, newest_first=newest_first)
+        found = list(filter(matcher(wanted).matches, messages))[:limit]
+        if found or not cursor or time.monotonic() > ends_s:
+            return Matches(found, found[-1].id if len(found) == limit else cursor)
+        after, before = (after, cursor) if newest_first else (cursor, before)

@@ -7,15 +7,18 @@ it never affects a record that is accepted later. A message stays as long as any
 import itertools
 import sqlite3
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from typing import Annotated
 
 import msgspec
 
 from common.protocol.content import Incarnation
 from common.protocol.replication import CUTOFF, Record
-from nodes.storage import rows
-from nodes.storage.tables import Change
+from nodes.storage import keys, rows
+from nodes.storage.contents import Change
+from nodes.storage.log import Log, Place, decoded
+from nodes.storage.segments import catalog
+from nodes.storage.values import key_time_ms
 
 # Limits on what one decision, and one transaction, removes, so that commits get in between.
 EXPIRE_MESSAGES = 900
@@ -25,6 +28,7 @@ ROW_BYTES = 120  # what a message takes in the file besides its text, fields and
 _BYTES = f"{ROW_BYTES} + length(CAST(msg || fields AS BLOB)) + 2 * length(coalesce(key, ''))"
 _OLDEST = f"SELECT id, {_BYTES} FROM messages WHERE id <= ? ORDER BY id"  # noqa: S608 (made of constants, also below)
 _USED_BYTES = """SELECT (page_count - freelist_count) * page_size
+    + (SELECT total(size_bytes * messages / length) FROM segments)
     FROM pragma_page_count, pragma_freelist_count, pragma_page_size"""
 # Each record whose own id is not above a bound, with the id of its message.
 _UP_TO = """SELECT id, origin, sequence FROM messages WHERE id > :after AND id <= :bound UNION ALL
@@ -35,10 +39,9 @@ _UP_TO = """SELECT id, origin, sequence FROM messages WHERE id > :after AND id <
 _LAST = f"""SELECT incarnation, max(sequence) FROM ({_UP_TO}) CROSS JOIN incarnations ON number = origin
     GROUP BY incarnation"""  # noqa: S608
 # The unary plus keeps SQLite from reading all records of the origin.
-_COVERED = f"""SELECT r.id, (SELECT {_BYTES} FROM messages WHERE id = r.id) AS size FROM ({_UP_TO}) AS r
-    WHERE +origin = :number AND sequence <= :upto AND size"""  # noqa: S608
-_PENDING = """SELECT origin, sequence, number, cutoffs.upto, bound
-    FROM cutoffs LEFT JOIN incarnations ON incarnation = target WHERE pending"""
+_COVERED = f"""SELECT r.id, coalesce((SELECT {_BYTES} FROM messages WHERE id = r.id), {ROW_BYTES}) FROM ({_UP_TO}) AS r
+    WHERE +origin = :number AND sequence <= :upto"""  # noqa: S608
+_PENDING = "SELECT origin, sequence, target, upto, bound FROM cutoffs WHERE pending"
 
 
 class Extent(msgspec.Struct):
@@ -56,12 +59,48 @@ def record_of(sequence: int, origin: int, upto: int, bound: str) -> Record:
     return Record(sequence, bound, msgspec.json.encode(Extent(origin, upto)).decode(), term=CUTOFF)
 
 
-def plan(connection: sqlite3.Connection, until: str, above_bytes: int) -> list[Record]:
+def plan(log: Log, until: str, above_bytes: int) -> list[Record]:
     """Unnumbered cut-offs for the oldest messages up to the id `until`, as far as the file exceeds `above_bytes`."""
-    excess = connection.execute(_USED_BYTES).fetchone()[0] - above_bytes
-    oldest = _first(connection.execute(_OLDEST, (until,)), min(excess, EXPIRE_BYTES))
-    last = connection.execute(_LAST, {"after": "", "bound": oldest[-1]}) if oldest else ()
-    return [record_of(0, origin, upto, oldest[-1]) for origin, upto in last]
+    excess = log.sql.execute(_USED_BYTES).fetchone()[0] - above_bytes
+    merged = log.merge_by_id(log.sql.execute(_OLDEST, (until,)), "", f"{until}~")
+    oldest, sealed, content_bytes = [], [], 0
+    for message_id, place in itertools.islice(merged, EXPIRE_MESSAGES if excess > 0 else 0):
+        oldest.append(message_id)
+        if isinstance(place, Place):
+            sealed.append(place)
+            excess -= place.reader.segment.size_bytes / place.reader.segment.length
+            content_bytes += place.content_bytes()
+        else:  # the size of a row
+            excess, content_bytes = excess - place, content_bytes + place
+        if excess <= 0 or content_bytes >= EXPIRE_BYTES:
+            break
+    if not oldest or (above_bytes and _is_futile(log, sealed, above_bytes)):
+        return []
+    last = dict(log.sql.execute(_LAST, {"after": "", "bound": oldest[-1]}))
+    for record, origin, _ in decoded(sealed):
+        last[origin] = max(record.sequence, last.get(origin, 0))
+    return [record_of(0, origin, upto, oldest[-1]) for origin, upto in last.items() if origin]
+
+
+def _is_futile(log: Log, sealed: Collection[Place], above_bytes: int) -> bool:
+    """True if the journal would only grow: keys outlive their messages, and then take more room than sealed ones."""
+    if keys.sealed_size(log.sql)[0] * keys.CLAIM_BYTES <= above_bytes:
+        return False
+    since_ms = keys.horizon_ms(log.sql)
+    claims = sum(1 for record, *_ in decoded(sealed) if record.key and key_time_ms(record) >= since_ms)
+    return claims * keys.CLAIM_BYTES > sum(reader.segment.size_bytes / reader.segment.length for reader, _ in sealed)
+
+
+def _covered(log: Log, target: int, upto: int, after: str, bound: str) -> Iterator[tuple[str, int]]:
+    """The ids and sizes of the messages with a record that a cut-off covers; those up to `after` may be left out."""
+    for _, segment in list(catalog.of_origin(log.sql, catalog.Span(target, 0, upto))):
+        if segment.messages and segment.first_id <= bound:
+            reader = log.reader(segment)
+            for message_id, row in reader.covered(target, upto, f"{bound}~"):
+                yield message_id, Place(reader, row).content_bytes()
+    yield from log.sql.execute(
+        _COVERED, {"number": log.number(target) or None, "upto": upto, "after": after, "bound": bound}
+    )
 
 
 def _first(messages: Iterable[tuple[str, int]], most_bytes: int) -> list[str]:
@@ -90,30 +129,30 @@ def store(connection: sqlite3.Connection, change: Change, number: int, record: R
     change.expiring = True
 
 
-def apply(connection: sqlite3.Connection, change: Change) -> None:
+def apply(log: Log, change: Change) -> None:
     """Remove records that pending cut-offs cover: all those of one decision, and a part of a larger backlog."""
     handled = 0
-    for origin, sequence, number, upto, bound in connection.execute(_PENDING).fetchall():
-        scope = {"number": number, "upto": upto, "after": change.swept, "bound": bound}
-        covered, whole = dict.fromkeys(_first(connection.execute(_COVERED, scope), EXPIRE_BYTES)), []
-        query = f"SELECT id FROM aliases WHERE id IN ({', '.join('?' * len(covered))})"  # noqa: S608
-        aliased = {message_id for (message_id,) in connection.execute(query, [*covered])}
+    for origin, sequence, target, upto, bound in log.sql.execute(_PENDING).fetchall():
+        covered = dict.fromkeys(_first(_covered(log, target, upto, change.swept, bound), EXPIRE_BYTES))
+        number, aliased, whole = log.number(target), rows.aliased(log, covered), []
+        keys.keep(log, covered)
+        log.unseal(aliased)  # all at once is faster
         for message_id in covered:
-            records = rows.records_of(connection, message_id) if message_id in aliased else ()
+            records = rows.records_of(log, message_id) if message_id in aliased else ()
             if kept := [(n, r) for n, r in records if n != number or r.sequence > upto or r.id > bound]:
-                rows.replace(connection, change, [message_id], kept)
+                rows.replace(log, change, [message_id], kept)
             else:
                 whole.append(message_id)
-        rows.remove(connection, change, whole)
+        rows.remove(log, change, whole, urgent=False)
         handled += len(covered)
         change.swept = max(covered, default="")
-        if connection.execute(_COVERED, scope | {"after": change.swept}).fetchone():
+        if any(_covered(log, target, upto, change.swept, bound)):
             return
         change.swept = ""  # a last pass from the start, because commits in between may have moved records
-        if handled > EXPIRE_MESSAGES or connection.execute(_COVERED, scope | {"after": ""}).fetchone():
+        if handled > EXPIRE_MESSAGES or any(_covered(log, target, upto, "", bound)):
             return
-        connection.execute("UPDATE cutoffs SET pending = 0 WHERE origin = ? AND sequence = ?", (origin, sequence))
-    connection.execute("DELETE FROM hours WHERE messages = 0")
+        log.sql.execute("UPDATE cutoffs SET pending = 0 WHERE origin = ? AND sequence = ?", (origin, sequence))
+    log.sql.execute("DELETE FROM hours WHERE messages = 0")
     change.expiring = False
 
 

@@ -17,6 +17,7 @@ from common.errors import FatalError, StoreError
 BUSY_MS = 900  # wait for a lock that another program, such as a backup, holds; below the facade's attempt timeout
 READERS_MS = 50  # wait for readers when the log must be emptied; commits wait meanwhile
 FREED_PAGES = 250  # 1 MB: pages freed in one transaction, so that commits get in between
+REBUILT_BYTES = 32_000_000  # limit on the content of a file that is rebuilt in one transaction
 LOG_PAGES = 1_000  # length of the log at which a checkpoint is due; SQLite's own default
 LOG_BYTES = 16_777_216  # size above which the log is emptied, because opening a journal reads the whole log
 SIZE_CHECK_COMMITS = 100  # commits between two checks of the size of the log file
@@ -293,7 +294,15 @@ def set_busy_ms(connection: sqlite3.Connection, busy_ms: int) -> None:
 
 
 def free_pages(connection: sqlite3.Connection) -> int:
-    """Return FREED_PAGES free pages to the file system; the number of free pages that are left."""
-    for _ in range(min(connection.execute("PRAGMA freelist_count").fetchone()[0], FREED_PAGES)):
-        connection.execute("PRAGMA incremental_vacuum(1)").fetchall()  # frees one page
+    """Return FREED_PAGES free pages to the file system, in a transaction of its own; returns how many are left.
+
+    A file of the first version cannot shrink in steps. It is rebuilt once most of it is free and the rest is small.
+    """
+    query = """SELECT freelist_count * page_size, (page_count - freelist_count) * page_size, auto_vacuum
+        FROM pragma_freelist_count, pragma_page_count, pragma_page_size, pragma_auto_vacuum"""
+    free_bytes, used_bytes, can_shrink = connection.execute(query).fetchone()
+    if can_shrink and free_bytes:
+        connection.executescript(f"PRAGMA incremental_vacuum({FREED_PAGES})")  # `execute` would free only one page
+    elif used_bytes < min(free_bytes, REBUILT_BYTES):
+        connection.execute("VACUUM")  # also applies auto_vacuum of _SETTINGS
     return int(connection.execute("PRAGMA freelist_count").fetchone()[0])

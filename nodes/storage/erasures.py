@@ -6,6 +6,7 @@ applies to each message with the same key, time of arrival and fingerprint.
 
 import hashlib
 import sqlite3
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from common.ids import time_ms
@@ -13,7 +14,9 @@ from common.protocol.content import canonical
 from common.protocol.replication import ERASURE, Record
 from common.protocol.search import fields_of
 from nodes.storage import keys, rows
-from nodes.storage.tables import ERASURE_FORMAT, Change, set_meta
+from nodes.storage.contents import Change
+from nodes.storage.log import Log
+from nodes.storage.tables import ERASURE_FORMAT, IN_LIST, as_list, raise_format
 from nodes.storage.values import Claim, is_same_use, key_time_ms
 
 _TRACES = "SELECT key, made_ms, fingerprint FROM erased_keys WHERE "
@@ -47,9 +50,9 @@ class Trace(NamedTuple):
         return is_same_use(self.made_ms, other.made_ms) and self.fingerprint in ("", other.fingerprint)
 
 
-def plan(connection: sqlite3.Connection, message_id: str) -> list[Record]:
+def plan(log: Log, message_id: str) -> list[Record]:
     """An unnumbered erasure for each id of a stored message; [] if no message has this id."""
-    by_id = {record.id: record for _, record in rows.records_of(connection, message_id)}
+    by_id = {record.id: record for _, record in rows.records_of(log, message_id)}
     return [_erasure(record.id, Trace.of(record) if record.key else None) for record in by_id.values()]
 
 
@@ -66,39 +69,44 @@ def _erasure(message_id: str, trace: Trace | None) -> Record:
     return Record(0, message_id, "", trace.key, ERASURE, canonical({"fingerprint": trace.fingerprint}), arrived_ms)
 
 
-def store(connection: sqlite3.Connection, change: Change, number: int, erasure: Record) -> None:
+def store(log: Log, change: Change, number: int, erasure: Record) -> None:
     """Store an erasure, and remove its message."""
-    connection.execute("INSERT OR IGNORE INTO erasures VALUES (?, ?, ?)", (number, erasure.sequence, erasure.id))
-    set_meta(connection, {"format": ERASURE_FORMAT})
+    log.sql.execute("INSERT OR IGNORE INTO erasures VALUES (?, ?, ?)", (number, erasure.sequence, erasure.id))
+    raise_format(log.sql, ERASURE_FORMAT)
     change.erased.add(erasure.id)
     change.announced.add(erasure.id)
-    stored = rows.records_of(connection, erasure.id)
+    stored = rows.records_of(log, erasure.id)
     if keyed := next((record for _, record in [*stored, (0, erasure)] if record.key), None):
-        _erase_by_key(connection, change, erasure.id, Trace.of(keyed))
+        _erase_by_key(log, change, erasure.id, Trace.of(keyed))
     else:
-        rows.remove(connection, change, [erasure.id])
+        rows.remove(log, change, [erasure.id])
 
 
-def absorbs(connection: sqlite3.Connection, change: Change, record: Record, *, is_erased: bool) -> bool:
+def traced(log: Log, wanted: Iterable[str]) -> set[str]:
+    """Those keys that an erased message had."""
+    return {row[0] for row in log.sql.execute(f"{_TRACES} key {IN_LIST}", (as_list(wanted),))}
+
+
+def absorbs(log: Log, change: Change, record: Record, *, is_erased: bool) -> bool:
     """True if an arriving record carries an erased message; then its id and its key count as erased, too."""
     if not record.key:
         return is_erased
-    traces = map(Trace._make, connection.execute(f"{_TRACES} key = ?", (record.key,)).fetchall())
+    traces = map(Trace._make, log.sql.execute(f"{_TRACES} key = ?", (record.key,)).fetchall())
     if is_erased or any(trace.matches(record) for trace in traces):
-        _erase_by_key(connection, change, record.id, Trace.of(record))
+        _erase_by_key(log, change, record.id, Trace.of(record))
         return True
     return False
 
 
-def _erase_by_key(connection: sqlite3.Connection, change: Change, message_id: str, trace: Trace) -> None:
+def _erase_by_key(log: Log, change: Change, message_id: str, trace: Trace) -> None:
     """Remove all messages that match a trace, and remember their ids.
 
     The key stays taken, so that a retry stores nothing, but loses the hash from which a short text could be guessed.
     """
-    groups = [group for group in keys.uses(connection, trace.key, trace.made_ms) if trace.matches(group[0][1])]
-    rows.remove(connection, change, [message_id, *(group[0][1].id for group in groups)])
-    keys.claim(connection, trace.key, Claim(message_id, "", 0, trace.made_ms))
+    groups = [group for group in keys.uses(log, trace.key, trace.made_ms) if trace.matches(group[0][1])]
+    keys.claim(log, [(trace.key, Claim(message_id, "", 0, trace.made_ms))])
+    rows.remove(log, change, [message_id, *(group[0][1].id for group in groups)])
     for erased_id in {message_id, *(record.id for group in groups for _, record in group)}:
-        connection.execute("INSERT OR IGNORE INTO erased_keys VALUES (?, ?, ?, ?)", (erased_id, *trace))
-        connection.execute("UPDATE keys SET digest = '' WHERE key = ? AND id = ?", (trace.key, erased_id))
+        log.sql.execute("INSERT OR IGNORE INTO erased_keys VALUES (?, ?, ?, ?)", (erased_id, *trace))
+        log.sql.execute("UPDATE keys SET digest = '' WHERE key = ? AND id = ?", (trace.key, erased_id))
         change.erased.add(erased_id)

@@ -1,14 +1,19 @@
 """The files of a journal, and the connections to them. The simulator replaces only this part of the storage."""
 
 import contextlib
-import os
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 from nodes.storage.database import Database, WriteAheadLog, exclusive
+from nodes.storage.segments.folder import Folder, flush_folder
 
 WRITER_CACHE_KB = 8_000  # holds the index pages that a commit of random keys changes, so that each is written once
+
+
+def segments_of(path: Path) -> Path:
+    """The folder with the segments of a journal."""
+    return Path(f"{path.resolve()}.segments")
 
 
 class Files:
@@ -20,17 +25,19 @@ class Files:
 
     Attributes:
         log: the write-ahead log.
-        writer, reader, scanner: a connection each for writes, short reads and long reads.
+        writer, reader, scanner, sealer: a connection each for writes, short reads, long reads and sealing.
+        folder: the segment files.
     """
 
     def __init__(self, path: Path, stack: contextlib.ExitStack) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         self.path = path.resolve()  # SQLite keeps its log beside the target of a symbolic link
+        self.folder = Folder(segments_of(path))
         self._outdated = Path(f"{self.path}.outdated")
         stack.enter_context(exclusive(self.path))
         self.log = stack.enter_context(contextlib.closing(WriteAheadLog(self.path)))
-        self.writer, self.reader, self.scanner = (
-            stack.enter_context(contextlib.closing(Database(self.path))) for _ in range(3)
+        self.writer, self.reader, self.scanner, self.sealer = (
+            stack.enter_context(contextlib.closing(Database(self.path))) for _ in range(4)
         )
         self.writer.connection.execute(f"PRAGMA cache_size = -{WRITER_CACHE_KB}")
 
@@ -59,11 +66,7 @@ class Files:
         """Durably mark the stored in-sync set as outdated, by an empty file, which needs no room; False on failure."""
         try:
             self._outdated.touch(mode=0o600)
-            folder = os.open(self.path.parent, os.O_RDONLY)
-            try:
-                os.fsync(folder)
-            finally:
-                os.close(folder)
+            flush_folder(self.path.parent)
         except OSError:
             return False
         return True

@@ -21,14 +21,18 @@ STEP_S = 0.001  # duration of one step; it holds the interpreter lock, for which
 
 # The table `checksums` has the sum of the checksums of the rows of these tables. Damage in the first ones would remove
 # messages at other replicas, so they are checked before a node joins.
-REMOVING = ("erasures", "erased_keys", "cutoffs")
-SUMMED = (*REMOVING, "keys", "aliases", "twins")
+REMOVING = ("erasures", "erased_keys", "cutoffs", "segments", "spans")
+SUMMED = (*REMOVING, "keys", "aliases", "twins", "segment_hours")
 
 _NEWEST = f"SELECT {RECORD}, crc, arrival FROM messages WHERE arrival < ? ORDER BY arrival DESC"  # noqa: S608
 _DEFINITIONS = "SELECT 'definition of ' || name, checksum(type, name, tbl_name, sql) FROM sqlite_master"
-_HOUR = "SELECT count(*), coalesce(sum(crc), 0) FROM messages WHERE id >= ? AND id < ?"
+_HOUR = """SELECT coalesce(sum(messages), 0), coalesce(sum(digest), 0) FROM (
+    SELECT messages, digest FROM segment_hours WHERE hour = ? UNION ALL
+    SELECT count(*), sum(crc) FROM messages WHERE id >= ? AND id < ?)"""
+_TOTALS_DIFFER = """SELECT total(messages) <> (SELECT count(*) FROM messages) + (SELECT total(messages) FROM segments)
+    FROM hours"""
 _RULES = {  # queries that find a row only in a damaged journal
-    "the version vector is damaged": "SELECT 1 FROM incarnations WHERE seal IS NOT incarnation - upto",
+    "the version vector is damaged": "SELECT 1 FROM incarnations WHERE guard IS NOT incarnation - upto",
     "the arrival numbers are damaged": """SELECT 1 FROM messages
         WHERE arrival > coalesce((SELECT seq FROM sqlite_sequence WHERE name = 'messages'), 0)""",
 }
@@ -69,10 +73,10 @@ def check_structure(connection: sqlite3.Connection) -> None:
         with snapshot(connection):
             expected = connection.execute("SELECT messages, digest FROM hours WHERE hour = ?", (hour,)).fetchone()
             end = first_id((hour + 1) * HOUR_MS) if hour < hour_of("ffffffff-ffff") else ABOVE_ALL
-            if connection.execute(_HOUR, (first_id(hour * HOUR_MS), end)).fetchone() != (expected or (0, 0)):
+            if connection.execute(_HOUR, (hour, first_id(hour * HOUR_MS), end)).fetchone() != (expected or (0, 0)):
                 begin = text_of_ms(max(hour, 0) * HOUR_MS)
                 raise UnusableError(f"messages are gone, or another program added some, in the hour from {begin} on")
-    if connection.execute("SELECT total(messages) <> (SELECT count(*) FROM messages) FROM hours").fetchone()[0]:
+    if connection.execute(_TOTALS_DIFFER).fetchone()[0]:
         raise UnusableError("messages are gone, or another program added some")
 
 
@@ -88,19 +92,19 @@ def check_tables(connection: sqlite3.Connection, tables: Iterable[str]) -> None:
             raise UnusableError(reason)
 
 
-def is_sealed(connection: sqlite3.Connection) -> bool:
+def has_checksums(connection: sqlite3.Connection) -> bool:
     """False if the journal is new, or was last opened by a version that does not maintain the checksums of tables.
 
-    Such a version leaves an incarnation without a seal each time that it opens the journal.
+    Such a version leaves an incarnation without a guard each time that it opens the journal.
     """
-    has_seals = bool(columns(connection, "checksums"))
-    return has_seals and not connection.execute("SELECT 1 FROM incarnations WHERE seal IS NULL").fetchone()
+    has_guards = bool(columns(connection, "segments"))
+    return has_guards and not connection.execute("SELECT 1 FROM incarnations WHERE guard IS NULL").fetchone()
 
 
-def seal(connection: sqlite3.Connection) -> None:
+def compute_checksums(connection: sqlite3.Connection) -> None:
     """Compute the checksums of the schema, the version vector and the SUMMED tables from their present content."""
     _define_checksum(connection)
-    connection.execute("UPDATE incarnations SET seal = incarnation - upto")
+    connection.execute("UPDATE incarnations SET guard = incarnation - upto")
     connection.execute("DELETE FROM checksums")
     sums = [*connection.execute(_DEFINITIONS), *((table, _sum(connection, table)) for table in SUMMED)]
     connection.executemany("INSERT INTO checksums VALUES (?, ?)", sums)

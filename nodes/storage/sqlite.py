@@ -1,4 +1,4 @@
-"""The journal of a logging node: an SQLite file that is used by one process at a time."""
+"""The journal of a logging node: an SQLite file and its segments, used by one process at a time."""
 
 import asyncio
 import contextlib
@@ -20,7 +20,8 @@ from common.protocol.messages import Count, ReadSince, StepCount
 from common.protocol.position import draw_incarnation
 from common.protocol.replication import HourDigest, InSyncSet, Record
 from common.protocol.search import NO_SEARCH, Search
-from nodes.storage import counting, cutoffs, erasures, feed, integrity, keys, tables
+from nodes.storage import counting, cutoffs, erasures, feed, hours, integrity, keys, reads, tables
+from nodes.storage.contents import Change
 from nodes.storage.database import (
     Database,
     UnusableError,
@@ -30,15 +31,30 @@ from nodes.storage.database import (
     is_final,
     is_full,
     reason_of,
+    snapshot,
     suspecting_damage,
 )
 from nodes.storage.files import Files
-from nodes.storage.opening import ADVICE, left_by_embedded, new_incarnation, open_tables, remember_damage
+from nodes.storage.log import Log
+from nodes.storage.migrations import left_by_embedded
+from nodes.storage.opening import ADVICE, INHERITED, open_tables, remember_damage
 from nodes.storage.ranges import is_short, load, store
-from nodes.storage.tables import Change
-from nodes.storage.values import ABOVE_ALL, KEEP_ALL, SCAN_S, Claim, Matches, Range, Retention, Size
+from nodes.storage.segments import catalog
+from nodes.storage.segments.sealer import Sealer
+from nodes.storage.values import (
+    ABOVE_ALL,
+    DEFAULT_SIZES,
+    KEEP_ALL,
+    SCAN_S,
+    Claim,
+    Matches,
+    Range,
+    Retention,
+    Size,
+    Sizes,
+)
 
-log = structlog.get_logger()
+logger = structlog.get_logger()
 
 START_MESSAGES = 10_000  # newest messages that the opening reads, because a crash most likely damaged those,
 START_S = 0.05  # and its time for them in seconds
@@ -49,11 +65,11 @@ T = TypeVar("T")
 
 
 class SqliteJournal:
-    """A store of records by origin and sequence, and of messages by id, in an SQLite file.
+    """A store of records by origin and sequence, and of messages by id, in an SQLite file and its segments.
 
     Each method raises StoreError when it fails. It may be called again unless `broken` is set: a transaction that fails
     for lack of room, or because of a lock, is rolled back. After any other error of the disk nothing more is read or
-    written, because the content of the file cannot be trusted.
+    written, because the content of the file cannot be trusted. A damaged segment fails only the calls that need it.
 
     Args:
         path: the file; it and its folder are created if they are missing.
@@ -64,11 +80,15 @@ class SqliteJournal:
         clock: returns the time in seconds since 1970.
         short_s: the longest transaction, in seconds, after which `commit_now` commits in the thread of the event loop.
         retention: what the journal keeps.
+        sizes: of its segments.
         files: opens the files.
 
     Attributes:
         opened: the content when the journal was opened, and the new incarnation.
         name: a UUID of this journal; a copy that another node opens gets a new one.
+        inherited: an earlier version has written to the journal.
+        sealing: set it to allow segments, after which earlier versions cannot open the journal.
+        segments, sealer: the segment files, and the jobs that write them.
         broken: set when the content cannot be trusted any more.
         why: the reason for `broken`, "" before.
         key_bytes: the estimated size of the idempotency keys after the last `forget_keys`.
@@ -92,6 +112,7 @@ class SqliteJournal:
         clock: Callable[[], float] = time.time,
         short_s: float = SHORT_S,
         retention: Retention = KEEP_ALL,
+        sizes: Sizes = DEFAULT_SIZES,
         files: Callable[[Path, contextlib.ExitStack], Files] = Files,
     ) -> None:
         self._path = path
@@ -100,6 +121,7 @@ class SqliteJournal:
         self._draw = draw
         self._clock, self._short_s = clock, short_s
         self.retention = retention
+        self.sealing = False
         self.key_bytes = 0
         self._flushed_ms = 0
         self._checks_structure = False
@@ -115,24 +137,27 @@ class SqliteJournal:
         except (OSError, sqlite3.Error, UnusableError) as error:
             advice = f"; {ADVICE}" if is_damage(error) else ""
             raise FatalError(f"cannot use {path} as a journal: {reason_of(error)}{advice}") from error
+        self.sealer = Sealer(self, sizes)
 
     def _open(self, files: Files, cluster_name: str) -> None:
-        self._files, self._path, self._log = files, files.path, files.log
+        self._files, self._path, self._wal = files, files.path, files.log
         self._writer, self._reader, self._scanner = files.writer, files.reader, files.scanner
         writer = self._writer.connection
         with left_by_embedded(self._path.parent, cluster_name) as left:
-            self.name, self._contents, self.opened = in_transaction(
-                writer, lambda one: open_tables(one, self._path, cluster_name, self._address, self._draw, left=left)
+            self.name, self.segments, self._contents, self.opened = in_transaction(
+                writer, lambda one: open_tables(one, files, cluster_name, self._address, self._draw, left=left)
             )
         # Triggers need statement journals, which are slow as files. This is set only now, because an upgrade may sort a
         # large index, and it drops the temporary triggers.
         writer.execute("PRAGMA temp_store = MEMORY")
         integrity.maintain(writer)
+        meta = tables.meta(writer)
+        self.inherited, self._had_sealed = INHERITED in meta, meta["format"] == tables.SEGMENT_FORMAT
         if files.is_outdated():
             last = self.opened.in_sync or InSyncSet(1, ())
             self.opened = replace(self.opened, in_sync=last._replace(members=()))
         self.needs_scrub = bool(self._contents.erased or self._contents.expired)
-        self._log.checkpoint(writer)
+        self._wal.checkpoint(writer)
         check, ends_s = integrity.Check(), time.perf_counter() + START_S
         while check.step(self._scanner.connection):
             if check.messages > START_MESSAGES or time.perf_counter() > ends_s:
@@ -157,11 +182,11 @@ class SqliteJournal:
             while self._contents.expiring:
                 await self._write(partial(self._change, work=self._expire))
         except StoreError as error:  # the ranges are stored, and the next commit continues
-            log.warning("old messages could not be removed", reason=str(error))
+            logger.warning("old messages could not be removed", reason=str(error))
 
-    def _expire(self, connection: sqlite3.Connection) -> Change:
+    def _expire(self, log: Log) -> Change:
         change = Change(self._contents.last_arrival, expiring=True, swept=self._contents.swept)
-        cutoffs.apply(connection, change)
+        cutoffs.apply(log, change)
         return change
 
     def commit_now(self, ranges: Sequence[Range], in_sync: InSyncSet | None) -> bool:
@@ -169,7 +194,9 @@ class SqliteJournal:
 
         Returns: True if it was committed, False if nothing was done. Raises StoreError like `commit`.
         """
-        if self._commit_s > self._short_s or self._log.error or self._contents.expiring or not is_short(ranges):
+        if self._commit_s > self._short_s or self._wal.error or self._contents.expiring:
+            return False
+        if not is_short(ranges, self.segments.last_id):
             return False
         self._require_usable()
         try:
@@ -182,25 +209,29 @@ class SqliteJournal:
 
     def _store(self, connection: sqlite3.Connection, ranges: Sequence[Range], in_sync: InSyncSet | None) -> None:
         try:
-            self._change(connection, lambda _: store(connection, self._contents, ranges, in_sync, self._clock()))
+            self._change(
+                connection, lambda log: store(log, self._contents, ranges, in_sync, self._clock(), imply=self.sealing)
+            )
         except sqlite3.Error as error:
             if ranges or not in_sync or not is_full(error) or not self._files.mark_outdated():
                 raise
-            log.warning("there is no room for the in-sync set: the journal is marked as outdated", path=str(self._path))
+            logger.warning(
+                "there is no room for the in-sync set: the journal is marked as outdated", path=str(self._path)
+            )
         else:
             if in_sync:
                 self._files.mark_current()
 
     async def new_incarnation(self) -> int:
         """Draw an incarnation, store and return it."""
-        work = partial(new_incarnation, address=self._address, draw=self._draw)
+        work = partial(tables.new_incarnation, address=self._address, draw=self._draw)
         return await self._write(partial(self._transact, work=work))
 
     async def forget_keys(self, now_s: float) -> None:
         """Remove the idempotency keys that have expired at a time in seconds since 1970, and measure the others."""
         while await self._write(partial(self._transact, work=partial(keys.forget, now_s=now_s))):
             self.needs_scrub = True
-        self.key_bytes = await self._run(self._scanner, keys.size_bytes)
+        self.key_bytes = await self._run(self._scanner, lambda sql: keys.size_bytes(sql) + keys.sealed_size(sql)[1])
 
     async def scrub(self) -> bool:
         """Remove what the files still have of removed messages: free pages, and the write-ahead log.
@@ -211,7 +242,7 @@ class SqliteJournal:
         try:
             await self._shrink()
             # Commits would wait in vain for the snapshot of the check to end.
-            done = not self._checks_structure and await self._run(self._writer, self._log.empty)
+            done = not self._checks_structure and await self._run(self._writer, self._wal.empty)
         finally:
             if not done:
                 self.needs_scrub = True
@@ -220,7 +251,7 @@ class SqliteJournal:
     async def _shrink(self) -> None:
         """Return free pages, a few at a time so that commits get in between; a foreign file may free none."""
         free = sys.maxsize
-        while 0 < (left := await self._write(partial(self._transact, work=free_pages))) < free:
+        while 0 < (left := await self._write(free_pages)) < free:
             free = left
 
     # Records that remove messages; they take effect when they are numbered and committed
@@ -230,17 +261,17 @@ class SqliteJournal:
 
         Returns: [] if there is no such message, or if the journal, with its keys, takes at most `above_bytes`.
         """
-        return await self._run(self._scanner, partial(cutoffs.plan, until=until, above_bytes=above_bytes))
+        return await self._read(self._scanner, partial(cutoffs.plan, until=until, above_bytes=above_bytes))
 
     async def plan_erasure(self, message_id: str) -> list[Record]:
         """Erasures for all ids of a stored or erased message; [] if the id is unknown."""
 
-        def plan(connection: sqlite3.Connection) -> list[Record]:
+        def plan(log: Log) -> list[Record]:
             if message_id in self.erased:
-                return [erasures.repeated(connection, message_id)]
-            return erasures.plan(connection, message_id)
+                return [erasures.repeated(log.sql, message_id)]
+            return erasures.plan(log, message_id)
 
-        return await self._run(self._writer, plan)  # in this thread, the cache agrees with the tables
+        return await self.in_writer(plan)  # in this thread, the cache agrees with the tables
 
     @property
     def unannounced(self) -> Set[str]:
@@ -255,15 +286,15 @@ class SqliteJournal:
         The range ends at its last record if it was cut short, else at `upto`. A missing sequence was removed by
         retention or by an erasure.
         """
-        return await self._run(self._reader, lambda connection: load(connection, origin, after, upto))
+        return await self._read(self._reader, lambda log: load(log, origin, after, upto))
 
     async def find_keys(self, wanted: Sequence[str]) -> dict[str, Claim]:
         """The last claim of each known idempotency key; it may have expired."""
-        return await self._run(self._reader, lambda one: {key: c for key in wanted if (c := keys.find(one, key))})
+        return await self._read(self._reader, lambda log: keys.find(log, wanted))
 
     async def find_key(self, key: str) -> Claim | None:
         """The last claim of an idempotency key, which may have expired; None if there is none."""
-        return await self._run(self._reader, partial(keys.find, key=key))
+        return (await self.find_keys([key])).get(key)
 
     async def read(
         self, after: str, limit: int, *, before: str = "", newest_first: bool = False, wanted: Search = NO_SEARCH
@@ -276,20 +307,20 @@ class SqliteJournal:
         """
         bounds = (after, before or ABOVE_ALL, limit)
         if not wanted:
-            return await self._run(self._reader, lambda one: tables.read(one, *bounds, newest_first=newest_first))
+            return await self._read(self._reader, lambda log: reads.page(log, *bounds, newest_first=newest_first))
         ends_s = time.monotonic() + SCAN_S  # the time for which it waits for the thread counts, too
-        return await self._run(
+        return await self._read(
             self._scanner,
-            lambda one: tables.search(one, wanted, *bounds, ends_s=ends_s, newest_first=newest_first),
+            lambda log: counting.search(log, wanted, *bounds, ends_s=ends_s, newest_first=newest_first),
         )
 
     async def get(self, message_ids: Collection[str]) -> list[Message]:
         """The messages in the log that have one of up to PAGE_MESSAGES ids, in id order."""
-        return await self._run(self._reader, partial(tables.get, message_ids=list(message_ids)))
+        return await self._read(self._reader, partial(reads.get, message_ids=list(message_ids)))
 
     async def newest_bound(self, count: int) -> str:
         """The id of the message just below the newest `count` ones; "" if the log has no more than those."""
-        return await self._run(self._reader, partial(tables.newest_bound, count=count))
+        return await self._read(self._reader, partial(reads.newest_bound, count=count))
 
     async def since(self, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> feed.FeedPage:
         """The first messages that a position lacks, in the order of their arrival.
@@ -303,7 +334,7 @@ class SqliteJournal:
             InvalidMessageError: the position is not valid.
         """
         database = self._scanner if wanted.search else self._reader
-        return await self._run(database, lambda connection: feed.read(connection, wanted, stored, live))
+        return await self._read(database, lambda log: feed.read(log, wanted, stored, live))
 
     async def count(self, wanted: Count) -> tuple[list[StepCount], str | None]:
         """The messages in each step of time, and the cursor to go on from: it ends SCAN_S after its begin."""
@@ -315,14 +346,14 @@ class SqliteJournal:
         # What an earlier version expired only here will soon expire everywhere, unless retention was switched off.
         floor = self._contents.old_floor if any(self.retention) else ""
         entries = [entry for entry in entries if entry.id > floor and entry.id not in self.erased]
-        return await self._run(self._scanner, partial(tables.lacking, entries=entries))
+        return await self._read(self._scanner, partial(reads.lacking, entries=entries))
 
     async def arrivals(self, after: int, upto: int) -> tuple[list[Message], int]:
         """The first messages with an arrival number in (after, upto], and the number up to which these are all.
 
         About PAGE_BYTES, at most PAGE_MESSAGES. Numbers may be missing, and are never reused.
         """
-        return await self._run(self._reader, lambda connection: tables.arrivals(connection, after, upto))
+        return await self._read(self._reader, lambda log: reads.arrivals(log, after, upto))
 
     def last_arrival(self) -> int:
         """The arrival number of the last message that was committed."""
@@ -335,23 +366,25 @@ class SqliteJournal:
 
     async def hours(self, from_hour: int, until: str) -> dict[int, HourDigest]:
         """The digest of each hour from `from_hour` to the id `until`."""
-        return await self._run(self._scanner, lambda connection: tables.hours(connection, from_hour, until))
+        return await self._read(self._scanner, lambda log: reads.hours(log, from_hour, until))
 
     async def size(self) -> Size:
         """The size of the journal."""
 
-        def measure(connection: sqlite3.Connection) -> Size:
-            size_bytes, free_bytes = self._files.size_bytes(), self._files.free_bytes()
-            return Size(tables.message_count(connection), size_bytes, self._flushed_ms, free_bytes)
+        def measure(log: Log) -> Size:
+            sealed = catalog.totals(log.sql)
+            size_bytes, free_bytes = self._files.size_bytes() + sealed[-1], self._files.free_bytes()
+            return Size(hours.message_count(log.sql), size_bytes, self._flushed_ms, free_bytes, *sealed)
 
-        return await self._run(self._reader, measure)
+        return await self._read(self._reader, measure)
 
     async def check(self, *, share: float = 1.0) -> None:
-        """Check the whole file for damage: first the messages, in a `share` of the time, then everything else.
+        """Check for damage: first the segments and rows, in a `share` of the time, then everything else.
 
         Raises:
-            StoreError: the file is damaged, or cannot be read.
+            StoreError: the SQLite file is damaged, or cannot be read. Segments are noted in `segments.damaged`.
         """
+        await self.sealer.verify(share=share)
         check, began_s = integrity.Check(), time.perf_counter()
         try:
             with self._files.checker() as checker, suspecting_damage():
@@ -370,7 +403,39 @@ class SqliteJournal:
         """Finish the work that was started, and close the file."""
         self._stack.close()
 
+    # For the sealer
+
+    @property
+    def has_sealed(self) -> bool:
+        """True if the journal has, or once had, segments."""
+        return self._had_sealed or bool(self.segments.last_id)
+
+    async def in_background(self, work: Callable[[Log], T]) -> T:
+        """Run `work` on a snapshot, in a thread for which no request waits."""
+        return await self._read(self._files.sealer, work)
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        """Run `work` in that thread, without a snapshot."""
+        return await self._run(self._files.sealer, lambda _: work())
+
+    async def in_writer(self, work: Callable[[Log], T]) -> T:
+        """Run `work` on a snapshot, after all transactions that were started."""
+        return await self._read(self._writer, work)
+
+    async def in_transaction(self, work: Callable[[Log], T]) -> T:
+        """Run `work` in a transaction. It must not change what `Contents` caches."""
+        return await self._write(partial(self._transact, work=lambda sql: work(Log(sql, self.segments))))
+
     # Internals
+
+    async def _read(self, database: Database, work: Callable[[Log], T]) -> T:
+        """Run `work` in a thread, on one snapshot of rows and segments."""
+
+        def read(connection: sqlite3.Connection) -> T:
+            with self.segments.pinned(), snapshot(connection):
+                return work(Log(connection, self.segments))
+
+        return await self._run(database, read)
 
     async def _write(self, work: Callable[[sqlite3.Connection], T]) -> T:
         """Run `work` in the writer's thread, then start a checkpoint if one is due."""
@@ -380,19 +445,19 @@ class SqliteJournal:
 
     def _checkpoint_if_due(self) -> None:
         """Start a checkpoint in the writer's thread if one is due; do not wait for it."""
-        if self._log.is_due() and (self._checkpoint is None or self._checkpoint.done()):
-            self._checkpoint = self._writer.start(self._log.checkpoint)
+        if self._wal.is_due() and (self._checkpoint is None or self._checkpoint.done()):
+            self._checkpoint = self._writer.start(self._wal.checkpoint)
             self._checkpoint.add_done_callback(self._checkpointed)
 
     def _checkpointed(self, checkpoint: "asyncio.Future[None]") -> None:
         """Log a failed checkpoint. Earlier commits are safe; the next write repeats it, and fails if it fails again."""
         if not checkpoint.cancelled() and (error := checkpoint.exception()):
-            log.warning("the journal's log could not be copied into its file", reason=str(error))
+            logger.warning("the journal's log could not be copied into its file", reason=str(error))
             self._failure(error)
 
-    def _change(self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], Change]) -> None:
+    def _change(self, connection: sqlite3.Connection, work: Callable[[Log], Change]) -> None:
         """Run a transaction, then update the cache."""
-        change = self._transact(connection, work)
+        change = self._transact(connection, lambda _: work(Log(connection, self.segments)))
         self._contents.apply(change)
         if change.removed:
             self.needs_scrub = True
@@ -402,7 +467,7 @@ class SqliteJournal:
         """Run `work` in a transaction, unless the last checkpoint failed and fails again."""
         if not self._writer.in_place():
             raise UnusableError("the file is gone or was replaced")
-        self._log.require(connection)
+        self._wal.require(connection)
         began_s, self._commit_s = time.perf_counter(), float("inf")
         result = in_transaction(connection, work)
         self._commit_s = time.perf_counter() - began_s

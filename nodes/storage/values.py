@@ -58,12 +58,43 @@ class Size(NamedTuple):
         messages, bytes: the number of messages, and the size of the files.
         flushed_ms: the time of its last flush (ms since 1970; 0: none by this process).
         free_bytes: the free space of the disk; -1 if unknown.
+        segments, sealed_messages, sealed_bytes: the number of segments, and their part of `messages` and `bytes`.
     """
 
     messages: int
     bytes: int
     flushed_ms: int
     free_bytes: int = -1
+    segments: int = 0
+    sealed_messages: int = 0
+    sealed_bytes: int = 0
+
+
+class Sizes(NamedTuple):
+    """The sizes in which a journal seals.
+
+    Attributes:
+        segment_rows, segment_bytes: limits on the messages of a segment, and on their texts and fields. Sealing takes
+            about four times these bytes in memory.
+        group_rows: limit on a row group, which is decoded to read one message.
+        step_rows: limit on the rows that one transaction moves into a segment; commits wait for it.
+    """
+
+    segment_rows: int = 131_072
+    segment_bytes: int = 32_000_000
+    group_rows: int = 8_192
+    step_rows: int = 1_024
+
+
+DEFAULT_SIZES = Sizes()
+
+
+class Stored(NamedTuple):
+    """A message in a journal: the record that holds it, that record's incarnation, and its local arrival number."""
+
+    record: Record
+    origin: int
+    arrival: int
 
 
 def key_time_ms(record: Record) -> int:
@@ -104,8 +135,12 @@ def hour_of(message_id: str) -> int:
 
 def checksum(message: Message | Record) -> int:
     """CRC-32 of a message."""
-    text = f"{message.id} {message.msg}"
-    return zlib.crc32((f"{text} {message.fields}" if message.fields else text).encode())
+    return checksum_of(message.id, message.msg, message.fields)
+
+
+def checksum_of(message_id: str, text: str, fields: str) -> int:
+    """CRC-32 of a message that is given in parts."""
+    return zlib.crc32((f"{message_id} {text} {fields}" if fields else f"{message_id} {text}").encode())
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ import pytest
 
 from common.errors import PeerError
 from common.protocol.messages import Ping
-from nodes.storage.opening import must_be_converted
+from nodes.storage.migrations import must_be_converted
 from scripts.client import Client
 from scripts.cluster import Cluster, Part
 from scripts.launcher import processes

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import errno
 import sqlite3
 import threading
 import weakref
@@ -10,7 +11,11 @@ from types import SimpleNamespace
 
 from common.protocol.content import Message
 from common.protocol.replication import Record
-from nodes.storage import rows, tables
+from nodes.storage import rows
+from nodes.storage.contents import Change
+from nodes.storage.log import Log
+from nodes.storage.segments import catalog
+from nodes.storage.segments.store import Segments
 from nodes.storage.sqlite import SqliteJournal
 from nodes.storage.values import KEEP_ALL
 
@@ -28,6 +33,33 @@ class Connection(sqlite3.Connection):
         return super().execute(statement, values)
 
 
+class MemoryFolder:
+    """Segment files in the dict `files`, on the same disk as a connection."""
+
+    path = Path("/nonexistent/journal.sqlite.segments")
+
+    def __init__(self, connection):
+        self.files, self._connection = {}, connection
+
+    def sizes(self):
+        return {name: len(data) for name, data in self.files.items()}
+
+    def read(self, name):
+        if name not in self.files:
+            raise FileNotFoundError(name)
+        return self.files[name]
+
+    source = read
+
+    def write(self, name, data):
+        if self._connection.full:
+            raise OSError(errno.ENOSPC, "the disk is full")
+        self.files[name] = data
+
+    def remove(self, name):
+        self.files.pop(name, None)
+
+
 class MemoryTables:
     """A database that outlives its journals. It stands in for nodes.storage.files.Files and for their connections.
 
@@ -43,7 +75,8 @@ class MemoryTables:
         self.connection = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False, factory=Connection)
         self.connection.execute("PRAGMA temp_store = MEMORY")
         weakref.finalize(self, self.connection.close)
-        self.writer = self.reader = self.scanner = self
+        self.writer = self.reader = self.scanner = self.sealer = self
+        self.folder = MemoryFolder(self.connection)
         self.changed = threading.Condition()
         self.journal, self._outdated = None, False
 
@@ -86,6 +119,7 @@ class MemoryTables:
         """A copy of the database."""
         copy = MemoryTables()
         self.connection.backup(copy.connection)
+        copy.folder.files.update(self.folder.files)
         return copy
 
     def query(self, statement):
@@ -97,6 +131,10 @@ class MemoryTables:
     @property
     def entries(self):
         """All messages by id, in the order of their arrival."""
+        with self.changed:
+            if listed := catalog.listed(self.connection):
+                log = Log(self.connection, Segments(self.folder, listed))
+                return {r.id: Message(r.id, r.msg, r.fields) for r, *_ in log.arrivals(0, 2**62)}
         return {row[0]: Message(*row) for row in self.query("SELECT id, msg, fields FROM messages ORDER BY arrival")}
 
     @property
@@ -112,8 +150,10 @@ class MemoryTables:
     def insert_all(self, entries):
         """Add messages that replication does not know, as a defect would."""
         with self.changed:
-            change = tables.Change(self.journal.last_arrival(), expiring=False)
-            rows.insert(self.connection, change, [(0, Record.of(entry, 0)) for entry in entries])
+            change = Change(self.journal.last_arrival(), expiring=False)
+            rows.insert(
+                Log(self.connection, self.journal.segments), change, [(0, Record.of(entry, 0)) for entry in entries]
+            )
             self.journal._contents.apply(change)
 
 

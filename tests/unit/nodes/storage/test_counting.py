@@ -13,9 +13,13 @@ from common import ids
 from common.protocol.content import Message
 from common.protocol.messages import COUNTED_VALUES, PAGE_MESSAGES, Count
 from common.protocol.search import Search, matcher
-from nodes.storage import counting, opening, ranges, tables
+from nodes.storage import counting, ranges, tables
+from nodes.storage.contents import contents
+from nodes.storage.log import Log
+from nodes.storage.segments.store import Segments
 from nodes.storage.values import HOUR_MS
 from tests.support.nodes.journals import range_of
+from tests.support.nodes.memory import MemoryFolder
 
 BEGIN_MS = 497_000 * HOUR_MS
 LEVELS = ("error", "info", True, 5, None)
@@ -25,7 +29,7 @@ LEVELS = ("error", "info", True, 5, None)
 def connection(tmp_path):
     """A connection to an empty journal."""
     with closing(sqlite3.connect(tmp_path / "x.sqlite")) as opened:
-        for statement in opening.SCHEMA:
+        for statement in tables.SCHEMA:
             opened.execute(statement)
         yield opened
 
@@ -38,7 +42,7 @@ def stored(connection, messages, every_ms):
         fields = {} if level is None else {rng.choice(("level", "severity")): level}
         entry_id = ids.id_at((BEGIN_MS + number * every_ms) * 1_000_000, rng.getrandbits(50))
         entries.append(Message(entry_id, f"Text {number % 7}", json.dumps(fields) if fields else ""))
-    ranges.store(connection, tables.contents(connection), [range_of(entries)], None, 0.0)
+    ranges.store(Log(connection, Segments(MemoryFolder(None))), contents(connection), [range_of(entries)], None, 0.0)
     return entries
 
 

@@ -235,6 +235,7 @@ async def test_the_torn_end_of_a_journal_is_cut(path, tmp_path):
     """Writes that a power failure cut short are not served; everything before them is."""
     copy, messages = tmp_path / "copy.sqlite", numbered_entries(3, "x" * 5_000)
     with opened(path) as journal:
+        await journal.scrub()  # empties the log, so that it ends with the last commit
         for number, entry in enumerate(messages):
             await journal.commit([range_of([entry], after=number)], None)
         shutil.copy(path, copy)  # the files of a running node, without the last 3,000 bytes

@@ -34,6 +34,10 @@ def intact(tmp_path_factory):
             await journal.commit(ranges, InSyncSet(1, (Member("b:2", 12, 1, True),)))
             await commit_own(journal, await journal.plan_erasure(secret.id))
             await expire(journal, old.id)
+            journal.sealing = True
+            await journal.sealer.seal()
+            recent = [Message(ids.id_at(MADE_S * 10**9, n), f"{n} needle") for n in (5, 6)]
+            await journal.commit([range_of(recent[:1], after=3), range_of(recent[1:], origin=14, key="k")], None)
 
     asyncio.run(fill())
     return path.read_bytes()

@@ -1,0 +1,1 @@
+"""Sealed history: immutable Parquet files, listed in the SQLite file. docs/storage.md describes them."""

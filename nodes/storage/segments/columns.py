@@ -1,0 +1,119 @@
+"""The columns and the footer of a segment file; docs/storage.md describes them."""
+
+import zlib
+from collections.abc import Iterable, Sequence
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from nodes.storage import members
+from nodes.storage.members import Members
+
+FIELD = "field."  # begins the name of a field's column
+FIELD_COLUMNS = 100  # limit on those columns; below OVERFLOW
+OVERFLOW = 127  # the column number of a field that is in the column `overflow`
+OVERFLOW_TYPE = pa.list_(pa.struct({"name": pa.string(), "value": pa.string(), "is_text": pa.bool_()}))
+FOOTER_KEY = b"threefold"
+
+# Records in memory, before they are encoded and after they are decoded: the members of Record, then those of Stored.
+RECORDS = pa.schema(
+    {
+        "sequence": pa.int64(),
+        "id": pa.string(),
+        "msg": pa.string(),
+        "key": pa.string(),
+        "term": pa.int64(),
+        "fields": pa.string(),
+        "arrived_ms": pa.int64(),
+        "origin": pa.int64(),
+        "arrival": pa.int64(),
+    }
+)
+UNCHANGED = [name for name in RECORDS.names if name != "fields"]  # stored as they are
+
+
+class Footer(msgspec.Struct):
+    """What a file says about itself, as JSON in its Parquet metadata.
+
+    Attributes:
+        fields: the names of the fields that have a column, by column number.
+        dictionaries: the columns with few distinct values.
+        has_overflow: whether any field has no column.
+        starts: the first row of each row group, and finally the number of rows.
+        first_ids, last_ids, row_bytes: the bounds and the average uncompressed row size of each row group.
+    """
+
+    fields: list[str]
+    dictionaries: list[str]
+    has_overflow: bool
+    starts: list[int]
+    first_ids: list[str]
+    last_ids: list[str]
+    row_bytes: list[int]
+    version: int = 1
+
+
+def footer_bytes(file: pa.NativeFile) -> bytes:
+    """The end of a Parquet file: its metadata, their length in 4 bytes, and 4 magic bytes."""
+    size = file.size()
+    length = min(size, int.from_bytes(file.read_at(4, size - 8), "little") + 8)
+    return bytes(file.read_at(length, size - length))
+
+
+def hashes(texts: Iterable[str]) -> pa.Array:
+    """The hashes of ids or keys, for the columns `id_hashes` and `key_hashes`."""
+    return pa.array(list(map(zlib.crc32, map(str.encode, texts))), pa.uint32())
+
+
+def encode_fields(texts: pa.Array, parsed: Members, inexact: list[int], names: Sequence[str]) -> dict[str, pa.Array]:
+    """The columns for fields, given as JSON texts and as the result of `members.split`.
+
+    `layout` keeps their order and types: one byte per field, twice its column number plus 1 for a string.
+    """
+    count = len(texts)
+    numbers = pc.index_in(parsed.names.dictionary, pa.array(names, pa.string())).take(parsed.names.indices)
+    cells = pc.add(pc.multiply(numbers, count), parsed.rows)
+    grid = pc.scatter(parsed.values.indices, cells, max_index=len(names) * count)
+    columns = {
+        FIELD + name: parsed.values.dictionary.take(grid.slice(number * count, count))
+        for number, name in enumerate(names)
+    }
+    codes = pc.add(pc.multiply(numbers.fill_null(OVERFLOW), 2), parsed.is_text.cast(pa.int8())).cast(pa.uint8())
+    buffers = [None, members.offsets(parsed.rows, count).buffers()[1], codes.buffers()[1]]
+    columns["layout"] = pa.Array.from_buffers(pa.binary(), count, buffers)
+    has_repeated_names = pc.count(grid) != pc.count(cells)
+    is_inexact = pc.is_in(pa.arange(0, count), pa.array(inexact, pa.int64()))
+    columns["verbatim"] = texts if has_repeated_names else pc.if_else(is_inexact, texts, None)
+    rest = parsed.filter(numbers.is_null())
+    arrays = [rest.names.dictionary_decode(), rest.values.dictionary_decode(), rest.is_text]
+    entries = pa.StructArray.from_arrays(arrays, type=OVERFLOW_TYPE.value_type)
+    columns["overflow"] = pa.ListArray.from_arrays(members.offsets(rest.rows, count), entries)
+    return columns
+
+
+def decode(rows: pa.RecordBatch, names: Sequence[str]) -> pa.RecordBatch:
+    """Rows of a file as RECORDS; `names` are the fields that have a column."""
+    count, layout = len(rows), rows["layout"].cast(pa.binary())
+    _, offsets, data = layout.buffers()
+    all_codes = pa.Array.from_buffers(pa.uint8(), data.size, [None, data])
+    lists = pa.Array.from_buffers(pa.list_(pa.uint8()), count, [None, offsets], 0, layout.offset, [all_codes])
+    codes, parents = lists.flatten(), lists.value_parent_indices()
+    numbers = pc.shift_right(codes, 1)
+    is_rest = pc.equal(numbers, OVERFLOW)
+    rest, rest_number = rows["overflow"].flatten(), pc.cumulative_sum(is_rest.cast(pa.int64()), start=-1)
+
+    def gather(own: list[pa.Array], indices: pa.Array, part: str) -> pa.Array:
+        """The name or value of each field: from `own` if the field has a column, else from the overflow."""
+        indices = pc.if_else(is_rest, rest_number, pc.add(indices, len(rest)))
+        return pa.DictionaryArray.from_arrays(indices, pa.concat_arrays([rest.field(part), *own]))
+
+    grid = [rows[FIELD + name].cast(pa.string()) for name in names]
+    parsed = Members(
+        parents,
+        gather([pa.array(names, pa.string())], numbers, "name"),
+        gather(grid, pc.add(pc.multiply(numbers, count), parents), "value"),
+        pc.bit_wise_and(codes, 1).cast(pa.bool_()),
+    )
+    fields = pc.coalesce(rows["verbatim"], members.join(parsed, count))
+    return pa.record_batch([fields if name == "fields" else rows[name] for name in RECORDS.names], schema=RECORDS)

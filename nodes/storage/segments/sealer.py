@@ -1,0 +1,248 @@
+"""Decides when to seal, merge and rewrite, and runs one such job at a time beside the commits."""
+
+import asyncio
+import importlib
+import math
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Protocol, TypeVar
+
+import structlog
+
+from common.errors import StoreError
+from nodes.storage.log import Log
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Segment, Span
+from nodes.storage.segments.store import Segments
+from nodes.storage.values import Range, Sizes
+
+logger = structlog.get_logger()
+
+TICK_S = 1.0  # pause between two looks at the rows
+TIDY_S = 5.0  # and at the segments; erasures within this time share a rewrite
+RETRY_S = 10.0  # pause after a failure
+PAUSE_S = 3.0  # MANY rows are sealed when writes pause for so long,
+BUSY_S = 60.0  # or after this time if they do not
+QUIET_S = 30.0  # fewer rows are sealed when writes pause for so long
+SHRINK_S = 30.0  # interval in which SQLite returns free pages while writes go on, which would reuse them
+MANY = 1_000
+MERGED = 4  # small segments that are merged at the least
+WASTE = 1 / 8  # share of expired rows at which a segment is rewritten,
+EXPIRED_S = 3_600.0  # and the interval in which all others with expired rows are
+RELEASE_S = 30.0  # time for which `compact` waits for reads that keep space in use
+
+_BACKLOG = """SELECT count(*), (SELECT avg(length(msg) + length(fields))
+    FROM (SELECT msg, fields FROM messages ORDER BY arrival DESC LIMIT 100)) FROM (SELECT 1 FROM messages LIMIT ?)"""
+
+T = TypeVar("T")
+
+
+class Journal(Protocol):
+    """What the sealer needs of SqliteJournal."""
+
+    sealing: bool
+    segments: Segments
+
+    def last_arrival(self) -> int:
+        """The arrival number of the last message."""
+
+    async def in_background(self, work: Callable[[Log], T]) -> T:
+        """Run `work` on a snapshot, in the sealer's thread."""
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        """Run `work` in the sealer's thread, without a snapshot."""
+
+    async def in_writer(self, work: Callable[[Log], T]) -> T:
+        """Run `work` on a snapshot, after all transactions that were started."""
+
+    async def in_transaction(self, work: Callable[[Log], T]) -> T:
+        """Run `work` in a transaction."""
+
+    async def scrub(self) -> bool:
+        """Return free space to the file system."""
+
+
+class Sealer:
+    """Maintains the segments of a journal. All methods but `run` raise StoreError, and may then be called again.
+
+    Attributes:
+        error: why the last round of `run` failed; "" if it succeeded.
+    """
+
+    def __init__(self, journal: Journal, sizes: Sizes) -> None:
+        self._journal, self._segments, self._sizes = journal, journal.segments, sizes
+        self._job = asyncio.Lock()
+        self._has_freed = bool(journal.segments.last_id)  # SQLite may have free pages
+        self.error = ""
+
+    async def run(self) -> None:
+        """Seal while the journal's `sealing` is set, and maintain its segments in any case, until cancelled."""
+        clock, arrival = asyncio.get_running_loop().time, self._journal.last_arrival()
+        written_s = sealed_s = purged_s = shrunk_s = clock()
+        tidied_s = -math.inf
+        while True:
+            if arrival != self._journal.last_arrival():
+                arrival, written_s = self._journal.last_arrival(), clock()
+            try:
+                if clock() - tidied_s >= TIDY_S:
+                    is_purge = clock() - purged_s >= EXPIRED_S
+                    await self._tidy(0 if is_purge else WASTE)
+                    tidied_s, purged_s = clock(), clock() if is_purge else purged_s
+                if is_due := self._journal.sealing and await self._is_due(clock() - written_s, clock() - sealed_s):
+                    await self.seal()
+                    sealed_s = clock()
+                if self._has_freed and (clock() - written_s >= PAUSE_S or clock() - shrunk_s >= SHRINK_S):
+                    self._has_freed, shrunk_s = not await self._journal.scrub(), clock()
+                self.error = ""
+                await asyncio.sleep(0 if is_due else TICK_S)
+            except StoreError as error:
+                logger.warning("segments could not be written", reason=str(error))
+                self.error = str(error)
+                await asyncio.sleep(RETRY_S)
+
+    async def compact(self) -> None:
+        """Seal the present rows if `sealing` is set, merge and rewrite, and return when the space is free."""
+        query, last = "SELECT 1 FROM messages WHERE arrival <= ?", (self._journal.last_arrival(),)
+        while await self._journal.in_background(lambda log: log.sql.execute(query, last).fetchone()):
+            if not await self.seal():
+                break
+        await self.rewrite()
+        while await self.merge(eager=True):
+            pass
+        for _ in range(int(RELEASE_S / 0.1)):
+            async with self._job:
+                if await self._sweep() and await self._journal.scrub():
+                    return
+            await asyncio.sleep(0.1)
+        raise StoreError("a long read, such as a backup, keeps the space in use; it is freed when that read ends")
+
+    async def seal(self) -> bool:
+        """Move the oldest rows into a new segment; False if there are none, or if `sealing` is not set."""
+        if not self._journal.sealing:
+            return False
+        async with self._job:
+            await self._load_pyarrow()
+            from nodes.storage.segments import steps  # noqa: PLC0415
+
+            parts, moves = await self._journal.in_background(partial(steps.read_rows, sizes=self._sizes))
+            if moves:
+                encoded = await self._journal.in_background(partial(steps.write, parts=parts, sizes=self._sizes))
+                await self._journal.in_transaction(partial(steps.list_hidden, encoded=encoded))
+                for move in moves:
+                    await self._journal.in_transaction(partial(steps.move_rows, encoded=encoded, move=move))
+                self._has_freed = True
+            return bool(moves)
+
+    async def merge(self, *, eager: bool = False) -> bool:
+        """Merge one run of small segments; False if none is worth it. With `eager`, any two that fit are."""
+        async with self._job:
+            if run := self._mergeable(await self._listed(), eager=eager):
+                await self._replace(run)
+            return bool(run)
+
+    async def rewrite(self, waste: float = 0) -> bool:
+        """Rewrite the segments with erased rows, or with more than a share of expired ones; False if there are none."""
+        async with self._job:
+            condition = "urgent OR length - messages > length * ? ORDER BY messages > 0, urgent DESC"
+            due = await self._journal.in_background(lambda log: list(catalog.select(log.sql, condition, waste)))
+            due = [segment for segment in due if not segment.messages or segment.name not in self._segments.damaged]
+            for segment in due:
+                await self._replace([await self._find(segment.name)])  # more may have been hidden meanwhile
+            return bool(due)
+
+    async def spans(self, name: str) -> list[Span]:
+        """The ranges of records from which a segment can be rebuilt."""
+        return await self._journal.in_background(lambda log: catalog.spans(log.sql, name))
+
+    async def rebuild(self, name: str, ranges: Sequence[Range]) -> None:
+        """Replace a damaged segment, given another replica's records for all of its spans."""
+        async with self._job:
+            await self._load_pyarrow()
+            from nodes.storage.segments import steps  # noqa: PLC0415
+
+            if name in self._segments.damaged:
+                old = await self._find(name)
+                new = await self._journal.in_background(lambda log: steps.write_rebuilt(log, old, ranges, self._sizes))
+                await self._journal.in_transaction(lambda log: steps.swap_rebuilt(log, old, *new))
+                self._segments.clear_damage([name])
+                await self._sweep()
+
+    async def verify(self, *, share: float = 1.0) -> None:
+        """Compare each file with its hash, in a `share` of the time; `Segments.damaged` has the result."""
+        clock = asyncio.get_running_loop().time
+        for segment in await self._listed():
+            began_s = clock()
+            await self._journal.in_background(partial(_verify, name=segment.name))
+            await asyncio.sleep(min(clock() - began_s, 0.1) * (1 / share - 1))  # a longer time was spent in the queue
+
+    async def _is_due(self, paused_s: float, waited_s: float) -> bool:
+        limit = self._sizes.segment_rows
+        rows, row_bytes = await self._journal.in_background(lambda log: log.sql.execute(_BACKLOG, (limit,)).fetchone())
+        if not rows:
+            return False
+        is_full = rows == limit or rows * row_bytes >= self._sizes.segment_bytes
+        return bool(is_full or paused_s >= QUIET_S or (rows >= MANY and (paused_s >= PAUSE_S or waited_s >= BUSY_S)))
+
+    async def _tidy(self, waste: float) -> None:
+        async with self._job:
+            for name in self._segments.damaged:  # an operator may have restored the file
+                await self._journal.in_background(partial(_verify, name=name))
+            await self._sweep()
+        if self._segments.last_id:
+            await self._load_pyarrow()  # before a commit needs it
+            await self.rewrite(waste)
+            while await self.merge():
+                pass
+
+    def _mergeable(self, listed: Sequence[Segment], *, eager: bool) -> Sequence[Segment]:
+        """The first run of neighbours that fits into one segment.
+
+        None may have more than half of its rows, so a message is rewritten only a logarithmic number of times.
+        """
+        for start in range(len(listed)):
+            run, rows, size = list[Segment](), 0, 0
+            for segment in (listed[index] for index in range(start, len(listed))):
+                rows, size = rows + segment.length, size + segment.content_bytes
+                is_too_large = rows > self._sizes.segment_rows or size > self._sizes.segment_bytes
+                if is_too_large or segment.name in self._segments.damaged:
+                    break
+                run.append(segment)
+            lengths = [segment.length for segment in run]
+            if len(run) > 1 if eager else len(run) >= MERGED and 2 * max(lengths) <= sum(lengths):
+                return run
+        return ()
+
+    async def _replace(self, old: Sequence[Segment]) -> None:
+        """Replace segments by one with their visible rows, or by none."""
+        if any(segment.messages for segment in old):
+            await self._load_pyarrow()
+            from nodes.storage.segments import steps  # noqa: PLC0415
+
+            encoded = await self._journal.in_background(lambda log: steps.write_merged(log, old, self._sizes))
+            await self._journal.in_transaction(lambda log: steps.swap(log, old, encoded))
+        else:
+            await self._journal.in_transaction(lambda log: [catalog.drop(log.sql, segment.name) for segment in old])
+        await self._sweep()
+
+    async def _sweep(self) -> bool:
+        # The list is read in the writer's thread, after any transaction of a job that was cancelled.
+        listed = await self._journal.in_writer(lambda log: catalog.listed(log.sql))
+        return await self._journal.in_thread(lambda: self._segments.sweep(listed))
+
+    async def _listed(self) -> list[Segment]:
+        return await self._journal.in_background(lambda log: catalog.listed(log.sql))
+
+    async def _find(self, name: str) -> Segment:
+        if segment := await self._journal.in_background(lambda log: catalog.find(log.sql, name)):
+            return segment
+        raise StoreError(f"the journal has no segment {name}")
+
+    async def _load_pyarrow(self) -> None:
+        """Import the modules that need pyarrow, outside the event loop."""
+        for module in ("steps", "reader"):
+            await self._journal.in_thread(partial(importlib.import_module, f"{__package__}.{module}"))
+
+
+def _verify(log: Log, name: str) -> None:
+    if catalog.find(log.sql, name):
+        log.segments.verify(name)

@@ -1,0 +1,197 @@
+"""The steps of sealing, merging and repair. The journal is whole after each, so a crash may come between any two.
+
+Each job first writes a file from a snapshot while commits go on. Its transactions then allow for later changes.
+"""
+
+import heapq
+import itertools
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+import msgspec
+import pyarrow as pa
+
+from common.errors import StoreError
+from common.protocol.replication import Record
+from nodes.storage import cutoffs, hours, keys
+from nodes.storage.database import UnusableError, suspecting_damage
+from nodes.storage.hours import Sums
+from nodes.storage.log import Log
+from nodes.storage.segments import catalog, writer
+from nodes.storage.segments.catalog import Segment
+from nodes.storage.segments.writer import Encoded
+from nodes.storage.tables import IN_LIST, as_list
+from nodes.storage.values import Range, Sizes, checksum, checksum_of
+
+STEP_BYTES = 1_000_000  # limit on the texts and fields that one transaction deletes
+
+_EXTENT = """SELECT count(*), total(size), max(arrival) FROM (
+    SELECT arrival, length(CAST(msg AS BLOB)) + length(CAST(fields AS BLOB)) AS size FROM messages
+    WHERE arrival > ? ORDER BY arrival LIMIT ?)"""
+_STEP = "FROM messages WHERE arrival > ? AND arrival <= ?"
+_INCARNATION = "coalesce((SELECT incarnation FROM incarnations WHERE number = origin), 0)"
+# A JSON array for each column instead of many rows: Python would take the interpreter lock again for each row.
+_COLUMNS = ", ".join(f"json_group_array({name})" for name in (*Record._fields, _INCARNATION, "arrival", "crc"))
+_STATE = "count(key), group_concat(origin), group_concat(sequence), group_concat(term)"  # all that an update can change
+
+
+class Move(NamedTuple):
+    """The SQLite rows that one transaction hands over to a new segment.
+
+    Attributes:
+        arrivals: their numbers, (after, upto].
+        state: differs if one of them was updated or deleted.
+        records: their indices among the records that were encoded.
+        sums: their hourly sums.
+    """
+
+    arrivals: tuple[int, int]
+    state: tuple[object, ...]
+    records: range
+    sums: list[Sums]
+
+
+# Sealing
+
+
+def read_rows(log: Log, sizes: Sizes) -> tuple[list[pa.RecordBatch], list[Move]]:
+    """The oldest rows that fill a segment. Raises UnusableError if one is damaged."""
+    parts, moves, after, total, total_bytes, limit = [], [], 0, 0, 0, sizes.step_rows
+    while total < sizes.segment_rows and total_bytes < sizes.segment_bytes:
+        count, size, upto = log.sql.execute(_EXTENT, (after, min(limit, sizes.segment_rows - total))).fetchone()
+        if not count:
+            break
+        limit = min(max(1, int(0.8 * count * STEP_BYTES / (size + 1))), sizes.step_rows)
+        if size > STEP_BYTES and count > 1:
+            continue
+        with suspecting_damage():
+            *lists, crcs = map(
+                msgspec.json.decode, log.sql.execute(f"SELECT {_COLUMNS} {_STEP}", (after, upto)).fetchone()
+            )
+            named = dict(zip(Record._fields, lists, strict=False))
+            if crcs != list(map(checksum_of, named["id"], named["msg"], named["fields"])):
+                raise UnusableError(f"a message with an arrival number from {after + 1} to {upto} is damaged")
+            parts.append(writer.records_of(lists))
+        state = log.sql.execute(f"SELECT {_STATE} {_STEP}", (after, upto)).fetchone()
+        sums = hours.sums_of(zip(named["id"], crcs, strict=True))
+        moves.append(Move((after, upto), state, range(total, total + count), sums))
+        after, total, total_bytes = upto, total + count, total_bytes + size
+    return parts, moves
+
+
+def write(log: Log, parts: list[pa.RecordBatch], sizes: Sizes) -> Encoded:
+    """Encode records and store the file durably. `parts` is emptied, to free its memory early."""
+    try:
+        encoded = writer.encode((parts.pop(0) for _ in range(len(parts))), sizes.group_rows)
+    finally:
+        pa.default_memory_pool().release_unused()
+    log.segments.folder.write(encoded.segment.name, encoded.data)
+    log.segments.last_id = max(log.segments.last_id, encoded.segment.last_id)
+    return encoded
+
+
+def list_hidden(log: Log, encoded: Encoded) -> None:
+    """List a new segment with all rows hidden, because SQLite still has them."""
+    if not catalog.find(log.sql, encoded.segment.name):  # else an interrupted attempt has listed the same rows
+        catalog.add(log.sql, encoded.segment, encoded.spans)
+        catalog.set_visible(log.sql, encoded.segment.name, encoded.rows, visible=False, urgent=True)
+
+
+def move_rows(log: Log, encoded: Encoded, move: Move) -> None:
+    """Delete some rows and show their sealed copies. If one of them has changed, all stay for the next segment."""
+    if log.sql.execute(f"SELECT {_STATE} {_STEP}", move.arrivals).fetchone() == move.state:
+        keys.drop_implied(log, *move.arrivals)
+        log.sql.execute(f"DELETE {_STEP}", move.arrivals)
+        rows = encoded.rows[move.records.start : move.records.stop]
+        catalog.set_visible(log.sql, encoded.segment.name, rows, visible=True)
+        catalog.add_hours(log.sql, encoded.segment.name, move.sums)
+
+
+# Merging and rewriting
+
+
+def write_merged(log: Log, old: Sequence[Segment], sizes: Sizes) -> Encoded:
+    """Write the visible rows of some segments to a new file."""
+    for segment in old:
+        log.segments.verify(segment.name)  # damage must not be copied under a new checksum
+    return write(log, [part for segment in old for part in log.reader(segment).records()], sizes)
+
+
+def swap(log: Log, old: Sequence[Segment], encoded: Encoded) -> None:
+    """List the result of `write_merged` in place of its sources, and hide what was hidden in them since."""
+    hidden, sums, start, urgent = list[int](), list[Sums](), 0, False
+    for before in old:
+        (now,) = catalog.select(log.sql, "name = ?", before.name)
+        if now.messages != before.messages:
+            copied = itertools.compress(now.visible(), before.visible())
+            hidden += (encoded.rows[index] for index, is_visible in enumerate(copied, start) if not is_visible)
+            urgent = urgent or now.urgent
+        start += before.messages
+        sums += catalog.drop(log.sql, before.name)
+    catalog.add(log.sql, encoded.segment, encoded.spans)
+    catalog.set_visible(log.sql, encoded.segment.name, hidden, visible=False, urgent=urgent)
+    catalog.add_hours(log.sql, encoded.segment.name, sums)
+
+
+# Repair. Nothing in a damaged segment changes meanwhile, because a commit that needs it fails.
+
+
+def write_rebuilt(log: Log, old: Segment, ranges: Sequence[Range], sizes: Sizes) -> tuple[Encoded | None, list[Sums]]:
+    """Write a damaged segment again from a peer's records; returns the file, if it has any, and its hourly sums.
+
+    Raises:
+        StoreError: the ranges do not cover the segment's spans.
+    """
+    by_origin: dict[int, list[tuple[Record, int]]] = {}
+    for span in sorted(catalog.spans(log.sql, old.name)):
+        for records in _covering(span, ranges):
+            lost = _lost(log, span.origin, records)
+            by_origin.setdefault(span.origin, []).extend((record, span.origin) for record in lost)
+    merged = heapq.merge(*by_origin.values(), key=lambda pair: pair[0].id)  # keeps the order within each origin
+    unique = list({record.id: (record, origin) for record, origin in merged}.values())
+    # The arrival numbers were only in the file. New ones would make followers read the messages again.
+    numbered = enumerate(unique, old.last_arrival - len(unique) + 1)
+    rows = ((*record, origin, max(arrival, old.first_arrival)) for arrival, (record, origin) in numbered)
+    parts, sums = [], []
+    for start in range(0, len(unique), sizes.step_rows):
+        parts.append(writer.records_of(zip(*itertools.islice(rows, sizes.step_rows), strict=True)))
+        sums += hours.sums_of((record.id, checksum(record)) for record, _ in unique[start : start + sizes.step_rows])
+    return write(log, parts, sizes) if parts else None, sums
+
+
+def swap_rebuilt(log: Log, old: Segment, encoded: Encoded | None, sums: Sequence[Sums]) -> None:
+    """List the result of `write_rebuilt` in place of the damaged segment. The peer may have removed messages."""
+    if catalog.find(log.sql, old.name) != old:
+        raise StoreError(f"the segment {old.name} has changed during its repair")
+    hours.add(log.sql, [*hours.negated(catalog.drop(log.sql, old.name)), *sums])
+    if encoded:
+        catalog.add(log.sql, encoded.segment, encoded.spans)
+        catalog.add_hours(log.sql, encoded.segment.name, sums)
+
+
+def _covering(span: catalog.Span, ranges: Iterable[Range]) -> Iterator[list[Record]]:
+    """The records in a span, in parts."""
+    reached = span.after
+    for part in sorted(ranges, key=lambda part: part.after):
+        if part.origin == span.origin and part.after <= reached < min(part.upto, span.upto):
+            yield [record for record in part.records if reached < record.sequence <= span.upto]
+            reached = part.upto
+    if reached < span.upto:
+        raise StoreError(f"the records {reached + 1} to {span.upto} of origin {span.origin} are missing for the repair")
+
+
+def _lost(log: Log, origin: int, records: list[Record]) -> list[Record]:
+    """Those records whose messages belong in this journal, and are in no row or intact segment."""
+    records = [record for record in cutoffs.surviving(log.sql, origin, records) if record.term >= 0]
+    if not (ids := [record.id for record in records]):
+        return []
+    query = "SELECT sequence FROM aliases WHERE origin = ? AND sequence BETWEEN ? AND ?"
+    aliases = {
+        row[0] for row in log.sql.execute(query, (log.number(origin), records[0].sequence, records[-1].sequence))
+    }
+    segments = catalog.select(log.sql, "last_id >= ? AND first_id <= ?", min(ids), max(ids))
+    intact = (segment for segment in segments if segment.name not in log.segments.damaged)
+    known = {message_id for message_id, _ in log.find(intact, "id", ids)}
+    for table in ("messages", "erasures", "erased_keys", "superseded"):
+        known.update(row[0] for row in log.sql.execute(f"SELECT id FROM {table} WHERE id {IN_LIST}", (as_list(ids),)))  # noqa: S608
+    return [record for record in records if record.id not in known and record.sequence not in aliases]

@@ -1,0 +1,191 @@
+"""Encodes records as a segment file, one row group at a time."""
+
+import itertools
+import zlib
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from common.protocol.content import Message
+from nodes.storage import members
+from nodes.storage.batch import Batch
+from nodes.storage.members import Members
+from nodes.storage.segments import columns
+from nodes.storage.segments.catalog import Segment, Span, name_of
+from nodes.storage.segments.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, RECORDS, UNCHANGED, Footer
+
+GROUP_BYTES = 3_000_000  # limit on the texts and fields of a row group, which a read of one message decodes
+RARE = 200  # a field gets no column if fewer than one in so many messages have it
+SPAN_GAP = 10_000  # sequence numbers further apart begin a new span, so that a repair fetches little in vain
+ZSTD_LEVEL = 3
+
+_ENCODINGS = {
+    **dict.fromkeys(("id", "key"), "DELTA_BYTE_ARRAY"),
+    **dict.fromkeys(("time", "sequence", "arrival", "arrived_ms", "id_hashes", "key_hashes"), "DELTA_BINARY_PACKED"),
+}
+
+
+class Encoded(NamedTuple):
+    """A segment file with its catalog entries; `rows` has the row in the file of each record that was given."""
+
+    data: bytes
+    segment: Segment
+    spans: list[Span]
+    rows: Sequence[int]
+
+
+class _Group(Batch):
+    """The records of one row group."""
+
+    def __init__(self, records: pa.RecordBatch) -> None:
+        self.records = records
+        self._members, self._inexact = members.split(records["fields"])
+
+    def __len__(self) -> int:
+        return len(self.records)
+
+    def ids(self) -> pa.Array:
+        return self.records["id"]
+
+    def texts(self) -> pa.Array:
+        return self.records["msg"]
+
+    def overflow(self) -> Members:
+        return self._members
+
+    def messages(self, rows: Sequence[int]) -> list[Message]:
+        return [Message(*(self.records[name][row].as_py() for name in ("id", "msg", "fields"))) for row in rows]
+
+    def encode(self, names: Sequence[str], hashes: pa.RecordBatch) -> pa.RecordBatch:
+        return pa.record_batch(
+            {
+                "time": self.times().cast(pa.timestamp("ms")),
+                "level": self.levels().dictionary_decode(),
+                **{name: self.records[name] for name in UNCHANGED},
+                **dict(zip(hashes.column_names, hashes.columns, strict=True)),
+                **columns.encode_fields(self.records["fields"], self._members, self._inexact, names),
+            }
+        )
+
+
+def records_of(lists: Iterable[Sequence[Any]]) -> pa.RecordBatch:
+    """One list for each column of RECORDS, as Arrow arrays."""
+    return pa.record_batch(list(map(pa.array, lists, RECORDS.types)), schema=RECORDS)
+
+
+def encode(parts: Iterable[pa.RecordBatch], group_rows: int) -> Encoded:
+    """Encode RECORDS, at least one, with distinct ids and in any order."""
+    records = pa.concat_batches(list(parts))
+    order = pc.sort_indices(records["id"]).cast(pa.int64())
+    records = records.take(order)
+    sizes = pc.add(pc.binary_length(records["msg"]), pc.binary_length(records["fields"]))
+    starts = list(_group_starts(sizes, group_rows))
+    groups = [_Group(records[start:stop]) for start, stop in itertools.pairwise(starts)]
+    names = _frequent_fields(groups, len(records))
+    footer = Footer(
+        fields=names,
+        dictionaries=["level", "layout", *(FIELD + name for name in names if _is_repetitive(groups, name))],
+        has_overflow=any(set(group.names()).difference(names) for group in groups),
+        starts=starts,
+        first_ids=[group.ids()[0].as_py() for group in groups],
+        last_ids=[group.ids()[-1].as_py() for group in groups],
+        row_bytes=[group.records.nbytes // len(group) for group in groups],
+    )
+    data = _write(groups, footer)
+    first_arrival, last_arrival = pc.min_max(records["arrival"]).as_py().values()
+    first_key, last_key = pc.min_max(records["key"]).as_py().values()
+    segment = Segment(
+        name=name_of(first_arrival, data),
+        size_bytes=len(data),
+        footer_crc=zlib.crc32(columns.footer_bytes(pa.BufferReader(data))),
+        length=len(records),
+        content_bytes=pc.sum(sizes).as_py(),
+        first_id=footer.first_ids[0],
+        last_id=footer.last_ids[-1],
+        first_arrival=first_arrival,
+        last_arrival=last_arrival,
+        first_key=first_key or "",
+        last_key=last_key or "",
+        keyed=pc.count(records["key"]).as_py(),
+        last_key_ms=max(map(_last_key_ms, groups)) if last_key else 0,
+        messages=len(records),
+    )
+    rows = memoryview(pc.inverse_permutation(order).buffers()[1]).cast("q")[: len(records)]
+    return Encoded(data, segment, list(_spans(records)), rows)
+
+
+def _write(groups: Sequence[_Group], footer: Footer) -> bytes:
+    hashes = pa.record_batch({f"{name}_hashes": _sorted_hashes(groups, name) for name in ("id", "key")})
+    encoded = (
+        group.encode(footer.fields, hashes.slice(start, len(group)))
+        for group, start in zip(groups, footer.starts, strict=False)
+    )
+    first, sink = next(encoded), pa.BufferOutputStream()
+    with pq.ParquetWriter(
+        sink,
+        first.schema,
+        compression="zstd",
+        compression_level=ZSTD_LEVEL,
+        use_dictionary=[*footer.dictionaries, "origin", "term", "overflow.list.element.name"],
+        column_encoding=_ENCODINGS,
+        write_statistics=["time", "id", "level", "origin", "sequence"],  # no text or field is copied into the footer
+        write_page_checksum=True,
+        store_schema=False,
+    ) as writer:
+        for batch in itertools.chain([first], encoded):
+            writer.write_batch(batch)
+        writer.add_key_value_metadata({FOOTER_KEY: msgspec.json.encode(footer)})
+    return bytes(sink.getvalue())
+
+
+def _group_starts(sizes: pa.Array, group_rows: int) -> Iterator[int]:
+    totals, start = pc.cumulative_sum(sizes.cast(pa.int64())), 0
+    while start < len(sizes):
+        yield start
+        start = min(start + group_rows, pc.search_sorted(totals, totals[start].as_py() + GROUP_BYTES).as_py())
+    yield start
+
+
+def _frequent_fields(groups: Iterable[_Group], count: int) -> list[str]:
+    """The fields that get a column. SQL engines ignore case, so only one spelling of a name gets one."""
+    counts = Counter[str]()
+    for group in groups:
+        top = group.overflow().names.value_counts()
+        top = top.take(pc.array_sort_indices(top.field("counts"), order="descending")[: 2 * FIELD_COLUMNS])
+        counts.update({entry["values"]: entry["counts"] for entry in top.to_pylist()})
+    chosen: dict[str, str] = {}
+    for name, messages in counts.most_common(FIELD_COLUMNS):
+        if messages * RARE >= count and name.isprintable():
+            chosen.setdefault(name.lower(), name)
+    return list(chosen.values())
+
+
+def _is_repetitive(groups: Iterable[_Group], name: str) -> bool:
+    """True if a field's values occur twice on average, in the first row group that has it."""
+    values = next(values for group in groups if (values := group.field(name)) is not None)
+    return bool(2 * len(values.dictionary) <= len(values) - values.null_count)
+
+
+def _sorted_hashes(groups: Sequence[_Group], name: str) -> pa.Array:
+    """The hashes of a column's values in ascending order, padded with nulls."""
+    hashes = [columns.hashes(group.records[name].drop_null().to_pylist()) for group in groups]
+    padding = pa.nulls(sum(map(len, groups)) - sum(map(len, hashes)), pa.uint32())
+    return pa.concat_arrays([*hashes, padding]).sort()
+
+
+def _last_key_ms(group: _Group) -> int:
+    times = pc.max_element_wise(group.times(), group.records["arrived_ms"])
+    return int(pc.max(times.filter(group.records["key"].is_valid())).as_py() or 0)
+
+
+def _spans(records: pa.RecordBatch) -> Iterator[Span]:
+    for origin in records["origin"].unique():
+        numbers = records["sequence"].filter(pc.equal(records["origin"], origin)).sort()
+        gaps = pc.indices_nonzero(pc.greater(pc.pairwise_diff(numbers), SPAN_GAP)).to_pylist()
+        for start, stop in itertools.pairwise([0, *gaps, len(numbers)]):
+            yield Span(origin.as_py(), numbers[start].as_py() - 1, numbers[stop - 1].as_py())

@@ -1,0 +1,119 @@
+"""Divides a scan into windows: consecutive ranges of ids, each with a bounded amount of work.
+
+Windows start small, so that a search with many hits reads little, and grow so that a full scan has few of them. They
+end where a row group ends, which saves reading ids.
+"""
+
+import itertools
+from collections.abc import Iterator, Sequence
+from functools import cache
+from typing import NamedTuple
+
+import msgspec
+
+from common import ids
+from common.protocol.content import Message
+from nodes.storage.batch import Batch, JsonBatch
+from nodes.storage.log import Log, descending_id, merge
+from nodes.storage.segments.catalog import Segment
+
+FIRST_ROWS, MOST_ROWS = 256, 8_192  # SQLite rows in a window
+ROW_BYTES = 3_000_000  # limit on their texts and fields
+MOST_GROUPS = 16  # row groups that end in a window, unless more segments than that overlap
+GROWTH = 4
+
+_EXTENT = """SELECT count(*), total(size), min(id), max(id) FROM (
+    SELECT id, length(CAST(msg AS BLOB)) + length(CAST(fields AS BLOB)) AS size FROM messages
+    WHERE id > ? AND id < ? ORDER BY id {} LIMIT ?)"""
+# One JSON array instead of many rows: Python would take the interpreter lock again for each row.
+_COLUMN = "SELECT json_group_array({0}) FROM (SELECT {0} FROM messages WHERE id > ? AND id < ? ORDER BY id)"
+
+
+class Window(NamedTuple):
+    """All messages in a range of ids.
+
+    Attributes:
+        batches: each is ascending by id and not empty; they may overlap.
+        end: the last id of the range in the direction of the scan; None for the last window.
+    """
+
+    batches: Iterator[Batch]
+    end: str | None
+
+
+def windows(log: Log, after: str, before: str, *, newest_first: bool, cost: int) -> Iterator[Window]:
+    """The windows between two exclusive ids; `cost` is the work for a message, in searches for one word."""
+    most_groups = MOST_GROUPS / cost
+    rows, groups = FIRST_ROWS, min(1, most_groups)
+    while True:
+        end, rows = _end_of_rows(log, (after, before), rows, ROW_BYTES * min(1, most_groups), newest_first)
+        end = _end_of_groups(log, *_bounds(after, before, end, newest_first), groups, newest_first) or end
+        yield Window(_batches(log, *_bounds(after, before, end, newest_first)), end)
+        if end is None:
+            return
+        after, before = (after, end) if newest_first else (end, before)
+        rows, groups = min(GROWTH * rows, MOST_ROWS), min(GROWTH * groups, most_groups)
+
+
+def _bounds(after: str, before: str, end: str | None, newest_first: bool) -> tuple[str, str]:
+    """The exclusive bounds of the window that includes `end`."""
+    if end is None:
+        return after, before
+    return (ids.previous(end), before) if newest_first else (after, f"{end}~")
+
+
+def _end_of_rows(
+    log: Log, bounds: tuple[str, str], limit: int, most_bytes: float, newest_first: bool
+) -> tuple[str | None, int]:
+    """The id of the last SQLite row that fits into a window, or None if all do; and the limit that made them fit."""
+    query = _EXTENT.format("DESC" if newest_first else "ASC")
+    while True:
+        count, size, first, last = log.sql.execute(query, (*bounds, limit)).fetchone()
+        if size <= most_bytes or count == 1:
+            return (first if newest_first else last) if count == limit else None, limit
+        limit = max(1, int(0.9 * count * most_bytes / size))
+
+
+def _end_of_groups(log: Log, after: str, before: str, limit: float, newest_first: bool) -> str | None:
+    """The id at which `limit` row groups have ended, or that fraction of one; None if there are fewer."""
+    unfinished = 0  # segments; each costs a row group that the next window reads again
+
+    def ends(segment: Segment) -> Iterator[tuple[str, object]]:
+        nonlocal unfinished
+        unfinished += 1
+        reader = log.reader(segment)
+        footer = reader.footer
+        if limit < 1:
+            rows = int(limit * ROW_BYTES / max(footer.row_bytes))
+            yield from itertools.islice(reader.by_id(after, before, newest_first=newest_first), rows, rows + 1)
+            return
+        for end in reversed(footer.first_ids) if newest_first else footer.last_ids:
+            if end < before if newest_first else end > after:
+                yield end, None
+        unfinished -= 1
+
+    segments = log.overlapping(after, before, newest_first=newest_first)
+    sources = ((segment.last_id if newest_first else segment.first_id, ends(segment)) for segment in segments)
+    for count, (end, _) in enumerate(merge(iter(()), sources, descending_id if newest_first else str), 1):
+        if not after < end < before:
+            break
+        if count >= max(limit, min(unfinished, GROWTH * limit)):
+            return str(end)
+    return None
+
+
+def _batches(log: Log, after: str, before: str) -> Iterator[Batch]:
+    @cache
+    def strings(name: str) -> list[str]:
+        return list(msgspec.json.decode(log.sql.execute(_COLUMN.format(name), (after, before)).fetchone()[0]))
+
+    def messages(rows: Sequence[int]) -> list[Message]:
+        wanted = [strings("id")[row] for row in rows]
+        found = log.get(wanted)
+        return [log.message(found[message_id]) for message_id in wanted]
+
+    if count := log.sql.execute("SELECT count(*) FROM messages WHERE id > ? AND id < ?", (after, before)).fetchone()[0]:
+        yield JsonBatch(count, strings, messages)
+    for segment in log.overlapping(after, before):
+        if batch := log.reader(segment).batch(after, before, log.message):
+            yield batch

@@ -1,0 +1,198 @@
+"""A seeded property test: whatever happens to a journal, each kind of read equals that of a plain list."""
+
+import itertools
+import json
+import random
+from collections import Counter
+
+import pytest
+
+from common import ids
+from common.protocol.content import Message, canonical
+from common.protocol.messages import ReadSince
+from common.protocol.position import BEGINNING
+from common.protocol.replication import Record
+from common.query.levels import level_of
+from common.query.text import as_text
+from nodes.storage.values import ABOVE_ALL, HOUR_MS, Range, Sizes, checksum, digest, hour_of
+from tests.support.nodes.journals import commit_own, expire
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
+
+NOW_MS = 497_000 * HOUR_MS
+ORIGINS = (11, 12, 2**63 - 1)
+TEXTS = ["", "plain", "ERROR: x", "nul\0after", 'a,"b":', "ends,", "\\", "é😀\u2028", "two\nlines", "1", "warn"]
+VALUES = [*TEXTS, 1, 1.0, -0.0, 1e30, 2**70, True, False]
+NAMES = ["level", "Level", "id", "msg", "time", "overflow", "a", "a.b", "", "n\0", 'q"', "é"]
+
+
+class Model:
+    """A journal, and the list of (origin, record) that it should have, in the order of their arrival."""
+
+    def __init__(self, seed, sizes):
+        self.rng, self.sizes, self.tables = random.Random(seed), sizes, MemoryTables()
+        self.records, self.claims, self.gone = [], {}, []
+        self.numbers, self.now_ms = itertools.count(100), NOW_MS
+        self.open()
+
+    def open(self):
+        self.journal = MemoryJournal(self.tables, self.numbers.__next__, sizes=self.sizes, clock=lambda: NOW_MS / 1_000)
+        self.journal.sealing = True
+
+    def new_record(self, ms, **more_fields):
+        rng = self.rng
+        fields = {name: rng.choice(VALUES) for name in rng.sample(NAMES, rng.randrange(4))} | more_fields
+        key = rng.choice([None, f"k{next(self.numbers)}"])
+        message_id = ids.id_at(ms * 1_000_000, rng.getrandbits(60))
+        return Record(0, message_id, rng.choice(TEXTS), key, 1 if key else 0, canonical(fields) if fields else "")
+
+    async def commit(self, records):
+        origin = self.rng.choice(ORIGINS)
+        after = self.tables.vector.get(origin, 0)
+        records = tuple(record._replace(sequence=number) for number, record in enumerate(records, after + 1))
+        await self.journal.commit([Range(origin, after, after + len(records), records)], None)
+        self.records += [(origin, record) for record in records]
+        self.claims |= {record.key: (record.id, digest(record)) for record in records if record.key}
+
+    def some(self, count):
+        return [record for _, record in self.rng.sample(self.records, min(count, len(self.records)))]
+
+    def remove(self, is_removed):
+        self.gone += [record.id for _, record in self.records if is_removed(record.id)]
+        self.records = [pair for pair in self.records if not is_removed(pair[1].id)]
+
+    # Operations
+
+    async def append(self):
+        self.now_ms += self.rng.randrange(HOUR_MS // 4)
+        await self.commit([self.new_record(self.now_ms + n) for n in range(self.rng.randint(1, 15))])
+
+    async def back_date(self):
+        await self.commit([self.new_record(self.rng.randint(NOW_MS - HOUR_MS, self.now_ms)) for _ in range(8)])
+
+    async def repeat(self):
+        await self.commit(self.some(3))
+
+    async def erase(self):
+        for record in self.some(2):
+            await commit_own(self.journal, await self.journal.plan_erasure(record.id))
+            self.remove(record.id.__eq__)
+            self.claims |= {record.key: (record.id, "")} if record.key else {}
+
+    async def expire(self):
+        until = min((record.id for record in self.some(5)), default=ids.first_id(0))
+        await expire(self.journal, until)
+        self.remove(until.__ge__)
+
+    async def seal(self):
+        await self.journal.sealer.seal()
+
+    async def merge(self):
+        await self.journal.sealer.merge(eager=True)
+
+    async def rewrite(self):
+        await self.journal.sealer.rewrite()
+
+    async def restart(self):
+        self.open()
+
+    # Comparisons
+
+    async def compare(self):
+        arrived = list(dict.fromkeys(Message(r.id, r.msg, r.fields) for _, r in self.records))
+        await self.compare_lookups(sorted(arrived))
+        await self.compare_sequences(arrived)
+        bounds = sorted(record.id for record in self.some(2))
+        for (after, before), reverse in itertools.product(
+            [("", ABOVE_ALL), *itertools.pairwise(bounds)], (False, True)
+        ):
+            expected = sorted((message for message in arrived if after < message.id < before), reverse=reverse)
+            assert expected == await self.pages(after, before, reverse)
+            assert expected == await self.scan(after, before, reverse)
+        await self.journal.check()
+        assert not self.journal.segments.damaged
+
+    async def compare_lookups(self, messages):
+        journal, unknown = self.journal, Message(ids.first_id(NOW_MS), "x")
+        assert messages == await journal.get([*self.gone, *(message.id for message in messages)])
+        assert [unknown] == await journal.lacking([*messages, unknown])
+        assert len(messages) == (await journal.size()).messages
+        assert (messages[-8].id if len(messages) > 7 else "") == await journal.newest_bound(7)
+        assert self.claims == {key: claim[:2] for key, claim in (await journal.find_keys([*self.claims, "k"])).items()}
+        until, counts, crcs = self.rng.choice([*messages, unknown]).id, Counter(), Counter()
+        for message in (message for message in messages if message.id <= until):
+            counts[hour_of(message.id)] += 1
+            crcs[hour_of(message.id)] += checksum(message)
+        assert {hour: (hour, counts[hour], crcs[hour]) for hour in counts} == await journal.hours(0, until)
+
+    async def compare_sequences(self, arrived):
+        journal, vector = self.journal, self.tables.vector
+        assert arrived == (await journal.arrivals(0, journal.last_arrival()))[0]
+        for origin in vector.keys() & ORIGINS:
+            after = self.rng.randint(0, vector[origin] // 2)
+            loaded = await journal.load(origin, after, vector[origin])
+            expected = [record for of, record in self.records if of == origin and record.sequence > after]
+            assert expected == [record for record in loaded.records if record.term >= 0]
+        read, position, more = [], BEGINNING, True
+        while more:
+            page = await journal.since(ReadSince(position=position, limit=self.rng.randint(1, 60)), vector, [])
+            read, position, more = read + page.entries, page.next, page.more
+        assert arrived == read
+
+    async def pages(self, after, before, reverse):
+        read, cursor = [], ""
+        while cursor is not None:
+            page, cursor = await self.journal.read(after, self.rng.randint(1, 80), before=before, newest_first=reverse)
+            read += page
+            after, before = (after, cursor) if reverse else (cursor, before)
+        return read
+
+    async def scan(self, after, before, reverse):
+        def read(log):
+            windows = log.windows(after, before, newest_first=reverse, cost=self.rng.choice([1, 8, 20_000]))
+            parts = ([message for batch in window.batches for message in checked(batch)] for window in windows)
+            return [message for part in parts for message in sorted(part, reverse=reverse)]
+
+        return await self.journal.in_background(read)
+
+
+def checked(batch):
+    """The messages of a batch, after comparing them with its columns."""
+    messages = batch.messages(list(range(len(batch))))
+    fields = [json.loads(message.fields or "{}") for message in messages]
+    columns = (batch.ids(), batch.times(), batch.texts(), batch.levels())
+    assert list(zip(*(column.to_pylist() for column in columns), strict=True)) == [
+        (m.id, ids.time_ms(m.id), m.msg, level_of(m.msg, f) or None) for m, f in zip(messages, fields, strict=True)
+    ]
+    cells = set(zip(*(array.to_pylist() for array in batch.overflow()), strict=True))
+    for name in batch.columns:
+        pairs = enumerate(zip(batch.field(name).to_pylist(), batch.is_text(name).to_pylist(), strict=True))
+        cells |= {(row, name, *pair) for row, pair in pairs if pair[0] is not None}
+    assert cells == {(row, k, as_text(v), isinstance(v, str)) for row, f in enumerate(fields) for k, v in f.items()}
+    return messages
+
+
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 8))])
+async def test_every_read_equals_that_of_a_list(seed):
+    """With odd texts, mixed field types, overlapping segments and repeated records."""
+    model = Model(seed, Sizes(segment_rows=40, group_rows=9, step_rows=7))
+    names = ["append", "back_date", "seal"] * 2 + ["repeat", "erase", "expire", "merge", "rewrite", "restart"]
+    for _ in range(5):
+        for name in model.rng.sample(names, len(names)):
+            await getattr(model, name)()
+        await model.compare()
+    assert (await model.journal.size()).sealed_messages
+
+
+async def test_ten_thousand_field_names_need_few_columns():
+    """The rare ones share the overflow column, also after a merge."""
+    model = Model(0, Sizes())
+    for half in (range(50), range(50, 100)):
+        await model.commit([model.new_record(NOW_MS + n, **{f"f{n}_{k}": k for k in range(100)}) for n in half])
+        await model.seal()
+    await model.merge()
+    await model.compare()
+
+    (batch,) = await model.journal.in_background(lambda log: list(next(log.windows("", ABOVE_ALL)).batches))
+    assert len(batch.columns) <= 100
+    assert len(batch.names()) >= 10_000
+    assert [None] * 99 + ["7"] == batch.field("f99_7").to_pylist()
