@@ -160,6 +160,13 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             description="GB of a journal, keys included, above which all nodes delete the oldest messages; 0: off",
         ),
     ] = 0.0
+    seal: Annotated[
+        bool | Literal["auto"],
+        Meta(description="move history into compressed segments; auto: unless an earlier version made the log"),
+    ] = "auto"
+    segment_records: Annotated[
+        int, Meta(ge=10, le=1_000_000, description="records that are sealed into one segment; small ones are for tests")
+    ] = 131_072
     hot_minutes: Annotated[
         float,
         Meta(ge=0, le=525_600, description="age in minutes at which a message leaves the Hazelcast map; 0: never"),
@@ -314,7 +321,7 @@ def _checked(name: str, value: object, key: FieldInfo) -> object:
     shown = f"{name} is {repr(value)[:SHOWN_CHARACTERS]}"
     if isinstance(value, str) and not (isinstance(kind, inspect.StrType) and kind.pattern is None):
         value = value.strip()
-        if isinstance(kind, inspect.BoolType | inspect.LiteralType):
+        if isinstance(kind, inspect.BoolType | inspect.LiteralType | inspect.UnionType):
             value = value.lower()  # such as True
         if isinstance(kind, inspect.VarTupleType) and not value.startswith("["):
             value = [part.strip() for part in value.split(",") if part.strip()]
@@ -344,6 +351,8 @@ def allowed(kind: inspect.Type) -> str:
             return "true or false"
         case inspect.LiteralType():
             return " or ".join(map(str, kind.values))
+        case inspect.UnionType():
+            return " or ".join(map(allowed, kind.types))
         case inspect.IntType() | inspect.FloatType():
             limits = (("over", kind.gt), ("at least", kind.ge), ("at most", kind.le))
             number = "a whole number" if isinstance(kind, inspect.IntType) else "a number"
@@ -351,9 +360,8 @@ def allowed(kind: inspect.Type) -> str:
         case inspect.VarTupleType():
             return f"a list of {kind.min_length or 0} to {kind.max_length} values, each {allowed(kind.item_type)}"
         case inspect.StrType():
-            if "examples" in schema:
-                return f"{schema['title']}, such as {schema['examples'][0]}"
-            return f"a text of {kind.min_length} to {kind.max_length} characters" if kind.max_length else "a text"
+            text = f"a text of {kind.min_length} to {kind.max_length} characters" if kind.max_length else "a text"
+            return f"{schema['title']}, such as {schema['examples'][0]}" if "examples" in schema else text
     raise AssertionError(kind)
 
 

@@ -7,7 +7,7 @@ import os
 from collections.abc import Collection, Sequence
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import click
 import structlog
@@ -21,21 +21,23 @@ from common.protocol.messages import Ping, State
 from common.registry_client import Registration
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
-from nodes import retention
+from nodes import forecast, retention
 from nodes.hazelcast.client import MapClient
 from nodes.hazelcast.feeder import Budget, Source
 from nodes.hazelcast.map import MessageMap, feeder_of, quiet_abandoned_calls
 from nodes.hazelcast.member import find_cluster, keep_running, running_member
 from nodes.messages import MessagesNode
 from nodes.metrics import NodeMetrics
+from nodes.replication import transfer
 from nodes.replication.anti_entropy import AntiEntropy
 from nodes.replication.core.effects import Settings
 from nodes.replication.core.machine import Core
 from nodes.replication.runtime import Replicator
+from nodes.replication.sealing import SealingGate
 from nodes.service import LoggingNode
 from nodes.storage.migrations import must_be_converted
 from nodes.storage.sqlite import SqliteJournal
-from nodes.storage.values import Retention
+from nodes.storage.values import Retention, Sizes
 
 log = structlog.get_logger()
 
@@ -75,6 +77,11 @@ class Options(NamedTuple):
     member: str | None  # of its Hazelcast member, if that is not in the configuration
     metrics: str | None  # where Prometheus scrapes its metrics
     keys: keyring.Keyring | None  # None if the processes talk in clear
+
+    @property
+    def journal(self) -> Path:
+        """The path of its journal."""
+        return self.directory / f"journal-{hostport.split(self.address)[1]}.sqlite"
 
 
 @main.command("logging")
@@ -136,13 +143,34 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
     Raises:
         FatalError: the journal was lost, or the configuration has no Hazelcast member for this node.
     """
-    loop, stop, storage = asyncio.get_running_loop(), asyncio.Event(), settings.storage
-    loop.set_exception_handler(quiet_abandoned_calls)
+    asyncio.get_running_loop().set_exception_handler(quiet_abandoned_calls)
     stopping = asyncio.create_task(process.stop_on_signal().wait())
+    peers = [address for address in settings.service_ips.logging_service if address != options.address]
+    await _refuse_early_conversion(options.journal, peers, options.keys)
+    has_copied = False
+    while not stopping.done() and (source := await _serve(settings, options, peers, stopping, has_copied=has_copied)):
+        await _download(options, source, stopping)
+        has_copied = True
+
+
+async def _download(options: Options, source: str, stopping: "asyncio.Task[Any]") -> None:
+    """Replace the closed journal by a copy of a peer's files, unless that fails or the process is stopped."""
+    with contextlib.closing(PipelinedTransport(options.keys)) as transport:
+        download, stop = transfer.Download(options.journal.resolve(), source, transport), asyncio.Event()
+        listening = asyncio.create_task(Server(options.address, download.handle, options.keys).serve(stop))
+        copying = asyncio.create_task(download.run())
+        await asyncio.wait({stopping, copying}, return_when=asyncio.FIRST_COMPLETED)
+        copying.cancel()
+        stop.set()
+        await asyncio.wait({listening, copying})
+
+
+async def _serve(
+    settings: config.Config, options: Options, peers: Sequence[str], stopping: "asyncio.Task[Any]", *, has_copied: bool
+) -> str | None:
+    """Serve until the process is stopped, or until it should copy the files of a peer, whose address is returned."""
+    loop, stop, storage, path = asyncio.get_running_loop(), asyncio.Event(), settings.storage, options.journal
     metrics, configured = NodeMetrics(), settings.service_ips.logging_service
-    peers = [address for address in configured if address != options.address]
-    path = options.directory / f"journal-{hostport.split(options.address)[1]}.sqlite"
-    await _refuse_early_conversion(path, peers, options.keys)
     async with contextlib.AsyncExitStack() as stack:
         opening = partial(
             SqliteJournal,
@@ -151,6 +179,7 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
             options.address,
             on_commit=metrics.committed,
             retention=Retention(storage.retention_days, storage.retention_gb),
+            sizes=Sizes(segment_rows=storage.segment_records),
         )
         journal = await asyncio.to_thread(opening)
         stack.push_async_callback(asyncio.to_thread, journal.close)
@@ -160,9 +189,18 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
         core = Core(options.address, journal.opened, configured, limits, now_s=loop.time())
         replicator = Replicator(core, journal, transport, settings.registry.addresses)
         anti_entropy = AntiEntropy(replicator, journal, transport)
+        gate = SealingGate(replicator, journal, transport, storage.seal)
         node = LoggingNode(
-            options.address, options.engine, journal, replicator, anti_entropy, logs_texts=settings.logs.texts
+            options.address,
+            options.engine,
+            journal,
+            replicator,
+            anti_entropy,
+            gate=gate,
+            logs_texts=settings.logs.texts,
         )
+        snapshots = transfer.SnapshotSource(path.resolve())
+        node.offer_snapshots(snapshots)
         server = Server(
             options.address,
             metrics.measured(node.handle),
@@ -170,7 +208,7 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
             direct=metrics.measured_direct(replicator.direct),
             peer_in_flight=IN_FLIGHT,
         )
-        metrics.watch(node.report, lambda: retention.health(journal, ids.now_ms()), lambda: server.refused)
+        metrics.watch(node.report, lambda: forecast.health(journal, ids.now_ms()), lambda: server.refused)
         metrics.count_reads(node.reads)
         stack.enter_context(metrics.served(options.metrics))
         await stack.enter_async_context(replicator.running())
@@ -180,15 +218,23 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
         mapping = asyncio.create_task(
             _run_map(settings, options, node, transport, metrics, journal=journal, replicator=replicator)
         )
+        least_lag = min(transfer.FAR_BEHIND, storage.segment_records)
+        behind = asyncio.create_task(
+            transfer.wait_for_source(replicator, journal, transport, gate, least_lag=least_lag, has_copied=has_copied)
+        )
         works = (
+            gate.run(),
+            journal.sealer.run(),
+            snapshots.run(),
+            anti_entropy.repair.run(),
             anti_entropy.run(),
             retention.run(journal, replicator, transport, peers),
             retention.scrub(journal, replicator),
             retention.check(journal),
         )
-        background = [mapping, *broken, *process.in_background(*works)]
+        background = [mapping, behind, *broken, *process.in_background(*works)]
         try:
-            await asyncio.wait({stopping, listening, mapping, *broken}, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait({stopping, listening, mapping, behind, *broken}, return_when=asyncio.FIRST_COMPLETED)
             node.leave()
             await replicator.leave(timeout_s=LEAVE_S)
             if mapping.done():
@@ -197,6 +243,7 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
                 raise FatalError(f"the journal cannot be used any more: {journal.why}")
             if replicator.broken.is_set():
                 raise FatalError("replication has a defect, see the error above; start the node again")
+            return behind.result() if behind.done() and not stopping.done() else None
         finally:
             for task in background:
                 task.cancel()

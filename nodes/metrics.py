@@ -208,7 +208,11 @@ class _State(Collector):
         yield state
         yield GaugeMetricFamily("threefold_node_start_time_seconds", "When it started", found.started_ms / 1_000)
         yield GaugeMetricFamily("threefold_journal_messages", "Messages in the journal", found.messages)
-        yield GaugeMetricFamily("threefold_journal_bytes", "Size of the journal", found.journal_bytes)
+        yield GaugeMetricFamily("threefold_journal_bytes", "Size of the journal with its segments", found.journal_bytes)
+        yield GaugeMetricFamily("threefold_segments", "Segment files", found.segments)
+        yield GaugeMetricFamily("threefold_segments_damaged", "Damaged or missing segments", found.damaged_segments)
+        yield GaugeMetricFamily("threefold_sealed_messages", "Messages in segments", found.sealed_messages)
+        yield GaugeMetricFamily("threefold_sealed_bytes", "Size of the segments", found.sealed_bytes)
         yield GaugeMetricFamily("threefold_journal_synced_seconds", "When it was flushed last", found.synced_ms / 1_000)
         yield GaugeMetricFamily(
             "threefold_replica_in_sync", "Listed replicas in its in-sync set; 0: it is in none", len(found.in_sync)

@@ -1,4 +1,4 @@
-"""Maintenance of a journal: retention, scrubbing, the check for damage, and the disk forecast."""
+"""Maintenance of a journal: retention, scrubbing, and the check for damage."""
 
 import asyncio
 from collections import deque
@@ -14,7 +14,6 @@ from common.protocol.replication import CUTOFF_WIRE, ERASURE_WIRE, Record
 from common.rpc.client import Network
 from nodes.replication.runtime import Replicator
 from nodes.storage.sqlite import SqliteJournal
-from nodes.storage.values import HOUR_MS, Size
 
 log = structlog.get_logger()
 
@@ -30,7 +29,6 @@ DAY_MS = 86_400_000
 GB = 1_000_000_000
 # Messages that are not this much older than the newest one are kept whatever the size: followers need time to read.
 YOUNG_MS = 60_000
-FORECAST_BYTES = 100_000_000  # a smaller journal says little about the size of a message
 
 
 async def run(
@@ -162,31 +160,3 @@ async def _clock_of(transport: Network, peer: str) -> int | None:
         return Health.of(reply).now_ms if isinstance(reply, LookupResult) else None
     except (PeerError, ValueError):
         return None
-
-
-async def health(journal: SqliteJournal, now_ms: int) -> Health:
-    """The health of a node with this journal and this clock.
-
-    Raises:
-        StoreError: the journal cannot be read.
-    """
-    size = await journal.size()
-    return Health(now_ms, size.free_bytes, await _full_s(journal, size, now_ms))
-
-
-async def _full_s(journal: SqliteJournal, size: Size, now_ms: int) -> int:
-    """Seconds until the disk is full if messages keep arriving as in the last day; -1 if it will not be.
-
-    A message takes as many bytes as the average one, so that the number of messages is enough to know.
-    """
-    if size.free_bytes < 0 or not size.messages or size.bytes < FORECAST_BYTES:
-        return -1
-    from_hour = max(now_ms - DAY_MS, await _time_of(journal, newest=False)) // HOUR_MS
-    hours = await journal.hours(from_hour, ids.last_id(now_ms))
-    messages = sum(hour.messages for hour in hours.values())
-    day_bytes = messages * size.bytes / size.messages * DAY_MS / max(now_ms - from_hour * HOUR_MS, HOUR_MS)
-    days, gb = journal.retention
-    largest = min(days * day_bytes if days else float("inf"), gb * GB if gb else float("inf"))
-    if largest - size.bytes <= size.free_bytes or not day_bytes:
-        return -1
-    return int(size.free_bytes / day_bytes * DAY_MS / 1_000)

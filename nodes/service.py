@@ -11,7 +11,7 @@ from msgspec import structs
 
 from common import ids
 from common.errors import InvalidMessageError, RefusedError, StoreError
-from common.protocol.admin import HEALTH, Inspect, Report, report
+from common.protocol.admin import HEALTH, Compact, Inspect, Report, report
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message, Vector, VectorEntry, check_fields, has_large_fields
 from common.protocol.messages import (
@@ -41,15 +41,19 @@ from common.protocol.messages import (
     failure,
 )
 from common.protocol.replication import CUTOFF_WIRE, ERASURE_WIRE, Digest, ListEntries, Verify
+from common.protocol.transfer import FetchRecords, ReadSnapshot, TakeSnapshot
 from common.protocol.versions import LARGE_FIELDS_WIRE, OLD_FIELDS_LIMIT, for_sender
 from common.rpc.server import IN_FLIGHT
 from common.telemetry import logs
-from nodes import retention
+from nodes import forecast, retention
 from nodes.hazelcast.map import MessageMap
 from nodes.replication.anti_entropy import ANSWER_S, AntiEntropy
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.state import Phase, covers
+from nodes.replication.repair import FETCH_S, damage_of
 from nodes.replication.runtime import Part, Replicator
+from nodes.replication.sealing import SealingGate
+from nodes.replication.transfer import CHUNK_S, TAKE_S, SnapshotSource
 from nodes.storage.sqlite import SqliteJournal
 
 log = structlog.get_logger()
@@ -133,6 +137,7 @@ class LoggingNode:
         journal: the journal of this node.
         replicator: replicates the journal.
         anti_entropy: compares the journal with the journals of other replicas.
+        gate: decides about sealing; without one, the node does not seal.
         logs_texts: log lines have the start of each stored text; an erasure does not reach them.
         now_ms: returns milliseconds since 1970.
 
@@ -148,6 +153,7 @@ class LoggingNode:
         replicator: Replicator,
         anti_entropy: AntiEntropy,
         *,
+        gate: SealingGate | None = None,
         logs_texts: bool = False,
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
@@ -155,6 +161,7 @@ class LoggingNode:
         self._engine = engine
         self._journal = journal
         self._replicator = replicator
+        self._gate = gate
         self._logs_texts = logs_texts
         self._now_ms = now_ms
         self._leaving = False
@@ -176,7 +183,14 @@ class LoggingNode:
             Digest: (anti_entropy.handle, ANSWER_S),
             ListEntries: (anti_entropy.handle, ANSWER_S),
             Verify: (anti_entropy.handle, None),  # an operator waits for it, and it may copy many messages
+            FetchRecords: (anti_entropy.repair.answer, FETCH_S),
         }
+        if gate:
+            self._answers[Compact] = (gate.compact, None)
+
+    def offer_snapshots(self, source: SnapshotSource) -> None:
+        """Let joiners copy the files of this node."""
+        self._answers |= {TakeSnapshot: (source.take, TAKE_S), ReadSnapshot: (source.read, CHUNK_S)}
 
     def use_map(self, message_map: MessageMap, *, own_member: str) -> None:
         """Use the Hazelcast map for posts and reads; `own_member` (host:port) is this node's member."""
@@ -406,7 +420,7 @@ class LoggingNode:
     async def _health(self, request: Lookup) -> LookupResult:
         if request.name != HEALTH:
             raise InvalidMessageError("a logging node does not answer Lookup")
-        return (await retention.health(self._journal, self._now_ms())).result()
+        return (await forecast.health(self._journal, self._now_ms())).result()
 
     async def report(self) -> Report:
         """The status report of this node."""
@@ -427,11 +441,18 @@ class LoggingNode:
             journal_bytes=size.bytes,
             key_bytes=self._journal.key_bytes,
             retention_bytes=int(self._journal.retention.gb * retention.GB),
+            segments=size.segments,
+            sealed_messages=size.sealed_messages,
+            sealed_bytes=size.sealed_bytes,
+            damaged_segments=len(self._journal.segments.damaged),
+            sealing=self._gate.state if self._gate else None,
+            sealing_reason=(self._gate.reason or self._journal.sealer.error)[:REASON_CHARACTERS] if self._gate else "",
+            inherited=self._journal.inherited,
             synced_ms=size.flushed_ms,
             term=core.in_sync.term,
             in_sync=tuple(one.address for one in core.in_sync.listed) if state is State.READY else (),
             unconfirmed=core.replica.unconfirmed(),
-            reason=self._reason(state),
+            reason=damage_of(self._journal) or self._reason(state),
         )
 
     def _reason(self, state: State) -> str:

@@ -84,12 +84,14 @@ class Program(click.Group):
     Program,
     commands=[
         *(send, read, tail, count, fields, get, erase, status, top, bench),
+        LazyCommand("backup", "scripts.backup", "Back up the log into a folder."),
         LazyCommand("cluster", "scripts.cluster", "Run a cluster on this machine."),
         LazyCommand("config", "scripts.config", "Check and show the configuration."),
         LazyCommand("demo", "scripts.demo", "Kill two nodes of a temporary cluster, and lose nothing."),
         LazyCommand("export", "scripts.export", "Write every message to stdout."),
         LazyCommand("import", "scripts.import", "Store an export."),
         LazyCommand("keys", "scripts.keys", "Make, list and remove the keys of processes."),
+        LazyCommand("restore", "scripts.restore", "Restore a backup at a stopped node."),
         LazyCommand("tokens", "scripts.tokens", "Add, list and remove the tokens of clients."),
     ],
 )

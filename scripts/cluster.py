@@ -18,10 +18,12 @@ from rich.table import Table
 from common import config, hostport, ids, keyring, process
 from common.config import config_option
 from common.errors import DisconnectedError, FatalError, PeerError, TimedOutError, UnreachableError
+from common.protocol.admin import Compact, Compacted
 from common.protocol.messages import Ping, State, Status
 from common.protocol.replication import Verified, Verify
 from common.rpc.client import SingleTransport, ask
 from facade.status.collector import StatusCollector
+from nodes.storage import backup
 from nodes.storage.migrations import ADOPTED, EMBEDDED
 from scripts import output
 from scripts.export import connected
@@ -33,11 +35,13 @@ Progress = Callable[[str], None]
 UP_S = 120.0  # timeout of a start; 5 s measured on 2 cores, 60 s beside several other clusters
 MEET_S = 45.0  # how long a launch waits for the Hazelcast members to form one cluster; it usually takes 5 s
 PING_S = 0.25  # timeout of a ping on this machine
-VERIFY_S = 60.0  # timeout for one node to compare and repair its journal
+BUSY_S = 5.0  # timeout of a ping that decides whether a node is left out
+# Timeouts for work that grows with the log. The connection's heartbeats notice a dead node much earlier.
+VERIFY_S = 3_600.0
+COMPACT_S = 86_400.0
 VERIFIED_AGE_MS = 30_000  # minimum age of messages that are compared: younger ones may be in flight
 FREED_S = 1.0  # wait for the ports of a process that was just killed: its threads end one after the other
 DEMO = ".demo"  # a file that marks the folder of a demo, which `down` removes
-_SUFFIXES = ("", "-wal", "-shm", ".lock", ".outdated")  # of the names of a journal's files
 TABLE_COLUMNS = 110  # maximum width of the table of `status` for addresses on one machine
 ANSWER_S = 1.0  # timeout for processes on this machine, to which a command connects first
 _STOP_ORDER = ("facade", "nodes logging", "nodes messages", "registry")
@@ -171,14 +175,9 @@ class Cluster:
         if running := [part.name for part in parts if self.process(part) or not ports.is_free(part.address)]:
             raise FatalError(f"{', '.join(running)} is running: stop it first")
         names = sorted(_journal(part.address) for part in parts)
-        if len(parts) == len(
-            self.settings.service_ips.logging_service
-        ):  # else the next start would adopt the messages of the earlier version
-            names += [EMBEDDED, EMBEDDED + ADOPTED]
-        found = [file for name in names for suffix in _SUFFIXES if (file := self.folder / f"{name}{suffix}").exists()]
-        for file in found:
-            file.unlink()
-        return found
+        if len(parts) == len(self.settings.service_ips.logging_service):
+            names += [EMBEDDED, EMBEDDED + ADOPTED]  # else the next start would adopt an earlier version's messages
+        return [path for name in names for path in backup.remove(self.folder / name)]
 
     def verify(self) -> list[Verified]:
         """Let each logging node that answers compare its journal with those of the others, and repair it.
@@ -187,15 +186,39 @@ class Cluster:
             FatalError: no node answers, or one does not finish.
         """
         until = ids.last_id(ids.now_ms() - VERIFIED_AGE_MS)
-        nodes = [part for part in self.parts if part.name.startswith("logging-") and self._answers(part)]
-        if not nodes:
-            raise FatalError("no logging node answers: start the cluster with `up` first")
+        nodes = self._answering_nodes()
         try:
             return [
                 ask(self.transport, node.address, Verify(until=until), Verified, timeout_s=VERIFY_S) for node in nodes
             ]
         except PeerError as error:
             raise FatalError(f"a node could not compare its journal: {error}") from error
+
+    def compact(self) -> list[Compacted]:
+        """Let each logging node that answers seal and merge everything, one after the other.
+
+        Raises:
+            FatalError: no node answers, or one may not seal or fails.
+        """
+        nodes = self._answering_nodes()
+        try:
+            return [ask(self.transport, node.address, Compact(), Compacted, timeout_s=COMPACT_S) for node in nodes]
+        except PeerError as error:
+            raise FatalError(f"{error.address} was not compacted: {error.reason}") from error
+
+    def is_ready(self, number: int) -> bool:
+        """True if a logging node serves, whoever started it."""
+        (part,) = self._logging([number])
+        try:
+            return ask(self.transport, part.address, Ping(), Status, timeout_s=BUSY_S).state is State.READY
+        except PeerError:
+            return False
+
+    def _answering_nodes(self) -> list[Part]:
+        nodes = [part for part in self.parts if part.name.startswith("logging-") and self._answers(part, BUSY_S)]
+        if not nodes:
+            raise FatalError("no logging node answers: start the cluster with `up` first")
+        return nodes
 
     def status(self) -> list[PartStatus]:
         """The state of each part."""
@@ -308,13 +331,13 @@ class Cluster:
         ours = {key: process for key, process in found.items() if key in parts or str(self.path) in key}
         return {key: process for key, process in ours.items() if key[0] in _STOP_ORDER}
 
-    def _answers(self, part: Part) -> bool:
+    def _answers(self, part: Part, timeout_s: float = PING_S) -> bool:
         """Whether a process of Threefold answers at the address of a part; a service manager may have started it."""
         try:
             if part.name.startswith("facade"):
                 ask_facade(part.address, "/livez")
             else:
-                ask(self.transport, part.address, Ping(), Status, timeout_s=PING_S)
+                ask(self.transport, part.address, Ping(), Status, timeout_s=timeout_s)
         except (UnreachableError, TimedOutError, DisconnectedError, FatalError):
             return False
         except PeerError:
@@ -454,6 +477,19 @@ def verify(cluster: Cluster) -> None:
     click.echo("messages of the last 30 s are not compared: they may still be in flight")
     if len({(row.messages, row.digest) for row in found}) > 1:
         raise FatalError("the journals differ: run `verify` again while no records with old times arrive")
+
+
+@main.command()
+@click.pass_obj
+def compact(cluster: Cluster) -> None:
+    """Seal and merge the messages of all nodes now. Return when the space is free."""
+    table = Table("logging node", "MB before", "MB now", "segments")
+    results = cluster.compact()
+    for row in results:
+        table.add_row(row.node, f"{row.before_bytes / 1e6:,.1f}", f"{row.journal_bytes / 1e6:,.1f}", str(row.segments))
+    output.PlainConsole().print(table)
+    if silent := sorted(set(cluster.settings.service_ips.logging_service) - {row.node for row in results}):
+        click.echo(f"warning: no answer, so not compacted: {', '.join(silent)}", err=True)
 
 
 @main.command()

@@ -27,6 +27,7 @@ MEASURED = (
     "tests/cluster/interface/test_servers.py",
     "tests/cluster/log/test_erasure.py",
     "tests/cluster/log/test_positions.py",
+    "tests/cluster/log/test_sealed.py",
     "tests/cluster/test_demo.py",
     "tests/cluster/test_launcher.py",
     "tests/cluster/test_workers.py",

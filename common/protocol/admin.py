@@ -1,5 +1,6 @@
 """The messages with which an operator inspects a server; `common.protocol.messages` has the others."""
 
+import enum
 from functools import cache
 from typing import Annotated, Any, NamedTuple
 
@@ -21,6 +22,28 @@ class Inspect(WireMessage, frozen=True, kw_only=True):
 
 class ListLeases(WireMessage, frozen=True, kw_only=True):
     """Asks a registry for all registered and configured addresses. Answered by Leases."""
+
+
+class Compact(WireMessage, frozen=True, kw_only=True):
+    """Asks a logging node to seal and merge everything now. Answered by Compacted when the space is free."""
+
+
+class Compacted(WireReply, frozen=True, kw_only=True):
+    """The size of a node's journal with its segments, before and after it was compacted, and their number."""
+
+    node: Name
+    before_bytes: Count
+    journal_bytes: Count
+    segments: Count
+
+
+class Sealing(enum.StrEnum):
+    """Whether a logging node seals records into segments."""
+
+    ON = "on"
+    OFF = "off"  # by its configuration
+    OPT_IN = "opt-in"  # an earlier version made the log, and the operator has not decided
+    WAITING = "waiting"  # until all nodes are known to read segments
 
 
 class HazelcastMember(NamedTuple):
@@ -63,9 +86,16 @@ class Report(WireReply, frozen=True, kw_only=True):
         reason: why it is not ready or cannot write; empty if it is ready and can write.
         map: set by the node that feeds the Hazelcast map.
         key_bytes, retention_bytes: the space that idempotency keys take in its journal, and its size limit (0: none).
+        segments, sealed_messages, sealed_bytes: its segments, and their share of `messages` and `journal_bytes`.
+        damaged_segments: how many of them are damaged or missing.
+        sealing, sealing_reason: whether it seals, and why it does not or why that fails.
+        inherited: an earlier version made the log.
     """
 
-    ADDED = ("map", "key_bytes", "retention_bytes")
+    ADDED = (
+        *("map", "key_bytes", "retention_bytes"),
+        *("segments", "sealed_messages", "sealed_bytes", "damaged_segments", "sealing", "sealing_reason", "inherited"),
+    )
 
     service: Name
     state: State
@@ -88,6 +118,13 @@ class Report(WireReply, frozen=True, kw_only=True):
     map: MapReport | None = None
     key_bytes: Count = 0
     retention_bytes: Count = 0
+    segments: Count = 0
+    sealed_messages: Count = 0
+    sealed_bytes: Count = 0
+    damaged_segments: Count = 0
+    sealing: Sealing | None = None
+    sealing_reason: Reason = ""
+    inherited: bool = False
 
 
 HEALTH = "health"  # a logging node answers a Lookup of this name with its Health

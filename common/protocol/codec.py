@@ -13,7 +13,7 @@ from msgspec import UNSET
 from msgspec.structs import force_setattr, replace
 
 from common.errors import InvalidMessageError
-from common.protocol.admin import Inspect, Leases, ListLeases, Report
+from common.protocol.admin import Compact, Compacted, Inspect, Leases, ListLeases, Report
 from common.protocol.content import VECTOR_ENTRIES
 from common.protocol.messages import (
     OLDEST_WIRE,
@@ -62,6 +62,7 @@ from common.protocol.replication import (
     Verified,
     Verify,
 )
+from common.protocol.transfer import Chunk, FetchedRecords, FetchRecords, ReadSnapshot, SnapshotTaken, TakeSnapshot
 from common.telemetry.request_context import RequestContext
 
 OTHER_VERSION = "protocol version"  # begins the reason for which a frame of another version is refused
@@ -90,6 +91,10 @@ Request = (
     | Digest
     | ListEntries
     | Verify
+    | Compact
+    | TakeSnapshot
+    | ReadSnapshot
+    | FetchRecords
 )
 Reply = (
     Status
@@ -109,6 +114,10 @@ Reply = (
     | Renewed
     | Digested
     | Verified
+    | Compacted
+    | SnapshotTaken
+    | Chunk
+    | FetchedRecords
     | Failure
 )
 

@@ -32,6 +32,7 @@ from facade.status.judgement import (
     key_warnings,
     map_warnings,
     member_warnings,
+    sealing_warnings,
     why_not_safe,
 )
 from facade.status.schema import (
@@ -201,6 +202,7 @@ class StatusCollector:
                 *clock_warnings(nodes, self._own),
                 *disk_warnings(nodes),
                 *key_warnings(reports),
+                *sealing_warnings(reports),
                 *member_warnings(steady),
                 *feeder_warnings(nodes, steady),
                 *map_warnings(reports),
@@ -301,6 +303,8 @@ class StatusCollector:
                 "reason": report.reason,
                 "messages": report.messages,
                 "journal_bytes": report.journal_bytes,
+                "segments": report.segments,
+                "sealed_messages": report.sealed_messages,
                 "synced": ids.text_of_ms(report.synced_ms) if report.synced_ms else "",
             }
             if report

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import combinations
 
-from common.protocol.admin import Report
+from common.protocol.admin import Report, Sealing
 from common.protocol.messages import State
 from facade.client.posts import CLOCKS_MS
 from facade.status.schema import ClusterStatus, MemberStatus, NodeStatus, StatusEvent
@@ -16,6 +16,8 @@ SOON_S = 30 * 86_400  # enough to order a disk
 # A node does not tell the size of its disk, so it counts as that of its journal and the free space, or as 5 GiB.
 LOW_BYTES, LOW_SHARE, DISK_BYTES = 1 << 30, 0.05, 5 << 30
 INCOMPLETE_S = 30.0  # refilling a full map takes less
+SEALING_SAVES = 0.9  # of the space of unsealed messages; real logs shrink to less than a tenth
+GB = 1e9
 BURST = 5  # failed attempts at one node between two statuses that make a `retry-burst` event
 _UNITS = (("days", 86_400), ("hours", 3_600), ("minutes", 60))
 
@@ -158,6 +160,24 @@ def key_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
                 f"idempotency keys alone take {report.key_bytes / 1e6:.1f} MB at {address}, more than retention_gb "
                 f"({report.retention_bytes / 1e6:.1f} MB): raise the limit, or messages are deleted early"
             )
+
+
+def sealing_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+    """The advice to seal a log that an earlier version made, and nodes that should seal but cannot."""
+    if undecided := [report for report in reports.values() if report.sealing is Sealing.OPT_IN]:
+        largest = max(undecided, key=lambda report: report.journal_bytes)
+        saving = SEALING_SAVES * max(largest.journal_bytes - largest.sealed_bytes - largest.key_bytes, 0)
+        yield (
+            f"set [storage] seal = true to save about {_size(saving)} of {_size(largest.journal_bytes)} on each node "
+            "and speed up searches; back up with `threefold backup` from then on (seal = false hides this advice)"
+        )
+    for address, report in reports.items():
+        if report.sealing in (Sealing.ON, Sealing.WAITING) and report.sealing_reason and report.state is State.READY:
+            yield f"{address} cannot seal: {report.sealing_reason}"
+
+
+def _size(size_bytes: float) -> str:
+    return f"{size_bytes / GB:,.1f} GB" if size_bytes >= GB else f"{size_bytes / 1e6:.1f} MB"
 
 
 def _ahead(seconds: float) -> str:

@@ -53,7 +53,9 @@ class NodeStatus(ServerStatus, frozen=True, kw_only=True):
     member: Annotated[str, Meta(description="host:port of the Hazelcast member that it started")] = ""
     members: Annotated[int, Meta(description="Number of Hazelcast members that it sees")] = 0
     messages: Annotated[int, Meta(description="Messages on its disk")] = 0
-    journal_bytes: Annotated[int, Meta(description="Size of its journal in bytes")] = 0
+    journal_bytes: Annotated[int, Meta(description="Size of its journal in bytes, segments included")] = 0
+    segments: Annotated[int, Meta(description="Number of its segment files")] = 0
+    sealed_messages: Annotated[int, Meta(description="Messages in these segments")] = 0
     synced: Annotated[str, Meta(description="Last flush of its journal to disk (RFC 3339)")] = ""
     clock_ahead_s: Annotated[
         float | None,

@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Callable
 
 import structlog
+from msgspec import structs
 
 from common import ids
 from common.errors import PeerError, StoreError
@@ -14,6 +15,7 @@ from common.protocol.codec import Reply, Request
 from common.protocol.messages import PAGE_MESSAGES, Page
 from common.protocol.replication import Digest, Digested, HourDigest, ListEntries, Verified, Verify
 from common.rpc.client import Network
+from nodes.replication.repair import SegmentRepair, damage_of
 from nodes.replication.runtime import Replicator
 from nodes.storage.sqlite import SqliteJournal
 from nodes.storage.values import HOUR_MS
@@ -39,6 +41,9 @@ class AntiEntropy:
         transport: sends requests to the other replicas.
         now_ms: milliseconds since 1970.
         settle_s: seconds for which a difference must last; see SETTLE_S.
+
+    Attributes:
+        repair: rebuilds damaged segments; the node runs it.
     """
 
     def __init__(
@@ -56,6 +61,7 @@ class AntiEntropy:
         self._own = replicator.core.replica.own
         self._journal = journal
         self._transport = transport
+        self.repair = SegmentRepair(replicator.core, journal, transport)
 
     async def handle(self, request: AntiEntropyRequest) -> Reply:
         """Answer a request of another replica or of an operator.
@@ -71,7 +77,12 @@ class AntiEntropy:
                 entries, _ = await self._journal.read(after, PAGE_MESSAGES, before=f"{until}~")
                 return Page(entries=tuple(entries), next=entries[-1].id if entries else None, node=self._own)
             case Verify(until=until):
-                return await self.verify(until)
+                await self._journal.sealer.verify()
+                rebuilt = await self.repair.repair_all()
+                if reason := damage_of(self._journal):
+                    raise StoreError(reason)
+                verified = await self.verify(until)
+                return structs.replace(verified, repaired=verified.repaired + rebuilt)
 
     async def run(self) -> None:
         """Compare periodically, until cancelled: the last hours every COMPARE_S, all hours at first and once a day."""

@@ -227,6 +227,11 @@ class SqliteJournal:
         work = partial(tables.new_incarnation, address=self._address, draw=self._draw)
         return await self._write(partial(self._transact, work=work))
 
+    async def mark_inherited(self) -> None:
+        """Set `inherited` for good, because an earlier version has written to the journal of a peer."""
+        await self.in_transaction(lambda log: tables.set_meta(log.sql, {INHERITED: "1"}))
+        self.inherited = True
+
     async def forget_keys(self, now_s: float) -> None:
         """Remove the idempotency keys that have expired at a time in seconds since 1970, and measure the others."""
         while await self._write(partial(self._transact, work=partial(keys.forget, now_s=now_s))):

@@ -47,6 +47,7 @@ FAULTS = {
     "parallel-key": processes.parallel_key,
     "torn": disk.torn,
     "flipped": disk.flipped,
+    "segments": disk.segments,
     "full": disk.full,
     "failing": disk.failing,
     "split": network.split,

@@ -7,6 +7,7 @@ import pytest
 from common.errors import FatalError
 from common.protocol.messages import PAGE_MESSAGES, Page, Read
 from common.rpc.client import ask
+from nodes.storage.backup import manifest_of
 from tests.support.clusters import fill, quiet, running_cluster
 from tests.support.http_client import client
 from tests.support.processes import run_on_cluster
@@ -17,10 +18,7 @@ FULL = ("prlimit", "--fsize=3000000")  # no file may be longer: the journal has 
 
 def stored_messages(cluster, number):
     """The number of messages on the disk of a node."""
-    connection = sqlite3.connect(cluster.journal(number))
-    (count,) = connection.execute("SELECT count(*) FROM messages").fetchone()
-    connection.close()
-    return int(count)
+    return manifest_of(cluster.journal(number)).messages
 
 
 def test_everything_is_back_after_all_nodes_died_and_a_disk_was_lost(embedded_cluster, transport):
@@ -32,6 +30,7 @@ def test_everything_is_back_after_all_nodes_died_and_a_disk_was_lost(embedded_cl
         embedded_cluster.kill([1, 2, 3])
         refused = run_on_cluster(embedded_cluster, "scripts.cluster", "wipe", "2", stdin="n\n")
         wiped = run_on_cluster(embedded_cluster, "scripts.cluster", "wipe", "2", stdin="y\n")
+        assert [] == list(embedded_cluster.folder.glob(f"{embedded_cluster.journal(2).name}*"))
         embedded_cluster.start([1, 2, 3], quiet)
         for node in embedded_cluster.settings.service_ips.logging_service:
             page = ask(transport, node, Read(after="", limit=PAGE_MESSAGES), Page, timeout_s=2.0)
@@ -42,7 +41,7 @@ def test_everything_is_back_after_all_nodes_died_and_a_disk_was_lost(embedded_cl
         assert 200 == http_client.post("more").status
     assert (1, 0) == (refused.returncode, wiped.returncode)
     assert "Remove every message of logging node 2 in " in wiped.stdout
-    assert "removed 4 files" in wiped.stdout
+    assert "removed" in wiped.stdout
 
 
 def test_a_damaged_journal_is_refused_and_refilled_after_a_wipe(embedded_cluster):
@@ -53,7 +52,7 @@ def test_a_damaged_journal_is_refused_and_refilled_after_a_wipe(embedded_cluster
     eventually(lambda: [stored] * 3 == [stored_messages(embedded_cluster, number) for number in (1, 2, 3)])
     embedded_cluster.kill([3])
     connection = sqlite3.connect(embedded_cluster.journal(3), isolation_level=None)
-    connection.execute("DELETE FROM messages WHERE arrival % 5 = 0")
+    connection.execute("UPDATE hours SET messages = messages + 100")  # as if they were deleted, sealed or not
     connection.close()
     with pytest.raises(FatalError, match="messages are gone"):
         embedded_cluster.start([3], quiet)
@@ -91,7 +90,10 @@ def test_a_full_disk_keeps_nobody_from_serving(tmp_path):
     """The last node has no room any more, and reads on. Those that return take over; and again, when they restart."""
     with (
         running_cluster(
-            tmp_path, engine="embedded", within=lambda part: FULL if part.name == "logging-1" else ()
+            tmp_path,
+            engine="embedded",
+            more="[storage]\nseal = false\n",
+            within=lambda part: FULL if part.name == "logging-1" else (),
         ) as cluster,
         client(cluster.settings.facade.address) as poster,
     ):

@@ -46,8 +46,9 @@ from nodes.replication.anti_entropy import AntiEntropy
 from nodes.replication.core.machine import DEFAULT, Core
 from nodes.replication.core.state import Phase
 from nodes.replication.runtime import Replicator
+from nodes.replication.sealing import SealingGate
 from nodes.service import LoggingNode
-from nodes.storage.values import Retention
+from nodes.storage.values import Retention, Sizes
 from registry.directory import Directory
 from tests.chaos.checker import FullRead, Write, WriteOutcome
 from tests.simulation.world import SLOW_ONE_IN, Network, Process, Wire, World, both_ways, request_in
@@ -64,6 +65,7 @@ BYTES_A_SECOND = 100_000_000  # of a commit
 SHORT_S = 0.002  # a shorter commit takes place in the thread of the event loop
 READ_S = 0.0005  # duration of a read of the disk
 LEAVE_S = 3.0  # as in nodes.__main__
+TINY_SEGMENTS = Sizes(segment_rows=60, group_rows=25, step_rows=20)
 RETENTION_DAYS = 7  # less than clocks may be wrong
 RETENTION_S = 0.3  # between two removals; the shorter, the less a clock must be wrong to do harm
 
@@ -91,7 +93,7 @@ class SimulatedJournal(MemoryJournal):
         self._simulation = node.simulation
         keeps = Retention(RETENTION_DAYS, node.simulation.retention_gb)
         options = {"address": node.address, "clock": lambda: node.now_ms() / 1_000, "short_s": float("inf")}
-        super().__init__(node.disk.tables, self._draw_one, keeps, **options)
+        super().__init__(node.disk.tables, self._draw_one, keeps, sizes=TINY_SEGMENTS, **options)
 
     def _draw_one(self):
         return self._random.getrandbits(62) | 1
@@ -119,6 +121,13 @@ class SimulatedJournal(MemoryJournal):
     async def commit(self, ranges, in_sync):
         await asyncio.sleep(self._takes_s(ranges))
         await super().commit(ranges, in_sync)
+
+    async def in_transaction(self, work):
+        """A step of the sealer: commits, kills and a full disk can come before each one."""
+        await asyncio.sleep(self._takes_s(()))
+        if self._disk.room is not None:
+            raise StoreError("the disk is full")
+        return await super().in_transaction(work)
 
     async def plan_cutoffs(self, until, *, above_bytes=0):
         simulation = self._simulation
@@ -195,6 +204,7 @@ class Node(Host):
     Attributes:
         disk: outlives its processes.
         ahead_ms: how far its clock is ahead of the true time.
+        seal: `[storage] seal` of its next process.
         refuses: tells which requests its next process does not understand; None: it understands all.
         core, journal: those of the process; None without one.
     """
@@ -204,6 +214,7 @@ class Node(Host):
         self._settings = settings
         self.disk = Disk()
         self.ahead_ms = 0
+        self.seal = simulation.seal
         self.refuses = None
         self.core = self.service = None
         self._stop = None
@@ -234,7 +245,10 @@ class Node(Host):
         self.core = Core(self.address, journal.opened, list(simulation.nodes), self._settings, now_s=process.time())
         replicator = Replicator(self.core, journal, wire, [one.address for one in simulation.registries])
         anti_entropy = AntiEntropy(replicator, journal, wire, now_ms=self.now_ms)
-        self.service = LoggingNode(self.address, "embedded", journal, replicator, anti_entropy, now_ms=self.now_ms)
+        self.gate = SealingGate(replicator, journal, wire, self.seal)
+        self.service = LoggingNode(
+            self.address, "embedded", journal, replicator, anti_entropy, gate=self.gate, now_ms=self.now_ms
+        )
         self._stop = asyncio.Event()
         async with replicator.running():
             self.network.listen(
@@ -245,6 +259,7 @@ class Node(Host):
                 retention.run(journal, replicator, wire, peers, now_ms=self.now_ms, pause_s=simulation.retention_s),
                 retention.scrub(journal, replicator),
                 anti_entropy.run(),
+                *((self.gate.run(), journal.sealer.run(), anti_entropy.repair.run()) if self.seal else ()),
             )
             self._background = [asyncio.create_task(work) for work in works]
             broken = [asyncio.create_task(part.broken.wait()) for part in (journal, replicator)]
@@ -494,6 +509,7 @@ class Simulation:
         seed: of all random choices.
         nodes, registries: their numbers.
         settings: of the replication cores.
+        seal: `[storage] seal` of the nodes, whose segments are tiny.
 
     Attributes:
         faults: "time fault" of each injected fault.
@@ -503,7 +519,8 @@ class Simulation:
 
     running: ClassVar = []
 
-    def __init__(self, seed, *, nodes=3, registries=1, settings=DEFAULT):
+    def __init__(self, seed, *, nodes=3, registries=1, settings=DEFAULT, seal=False):
+        self.seal = seal
         self.world = World(seed)
         self.network = Network(self.world)
         self.history = History()
@@ -553,9 +570,18 @@ class Simulation:
         """True if all nodes are ready, in one in-sync set, and listed by all registries."""
         if not all(node.ready for node in self.nodes.values()) or any(one.hung for one in self.hosts):
             return False
+        if self.has_damage():
+            return False
         sets = {node.core.in_sync for node in self.nodes.values()}
         return len(sets) == 1 and all(
             one.listed() is not None and len(one.listed()) == len(self.nodes) for one in self.registries
+        )
+
+    def has_damage(self):
+        """True if a disk lacks the file of a segment, whether or not its node has noticed."""
+        disks = [node.disk.tables for node in self.nodes.values() if node.seal]
+        return any(
+            name not in disk.folder.files for disk in disks for (name,) in disk.query("SELECT name FROM segments")
         )
 
     def listed(self):
@@ -579,6 +605,13 @@ class Simulation:
         self.facades[facade].begin(work(), lambda: None)
         assert self.until(lambda: replies, POLICY.deadline_s, 0.01), f"no node has answered {request}"
         return replies[0]
+
+    def reply_of(self, address, request, *, within_s=30.0):
+        """The reply of one node, which must come within some virtual seconds."""
+        process, handle, tasks = self.nodes[address].process, self.nodes[address].service.handle, []
+        process.run(lambda: tasks.append(process.create_task(answer_request(handle, request, None))))
+        assert self.until(lambda: tasks and tasks[0].done(), within_s, 0.01)
+        return tasks[0].result()
 
     def read(self, *, facade=0, within_s=1.0):
         """The texts that a read shows; None if there is no answer within some virtual seconds."""

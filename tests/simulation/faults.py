@@ -4,6 +4,8 @@ from collections import Counter
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 
+from common.protocol.admin import Compact
+from common.rpc.server import answer_request
 from nodes.replication.core.effects import Settings
 from tests.chaos.checker import WriteOutcome, check
 from tests.simulation.cluster import Disk, Simulation
@@ -38,6 +40,7 @@ class Result:
         judged: the share of the reads that began while nothing excused a stale one.
         keys: the number of keys, and of those that were judged.
         cutoffs, erasures, merges, restores: how often each happened; a merge is a key that got two ids.
+        segments: on all disks at the end.
     """
 
     seed: int
@@ -51,6 +54,7 @@ class Result:
     erasures: int = 0
     merges: int = 0
     restores: int = 0
+    segments: int = 0
 
 
 class Run:
@@ -231,13 +235,17 @@ def _end(times, at_s):
 
 
 def run(seed, *, light=False):
-    """Run the simulator once, with the faults that the seed chooses; `light`: three nodes, little plain load."""
+    """Run the simulator once, with the faults that the seed chooses; `light`: three nodes, little plain load.
+
+    Every third seed runs with tiny segments.
+    """
     result, chance = Result(seed), World(seed).random
     run = Run(
         seed,
         nodes=3 if light else chance.choice((3, 3, 3, 3, 4, 5)),
         registries=chance.choice((1, 1, 1, 2)),
         settings=Settings(min_in_sync=chance.choice((1, 1, 1, 1, 1, 2))),
+        seal="auto" if seed % 3 == 0 else False,
     )
     run.world.drift = chance.choice((0.0, 0.0, DRIFT))
     simulation = run.simulation
@@ -249,10 +257,14 @@ def run(seed, *, light=False):
     run.later((2.0, LOAD_S), partial(setattr, simulation, "retention_gb", 0.0))
     backups = []
     if chance.randrange(4) == 0:
-        run.later((1.0, LOAD_S), lambda: backups.append(chance.choice([*run.nodes.values()]).disk.tables.backup()))
+        run.later((1.0, LOAD_S), partial(_back_up, chance.choice([*run.nodes.values()]), backups))
     ends_s = run.world.now_s + LOAD_S
     run.load(ends_s, 25 if light else 1)
     _plan(run, ends_s)
+    if simulation.seal:
+        for _ in range(8):
+            run.later((0.5, LOAD_S), partial(compact_one, run))
+        run.later((2.0, LOAD_S), partial(lose_segment, run))
     run.world.run(ends_s)
     run.heal()
     if not simulation.until(run.idle, QUIET_S):
@@ -266,10 +278,16 @@ def run(seed, *, light=False):
     result.cutoffs, result.restores = len(simulation.history.cutoffs), len(backups)
     result.erasures = sum(life.erased_s < NEVER for life in run.lifecycle.lives.values())
     result.merges = sum(len({stored[0] for stored in life.stored}) > 1 for life in run.lifecycle.lives.values())
+    result.segments = sum(len(node.disk.tables.folder.files) for node in run.nodes.values())
     simulation.close()
     result.faults = simulation.faults
     result.problems += [f"defect: {one}" for one in run.world.defects[:3]]
     return result
+
+
+def _back_up(node, backups):
+    if not node.simulation.has_damage():  # as the command, which fails then
+        backups.append(node.disk.tables.backup())
 
 
 def _plan(run, ends_s):
@@ -443,6 +461,21 @@ def restore_one(run):
     """Replace a disk by an earlier backup, only while all are in sync, so that the others have the lost records."""
     for node in run.some(1):
         run.later(BACKUP_AGE_S, partial(_replace_disk, run, node, node.disk.tables.backup()))
+
+
+def compact_one(run):
+    """Let a node seal and merge now, so that the boundaries of its segments differ from those of the others."""
+    for node in run.some(1):
+        if node.service and not node.hung:
+            node.process.run(node.process.create_task, answer_request(node.service.handle, Compact(), None))
+
+
+def lose_segment(run):
+    """Delete a segment's file, only while all are in sync, so that the others have its records."""
+    for node in run.some(1):
+        if (files := node.disk.tables.folder.files) and run.simulation.is_safe():
+            run.fault(f"{node.address} loses a segment")
+            del files[run.world.random.choice(list(files))]
 
 
 def _replace_disk(run, node, tables):

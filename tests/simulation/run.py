@@ -36,7 +36,7 @@ def main(seeds, first, light):
         click.echo(f"seed {result.seed}: {'; '.join(result.problems)}")
         click.echo(f"  after {'; '.join(result.faults)}")
     keys, judged = (sum(counts) for counts in zip(*(result.keys for result in results), strict=True))
-    kinds = ("cutoffs", "erasures", "merges", "restores")
+    kinds = ("cutoffs", "erasures", "merges", "restores", "segments")
     operations = ", ".join(f"{sum(getattr(result, kind) for result in results)} {kind}" for kind in kinds)
     click.echo(
         f"{len(broken)} of {seeds} runs broke a promise; {sum(result.acknowledged for result in results)} writes "

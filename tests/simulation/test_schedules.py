@@ -8,7 +8,6 @@ import msgpack
 from common.protocol.content import Message
 from common.protocol.messages import LEASE_S, WIRE, Append, Appended, Code, Erase, Erased
 from common.protocol.replication import ERASURE, Record
-from common.rpc.server import answer_request
 from nodes.replication.core.machine import DEFAULT
 from nodes.storage.values import Range
 from tests.chaos.checker import WriteOutcome
@@ -458,11 +457,8 @@ def test_a_replica_that_becomes_slow_stays():
 
 def keyed_batch_at(simulation, address, *, within_s):
     """The reply of one node to a batch with keys of all owners."""
-    node, message_ids = simulation.nodes[address], [simulation.new_id() for _ in range(30)]
-    request, tasks = Append(entries=tuple(Message(one, one, key=one) for one in message_ids)), []
-    node.process.run(lambda: tasks.append(node.process.create_task(answer_request(node.service.handle, request, None))))
-    assert simulation.until(lambda: tasks and tasks[0].done(), within_s, 0.01)
-    return tasks[0].result()
+    entries = tuple(Message(key := simulation.new_id(), "text", key=key) for _ in range(30))
+    return simulation.reply_of(address, Append(entries=entries), within_s=within_s)
 
 
 def test_a_keyed_batch_waits_for_replicas_that_are_all_slow():

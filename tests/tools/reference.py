@@ -75,6 +75,8 @@ def _wrapped(text):
 
 
 def _limits(schema):
+    if "anyOf" in schema:
+        return " or ".join(_limits(part) or "true or false" for part in schema["anyOf"])
     if "enum" in schema:
         return " or ".join(sorted(schema["enum"]))
     if schema["type"] == "array":

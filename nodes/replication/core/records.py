@@ -93,6 +93,8 @@ class Records:
         if own := within(self._own_writes, settings.commit_records, settings.commit_bytes):
             del self._own_writes[: len(own)]
             self._writes.append(Range(replica.incarnation, own[0].sequence - 1, own[-1].sequence, own))
+        if len(self._writes) == 1:  # the usual case needs no sizes
+            return (self._writes.pop(),)
         taken = records = size = 0
         for one in self._writes:
             records, size = records + len(one.records), size + total_bytes(one.records)
@@ -371,7 +373,7 @@ def total_bytes(records: Iterable[Record]) -> int:
 
 
 def _sizes(records: Iterable[Record]) -> list[int]:
-    """The `content_bytes` of each record. ASCII text is not encoded for this, which is three times as fast."""
+    """The `content_bytes` of each record. ASCII text is not encoded for this."""
     return [
         len(msg) + len(fields)
         if (msg := record.msg).isascii() and (fields := record.fields).isascii()

@@ -11,10 +11,14 @@ from pathlib import Path
 import psutil
 
 from common.errors import FatalError
+from nodes.storage import backup
+from nodes.storage.files import segments_of
 from scripts.launcher import processes
-from tests.chaos.faults.stage import DEAD_S, NODES
+from tests.chaos.faults.stage import DEAD_S, NODES, stopped
 from tests.support.clusters import quiet
+from tests.support.nodes.journals import is_whole
 from tests.support.processes import run_command
+from tests.support.waiting import eventually
 
 WIPED_S = 5.0  # between the loss of one disk and the death of all nodes
 SAFE_S = 2.0  # this long after its acknowledgement a message is on the disk of every live node
@@ -34,8 +38,8 @@ def wipe(stage):
     node = stage.node(victim)
     stage.recorder.mark("wipe")
     stage.recorder.excuse(SAFE_S)  # messages that only the deleted journal had
-    for file in _files(stage.cluster.journal(victim)):
-        file.unlink()
+    with stopped([node]):  # else it may write a segment into the folder that is being removed
+        backup.remove(stage.cluster.journal(victim))
     _await_end(stage, victim, node)
     time.sleep(WIPED_S)
     stage.recorder.mark("kill")
@@ -67,10 +71,10 @@ def flipped(stage):
     path = stage.cluster.journal(victim)
     with contextlib.closing(sqlite3.connect(path)) as connection:  # so that all data is in one file
         connection.execute("PRAGMA wal_checkpoint(TRUNCATE)")
-    data = bytearray(path.read_bytes())
-    found = data.find(b"payload", len(data) // 2)
-    data[found : found + 7] = b"PAYLOAD"
-    path.write_bytes(data)
+    # All messages may be sealed, so the checksummed schema is changed, too.
+    path.write_bytes(
+        path.read_bytes().replace(b"payload", b"PAYLOAD").replace(b"fingerprint TEXT", b"fingerprint text")
+    )
     try:
         stage.cluster.start([victim], quiet)
     except FatalError as error:
@@ -80,6 +84,19 @@ def flipped(stage):
         raise FatalError(f"logging node {victim} started with a damaged journal")
     stage.cluster.wipe([victim])
     stage.cluster.start([victim], quiet)
+
+
+def segments(stage):
+    """Delete one segment of a serving node and overwrite another one; the node must rebuild both from its peers."""
+    journal = stage.cluster.journal(number := stage.chance.choice(NODES)).resolve()
+    folder = segments_of(journal)
+    eventually(lambda: len(backup.manifest_of(journal).segments) > 1)
+    stage.recorder.mark("damage")
+    with stopped([stage.node(number)]):
+        deleted, overwritten = sorted(folder.glob("*.parquet"))[:2]
+        deleted.unlink()
+        overwritten.write_bytes(b"garbage")
+    eventually(lambda: is_whole(journal))
 
 
 def failing(stage):
@@ -107,7 +124,7 @@ def full(stage):
     processes.end([stage.node(victim)], psutil.Process.terminate)
     _move(stage.cluster.journal(victim), small)
     stage.cluster.start([victim], quiet)
-    used_bytes = sum(file.stat().st_size for file in small.iterdir())
+    used_bytes = shutil.disk_usage(small).used
     stage.recorder.mark("full")
     run_command("mount", "-o", f"remount,size={used_bytes + ROOM_BYTES}", str(small))
     time.sleep(FULL_S)

@@ -17,6 +17,7 @@ from tests.chaos.recorder import FULL, ONE_SLOW_WRITER, Recorder
 from tests.support.clusters import quiet, up_until_killed
 
 DEAD_S = 3.0  # how long a killed process stays dead: one lease
+TINY_SEGMENTS = "[storage]\nsegment_records = 100\n"  # so that faults meet seals, merges and snapshot transfers
 NODES = (1, 2, 3)
 MESSAGES_PORT = 5001  # of the messages node in a cluster on hosts
 REGISTRY_HOST = 4  # runs the registry, a facade and the messages node; hosts 1 to 3 run one node and one facade each
@@ -100,7 +101,7 @@ def stopped(victims):
 @contextmanager
 def on_this_machine(folder, chance, hang_s, load=FULL, *, engine=None):
     """A cluster on free ports of this machine; all its processes are killed after the block."""
-    write_config(folder / "config.toml", registries=2)
+    write_config(folder / "config.toml", registries=2, more=TINY_SEGMENTS)
     with ExitStack() as cleanup, up_until_killed(Cluster(folder / "config.toml", engine=engine)) as cluster:
         yield Stage(cluster, Recorder(cluster.settings.facade.address, load=load), chance, hang_s, cleanup)
 
@@ -144,7 +145,7 @@ def _write_configs(folder, hosts):
     common = (
         f'[service_ips]\nmessages-service = ["{rest}:{MESSAGES_PORT}"]\nlogging-service = [{nodes}]\n'
         f'[hazelcast]\nhazelcast-cluster-name = "hosts"\nhazelcast-clients = [{members}]\n'
-        f'[registry]\naddresses = ["{rest}:5005"]\n'
+        f'[registry]\naddresses = ["{rest}:5005"]\n{TINY_SEGMENTS}'
     )
     (folder / "config.toml").write_text(f'{common}[facade]\naddress = "{rest}:5000"\n')
     for number in NODES:

@@ -15,12 +15,12 @@ LOAD = ("--least", str(LEAST), "--pause", "0.15", "--hang", "6", "--engine", "em
 @pytest.mark.parametrize(
     "faults",
     [
-        pytest.param("pause-node+torn+failing", marks=pytest.mark.needs("strace")),
+        pytest.param("pause-node+torn+failing+segments", marks=pytest.mark.needs("strace")),
         pytest.param("slow-link+split", marks=pytest.mark.needs("ip", "nft", "tc", "root")),
     ],
 )
 def test_faults_break_no_promise(tmp_path, faults):
-    """A node hangs, loses the end of its log, and fails to flush; a link is slow, and the network splits.
+    """A node hangs, loses the end of its log, fails to flush and loses segments; a link is slow, then split.
 
     Under load nothing is lost, doubled or stale, and no client gets an error.
     """

@@ -8,6 +8,7 @@ import psutil
 import pytest
 
 from common.errors import PeerError
+from common.protocol.admin import Compact
 from common.protocol.messages import Ping
 from nodes.storage.migrations import must_be_converted
 from scripts.client import Client
@@ -17,7 +18,7 @@ from scripts.launcher.ports import free_addresses, write_config
 from tests.chaos import checker, convergence
 from tests.chaos.recorder import FULL, Recorder
 from tests.cluster.log.test_retention import query, ship
-from tests.support.clusters import quiet, up_until_killed
+from tests.support.clusters import fill, quiet, up_until_killed
 from tests.support.http_client import client
 from tests.support.nodes.journals import execute
 from tests.support.processes import run_program
@@ -139,6 +140,41 @@ def test_an_earlier_version_joins_after_retention_has_decided(tmp_path):
         mixed.new.remove("logging-3")
         mixed.start([3], quiet)
         assert [("new",)] == query(mixed, 3, "SELECT msg FROM messages")
+
+
+def test_an_existing_installation_seals_only_with_consent_and_when_all_nodes_can(tmp_path):
+    """Until then no node has a segment, not even a wiped one, and the earlier version opens the journals."""
+    mixed, texts = MixedCluster(tmp_path, "b5032b9", "embedded"), [f"old {n}" for n in range(500)]
+    mixed.new = {part.name for part in mixed.parts if not part.name.startswith("logging")}
+    with up_until_killed(mixed), client(mixed.settings.facade.address) as http:
+
+        def warns(text):
+            return any(text in warning for warning in http.call("GET", "/v1/cluster").document["warnings"])
+
+        def refusal_of(number):
+            address = mixed.settings.service_ips.logging_service[number - 1]
+            return mixed.transport.call(address, Compact(), timeout_s=60.0).reason
+
+        fill(mixed, texts)
+        mixed.switch("logging-1", "logging-2")
+        mixed.kill([3])
+        mixed.wipe([3])
+        mixed.new.add("logging-3")
+        mixed.start([3], quiet)
+        assert all("seal = true" in refusal_of(number) for number in (1, 2, 3))
+        eventually(lambda: warns("seal = true to save about"))
+
+        mixed.switch("logging-3")  # the way back
+        mixed.path.write_text(mixed.path.read_text() + "[storage]\nseal = true\n")
+        mixed.kill([1, 2])
+        mixed.start([1, 2], quiet)
+        eventually(lambda: "cannot read segments" in refusal_of(1) and warns("cannot seal"))
+        assert [] == list(mixed.folder.glob("*.segments/*"))
+
+        mixed.switch("logging-3")
+        assert [1, 1, 1] == [result.segments for result in mixed.compact()]
+        assert texts == http.read()
+        eventually(lambda: not warns("seal"))
 
 
 def test_no_journal_is_converted_beside_a_version_that_cannot_be_joined(tmp_path):

@@ -116,6 +116,7 @@ def test_tampering_changes_no_answer_and_is_undone(own_cluster, api, the_map):
     the_map.delete(third)
     assert list(log.values()) == read_facade(own_cluster)[0]
     patiently(lambda: log | foreign == dict(the_map.entry_set()))
+    own_cluster.compact()  # so that the map is refilled from segments
     the_map.clear()
     assert list(log.values()) == read_facade(own_cluster)[0]
     assert log == wait_until_equal(the_map, api)

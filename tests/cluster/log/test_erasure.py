@@ -1,14 +1,14 @@
 """Tests of erasing a message, on real clusters."""
 
 import secrets
-import sqlite3
-from contextlib import closing, suppress
+from contextlib import suppress
 
 import hazelcast
 import pytest
 
 from common import ids
 from nodes.hazelcast.client import MAP
+from nodes.storage.backup import back_up, restore
 from scripts.client import Client, RefusedError
 from tests.support.clusters import quiet
 from tests.support.commands import run, url
@@ -34,8 +34,7 @@ def test_nothing_brings_an_erased_message_back(module_cluster, tmp_path):
         (stored,) = client.store([line.encode()], are_records=True)
         client.send("it stays")
         exported = [one for one in run_on_cluster(cluster, "scripts.export").stdout.splitlines() if secret in one]
-        with closing(sqlite3.connect(f"file:{cluster.journal(1)}?mode=ro", uri=True)) as journal:
-            journal.execute("VACUUM INTO ?", (str(backup),))
+        back_up(cluster.journal(1), backup)
         assert exported
         assert files_with(cluster, secret)
 
@@ -43,7 +42,7 @@ def test_nothing_brings_an_erased_message_back(module_cluster, tmp_path):
         eventually(lambda: not files_with(cluster, secret))
         cluster.kill([1, 2])
         cluster.wipe([1, 2])
-        backup.replace(cluster.journal(1))
+        restore(backup, cluster.journal(1))
         cluster.start([1, 2], quiet)
         assert 0 == run_on_cluster(cluster, "scripts.import", stdin=exported[0]).returncode
         assert [0, 0, 0] == [one.repaired for one in cluster.verify()]

@@ -29,7 +29,7 @@ def query(cluster, number, *statement):
 def test_the_size_limit_counts_keys_and_holds_at_every_node(tmp_path):
     """A node applies it when it starts. If keys alone exceed it, the status says so."""
     with (
-        running_cluster(tmp_path, engine="embedded", more="[storage]\nretention_gb = 0.001\n") as cluster,
+        running_cluster(tmp_path, engine="embedded", more="[storage]\nseal = false\nretention_gb = 0.001\n") as cluster,
         client(cluster.settings.facade.address) as http,
     ):
 
@@ -60,7 +60,7 @@ def test_the_size_limit_counts_keys_and_holds_at_every_node(tmp_path):
 def test_reads_are_served_after_a_restore(tmp_path):
     """The facade notices by itself that messages which it has acknowledged are gone."""
     with (
-        running_cluster(tmp_path, engine="embedded", more="[storage]\nassemble_s = 3\n") as cluster,
+        running_cluster(tmp_path, engine="embedded", more="[storage]\nseal = false\nassemble_s = 3\n") as cluster,
         client(cluster.settings.facade.address) as http,
     ):
         http.post("saved")

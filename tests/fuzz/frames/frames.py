@@ -110,6 +110,8 @@ def _of(info):  # noqa: C901, PLR0911, PLR0912 (a table of types)
             return st.from_regex(pattern)  # not fullmatch, to include a newline that `$` admits
         case inspect.StrType(min_length=least, max_length=most):
             return st.sampled_from(NAMES) | texts.filter(lambda text: (least or 0) <= len(text) <= (most or FAR))
+        case inspect.BytesType():
+            return st.binary(max_size=20)
         case inspect.BoolType():
             return st.booleans()
         case inspect.IntType(ge=least, le=most):

@@ -3,9 +3,14 @@
 import sqlite3
 from contextlib import closing
 
+from pyarrow import parquet
+
 from common.ids import new_id
 from common.protocol.content import Message
 from common.protocol.replication import Record
+from nodes.storage import backup
+from nodes.storage.files import segments_of
+from nodes.storage.segments.catalog import is_intact
 from nodes.storage.sqlite import SHORT_S, SqliteJournal
 from nodes.storage.values import Range
 from tests.support.nodes.entries import bare
@@ -55,3 +60,22 @@ def execute(path, *statements):
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         for statement in statements:
             connection.execute(statement)
+
+
+def is_whole(path):
+    """True if every segment that a journal lists has an intact file."""
+    try:
+        return all(
+            is_intact(name, (segments_of(path) / name).read_bytes()) for name in backup.manifest_of(path).segments
+        )
+    except FileNotFoundError:
+        return False
+
+
+def sealed_texts(path):
+    """The texts in all segment files of a journal, hidden ones included; None if a file was replaced meanwhile."""
+    try:
+        files = segments_of(path).glob("*.parquet")
+        return [text for file in files for text in parquet.ParquetFile(file).read(["msg"])["msg"].to_pylist()]
+    except FileNotFoundError:
+        return None

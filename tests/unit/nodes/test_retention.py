@@ -1,22 +1,14 @@
 """Tests of nodes.retention."""
 
-import asyncio
-
 import pytest
 
-from common import ids
-from common.protocol.admin import Health
 from common.protocol.content import Message
 from common.protocol.messages import Append, Appended
 from nodes import retention
-from nodes.storage.values import KEEP_ALL, Retention, Size
 from tests.simulation.cluster import Simulation, ending_all
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 HOUR_MS = 3_600_000
-HERE_MS = 2_000_000_000_000 // HOUR_MS * HOUR_MS  # the clock of the node, at the begin of an hour
-DAY_S = 86_400
-GB = 1_000_000_000
 
 
 def log_after(seconds, hours, *, clocks_h=(0, 0, 0), gb=0.0, text="", meanwhile=lambda _simulation: None):
@@ -105,54 +97,3 @@ def test_a_failed_removal_is_logged_and_retried(logged):
 
     assert [0] == log_after(8, [9, 0], gb=1e-6, meanwhile=fill_disks)
     assert any("full" in line["reason"] for line in logged if "could not be removed" in line["event"])
-
-
-# When the disk will be full
-
-
-class SizedJournal(MemoryJournal):
-    """A journal whose messages take 0.01 GB each, on a disk with 9 GB of free space."""
-
-    async def size(self):
-        """See SqliteJournal."""
-        count = len(self.tables.entries)
-        return Size(count, count * GB // 100, 0, 9 * GB)
-
-
-def full_s(hours, keeps=KEEP_ALL):
-    """The forecast of a journal with 100 messages a day, which came so many hours ago."""
-    journal = SizedJournal(MemoryTables(), lambda: 1, keeps)
-    for number in range(hours.start * 100 // 24, hours.stop * 100 // 24):
-        journal.tables.insert_all([Message(ids.first_id(HERE_MS - 1 - number * DAY_S * 10), "x")])
-    found = asyncio.run(retention.health(journal, HERE_MS))
-    assert (HERE_MS, 9 * GB) == found[:2]
-    return found.full_s
-
-
-@pytest.mark.parametrize("hours", [range(24 * 5), range(24), range(12)])
-def test_the_forecast_is_the_free_space_by_what_the_last_day_wrote(hours):
-    """1 GB a day fills 9 GB in 9 days; a journal that is younger than a day has written less, in less time."""
-    assert full_s(hours) == pytest.approx(9 * DAY_S, rel=0.05)
-
-
-@pytest.mark.parametrize(
-    ("keeps", "fills"),
-    [
-        (Retention(days=9.0), False),
-        (Retention(days=30.0), True),
-        (Retention(gb=9.0), False),
-        (Retention(days=30.0, gb=9.0), False),
-        (Retention(gb=30.0), True),
-    ],
-)
-def test_a_disk_is_not_full_if_retention_begins_before(keeps, *, fills):
-    """A new cluster warns of nothing that will not happen."""
-    assert fills is (full_s(range(24), keeps) > 0)
-
-
-def test_a_log_that_does_not_grow_fills_no_disk():
-    """Nothing came in the last day, or never."""
-    assert -1 == full_s(range(48, 96))
-    assert Health(HERE_MS, 9 * GB, -1) == asyncio.run(
-        retention.health(SizedJournal(MemoryTables(), lambda: 1), HERE_MS)
-    )

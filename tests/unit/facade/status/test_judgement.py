@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from common.protocol.admin import HazelcastMember, MapReport, Report
+from common.protocol.admin import HazelcastMember, MapReport, Report, Sealing
 from common.protocol.messages import State
 from facade.status.judgement import (
     BURST,
@@ -14,6 +14,7 @@ from facade.status.judgement import (
     key_warnings,
     map_warnings,
     member_warnings,
+    sealing_warnings,
     why_not_safe,
 )
 from facade.status.schema import (
@@ -307,3 +308,19 @@ def test_a_map_without_a_feeder_is_a_warning():
     assert [1, 0] == [len(list(feeder_warnings(some, reports))) for some in (nodes[:2], nodes)]
     reports[B] = msgspec.structs.replace(reports[B], map=MapReport(shares=(), unverified_s=0.0))
     assert [] == list(feeder_warnings(nodes[:2], reports))
+
+
+@pytest.mark.parametrize(
+    ("sealing", "reason", "expected"),
+    [
+        (Sealing.OPT_IN, "why", ["save about 90.0 GB of 100.0 GB"]),
+        (Sealing.WAITING, "upgrade c:1", [f"{A} cannot seal: upgrade c:1", f"{B} cannot seal"]),
+        (Sealing.ON, "the disk is full", ["the disk is full"] * 2),
+        (Sealing.ON, "", []),
+        (Sealing.OFF, "why", []),
+    ],
+)
+def test_sealing_is_recommended_once_and_its_obstacles_are_named(sealing, reason, expected):
+    """An operator who has switched it off is left alone."""
+    node = Report(service="x", state=State.READY, journal_bytes=10**11, sealing=sealing, sealing_reason=reason)
+    assert all(part in text for part, text in zip(expected, sealing_warnings({A: node, B: node}), strict=True))

@@ -1,0 +1,50 @@
+"""The messages with which a logging node gets history from a peer: a snapshot of its files, or a range of records."""
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from common.protocol.content import Incarnation, Sequence
+from common.protocol.messages import PAGE_MESSAGES, Name, WireMessage, WireReply
+from common.protocol.replication import Record
+
+CHUNK_BYTES = 524_288  # of one Chunk; heartbeats wait behind it on a slow link
+
+
+class TakeSnapshot(WireMessage, frozen=True, kw_only=True):
+    """Asks a logging node to keep a consistent copy of its journal while it is read. Answered by SnapshotTaken."""
+
+
+class SnapshotTaken(WireReply, frozen=True, kw_only=True):
+    """The name of a new snapshot."""
+
+    snapshot: Name
+
+
+class ReadSnapshot(WireMessage, frozen=True, kw_only=True):
+    """Asks for a part of a snapshot's database, or of a `segment` that this database lists. Answered by Chunk."""
+
+    snapshot: Name
+    offset: Annotated[int, Meta(ge=0, le=2**48)]
+    segment: Annotated[str, Meta(max_length=64)] = ""
+
+
+class Chunk(WireReply, frozen=True, kw_only=True):
+    """A part of a file; the last one is shorter than CHUNK_BYTES."""
+
+    data: bytes
+
+
+class FetchRecords(WireMessage, frozen=True, kw_only=True):
+    """Asks a logging node for the first records of an origin in (after, upto]. Answered by FetchedRecords."""
+
+    origin: Incarnation
+    after: Sequence
+    upto: Sequence
+
+
+class FetchedRecords(WireReply, frozen=True, kw_only=True):
+    """All requested records up to the sequence number `upto`, except those that were erased or have expired."""
+
+    upto: Sequence
+    records: Annotated[tuple[Record, ...], Meta(max_length=PAGE_MESSAGES)]

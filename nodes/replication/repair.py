@@ -1,0 +1,90 @@
+"""Rebuilds damaged and missing segments from the records of peers, whose own segments may have other boundaries."""
+
+import asyncio
+
+import structlog
+
+from common.errors import PeerError, StoreError
+from common.protocol.codec import Reply
+from common.protocol.messages import Code, failure
+from common.protocol.transfer import FetchedRecords, FetchRecords
+from common.rpc.client import AsyncTransport, expected
+from nodes.replication.core.machine import Core
+from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.values import Range
+
+log = structlog.get_logger()
+
+CHECK_S = 0.5  # pause between two looks at the list of damaged segments
+RETRY_MAX_S = 30.0  # the pause doubles up to this while a repair fails
+FETCH_S = 10.0  # timeout for one page of records
+
+
+def damage_of(journal: SqliteJournal) -> str:
+    """Describe the damaged segments of a journal for operators; empty if there are none."""
+    if not (damaged := sorted(journal.segments.damaged)):
+        return ""
+    subject = f"the segment {damaged[0]} " + (f"and {len(damaged) - 1} more are" if damaged[1:] else "is")
+    return f"{subject} damaged or missing, until a peer has sent the records or the file is put back from a backup"
+
+
+class SegmentRepair:
+    """Repairs this node's segments, also while it is not in sync, and serves records to peers that repair theirs."""
+
+    def __init__(self, core: Core, journal: SqliteJournal, transport: AsyncTransport) -> None:
+        self._core, self._journal, self._transport = core, journal, transport
+        self._lock = asyncio.Lock()
+
+    async def answer(self, request: FetchRecords) -> Reply:
+        """Read records for a peer; raises StoreError if they are damaged here, too."""
+        upto = min(request.upto, self._core.replica.vector.get(request.origin, 0))
+        if upto <= request.after:
+            return failure(Code.BEHIND, "this node has not received these records")
+        loaded = await self._journal.load(request.origin, request.after, upto)
+        return FetchedRecords(upto=loaded.upto, records=loaded.records)
+
+    async def run(self) -> None:
+        """Repair segments as soon as they are found damaged, until cancelled."""
+        pause_s = CHECK_S
+        while True:
+            await asyncio.sleep(pause_s)
+            await self.repair_all()
+            pause_s = min(2 * pause_s, RETRY_MAX_S) if self._journal.segments.damaged else CHECK_S
+
+    async def repair_all(self) -> int:
+        """Try once to rebuild each damaged segment; return the number of records in those that were rebuilt."""
+        repaired, failures = 0, []
+        async with self._lock:
+            for name in sorted(self._journal.segments.damaged):
+                try:
+                    repaired += await self._repair(name)
+                except StoreError as error:
+                    failures.append(f"{name}: {error}")
+        if failures:
+            log.warning("damaged segments could not be rebuilt", segments=len(failures), first=failures[0])
+        return repaired
+
+    async def _repair(self, name: str) -> int:
+        peers, ranges = self._core.known_peers(), []
+        for origin, after, upto in await self._journal.sealer.spans(name):
+            reached = after
+            while reached < upto:
+                ranges.append(await self._fetch(peers, FetchRecords(origin=origin, after=reached, upto=upto)))
+                reached = ranges[-1].upto
+        await self._journal.sealer.rebuild(name, ranges)
+        records = sum(len(part.records) for part in ranges)
+        log.info("a damaged segment was rebuilt from the records of peers", segment=name, records=records)
+        return records
+
+    async def _fetch(self, peers: list[str], request: FetchRecords) -> Range:
+        """The next records from the first peer that can read them. Peers that fail move to the end of the list."""
+        reason = "there is no other node"
+        for peer in tuple(peers):
+            try:
+                reply = expected(peer, await self._transport.call(peer, request, timeout_s=FETCH_S), FetchedRecords)
+                if reply.upto > request.after:
+                    return Range(request.origin, request.after, reply.upto, reply.records)
+            except PeerError as error:
+                reason = str(error)
+            peers.append(peers.pop(0))
+        raise StoreError(f"no peer could send its records ({reason})")

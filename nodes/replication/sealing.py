@@ -1,0 +1,118 @@
+"""Decides whether a node may seal records into segments.
+
+The first segment ends the way back to earlier versions, and a copy of the SQLite file is no longer a backup. So a log
+that was *inherited* from an earlier version is sealed only with `[storage] seal = true`. That is a property of the
+cluster: a wiped or added node learns it from its peers, and notes it in its own journal.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Mapping
+from typing import Literal
+
+import structlog
+
+from common.errors import PeerError, RefusedError, StoreError
+from common.protocol.admin import Compact, Compacted, Inspect, Report, Sealing
+from common.protocol.messages import WIRE, Code, State
+from common.rpc.client import AsyncTransport, expected
+from nodes.replication.core.state import Phase
+from nodes.replication.runtime import Replicator
+from nodes.storage.sqlite import SqliteJournal
+
+log = structlog.get_logger()
+
+DECIDE_S = 5.0  # between two decisions, unless the peers change earlier
+INSPECT_S = 2.0  # timeout for the report of a peer
+EARLIER_VERSION = Report(service="logging-service", state=State.READY)  # stands for a peer that refuses the question
+
+
+class SealingGate:
+    """Switches the sealing of a journal on and off, by `[storage] seal` and the reports of the other nodes.
+
+    Attributes:
+        state: the last decision.
+        reason: why this node does not seal, for operators; empty if it does.
+    """
+
+    def __init__(
+        self,
+        replicator: Replicator,
+        journal: SqliteJournal,
+        transport: AsyncTransport,
+        setting: bool | Literal["auto"],
+    ) -> None:
+        self._replicator, self._journal, self._transport, self._setting = replicator, journal, transport, setting
+        self._core = replicator.core
+        self._began_empty = False  # this node was in sync when the log had no record
+        self.state, self.reason = Sealing.WAITING, ""
+
+    def accepts_segments_of(self, peer: Report) -> bool:
+        """True if this node may copy the segments of a peer."""
+        return not (self._journal.inherited or peer.inherited) if self._setting == "auto" else self._setting
+
+    async def run(self) -> None:
+        """Decide until cancelled."""
+        while True:
+            seen = self._watched()
+            try:
+                await self.decide()
+            except StoreError as error:
+                log.warning("the decision about sealing could not be stored", reason=str(error))
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(DECIDE_S):
+                    await self._replicator.until(lambda: self._watched() != seen)  # noqa: B023 (awaited at once)
+
+    async def compact(self, _request: Compact) -> Compacted:
+        """Seal and merge everything now; raises StoreError if that is not allowed, or fails."""
+        await self.decide()
+        if self.state is not Sealing.ON:
+            raise StoreError(f"it does not seal: {self.reason}")
+        before = await self._journal.size()
+        await self._journal.sealer.compact()
+        size, own = await self._journal.size(), self._core.replica.own
+        return Compacted(node=own, before_bytes=before.bytes, journal_bytes=size.bytes, segments=size.segments)
+
+    def _watched(self) -> object:
+        return self._core.phase, [peer.incarnation for peer in self._core.replica.peers.values()]
+
+    async def decide(self) -> None:
+        """Ask the other nodes, and switch sealing; raises StoreError if the journal cannot be written."""
+        journal, peers = self._journal, self._core.known_peers()
+        self._began_empty |= self._core.phase is Phase.READY and not self._core.replica.vector
+        answers = zip(peers, await asyncio.gather(*map(self._report_of, peers)), strict=True)
+        reports = {peer: report for peer, report in answers if report}
+        if not journal.inherited and any(
+            report.inherited or (report is EARLIER_VERSION and not journal.has_sealed) for report in reports.values()
+        ):
+            journal.sealing = False
+            await journal.mark_inherited()
+        decision = self._judge(reports, [peer for peer in peers if peer not in reports])
+        if decision != (self.state, self.reason):
+            self.state, self.reason = decision
+            log.info("sealing", state=self.state.value, reason=self.reason)
+        journal.sealing = self.state is Sealing.ON
+
+    def _judge(self, reports: Mapping[str, Report], silent: list[str]) -> tuple[Sealing, str]:
+        if not self._setting:
+            return Sealing.OFF, "[storage] seal is false"
+        if self._setting == "auto" and self._journal.inherited:
+            return Sealing.OPT_IN, "an earlier version made this log: set [storage] seal = true on every node"
+        if earlier := [peer for peer, report in reports.items() if report is EARLIER_VERSION]:
+            return Sealing.WAITING, f"upgrade {', '.join(earlier)}, whose version cannot read segments"
+        # A silent node may run an earlier version or hold its data, unless the cluster has decided before, or is new.
+        was_decided = self._journal.has_sealed or Sealing.ON in (self.state, *(one.sealing for one in reports.values()))
+        is_new = self._began_empty and all(peer.address in reports for peer in self._core.replica.members)
+        if silent and not (was_decided or is_new):
+            return Sealing.WAITING, f"the version of {', '.join(silent)} is unknown until it answers"
+        if self._core.phase is not Phase.READY and not was_decided:  # it may not know all nodes yet
+            return Sealing.WAITING, "this node is not in sync"
+        return Sealing.ON, ""
+
+    async def _report_of(self, peer: str) -> Report | None:
+        """The report of a peer; None if it does not answer, or has not opened its journal."""
+        try:
+            report = expected(peer, await self._transport.call(peer, Inspect(wire=WIRE), timeout_s=INSPECT_S), Report)
+        except PeerError as error:
+            return EARLIER_VERSION if isinstance(error, RefusedError) and error.code == Code.INVALID else None
+        return report if report.sealing else None

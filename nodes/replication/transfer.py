@@ -1,0 +1,202 @@
+"""Snapshot transfer: a joiner that is far behind replaces its journal by a copy of its source's files.
+
+It then joins as usual, and gets only the records that have arrived since. If the transfer fails, the journal is
+unchanged, and replication sends every record instead.
+"""
+
+import asyncio
+import contextlib
+import itertools
+import secrets
+import shutil
+import sqlite3
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import structlog
+
+from common.errors import InvalidMessageError, PeerError, StoreError
+from common.protocol.admin import Inspect, Report, report
+from common.protocol.codec import Reply, Request
+from common.protocol.messages import WIRE, Code, Ping, State, Status, failure
+from common.protocol.transfer import CHUNK_BYTES, Chunk, ReadSnapshot, SnapshotTaken, TakeSnapshot
+from common.rpc.client import Network, expected
+from nodes.replication.core.state import Phase, Replica, covers
+from nodes.replication.runtime import Replicator
+from nodes.replication.sealing import SealingGate
+from nodes.storage import backup
+from nodes.storage.database import exclusive
+from nodes.storage.files import segments_of
+from nodes.storage.sqlite import SqliteJournal
+
+log = structlog.get_logger()
+
+FAR_BEHIND = 20_000  # records; replication sends fewer in about the time that a transfer needs to start
+REPLAY_COST = 10  # a replicated record costs at least as many bytes and as much time as this many sealed ones
+RECHECK_S = 2.0  # pause after a source turned out to have nothing that is worth copying
+TAKE_S = 120.0  # timeout for the source's copy of its database
+CHUNK_S = 10.0  # timeout for any other answer
+IDLE_S = 15.0  # an unread snapshot is removed after one or two such pauses, because it keeps erased messages
+SNAPSHOTS = 4  # limit on the snapshots that a node keeps at a time
+
+
+@dataclass(slots=True)
+class _Snapshot:
+    files: dict[str, Path]  # by the name of the segment; the database under ""
+    was_read: bool = True
+
+
+class SnapshotSource:
+    """Makes snapshots of the journal at a path, and serves them to joiners."""
+
+    def __init__(self, journal: Path) -> None:
+        self._journal = journal
+        self._folder = Path(f"{journal}.snapshots")
+        self._snapshots: dict[str, _Snapshot] = {}
+        self._lock = asyncio.Lock()
+
+    async def take(self, _request: TakeSnapshot) -> Reply:
+        """Make a snapshot; raises StoreError if that fails."""
+        async with self._lock:
+            if len(self._snapshots) >= SNAPSHOTS:
+                return failure(Code.OVERLOADED, f"{SNAPSHOTS} snapshots are being read")
+            name = secrets.token_hex(8)
+            database = self._folder / name / backup.DATABASE
+            try:
+                manifest = await asyncio.to_thread(backup.link, self._journal, database.parent)
+            except (OSError, sqlite3.Error) as error:
+                raise StoreError(f"no snapshot could be made: {error}") from error
+            segments = {segment: segments_of(database) / segment for segment in manifest.segments}
+            self._snapshots[name] = _Snapshot({"": database, **segments})
+        return SnapshotTaken(snapshot=name)
+
+    async def read(self, request: ReadSnapshot) -> Chunk:
+        """Read a part of a snapshot; raises InvalidMessageError if it is unknown, or StoreError."""
+        snapshot = self._snapshots.get(request.snapshot)
+        if not snapshot or request.segment not in snapshot.files:
+            raise InvalidMessageError("there is no such snapshot or segment")
+        snapshot.was_read = True
+        try:
+            return Chunk(data=await asyncio.to_thread(_chunk_at, snapshot.files[request.segment], request.offset))
+        except OSError as error:
+            raise StoreError(f"the snapshot cannot be read: {error}") from error
+
+    async def run(self) -> None:
+        """Remove unused snapshots until cancelled."""
+        while True:
+            await self.sweep()
+            await asyncio.sleep(IDLE_S)
+
+    async def sweep(self) -> None:
+        """Remove the snapshots that nobody has read since the last call, and those that a failure has left."""
+        async with self._lock:
+            self._snapshots = {name: snapshot for name, snapshot in self._snapshots.items() if snapshot.was_read}
+            for snapshot in self._snapshots.values():
+                snapshot.was_read = False
+            for folder in list(self._folder.glob("*")):
+                if folder.name not in self._snapshots:
+                    await asyncio.to_thread(shutil.rmtree, folder, ignore_errors=True)
+
+
+def _chunk_at(path: Path, offset: int) -> bytes:
+    with path.open("rb") as file:
+        file.seek(offset)
+        return file.read(CHUNK_BYTES)
+
+
+async def wait_for_source(
+    replicator: Replicator,
+    journal: SqliteJournal,
+    transport: Network,
+    gate: SealingGate,
+    *,
+    least_lag: int = FAR_BEHIND,
+    has_copied: bool = False,
+) -> str:
+    """Return the address of a listed replica as soon as copying its files is the quicker way to join.
+
+    A node copies at most once for each join, so that it also joins if copies fail or the log grows faster.
+    """
+    replica = replicator.core.replica
+    if has_copied:
+        await replicator.until(lambda: replica.phase is Phase.READY)
+    while True:
+        await replicator.until(lambda: _lag(replica) >= least_lag)
+        source = replica.source
+        with contextlib.suppress(PeerError, StoreError):
+            theirs = expected(source, await transport.call(source, Inspect(wire=WIRE), timeout_s=CHUNK_S), Report)
+            has_room = (await journal.size()).free_bytes > theirs.journal_bytes
+            pays = theirs.segments and REPLAY_COST * _lag(replica) > theirs.messages
+            if pays and has_room and not theirs.damaged_segments and gate.accepts_segments_of(theirs):
+                return source
+        await asyncio.sleep(RECHECK_S)
+
+
+def _lag(replica: Replica) -> int:
+    """The number of records that a joiner lacks; 0 unless its source has all of the joiner's own records."""
+    if not replica.source or replica.member():
+        return 0
+    theirs = replica.peer(replica.source).vector
+    # The source's reports may be older than the records of live origins that it has sent since.
+    state = replica.peer(replica.source).state
+    live = {member.incarnation for member in state.in_sync.members} if state else set()
+    ours = {origin: upto for origin, upto in replica.vector.items() if origin not in live}
+    return sum(theirs.values()) - sum(replica.vector.values()) if covers(theirs, ours) else 0
+
+
+class Download:
+    """Replaces the closed journal at a path by a snapshot of the node at `source`."""
+
+    def __init__(self, journal: Path, source: str, transport: Network) -> None:
+        self._journal, self._source, self._transport = journal, source, transport
+        self._received_bytes = 0
+
+    async def handle(self, request: Request) -> Reply:
+        """Answer requests in place of the node, so that probes and operators see that it is joining."""
+        reason = f"it is copying the files of {self._source}, {self._received_bytes / 1e6:.0f} MB so far"
+        match request:
+            case Ping():
+                return Status(service="logging-service", state=State.JOINING)
+            case Inspect():
+                return report("logging-service", State.JOINING, reason=reason)
+        return failure(Code.STARTING, reason)
+
+    async def run(self) -> bool:
+        """Copy and install the snapshot; False if that failed."""
+        try:
+            with exclusive(self._journal), backup.drafted(self._journal) as draft:
+                manifest = await self._copy(draft)
+                backup.install(draft, self._journal)
+        except (PeerError, StoreError, OSError, sqlite3.Error) as error:
+            log.warning("the files of a peer could not be copied", peer=self._source, reason=str(error))
+            return False
+        log.info(
+            "copied the files of a peer", peer=self._source, messages=manifest.messages, bytes=self._received_bytes
+        )
+        return True
+
+    async def _copy(self, draft: Path) -> backup.Manifest:
+        connected = asyncio.Event()  # a request alone would wait only briefly for a new connection
+        self._transport.watch(self._source, lambda _address, _up: connected.set())
+        await asyncio.wait_for(connected.wait(), CHUNK_S)
+        reply = await self._transport.call(self._source, TakeSnapshot(), timeout_s=TAKE_S)
+        snapshot = expected(self._source, reply, SnapshotTaken).snapshot
+        with draft.open("wb") as file:
+            async for chunk in self._chunks(snapshot, ""):
+                file.write(chunk)
+        manifest = backup.manifest_of(draft)
+        for name in manifest.segments:
+            data = b"".join([chunk async for chunk in self._chunks(snapshot, name)])
+            await asyncio.to_thread(backup.write_segment, self._journal, name, data)
+        return manifest
+
+    async def _chunks(self, snapshot: str, segment: str) -> AsyncIterator[bytes]:
+        for offset in itertools.count(0, CHUNK_BYTES):
+            request = ReadSnapshot(snapshot=snapshot, segment=segment, offset=offset)
+            reply = await self._transport.call(self._source, request, timeout_s=CHUNK_S)
+            data = expected(self._source, reply, Chunk).data
+            self._received_bytes += len(data)
+            yield data
+            if len(data) < CHUNK_BYTES:
+                return

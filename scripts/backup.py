@@ -1,0 +1,57 @@
+"""`threefold backup FOLDER`: copies the journal and the segments of a logging node on this machine."""
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import click
+
+from common import process
+from common.config import config_option, expanded
+from common.errors import FatalError, StoreError
+from nodes.storage import backup
+from scripts.cluster import Cluster
+
+
+@click.command()
+@click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+@click.option("--node", type=int, help="Number of the logging node. Default: the first running one on this machine.")
+@config_option
+def main(folder: Path, node: int | None, path: Path) -> None:
+    """Back up the whole log into FOLDER, while the node serves or is stopped.
+
+    Run it on the machine of a logging node. Running it again updates FOLDER, and copies only new segments.
+    """
+    with closing(Cluster(path)) as cluster:
+        numbers = range(1, len(cluster.settings.service_ips.logging_service) + 1) if node is None else [node]
+        ready = {cluster.journal(number).resolve() for number in numbers if cluster.is_ready(number)}
+        journals = [one for one in dict.fromkeys(cluster.journal(n).resolve() for n in numbers) if one.is_file()]
+    if not journals:
+        raise FatalError(f"there is no journal in {cluster.folder}: run this on the machine of a logging node")
+    failures = []
+    for journal in [one for one in journals if one in ready] or sorted(journals, key=_records, reverse=True):
+        try:
+            manifest, copied = backup.back_up(journal, expanded(folder))
+        except (StoreError, OSError, sqlite3.Error) as error:
+            failures.append(f"cannot back up {journal}: {error}")
+            continue
+        if journal not in ready:
+            failures.append(f"the node of {journal} is not serving, so other nodes may have later messages")
+        for warning in failures:
+            click.echo(f"warning: {warning}", err=True)
+        segments = f"{copied:,} of {len(manifest.segments):,} segments were new"
+        click.echo(f"backed up {manifest.messages:,} messages from {journal} to {folder}; {segments}")
+        return
+    raise FatalError(failures[0])
+
+
+def _records(journal: Path) -> int:
+    """How many records a journal has received; -1 if it cannot be read."""
+    try:
+        return sum(backup.manifest_of(journal).vector.values())
+    except (StoreError, sqlite3.Error):
+        return -1
+
+
+if __name__ == "__main__":
+    process.entry("backup", main)(**process.HELP)

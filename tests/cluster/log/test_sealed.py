@@ -1,0 +1,159 @@
+"""Sealed messages on real clusters: clients see no difference, and nodes copy, repair and restore segments."""
+
+import pytest
+
+from nodes.storage.backup import manifest_of
+from nodes.storage.files import segments_of
+from scripts.client import Client, RefusedError
+from tests.chaos.convergence import converge, differing
+from tests.cluster.log.test_retention import query, ship
+from tests.support.clusters import fill, quiet, running_cluster
+from tests.support.commands import run, url
+from tests.support.http_client import client
+from tests.support.nodes.journals import is_whole, sealed_texts
+from tests.support.processes import run_on_cluster
+from tests.support.waiting import eventually
+
+NODES = (1, 2, 3)
+
+
+@pytest.fixture(scope="module")
+def sealed(tmp_path_factory):
+    """A new cluster with small segments, which has sealed some by itself."""
+    folder, more = tmp_path_factory.mktemp("sealed"), "[storage]\nsegment_records = 200\nassemble_s = 3\n"
+    with running_cluster(folder, engine="embedded", more=more) as cluster:
+        fill(cluster, [f"filler {number}" for number in range(700)])
+        eventually(lambda: all(len(manifest_of(cluster.journal(number)).segments) >= 3 for number in NODES))
+        yield cluster
+
+
+@pytest.fixture
+def api(sealed):
+    """A client of that cluster."""
+    with Client(url(sealed)) as made:
+        yield made
+
+
+def operate(cluster, command, *arguments):
+    """Run a command of `threefold` that must succeed; return its output."""
+    ended = run(cluster, command, "--config", str(cluster.path), *map(str, arguments))
+    assert 0 == ended.returncode, ended.stderr
+    return ended.stdout
+
+
+def compact(cluster):
+    """Seal every message at every node."""
+    converge(cluster)
+    operate(cluster, "cluster", "compact")
+    assert [[]] * 3 == [query(cluster, number, "SELECT id FROM messages") for number in NODES]
+
+
+def texts_of(cluster):
+    """The texts of the whole log."""
+    with client(cluster.settings.facade.address) as http:
+        return http.read()
+
+
+def test_clients_see_the_same_after_sealing(sealed, api):
+    """Pages, ids, positions, counts and exports are equal; keys and imports store nothing twice."""
+    position = api.position()
+    records = [{"log": f"old {number}", "key": f"old-{number}", "n": [1, 1.0, "1"][number % 3]} for number in range(30)]
+    with client(sealed.settings.facade.address) as http:
+        message_ids = ship(http, records)
+
+        def answers():
+            pages = [f"/v1/messages?{part}" for part in ("order=asc", "order=desc", "field.n=1.0")]
+            return (
+                [http.call("GET", path).document["messages"] for path in pages],
+                # Records of several origins arrive at each node in another order.
+                sorted(api.page_since(position, {})["messages"], key=lambda message: message["id"]),
+                api.message(message_ids[4]),
+                http.call("GET", "/v1/counts?by=n&step=1d").document["counts"],
+                run_on_cluster(sealed, "scripts.export").stdout,
+            )
+
+        before = answers()
+        compact(sealed)
+        assert before == answers()
+        assert all(before[0])
+
+        assert message_ids == ship(http, records)
+        with pytest.raises(RefusedError):
+            api.send("another text", key="old-1")
+        assert 0 == run_on_cluster(sealed, "scripts.import", stdin=before[-1]).returncode
+        assert before[-1] == answers()[-1]
+
+
+def test_erased_texts_leave_every_segment_without_an_operator(sealed, api):
+    """They are hidden at once."""
+    sent = api.send_many([f"{'secret' if number < 30 else 'public'} {number}" for number in range(50)])
+    compact(sealed)
+    for message in sent[:30]:
+        api.erase(message.id)
+    texts = sorted(texts_of(sealed))
+
+    assert (0, 20) == (str(texts).count("secret"), str(texts).count("public"))
+    eventually(lambda: all(texts == sorted(sealed_texts(sealed.journal(number)) or ()) for number in NODES))
+
+
+def test_damaged_segments_are_rebuilt(sealed):
+    """A deleted folder is noticed by the node itself; `verify` finds a changed byte at once."""
+    compact(sealed)
+    texts = texts_of(sealed)
+    segments_of(sealed.journal(1)).rename(sealed.path.with_name("lost"))
+    assert texts == texts_of(sealed)
+    eventually(lambda: is_whole(sealed.journal(1)))
+
+    file = min(segments_of(sealed.journal(2)).iterdir())
+    file.write_bytes(b"p" + file.read_bytes()[1:])
+    operate(sealed, "cluster", "verify")
+    assert is_whole(sealed.journal(2))
+    assert 0 == differing(sealed, set(texts))
+
+
+def test_a_backup_restores_a_cluster(sealed, api, tmp_path):
+    """It has sealed and recent messages, and their keys; positions stay valid."""
+    operate(sealed, "backup", tmp_path)
+    position, message_id = api.position(), api.send("recent", key="recent")
+    operate(sealed, "backup", tmp_path)
+    texts = texts_of(sealed)
+    sealed.kill(NODES)
+    operate(sealed, "cluster", "wipe", "-y")
+    assert f"restored {len(texts):,} messages" in operate(sealed, "restore", tmp_path)
+    sealed.start(NODES, quiet)
+
+    assert 0 == differing(sealed, set(texts))
+    assert ["recent"] == [message["msg"] for message in api.page_since(position, {})["messages"]]
+    assert message_id == api.send("recent", key="recent")
+
+
+def test_a_joiner_copies_segment_files(sealed):
+    """It has the very files of a peer afterwards."""
+    fill(sealed, [f"for the joiner {number}" for number in range(6_000)])
+    compact(sealed)
+    sealed.kill([3])
+    sealed.wipe([3])
+    sealed.start([3], quiet)
+
+    assert "copied the files of a peer" in (sealed.folder / "logs" / "logging-3.log").read_text()
+    *peers, joiner = (manifest_of(sealed.journal(number)).segments for number in NODES)
+    assert joiner in peers
+    assert 0 == differing(sealed, set(texts_of(sealed)))
+
+
+def test_retention_removes_sealed_messages_at_every_node(sealed, api):
+    """A reader that it has overtaken is told."""
+    position = api.position()
+    with client(sealed.settings.facade.address) as http:
+        ship(http, [{"log": f"expired {number}"} for number in range(450)])
+        api.send("young")
+        compact(sealed)
+        sealed.path.write_text(sealed.path.read_text() + "retention_gb = 0.000001\n")
+        sealed.kill([1])
+        sealed.start([1], quiet)
+        eventually(lambda: "expired" not in str(http.read()))
+        assert "young" in http.read()
+        assert http.call("GET", f"/v1/messages?since={position}").document["truncated"]
+    compact(sealed)
+
+    assert "expired" not in str([eventually(lambda n=number: sealed_texts(sealed.journal(n))) for number in NODES])

@@ -1,0 +1,99 @@
+"""Tests of nodes.replication.transfer, between journals in files and over a real socket."""
+
+import asyncio
+import contextlib
+import secrets
+
+import pytest
+
+from common import ids
+from common.errors import InvalidMessageError
+from common.protocol.admin import Inspect
+from common.protocol.content import Message
+from common.protocol.messages import Code, Ping, Read, State
+from common.protocol.transfer import ReadSnapshot, TakeSnapshot
+from common.rpc.client import PipelinedTransport
+from common.rpc.server import Server
+from nodes.replication.transfer import SNAPSHOTS, Download, SnapshotSource
+from nodes.storage.files import segments_of
+from scripts.launcher.ports import free_addresses
+from tests.support.nodes.driven_core import A, B, set_of
+from tests.support.nodes.journals import messages_in, numbered_entries, opened, range_of
+
+ENTRIES = [Message(ids.new_id(), secrets.token_urlsafe(22_000)) for _ in range(30)]  # over one chunk when sealed
+
+
+@contextlib.asynccontextmanager
+async def offered(folder):
+    """A download into `joiner` from a node with a segment and rows, which it merges after each snapshot."""
+    (address,), stop, source = free_addresses(1), asyncio.Event(), SnapshotSource(folder / "source")
+    with opened(folder / "source", address) as journal, contextlib.closing(PipelinedTransport()) as transport:
+        journal.sealing = True
+        await journal.commit([range_of(ENTRIES[:28])], set_of(9, A))
+        await journal.sealer.seal()
+        await journal.commit([range_of(ENTRIES[28:], after=28)], None)
+
+        async def handle(request):
+            if isinstance(request, ReadSnapshot):
+                return await source.read(request)
+            reply = await source.take(request)
+            await journal.sealer.verify()
+            await journal.sealer.compact()
+            return reply
+
+        serving = asyncio.create_task(Server(address, handle).serve(stop))
+        try:
+            yield Download(folder / "joiner", address, transport), source, journal
+        finally:
+            stop.set()
+            await serving
+
+
+@pytest.mark.parametrize("in_sync", [None, set_of(3, A, B)])
+async def test_a_joiner_gets_the_log_but_not_the_identity_of_its_source(tmp_path, in_sync):
+    """The snapshot stays whole although the source has replaced its segments meanwhile."""
+    with opened(tmp_path / "joiner") as joiner:
+        await joiner.commit([range_of(ENTRIES[:3])], in_sync)
+    async with offered(tmp_path) as (download, _, source):
+        assert await download.run()
+        assert {State.JOINING} == {(await download.handle(request)).state for request in (Ping(), Inspect())}
+        assert Code.STARTING is (await download.handle(Read(after="", limit=1))).code
+
+    with opened(tmp_path / "joiner") as copy:
+        await copy.check()
+        assert (ENTRIES, in_sync) == (await messages_in(copy), copy.opened.in_sync)
+        assert copy.name not in (source.name, joiner.name)
+
+
+@pytest.mark.parametrize("fault", ["lacks records", "damaged", "missing"])
+async def test_a_failed_transfer_leaves_the_journal_as_it_was(tmp_path, fault, logged):
+    """Above all, records that only the joiner has are never dropped."""
+    own = range_of(numbered_entries(3), origin=77) if fault == "lacks records" else range_of(ENTRIES[:3])
+    with opened(tmp_path / "joiner") as joiner:
+        await joiner.commit([own], None)
+    async with offered(tmp_path) as (download, _, _):
+        (segment,) = segments_of(tmp_path / "source").iterdir()
+        if fault == "damaged":
+            segment.write_bytes(b"garbage")
+        elif fault == "missing":
+            segment.unlink()
+        assert not await download.run()
+    assert [True] == [fault in line["reason"] for line in logged if "could not be copied" in line["event"]]
+
+    with opened(tmp_path / "joiner") as joiner:
+        assert [record.id for record in own.records] == [message.id for message in await messages_in(joiner)]
+
+
+async def test_snapshots_are_limited_and_removed_when_unread(tmp_path):
+    """They take space and keep erased texts. Only their own files can be read."""
+    async with offered(tmp_path) as (_, source, _):
+        read, unread, *_, refused = [await source.take(TakeSnapshot()) for _ in range(SNAPSHOTS + 1)]
+        await source.sweep()
+        await source.read(ReadSnapshot(snapshot=read.snapshot, offset=0))
+        await source.sweep()
+
+        assert Code.OVERLOADED is refused.code
+        assert [read.snapshot] == [folder.name for folder in (tmp_path / "source.snapshots").iterdir()]
+        for snapshot, segment in ((unread.snapshot, ""), (read.snapshot, "../../../source")):
+            with pytest.raises(InvalidMessageError):
+                await source.read(ReadSnapshot(snapshot=snapshot, segment=segment, offset=0))

@@ -1,0 +1,173 @@
+"""Tests of nodes.storage.backup, and of the commands `backup` and `restore`."""
+
+import asyncio
+import shutil
+from contextlib import closing
+
+import pytest
+from click.testing import CliRunner
+
+from common.errors import StoreError
+from nodes.storage import backup
+from nodes.storage.files import segments_of
+from nodes.storage.sqlite import SqliteJournal
+from scripts import cli
+from scripts.cluster import Cluster
+from scripts.launcher.ports import write_config
+from tests.support.nodes.journals import (
+    commit_own,
+    execute,
+    expire,
+    messages_in,
+    numbered_entries,
+    opened,
+    range_of,
+    sealed_texts,
+)
+from tests.support.versions import unpack
+
+ENTRIES = numbered_entries(200)
+
+
+async def add(journal, begin, end, *, seal=True):
+    """Commit some of ENTRIES, by default into a segment of their own."""
+    await journal.commit([range_of(ENTRIES[begin:end], after=begin)], None)
+    journal.sealing = seal
+    await journal.sealer.seal()
+
+
+async def restored(folder):
+    """The messages of a journal that is made from a backup."""
+    path = folder.parent / "restored.sqlite"
+    backup.remove(path)
+    backup.restore(folder, path)
+    with opened(path) as journal:
+        await journal.check()
+        return await messages_in(journal)
+
+
+@pytest.fixture
+def paths(tmp_path):
+    """Those of a journal and of its backup."""
+    return tmp_path / "node.sqlite", tmp_path / "backup"
+
+
+async def test_a_backup_is_private_incremental_and_whole(paths):
+    """Only new segments are copied, and those that have rotted in the backup."""
+    path, folder = paths
+    with opened(path) as journal:
+        for begin in range(10):
+            await add(journal, begin, begin + 1)
+        assert 10 == backup.back_up(path, folder)[1]
+        await add(journal, 10, 20)
+        await add(journal, 20, 30, seal=False)
+        assert 1 == backup.back_up(path, folder)[1]
+        next(folder.rglob("*.parquet")).write_bytes(b"rot")
+        assert 1 == backup.back_up(path, folder)[1]
+
+    assert {0} == {file.stat().st_mode & 0o077 for file in (folder, *folder.rglob("*"))}
+    assert ENTRIES[:30] == await restored(folder)
+
+
+async def test_erased_and_expired_messages_leave_the_backup(paths):
+    """They are never restored, and their texts go with the first backup after the rewrite."""
+    path, folder = paths
+    kept = ENTRIES[12:29]
+    with opened(path) as journal:
+        for begin in (0, 10, 20):
+            await add(journal, begin, begin + 10)
+        backup.back_up(path, folder)
+        await commit_own(journal, await journal.plan_erasure(ENTRIES[29].id))
+        await expire(journal, ENTRIES[11].id)
+        backup.back_up(path, folder)
+        assert kept == await restored(folder)
+        await journal.sealer.compact()
+        backup.back_up(path, folder)
+
+    assert [entry.msg for entry in kept] == sealed_texts(folder / backup.DATABASE)
+    assert kept == await restored(folder)
+
+
+async def test_a_backup_is_consistent_while_segments_are_sealed_and_merged(paths):
+    """Each backup is a prefix of the log, with all that was committed before it began."""
+    path, folder = paths
+    with opened(path) as journal:
+
+        async def churn():
+            for begin in range(0, 200, 10):
+                await add(journal, begin, begin + 10)
+                await journal.sealer.merge(eager=True)
+
+        churning = asyncio.create_task(churn())
+        while not churning.done():
+            committed = (await journal.size()).messages
+            await asyncio.to_thread(backup.back_up, path, folder)
+            messages = await restored(folder)
+            assert ENTRIES[: max(committed, len(messages))] == messages
+        await churning
+
+
+@pytest.mark.parametrize("fault", ["missing", "damaged", "row", "wiped"])
+async def test_a_faulty_journal_does_not_replace_a_good_backup(paths, fault):
+    """The backup fails, and the previous one can be restored."""
+    path, folder = paths
+    with opened(path) as journal:
+        await add(journal, 0, 10)
+        backup.back_up(path, folder)
+        await add(journal, 10, 20)
+        await add(journal, 20, 30, seal=False)
+    newest = max(segments_of(path).iterdir())
+    match fault:
+        case "missing":
+            newest.unlink()
+        case "damaged":
+            newest.write_bytes(newest.read_bytes()[:-1])
+        case "row":
+            execute(path, "UPDATE messages SET msg = 'changed'")
+        case "wiped":
+            backup.remove(path)
+            opened(path).thing.close()
+
+    with pytest.raises(StoreError, match={"row": "damaged", "wiped": "another folder"}.get(fault, fault)):
+        backup.back_up(path, folder)
+    assert ENTRIES[:10] == await restored(folder)
+
+
+@pytest.mark.parametrize("name", ["50c0d90-embedded", "b5032b9-erasure"])
+def test_the_journal_of_an_earlier_version_is_backed_up(paths, name):
+    """Operators can change their scripts before they upgrade the nodes."""
+    path, folder = paths
+    unpack(name, path)
+    manifest, _ = backup.back_up(path, folder)
+
+    assert manifest.messages > 0
+    assert manifest == backup.restore(folder, path.with_name("other.sqlite"))
+
+
+def test_the_commands_choose_a_journal_and_overwrite_nothing(tmp_path):
+    """Of stopped nodes, the one with the most records is saved; a restore that cannot be whole leaves no journal."""
+    write_config(config := tmp_path / "config.toml")
+    folder = tmp_path / "backup"
+
+    def run(command, *more):
+        ended = CliRunner().invoke(cli.main, [command, str(folder), "--config", str(config), *more])
+        return str(ended.exception or ended.output)
+
+    assert "there is no journal" in run("backup")
+    assert "expected a folder made by" in run("restore")
+    with closing(Cluster(config)) as cluster:
+        for number in (1, 2):
+            with closing(SqliteJournal(cluster.journal(number), cluster.settings.hazelcast.cluster_name, "a:1")) as one:
+                asyncio.run(add(one, 0, 10 * number))
+        cluster.journal(3).write_bytes(b"not a database")
+        assert all(text in run("backup") for text in ("backed up 20 messages", "is not serving"))
+        assert "another folder" in run("backup", "--node", "1")
+        assert "cluster wipe" in run("restore")
+        cluster.wipe([])
+        assert [] == list(cluster.folder.iterdir())
+        assert "restored 20 messages" in run("restore", "--node", "2")
+        shutil.rmtree(segments_of(folder / backup.DATABASE))
+        assert "is missing" in run("restore")
+        execute(folder / backup.DATABASE, "UPDATE meta SET value = 'other' WHERE name = 'cluster'")
+        assert "of cluster 'other'" in run("restore")
+        assert [False, True] == [cluster.journal(number).exists() for number in (1, 2)]
