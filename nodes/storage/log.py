@@ -22,12 +22,13 @@ from nodes.storage.values import LOAD_BYTES, Stored, checksum
 
 if TYPE_CHECKING:
     from nodes.storage.segments.reader import Reader
-    from nodes.storage.windows import Window
+    from nodes.storage.windows import ScanWindow
 
 READ_AHEAD = 501  # sealed records that an iterator decodes at once: twice that is a full page and a look beyond it
 
 _ROWS = f"""SELECT {RECORD}, crc, coalesce(incarnation, 0), arrival
     FROM messages LEFT JOIN incarnations ON number = origin WHERE """  # noqa: S608 (made of constants, also below)
+_new = tuple.__new__  # makes a named tuple in half the time of its constructor
 
 
 class Place(NamedTuple):
@@ -140,7 +141,7 @@ class Log:
         entries = merge(((row.arrival, row) for row in rows), sources, int)
         return decoded(message for _, message in entries) if sources else rows
 
-    def windows(self, after: str, before: str, *, newest_first: bool = False, cost: int = 1) -> "Iterator[Window]":
+    def windows(self, after: str, before: str, *, newest_first: bool = False, cost: int = 1) -> "Iterator[ScanWindow]":
         """The messages between two exclusive ids as Arrow batches, in ranges of ids that shrink with `cost`."""
         from nodes.storage.windows import windows  # noqa: PLC0415 (see `reader`)
 
@@ -179,7 +180,7 @@ class Log:
     def message(self, stored: Stored) -> Message:
         """A message as readers get it: with the node that accepted it, and without its key."""
         record = stored.record
-        return Message(record.id, record.msg, record.fields, "", self._origin(stored.origin)[1])
+        return _new(Message, (record.id, record.msg, record.fields, "", self._origin(stored.origin)[1]))
 
     def number(self, origin: int) -> int:
         """The number that represents an incarnation in the tables; 0 if it is unknown."""
@@ -204,7 +205,7 @@ class Log:
 
     def _rows(self, condition: str, *values: object) -> Iterator[Stored]:
         for row in self.sql.execute(_ROWS + condition, values):
-            yield Stored(checked(Record._make(row[:-3]), row[-3]), row[-2], row[-1])
+            yield _new(Stored, (checked(_new(Record, row[:-3]), row[-3]), row[-2], row[-1]))
 
     def _places(self, segment: Segment, find: "Callable[[Reader], Iterable[tuple[Any, int]]]") -> Iterator[Entry]:
         reader = self.reader(segment)

@@ -15,13 +15,15 @@ from nodes.storage import hours
 from nodes.storage.contents import Change
 from nodes.storage.log import READ_AHEAD, Log
 from nodes.storage.tables import IN_LIST, RECORD, as_list, insert_many
-from nodes.storage.values import Stored, checksum
+from nodes.storage.values import Stored, checksum_of
 
 Numbered = tuple[int, Record]  # a record with the number of its origin in the table `incarnations`
 
-_INSERT = f"INSERT OR IGNORE INTO messages ({RECORD}, origin, crc)"
+_COLUMNS = ("crc", "origin", *Record._fields)
+_KEYLESS_COLUMNS = ("crc", "origin", "sequence", "id", "msg", "fields")  # binding the defaults costs a tenth
+_INSERT, _INSERT_KEYLESS = (f"INSERT OR IGNORE INTO messages ({', '.join(names)})" for names in (_COLUMNS, _KEYLESS_COLUMNS))
+_KEY, _ID_AND_CRC, _KEYLESS = (itemgetter(*map(_COLUMNS.index, names)) for names in (["key"], ["id", "crc"], _KEYLESS_COLUMNS))
 _INSERTED = "SELECT id, origin, sequence, crc FROM messages ORDER BY arrival DESC LIMIT ?"
-_ID_AND_CRC = itemgetter(1, -1)
 _ALIAS = "INSERT OR IGNORE INTO aliases"
 _COMPLETE_KEY = "UPDATE messages SET key = ?, arrived_ms = ? WHERE id = ? AND key IS NULL"
 _ALIASES = """SELECT origin, sequence, term, twins.id, arrived_ms
@@ -36,8 +38,13 @@ _DROP_TWINS = "DELETE FROM twins WHERE (origin, sequence) IN (SELECT origin, seq
 def insert(log: Log, change: Change, new: Sequence[Numbered]) -> list[Record]:
     """Insert records as messages, or as aliases if their ids exist; returns the aliases."""
     sealed = log.sealed([record.id for _, record in new])
-    rows = [record + (number, checksum(record)) for number, record in new if record.id not in sealed]  # noqa: RUF005 (faster)
-    count, known = insert_many(log.sql, _INSERT, rows), []
+    unsealed = [pair for pair in new if pair[1].id not in sealed] if sealed else new
+    rows = [(checksum_of(record.id, record.msg, record.fields), number, *record) for number, record in unsealed]
+    if any(map(_KEY, rows)):
+        count = insert_many(log.sql, _INSERT, rows)
+    else:
+        count = insert_many(log.sql, _INSERT_KEYLESS, list(map(_KEYLESS, rows)))
+    known = []
     if count == len(new):
         hours.add(log.sql, hours.sums_of(map(_ID_AND_CRC, rows)))
     else:

@@ -11,7 +11,7 @@ import msgspec
 from common.protocol.content import Message
 from common.protocol.replication import InSyncSet, Record
 from nodes.storage.database import UnusableError
-from nodes.storage.values import checksum
+from nodes.storage.values import checksum_of
 
 # A journal names the lowest format whose programs can read it. A new table does not raise it, nor does a new column,
 # which `migrations` has to add to existing journals.
@@ -148,7 +148,7 @@ def advance(connection: sqlite3.Connection, versions: Iterable[Version]) -> None
 def checked(content: Content, crc: int) -> Content:
     """Return a message or record that was read; raises UnusableError when its checksum is wrong."""
     # The checksum does not tell an empty text from an empty value of another type.
-    if crc != checksum(content) or type(content.fields) is not str:
+    if crc != checksum_of(content.id, content.msg, content.fields) or type(content.fields) is not str:
         raise UnusableError(f"the message {content.id} is damaged")
     return content
 

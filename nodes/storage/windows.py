@@ -29,7 +29,7 @@ _EXTENT = """SELECT count(*), total(size), min(id), max(id) FROM (
 _COLUMN = "SELECT json_group_array({0}) FROM (SELECT {0} FROM messages WHERE id > ? AND id < ? ORDER BY id)"
 
 
-class Window(NamedTuple):
+class ScanWindow(NamedTuple):
     """All messages in a range of ids.
 
     Attributes:
@@ -41,14 +41,14 @@ class Window(NamedTuple):
     end: str | None
 
 
-def windows(log: Log, after: str, before: str, *, newest_first: bool, cost: int) -> Iterator[Window]:
+def windows(log: Log, after: str, before: str, *, newest_first: bool, cost: int) -> Iterator[ScanWindow]:
     """The windows between two exclusive ids; `cost` is the work for a message, in searches for one word."""
     most_groups = MOST_GROUPS / cost
     rows, groups = FIRST_ROWS, min(1, most_groups)
     while True:
         end, rows = _end_of_rows(log, (after, before), rows, ROW_BYTES * min(1, most_groups), newest_first)
         end = _end_of_groups(log, *_bounds(after, before, end, newest_first), groups, newest_first) or end
-        yield Window(_batches(log, *_bounds(after, before, end, newest_first)), end)
+        yield ScanWindow(_batches(log, *_bounds(after, before, end, newest_first)), end)
         if end is None:
             return
         after, before = (after, end) if newest_first else (end, before)

@@ -216,8 +216,17 @@ class Reader:
         return self._cached(group, lambda: self._read_group(group))
 
     def _read_group(self, group: int) -> pa.RecordBatch:
+        """The columns that `columns.decode` needs. Even an empty one takes time to read."""
+        ids = self._ids(group)
+        known = {"id": ids}
+        if not self.segment.keyed:
+            zeros = pa.repeat(0, len(ids))
+            known |= {"key": pa.nulls(len(ids), pa.string()), "term": zeros, "arrived_ms": zeros}
+        if not self.footer.has_overflow:
+            known["overflow"] = pa.nulls(len(ids), columns.OVERFLOW_TYPE)
         names = [*UNCHANGED, *(FIELD + name for name in self.footer.fields), "layout", "verbatim", "overflow"]
-        return self._read([group], names).combine_chunks().to_batches()[0]
+        (rest,) = self._read([group], [name for name in names if name not in known]).combine_chunks().to_batches()
+        return pa.record_batch([*known.values(), *rest.columns], [*known, *rest.column_names])
 
     def _cached(self, key: object, read: Callable[[], Any]) -> Any:
         def load() -> tuple[Any, int]:
