@@ -259,7 +259,7 @@ def run(seed, *, light=False):
     if chance.randrange(4) == 0:
         run.later((1.0, LOAD_S), partial(_back_up, chance.choice([*run.nodes.values()]), backups))
     ends_s = run.world.now_s + LOAD_S
-    run.load(ends_s, 25 if light else 1)
+    run.load(ends_s, 25 if light else 5 if simulation.seal else 1)  # reads of many tiny segments are slow
     _plan(run, ends_s)
     if simulation.seal:
         for _ in range(8):

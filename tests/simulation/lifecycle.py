@@ -123,7 +123,7 @@ def restore(simulation, backup, *, kept):
     for node in wiped:
         node.disk = Disk()
     for node in nodes:
-        simulation.world.later(chance.uniform(0.0, 0.2), node.start)
+        simulation.world.later(chance.uniform(0.0, 0.2), lambda node=node: node.runs or node.start())
     if not simulation.becomes_safe(15.0):
         yield f"not in sync after a restore: {simulation.describe()}"
     elif simulation.read(within_s=10.0) != {text for text in expected if not text.startswith(SHORT_LIVED)}:
