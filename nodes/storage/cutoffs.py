@@ -12,6 +12,7 @@ from typing import Annotated
 
 import msgspec
 
+from common.errors import StoreError
 from common.protocol.content import Incarnation
 from common.protocol.replication import CUTOFF, Record
 from nodes.storage import keys, rows
@@ -74,8 +75,10 @@ def plan(log: Log, until: str, above_bytes: int) -> list[Record]:
             excess, content_bytes = excess - place, content_bytes + place
         if excess <= 0 or content_bytes >= EXPIRE_BYTES:
             break
-    if not oldest or (above_bytes and _is_futile(log, sealed, above_bytes)):
+    if not oldest:
         return []
+    if above_bytes and _is_futile(log, sealed, above_bytes):
+        raise StoreError("retention_gb is too small for a day of idempotency keys; messages stay until theirs expire")
     last = dict(log.sql.execute(_LAST, {"after": "", "bound": oldest[-1]}))
     for record, origin, _ in decoded(sealed):
         last[origin] = max(record.sequence, last.get(origin, 0))
@@ -143,7 +146,7 @@ def apply(log: Log, change: Change) -> None:
                 rows.replace(log, change, [message_id], kept)
             else:
                 whole.append(message_id)
-        rows.remove(log, change, whole, urgent=False)
+        rows.remove(log, change, whole)
         handled += len(covered)
         change.swept = max(covered, default="")
         if any(_covered(log, target, upto, change.swept, bound)):

@@ -149,8 +149,8 @@ class Log:
 
     # Changes
 
-    def remove(self, message_ids: Collection[str], *, urgent: bool) -> None:
-        """Delete rows and hide sealed messages. With `urgent`, their segments are rewritten within seconds."""
+    def remove(self, message_ids: Collection[str]) -> None:
+        """Delete rows and hide sealed messages."""
         listed = (as_list(message_ids),)
         crcs = dict(self.sql.execute(f"SELECT id, crc FROM messages WHERE id {IN_LIST}", listed))  # noqa: S608
         self.sql.execute(f"DELETE FROM messages WHERE id {IN_LIST}", listed)  # noqa: S608
@@ -159,7 +159,7 @@ class Log:
         for reader, rows in _by_reader(places.values()).items():
             messages = decoded(Place(reader, row) for row in rows)
             sums = hours.negated(hours.sums_of((record.id, checksum(record)) for record, *_ in messages))
-            catalog.set_visible(self.sql, reader.segment.name, rows, visible=False, urgent=urgent)
+            catalog.set_visible(self.sql, reader.segment.name, rows, visible=False)
             catalog.add_hours(self.sql, reader.segment.name, sums)
             hours.add(self.sql, sums)
 
@@ -167,7 +167,7 @@ class Log:
         """Turn sealed messages back into rows with their arrival numbers, so that they can be updated."""
         if places := self.sealed(message_ids):
             messages = list(decoded(places.values()))
-            self.remove(places, urgent=True)  # a later erasure of the row would not find the hidden copy
+            self.remove(places)
             # A repair guesses arrival numbers. If one is taken, NULL draws a new one.
             insert = f"""INSERT INTO messages (arrival, {RECORD}, origin, crc) VALUES
                 (nullif(?, (SELECT arrival FROM messages WHERE arrival = ?)), {"?, " * len(Record._fields)} ?, ?)"""  # noqa: S608

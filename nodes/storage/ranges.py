@@ -11,6 +11,7 @@ from common.protocol.replication import CUTOFF, ERASURE, InSyncSet, Record
 from nodes.storage import cutoffs, erasures, keys, rows
 from nodes.storage.contents import Change, Contents
 from nodes.storage.log import Log
+from nodes.storage.segments import catalog
 from nodes.storage.tables import Version, add_incarnation, advance, set_meta
 from nodes.storage.values import LOAD_BYTES, Range
 
@@ -57,6 +58,7 @@ def store(
         log.sql.executemany(_NAME_NODE, [(*member.identity, member.incarnation) for member in in_sync.members])
     if change.erased or cache.erased:
         new = _not_erased(log, cache, change, new)
+        catalog.mark_urgent(log.sql, change.erased)
     keys.store(log, change, new, now_s, imply=imply)
     if change.expired:
         cutoffs.apply(log, change)

@@ -14,15 +14,19 @@ from common.protocol.replication import Record
 from nodes.storage import hours
 from nodes.storage.contents import Change
 from nodes.storage.log import READ_AHEAD, Log
-from nodes.storage.tables import IN_LIST, RECORD, as_list, insert_many
+from nodes.storage.tables import IN_LIST, as_list, insert_many
 from nodes.storage.values import Stored, checksum_of
 
 Numbered = tuple[int, Record]  # a record with the number of its origin in the table `incarnations`
 
 _COLUMNS = ("crc", "origin", *Record._fields)
 _KEYLESS_COLUMNS = ("crc", "origin", "sequence", "id", "msg", "fields")  # binding the defaults costs a tenth
-_INSERT, _INSERT_KEYLESS = (f"INSERT OR IGNORE INTO messages ({', '.join(names)})" for names in (_COLUMNS, _KEYLESS_COLUMNS))
-_KEY, _ID_AND_CRC, _KEYLESS = (itemgetter(*map(_COLUMNS.index, names)) for names in (["key"], ["id", "crc"], _KEYLESS_COLUMNS))
+_INSERT, _INSERT_KEYLESS = (
+    f"INSERT OR IGNORE INTO messages ({', '.join(names)})" for names in (_COLUMNS, _KEYLESS_COLUMNS)
+)
+_KEY, _ID_AND_CRC, _KEYLESS = (
+    itemgetter(*map(_COLUMNS.index, names)) for names in (["key"], ["id", "crc"], _KEYLESS_COLUMNS)
+)
 _INSERTED = "SELECT id, origin, sequence, crc FROM messages ORDER BY arrival DESC LIMIT ?"
 _ALIAS = "INSERT OR IGNORE INTO aliases"
 _COMPLETE_KEY = "UPDATE messages SET key = ?, arrived_ms = ? WHERE id = ? AND key IS NULL"
@@ -121,10 +125,10 @@ def replace(log: Log, change: Change, message_ids: Sequence[str], records: Seque
             change.last_twin = max(change.last_twin, record.id)
 
 
-def remove(log: Log, change: Change, message_ids: Sequence[str], *, urgent: bool = True) -> None:
-    """Remove messages with all their records; for `urgent`, see `Log.remove`."""
+def remove(log: Log, change: Change, message_ids: Sequence[str]) -> None:
+    """Remove messages with all their records."""
     _drop_aliases(log, aliased(log, message_ids))
-    log.remove(message_ids, urgent=urgent)
+    log.remove(message_ids)
     change.removed += message_ids
 
 

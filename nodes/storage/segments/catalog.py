@@ -142,6 +142,12 @@ def set_visible(
     )
 
 
+def mark_urgent(connection: sqlite3.Connection, erased: Iterable[str]) -> None:
+    """Mark each segment that may have a hidden row with one of these ids, also one that was hidden earlier."""
+    update = "UPDATE segments SET urgent = 1 WHERE last_id >= ? AND first_id <= ? AND messages < length AND NOT urgent"
+    connection.executemany(update, [(message_id, message_id) for message_id in erased])
+
+
 def add_hours(connection: sqlite3.Connection, name: str, sums: Sequence[Sums]) -> None:
     """Add to a segment's share of the hourly sums."""
     connection.executemany(_ADD_HOUR, [(name, *hour) for hour in sums])

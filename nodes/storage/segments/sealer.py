@@ -102,10 +102,7 @@ class Sealer:
 
     async def compact(self) -> None:
         """Seal the present rows if `sealing` is set, merge and rewrite, and return when the space is free."""
-        query, last = "SELECT 1 FROM messages WHERE arrival <= ?", (self._journal.last_arrival(),)
-        while await self._journal.in_background(lambda log: log.sql.execute(query, last).fetchone()):
-            if not await self.seal():
-                break
+        await self.seal_all()
         await self.rewrite()
         while await self.merge(eager=True):
             pass
@@ -115,6 +112,14 @@ class Sealer:
                     return
             await asyncio.sleep(0.1)
         raise StoreError("a long read, such as a backup, keeps the space in use; it is freed when that read ends")
+
+    async def seal_all(self) -> None:
+        """Seal the rows that are present now, if `sealing` is set."""
+        query, last = "SELECT 1 FROM messages WHERE arrival <= ?", (self._journal.last_arrival(),)
+        while await self._journal.in_background(lambda log: log.sql.execute(query, last).fetchone()):
+            if not await self.seal():
+                break
+            await self._journal.scrub()  # so that a conversion needs little room
 
     async def seal(self) -> bool:
         """Move the oldest rows into a new segment; False if there are none, or if `sealing` is not set."""

@@ -164,3 +164,12 @@ class MemoryJournal(SqliteJournal):
         self.tables, tables.journal = tables, self
         options |= {"draw": lambda _known: draw(), "files": lambda *_: tables}
         super().__init__(tables.path, "test", address, retention=retention, short_s=short_s, **options)
+
+
+class SealingJournal(MemoryJournal):
+    """A journal that seals all rows after each commit."""
+
+    async def commit(self, ranges, in_sync):
+        self.sealing = True
+        await super().commit(ranges, in_sync)
+        await self.sealer.seal_all()

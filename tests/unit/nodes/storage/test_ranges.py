@@ -12,6 +12,7 @@ from common.protocol.replication import CUTOFF, ERASURE, Record
 from nodes.storage import cutoffs
 from nodes.storage.values import ABOVE_ALL, KEY_S, Range
 from tests.support.nodes.journals import ORIGIN, commit_own, expire, numbered_entries, range_of
+from tests.support.nodes.memory import MemoryJournal, MemoryTables, SealingJournal
 from tests.support.nodes.replicas import new_journal
 
 
@@ -103,9 +104,10 @@ async def test_keys_count_for_the_size_until_they_expire():
     assert (0, None) == (journal.key_bytes, await journal.find_key(records[0].key))
 
 
-async def test_duplicates_are_merged_after_their_key_has_expired():
+@pytest.mark.parametrize("kind", [MemoryJournal, SealingJournal])
+async def test_duplicates_are_merged_after_their_key_has_expired(kind):
     """A replica may be away for any time."""
-    journal = await journal_of(keyed(1, 1))
+    await (journal := kind(MemoryTables(), lambda: 9)).commit([keyed(1, 1)], None)
     await journal.forget_keys(30 * KEY_S)
     await journal.commit([keyed(2, 2, term=2)], None)
     assert [last_id(2)] == list(journal.tables.entries)
@@ -133,11 +135,15 @@ async def test_an_erasure_of_version_5_reaches_the_other_id():
         assert [] == (await journal_of(*order)).tables.texts == at_once.tables.texts
 
 
-@pytest.mark.parametrize("seeds", [10, pytest.param(200, marks=pytest.mark.slow)])
-async def test_journals_that_were_apart_converge(seeds):
-    """Three journals store, expire, erase and copy at random."""
+@pytest.mark.parametrize(
+    ("seeds", "sealing"),
+    [(10, 0), (2, 2), *(pytest.param(*case, marks=pytest.mark.slow) for case in [(200, 0), (15, 2)])],
+)
+async def test_journals_that_were_apart_converge(seeds, sealing):
+    """Three journals store, expire, erase and copy at random; some of them seal after each commit."""
     for seed in range(seeds):
-        chance, journals, erased = random.Random(seed), [new_journal() for _ in range(3)], set()
+        chance, journals, erased = random.Random(seed), [new_journal() for _ in range(3 - sealing)], set()
+        journals += [SealingJournal(MemoryTables(), itertools.count(1_000 * n + 1).__next__) for n in range(sealing)]
         for _ in range(25):
             (journal, other), ms = chance.sample(journals, 2), chance.randrange(1, 13)
             message = (

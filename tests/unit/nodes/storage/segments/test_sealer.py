@@ -1,0 +1,210 @@
+"""When segments are written, and what that does to the size and content of the files."""
+
+import asyncio
+import contextlib
+import itertools
+import random
+import re
+import sqlite3
+import time
+from datetime import datetime
+
+import duckdb
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from common import ids
+from common.errors import StoreError
+from common.protocol.content import Message, canonical
+from common.protocol.replication import ERASURE, Record
+from nodes.storage import tables
+from nodes.storage.segments import sealer
+from nodes.storage.values import KEY_S, Range, Sizes
+from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, range_of
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.support.versions import ROOT, unpack
+from tests.support.virtual_time import in_virtual_time
+from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY, everything, files, messages, sealing
+
+
+@contextlib.contextmanager
+def running(**options):
+    """A journal in memory whose sealer runs."""
+    journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, **options)
+    journal.sealing = True
+    task = asyncio.create_task(journal.sealer.run())
+    yield journal
+    assert task.cancel()
+
+
+async def sealed_after(journal, seconds):
+    """The number of sealed messages after some time."""
+    await asyncio.sleep(seconds)
+    return (await journal.size()).sealed_messages
+
+
+def numbers_in_files(journal):
+    """The numbers of the `messages` whose texts are anywhere in the decoded files or their metadata."""
+    parquets = [pq.ParquetFile(pa.BufferReader(data)) for data in journal.tables.folder.files.values()]
+    text = str([(file.read().to_pydict(), file.metadata.to_dict(), file.metadata.metadata) for file in parquets])
+    return set(map(int, re.findall(r"<(\d+)>", text)))
+
+
+def meta(path):
+    """The table `meta`."""
+    with contextlib.closing(sqlite3.connect(path)) as connection:
+        return tables.meta(connection)
+
+
+def with_keys(entries):
+    """A range in which each message has a key like those of the Python client."""
+    keyed = (entry._replace(key=f"Zk3vQ8rT1mXw5LpA9cYe2Q-{n}") for n, entry in enumerate(entries))
+    return Range(ORIGIN, 0, len(entries), tuple(Record.of(entry, n, 1) for n, entry in enumerate(keyed, 1)))
+
+
+@in_virtual_time
+async def test_rows_are_sealed_by_size_and_after_a_pause():
+    """But only while sealing is on. A full disk is reported, and sealing resumes after it."""
+    with running(sizes=TINY) as journal:
+        journal.sealing = False
+        await journal.commit([range_of(messages(30))], None)
+        assert 0 == await sealed_after(journal, 100)
+        await journal.commit([range_of(messages(45)[30:], after=30)], None)
+        journal.sealing = journal.tables.connection.full = True
+        assert 0 == await sealed_after(journal, 2)
+        assert "full" in journal.sealer.error
+        journal.tables.connection.full = False
+        assert (40, "") == (await sealed_after(journal, sealer.RETRY_S + 1), journal.sealer.error)
+        assert 45 == await sealed_after(journal, sealer.QUIET_S)
+
+
+@in_virtual_time
+async def test_a_quiet_log_has_few_files():
+    """Each message is sealed alone, and then merged."""
+    with running() as journal:
+        for number, message in enumerate(messages(20)):
+            await journal.commit([range_of([message], after=number)], None)
+            assert number + 1 == await sealed_after(journal, 40)
+        assert len(journal.tables.folder.files) <= 6
+        assert messages(20) == await everything(journal)
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_erased_texts_leave_the_files_within_a_minute():
+    """900 of 1,500 and then a single one, with sealing turned off meanwhile. A few expired ones follow in an hour."""
+    entries, erased = messages(1_500), random.Random(1).sample(range(2, 1_500), 900)
+    with running() as journal:
+        await journal.commit([range_of(entries)], None)
+        assert 1_500 == await sealed_after(journal, 5)
+        journal.sealing, kept = False, set(range(1_500))
+        for numbers in (erased, [1]):
+            await commit_own(journal, [Record(0, entries[n].id, "", term=ERASURE) for n in numbers])
+            kept -= set(numbers)
+            assert [entries[n] for n in sorted(kept)] == await everything(journal)
+            await asyncio.sleep(60)
+            assert kept == numbers_in_files(journal)
+        await expire(journal, entries[0].id)
+        await asyncio.sleep(sealer.EXPIRED_S)
+        assert kept - {0} == numbers_in_files(journal)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("as_range", [range_of, with_keys])
+async def test_a_record_takes_at_most_35_bytes(path, as_range):
+    """All files together, also with idempotency keys."""
+    rng, entries = random.Random(1), []
+    for n in range(30_000):
+        fields = {"level": rng.choice(["info", "warn"]), "service": f"web-{n // 20 % 8}", "namespace": "production"}
+        fields |= {} if n % 5 else {"took_ms": rng.randrange(999) / 10, "trace_id": f"{rng.getrandbits(128):032x}"}
+        text = f"Received block blk_{rng.getrandbits(40)} of size 67108864 from /10.251.73.{rng.randrange(250)}"
+        entries.append(Message(ids.id_at(BEGIN_S * 10**9 + n * 86 * 10**6, n), text, canonical(fields)))
+    with sealing(path, Sizes()) as journal:
+        await journal.commit([as_range(entries)], None)
+        await journal.sealer.compact()
+        assert sum(file.stat().st_size for file in path.parent.rglob("*")) <= 35 * len(entries)
+
+
+async def test_retention_by_size_counts_sealed_bytes(path):
+    """It removes no more than needed, and whole files go."""
+    with sealing(path) as journal:
+        await journal.commit([range_of(entries := messages(100))], None)
+        await journal.sealer.compact()
+        before = files(path)
+        limit = (await journal.size()).bytes - int(2.5 * before[0].stat().st_size)
+        assert 45 <= await expire(journal, entries[-1].id, above_bytes=limit) <= 55
+        await journal.sealer.compact()
+        assert before[3:] == files(path)[1:]
+
+
+async def test_retention_by_size_keeps_messages_that_are_smaller_than_their_keys(path):
+    """Removing them would enlarge the journal until the log is empty. They go when the keys have expired."""
+    with sealing(path, Sizes()) as journal:
+        await journal.commit([keyed := with_keys(entries := messages(500))], None)
+        await journal.sealer.compact()
+        with pytest.raises(StoreError, match="retention_gb is too small"):
+            await expire(journal, entries[-1].id, above_bytes=50_000)
+        await journal.forget_keys(BEGIN_S + 2 * KEY_S)
+        assert {} == await journal.find_keys([keyed.records[0].key])
+        assert 500 == await expire(journal, entries[-1].id, above_bytes=50_000)
+
+
+@pytest.mark.parametrize("version", ["db34e4d-hazelcast", "50c0d90-embedded", "b5032b9-erasure"])
+async def test_the_journal_of_an_earlier_version_is_sealed_whole(path, version):
+    """Messages and keys stay. Its format changes only then."""
+    unpack(version, path)
+    with contextlib.closing(sqlite3.connect(path)) as connection:
+        keys = [key for (key,) in connection.execute("SELECT key FROM keys")]
+    with sealing(path, Sizes(), meta(path)["cluster"]) as journal:
+        before, claims = await everything(journal), await journal.find_keys(keys)
+        assert (True, False, True) == (journal.inherited, journal.has_sealed, meta(path)["format"] < "5")
+        await journal.sealer.compact()
+        await journal.check()
+        assert (before, claims) == (await everything(journal), await journal.find_keys(keys))
+        assert (len(before), "5") == ((await journal.size()).sealed_messages, meta(path)["format"])
+
+
+@pytest.mark.parametrize("auto_vacuum", ["INCREMENTAL", "NONE"])
+async def test_sqlite_returns_its_space(path, auto_vacuum):
+    """Also a file of the first version, which cannot shrink in steps; with texts that exceed every limit in bytes."""
+    entries = [message._replace(msg="x" * 60_000) for message in messages(80)]
+    with sealing(path) as journal:
+        await journal.commit([range_of(entries)], None)
+    execute(path, f"PRAGMA auto_vacuum = {auto_vacuum}", "VACUUM")
+    with sealing(path, Sizes(segment_bytes=3_500_000)) as journal:
+        await journal.sealer.compact()
+        assert (await journal.size()).bytes < 300_000
+        assert (2, entries) == (len(files(path)), await everything(journal))
+    with sealing(path) as journal:
+        await journal.check()
+
+
+async def test_fields_of_a_broken_peer_come_back_unchanged(path):
+    """Otherwise the checksums of replicas would differ."""
+    odd = ["{}", "no JSON", '{"a": [1]}', '{"a":"\\ud800"}', "", '{"a":1}', '{"a":1,"a":2}']
+    entries = [message._replace(fields=fields) for message, fields in zip(messages(7), odd, strict=True)]
+    with sealing(path) as journal:
+        await journal.commit([range_of(entries)], None)
+        await journal.sealer.compact()
+        assert entries == await everything(journal)
+
+
+async def test_the_documented_queries_run_in_duckdb(tmp_path):
+    """On files with different columns, all of which the document names."""
+    fields = [{"service": "web", "level": "ERROR", "status": 499 + n % 2} for n in range(300)] + [{"other": 1}]
+    fields[7]["coupon"] = "SPRING"
+    entries = [message._replace(fields=canonical(f)) for message, f in zip(messages(301), fields, strict=True)]
+    with sealing(path := tmp_path / "journal-5002.sqlite", Sizes(segment_rows=300)) as journal:
+        await journal.commit([range_of(entries)], None)
+        await journal.sealer.compact()
+    document = (ROOT / "docs/storage.md").read_text()
+    queries = re.findall(r"```sql\n(.*?)```", document.replace("'data/", f"'{tmp_path}/"), re.DOTALL)
+
+    with duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False}) as database:
+        failures, coupons = (database.execute(query).fetchall() for query in queries)
+        assert 300 == len(database.read_parquet(str(files(path)[0])).fetchall())
+
+    assert [("web", 150, datetime(*time.gmtime(BEGIN_S + 299)[:6]), "<299>")] == failures
+    assert [("<7>", "SPRING")] == coupons
+    assert ["field.other"] == [name for name in pq.read_schema(files(path)[1]).names if f"`{name}`" not in document]

@@ -1,0 +1,143 @@
+"""A kill, a full disk or a commit between any two steps of sealing, merging and rewriting loses and doubles nothing."""
+
+import asyncio
+import itertools
+import os
+import resource
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from common.errors import StoreError
+from nodes.storage.files import Files
+from nodes.storage.segments.folder import Folder
+from nodes.storage.values import ABOVE_ALL
+from tests.support.nodes.journals import range_of
+from tests.support.versions import ROOT
+from tests.unit.nodes.storage.segments.journals import erase, everything, files, messages, sealed_ids, sealing
+
+JOBS = {
+    "seal": lambda sealer: sealer.seal(),
+    "merge": lambda sealer: sealer.merge(eager=True),
+    "rewrite": lambda sealer: sealer.rewrite(),
+}
+ERASED, *KEPT = ALL = messages(18)
+
+
+async def prepare(path):
+    """A journal with work for each job: two small segments, an erased message in one of them, and eight rows."""
+    with sealing(path) as journal:
+        for start in (0, 5):
+            await journal.commit([range_of(ALL[start : start + 5], after=start)], None)
+            await journal.sealer.seal()
+        await journal.commit([range_of(ALL[10:], after=10)], None)
+        await erase(journal, [ERASED])
+
+
+def with_fault(path, step, fault):
+    """A journal that calls `fault` at one step: around writing a file, after a commit, or after deleting a file."""
+    steps = itertools.count()
+
+    def reached(*_):
+        if next(steps) == step:
+            fault()
+
+    class WatchedFolder(Folder):
+        def write(self, name, data):
+            reached()
+            super().write(name, data)
+            reached()
+
+        def remove(self, name):
+            super().remove(name)
+            reached()
+
+    class WatchedFiles(Files):
+        def __init__(self, *arguments):
+            super().__init__(*arguments)
+            self.folder = WatchedFolder(self.folder.path)
+
+    return sealing(path, files=WatchedFiles, on_commit=reached)
+
+
+async def assert_whole(journal, path, expected):
+    """The journal has exactly these messages; after compaction, so have its files."""
+    assert expected == await everything(journal)
+    await journal.check()
+    await journal.sealer.compact()
+    await journal.check()
+    assert expected == await everything(journal)
+    assert [message.id for message in expected] == sealed_ids(path)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("job", JOBS)
+async def test_sigkill_at_each_step(tmp_path, job):
+    """The next start finds every message once."""
+    for step in itertools.count():
+        await prepare(path := tmp_path / str(step))
+        code = subprocess.run([sys.executable, "-m", __name__, path, job, str(step)], cwd=ROOT, check=False).returncode
+        with sealing(path) as journal:
+            await assert_whole(journal, path, KEPT)
+        if code != -signal.SIGKILL:
+            break
+    assert (0, True) == (code, step >= 4)
+
+
+@pytest.mark.parametrize(("job", "step"), [*itertools.product(JOBS, (0, 1)), ("seal", 2), ("seal", 3)])
+async def test_a_full_disk_at_each_step_that_writes(path, job, step):
+    """The job fails, reads go on, and it succeeds without a restart when there is room again."""
+    await prepare(path)
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    with with_fault(path, step, lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (1_000, limits[1]))) as journal:
+        try:
+            with pytest.raises(StoreError, match="failed"):
+                await JOBS[job](journal.sealer)
+            assert KEPT == await everything(journal)
+        finally:
+            resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+        assert {".parquet"} == {file.suffix for file in files(path)}
+        await assert_whole(journal, path, KEPT)
+
+
+@pytest.mark.parametrize("job", JOBS)
+async def test_changes_during_a_job_are_kept(path, job):
+    """Erased messages do not return from the new file, and a key that a message has gained stays with it."""
+    await prepare(path)
+    loop, erased = asyncio.get_running_loop(), [ALL[2], ALL[11]]
+
+    async def change():
+        await erase(journal, erased)
+        await journal.commit([range_of([ALL[n]], origin=100 + n, key=f"k{n}") for n in (3, 16)], None)
+
+    with with_fault(path, 1, lambda: asyncio.run_coroutine_threadsafe(change(), loop).result()) as journal:
+        await JOBS[job](journal.sealer)
+        await journal.sealer.rewrite(waste=1)
+        assert not {message.id for message in erased}.intersection(sealed_ids(path))
+        await assert_whole(journal, path, [message for message in KEPT if message not in erased])
+        assert ["k3", "k16"] == [(await journal.load(100 + n, 0, 1)).records[0].key for n in (3, 16)]
+
+
+async def test_a_read_keeps_its_snapshot(path):
+    """Its rows are sealed and its files replaced meanwhile; those are deleted only afterwards."""
+    await prepare(path)
+    loop = asyncio.get_running_loop()
+
+    def read(log):
+        stored = log.between("", ABOVE_ALL, read_ahead=1)
+        first = next(stored)
+        for job in JOBS.values():
+            asyncio.run_coroutine_threadsafe(job(journal.sealer), loop).result()
+        return [log.message(message) for message in (first, *stored)]
+
+    with sealing(path) as journal:
+        assert KEPT == await journal._read(journal._scanner, read)
+        await assert_whole(journal, path, KEPT)
+
+
+if __name__ == "__main__":
+    with with_fault(Path(sys.argv[1]), int(sys.argv[3]), lambda: os.kill(os.getpid(), signal.SIGKILL)) as victim:
+        asyncio.run(JOBS[sys.argv[2]](victim.sealer))

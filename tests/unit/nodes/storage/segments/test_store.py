@@ -1,0 +1,134 @@
+"""A missing or damaged segment is reported, never shortens an answer, and can be rebuilt."""
+
+import random
+import shutil
+
+import pytest
+
+from common.errors import StoreError
+from common.protocol.messages import ReadSince
+from common.protocol.position import BEGINNING
+from nodes.storage.segments.store import Cache
+from tests.support.nodes.journals import ORIGIN, execute, expire, range_of
+from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealing
+
+ALL = messages(50)
+
+
+async def fill(path, sizes=TINY):
+    """A journal with all messages sealed."""
+    with sealing(path, sizes) as journal:
+        await journal.commit([range_of(ALL)], None)
+        await journal.sealer.compact()
+
+
+async def test_a_missing_segment_fails_only_what_needs_it(path):
+    """Other reads and new messages work, and so does everything once the file is back."""
+    await fill(path)
+    data = (lost := files(path)[0]).read_bytes()
+    lost.unlink()
+    with sealing(path) as journal:
+        assert {lost.name: "it is missing"} == journal.segments.damaged
+        for call in (
+            journal.read("", 100),
+            journal.get([ALL[3].id]),
+            journal.load(ORIGIN, 0, 50),
+            journal.arrivals(0, 50),
+            journal.lacking(ALL),
+            journal.since(ReadSince(position=BEGINNING, limit=9), {ORIGIN: 50}, []),
+            journal.plan_erasure(ALL[3].id),
+            journal.commit([range_of(ALL[:1], origin=12)], None),
+        ):
+            with pytest.raises(StoreError, match=lost.name):
+                await call
+        await journal.commit([range_of(messages(51)[50:], after=50)], None)
+        assert messages(51)[:-11:-1] == (await journal.read("", 10, newest_first=True)).entries
+
+        lost.write_bytes(data)
+        await journal.check()
+        assert messages(51) == await everything(journal)
+
+
+@pytest.mark.parametrize("flips", [10, pytest.param(60, marks=pytest.mark.slow)])
+async def test_a_flipped_bit_never_changes_an_answer(path, flips):
+    """A read is right or fails, and the check finds the damage in any case."""
+    await fill(path)
+    data = (file := files(path)[0]).read_bytes()
+    for bit in random.Random(flips).sample(range(8 * len(data)), flips):
+        file.write_bytes((int.from_bytes(data) ^ 1 << bit).to_bytes(len(data)))
+        with sealing(path) as journal:
+            try:
+                assert range_of(ALL[:20]) == await journal.load(ORIGIN, 0, 20)
+                await journal.sealer.verify()
+            except StoreError:
+                assert not journal.broken.is_set()
+            assert [file.name] == list(journal.segments.damaged)
+
+
+async def test_segments_are_rebuilt_from_a_peer_with_other_files(path, tmp_path):
+    """Messages that either has removed stay away, and followers get nothing twice."""
+    await fill(path)
+    await fill(tmp_path / "peer", TINY._replace(segment_rows=33))
+    with sealing(path) as journal, sealing(tmp_path / "peer") as peer:
+        await erase(journal, [ALL[5]])
+        await expire(journal, ALL[1].id)
+        await journal.commit([range_of([ALL[7]], origin=12, key="k")], None)  # it is a row again
+        await erase(peer, ALL[39:])
+        shutil.rmtree(files(path)[0].parent)
+        await journal.sealer.verify()
+
+        for name in journal.segments.damaged:
+            with pytest.raises(StoreError, match="missing for the repair"):
+                await journal.sealer.rebuild(name, [await peer.load(ORIGIN, 0, 10)])
+            await journal.sealer.rebuild(name, [await peer.load(*span) for span in await journal.sealer.spans(name)])
+
+        await journal.check()
+        assert ALL[2:5] + ALL[6:39] == await everything(journal)
+        assert ({}, 50) == (journal.segments.damaged, journal.last_arrival())
+
+
+async def test_an_old_sqlite_file_does_not_delete_the_files_that_replaced_its_own(path):
+    """They may be the only copy of its messages."""
+    await fill(path)
+    old = path.read_bytes()
+    with sealing(path, TINY._replace(segment_rows=50)) as journal:
+        await journal.sealer.compact()
+    (merged,) = files(path)
+    path.write_bytes(old)
+    with sealing(path) as journal:
+        await journal.sealer.compact()
+        assert (3, True) == (len(journal.segments.damaged), merged.exists())
+
+
+async def test_a_damaged_row_is_not_sealed(path):
+    """The segment would give it a valid checksum."""
+    with sealing(path) as journal:
+        await journal.commit([range_of(ALL)], None)
+        execute(path, "UPDATE messages SET msg = 'x' WHERE arrival = 7")
+        with pytest.raises(StoreError, match=r"broken: .* damaged"):
+            await journal.sealer.seal()
+    assert [] == files(path)
+
+
+async def test_reads_and_commits_open_only_the_files_that_they_need(path):
+    """So their cost does not grow with the log. A page that was read before needs no file at all."""
+    await fill(path, TINY._replace(segment_rows=10))
+    for file in files(path)[:2] + files(path)[3:4]:
+        file.write_bytes(bytes(file.stat().st_size))
+
+    def scan(log):
+        return sum(len(batch.texts()) for window in log.windows(ALL[21].id, ALL[28].id) for batch in window.batches)
+
+    with sealing(path) as journal:
+        assert 6 == await journal.in_background(scan)
+        await journal.commit([range_of(ALL[25:26], origin=12, key="k")], None)
+        newest = await journal.read("", 5, newest_first=True)
+        files(path)[-1].unlink()
+        assert ALL[:-6:-1] == newest.entries == (await journal.read("", 5, newest_first=True)).entries
+        assert {} == journal.segments.damaged
+
+
+def test_a_cache_evicts_the_least_recently_used():
+    """So memory does not grow with the log."""
+    cache = Cache(10)
+    assert [0, 1, 0, 3, 0, 5] == [cache.get(key, lambda n=n: (n, 4)) for n, key in enumerate("abacab")]
