@@ -42,6 +42,7 @@ from nodes.storage.values import Retention, Sizes
 log = structlog.get_logger()
 
 LEAVE_S = 3.0  # limit for leaving the in-sync set; accepted records are confirmed within a fraction of it
+EMPTY_S = 0.5  # in which an empty node finds out whether it will copy the files of a peer
 PEER_S = 2.0  # for a peer that is asked for its version to connect, and as long to answer
 
 _port = click.option("--port", type=click.IntRange(1, 65_535), required=True, help="Port to listen on.")
@@ -288,6 +289,8 @@ async def _run_map(
     if options.engine == "embedded":
         log.warning("embedded engine: no Hazelcast cluster, messages are in the journals alone")
         await asyncio.Future()
+    if not journal.opened.vector:  # a copy of a peer's files would have to wait until the member has stopped again
+        await asyncio.sleep(EMPTY_S)
     cluster = await find_cluster(
         transport, settings.registry.addresses, options.address, launch=settings.hazelcast.launch, member=options.member
     )

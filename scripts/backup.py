@@ -32,6 +32,8 @@ def main(folder: Path, node: int | None, path: Path) -> None:
     for journal in [one for one in journals if one in ready] or sorted(journals, key=_records, reverse=True):
         try:
             manifest, copied = backup.back_up(journal, expanded(folder))
+        except FatalError as error:  # the lock of the folder
+            raise FatalError(f"another backup is writing to {folder}") from error
         except (StoreError, OSError, sqlite3.Error) as error:
             failures.append(f"cannot back up {journal}: {error}")
             continue

@@ -4,7 +4,7 @@ A snapshot has the layout of a journal: a copy of the database, and beside it th
 Segments are immutable and named after their content, so one that the target already has is not copied again. The
 database is put in place last, so an interrupted copy leaves the target as it was.
 
-All functions block. They raise OSError, sqlite3.Error or StoreError.
+All functions block. They raise OSError, sqlite3.Error or StoreError, and FatalError if the target is locked.
 """
 
 import contextlib

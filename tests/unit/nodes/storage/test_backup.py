@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 from common.errors import StoreError
 from nodes.storage import backup
+from nodes.storage.database import exclusive
 from nodes.storage.files import segments_of
 from nodes.storage.sqlite import SqliteJournal
 from scripts import cli
@@ -162,6 +163,8 @@ def test_the_commands_choose_a_journal_and_overwrite_nothing(tmp_path):
         cluster.journal(3).write_bytes(b"not a database")
         assert all(text in run("backup") for text in ("backed up 20 messages", "is not serving"))
         assert "another folder" in run("backup", "--node", "1")
+        with exclusive(folder / backup.DATABASE):
+            assert "another backup" in run("backup")
         assert "cluster wipe" in run("restore")
         cluster.wipe([])
         assert [] == list(cluster.folder.iterdir())
