@@ -20,7 +20,7 @@ from nodes.storage.log import Log
 from nodes.storage.segments import catalog, writer
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.writer import Encoded
-from nodes.storage.tables import IN_LIST, as_list
+from nodes.storage.tables import as_list
 from nodes.storage.values import Range, Sizes, checksum, checksum_of
 
 STEP_BYTES = 1_000_000  # limit on the texts and fields that one transaction deletes
@@ -33,6 +33,9 @@ _INCARNATION = "coalesce((SELECT incarnation FROM incarnations WHERE number = or
 # A JSON array for each column instead of many rows: Python would take the interpreter lock again for each row.
 _COLUMNS = ", ".join(f"json_group_array({name})" for name in (*Record._fields, _INCARNATION, "arrival", "crc"))
 _STATE = "count(key), group_concat(origin), group_concat(sequence), group_concat(term)"  # all that an update can change
+_NOT_LOST = """SELECT value FROM json_each(?) WHERE value IN (SELECT id FROM messages)
+    OR value IN (SELECT id FROM erasures) OR value IN (SELECT id FROM erased_keys)
+    OR value IN (SELECT id FROM superseded) AND value NOT IN (SELECT id FROM aliases)"""
 
 
 class Move(NamedTuple):
@@ -192,6 +195,5 @@ def _lost(log: Log, origin: int, records: list[Record]) -> list[Record]:
     segments = catalog.select(log.sql, "last_id >= ? AND first_id <= ?", min(ids), max(ids))
     intact = (segment for segment in segments if segment.name not in log.segments.damaged)
     known = {message_id for message_id, _ in log.find(intact, "id", ids)}
-    for table in ("messages", "erasures", "erased_keys", "superseded"):
-        known.update(row[0] for row in log.sql.execute(f"SELECT id FROM {table} WHERE id {IN_LIST}", (as_list(ids),)))  # noqa: S608
+    known.update(message_id for (message_id,) in log.sql.execute(_NOT_LOST, (as_list(ids),)))
     return [record for record in records if record.id not in known and record.sequence not in aliases]
