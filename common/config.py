@@ -166,7 +166,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = "auto"
     segment_records: Annotated[
         int, Meta(ge=10, le=1_000_000, description="records that are sealed into one segment; small ones are for tests")
-    ] = 131_072
+    ] = 65_536
     hot_minutes: Annotated[
         float,
         Meta(ge=0, le=525_600, description="age in minutes at which a message leaves the Hazelcast map; 0: never"),

@@ -139,7 +139,7 @@ def apply(log: Log, change: Change) -> None:
         covered = dict.fromkeys(_first(_covered(log, target, upto, change.swept, bound), EXPIRE_BYTES))
         number, aliased, whole = log.number(target), rows.aliased(log, covered), []
         keys.keep(log, covered)
-        log.unseal(aliased)  # all at once is faster
+        log.unseal(aliased)
         for message_id in covered:
             records = rows.records_of(log, message_id) if message_id in aliased else ()
             if kept := [(n, r) for n, r in records if n != number or r.sequence > upto or r.id > bound]:

@@ -17,7 +17,7 @@ from nodes.storage import keys, rows
 from nodes.storage.contents import Change
 from nodes.storage.log import Log
 from nodes.storage.tables import ERASURE_FORMAT, IN_LIST, as_list, raise_format
-from nodes.storage.values import Claim, is_same_use, key_time_ms
+from nodes.storage.values import SAME_USE_MS, Claim, is_same_use, key_time_ms
 
 _TRACES = "SELECT key, made_ms, fingerprint FROM erased_keys WHERE "
 
@@ -103,6 +103,8 @@ def _erase_by_key(log: Log, change: Change, message_id: str, trace: Trace) -> No
 
     The key stays taken, so that a retry stores nothing, but loses the hash from which a short text could be guessed.
     """
+    holders = log.with_keys([trace.key], trace.made_ms - SAME_USE_MS)
+    log.unseal([record.id for record, *_ in holders if trace.matches(record)])
     groups = [group for group in keys.uses(log, trace.key, trace.made_ms) if trace.matches(group[0][1])]
     keys.claim(log, [(trace.key, Claim(message_id, "", 0, trace.made_ms))])
     rows.remove(log, change, [message_id, *(group[0][1].id for group in groups)])

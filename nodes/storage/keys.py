@@ -9,6 +9,7 @@ import sqlite3
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 
+from common.ids import time_ms
 from common.protocol.replication import Record
 from nodes.storage import rows
 from nodes.storage.contents import Change
@@ -77,18 +78,16 @@ def store(log: Log, change: Change, new: Sequence[rows.Numbered], now_s: float, 
         _write(log, [(key, _claim_of(record)) for key, record in keyed if key not in contested])
     if claims := [(key, _claim_of(record)) for key, record in keyed if key in contested]:
         claim(log, claims)
-        holders = Counter(stored.record.key for stored in log.with_keys(dict(claims), first_ms - SAME_USE_MS))
-        for key, candidate in claims:
-            if holders[key] > 1:
-                _merge(log, change, key, candidate)
+        _merge(log, change, claims, first_ms - SAME_USE_MS)
 
 
 def uses(log: Log, key: str, made_ms: int) -> list[list[rows.Numbered]]:
-    """The records of each message that arrived with a key within its lifetime around `made_ms`."""
+    """The records of each unsealed message that arrived with a key within its lifetime around `made_ms`."""
+    candidates = log.sql.execute("SELECT id, arrived_ms FROM messages WHERE key = ?", (key,)).fetchall()
     return [
-        rows.records_of(log, record.id)
-        for record, *_ in log.with_keys([key], made_ms - SAME_USE_MS)
-        if is_same_use(made_ms, key_time_ms(record))
+        rows.records_of(log, message_id)
+        for message_id, arrived_ms in candidates
+        if is_same_use(made_ms, arrived_ms or time_ms(message_id))
     ]
 
 
@@ -127,11 +126,17 @@ def sealed_size(connection: sqlite3.Connection) -> tuple[int, int]:
     return int(count), int(size)
 
 
-def _merge(log: Log, change: Change, key: str, new: Claim) -> None:
-    """Merge the message of a claim with others that have the same key and content."""
-    same = [group for group in uses(log, key, new.made_ms) if digest(group[0][1]) == new.digest]
-    if len(same) > 1:
-        rows.replace(log, change, [group[0][1].id for group in same], [pair for group in same for pair in group])
+def _merge(log: Log, change: Change, claims: Sequence[tuple[str, Claim]], since_ms: int) -> None:
+    """Merge the message of each claim with others that have the same key and content."""
+    holders = [stored.record for stored in log.with_keys(dict(claims), since_ms)]
+    counts = Counter(record.key for record in holders)
+    log.unseal([record.id for record in holders if counts[record.key] > 1])
+    for key, new in claims:
+        if counts[key] > 1:
+            same = [group for group in uses(log, key, new.made_ms) if digest(group[0][1]) == new.digest]
+            if len(same) > 1:
+                records = [numbered for group in same for numbered in group]
+                rows.replace(log, change, [group[0][1].id for group in same], records)
 
 
 def _claim_of(record: Record) -> Claim:

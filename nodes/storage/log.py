@@ -164,8 +164,12 @@ class Log:
             hours.add(self.sql, sums)
 
     def unseal(self, message_ids: Collection[str]) -> None:
-        """Turn sealed messages back into rows with their arrival numbers, so that they can be updated."""
-        if places := self.sealed(message_ids):
+        """Turn sealed messages back into rows with their arrival numbers, so that they can be updated.
+
+        It also pays before handling many messages one by one, which takes milliseconds for each sealed one.
+        """
+        query = "SELECT value FROM json_each(?) WHERE value NOT IN (SELECT id FROM messages)"
+        if places := self.sealed([row[0] for row in self.sql.execute(query, (as_list(message_ids),))]):
             messages = list(decoded(places.values()))
             self.remove(places)
             # A repair guesses arrival numbers. If one is taken, NULL draws a new one.

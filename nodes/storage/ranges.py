@@ -44,6 +44,8 @@ def store(
         number, upto = known or add_incarnation(log.sql, part.origin)
         is_cut = upto < cache.expired.get(part.origin, 0)
         unseen = [record for record in part.records if record.sequence > upto]
+        if len(erased := [record.id for record in unseen if record.term == ERASURE]) > 1:
+            log.unseal(erased)
         for record in cutoffs.surviving(log.sql, part.origin, unseen) if is_cut else unseen:
             if record.term == ERASURE:
                 erasures.store(log, change, number, record)
@@ -53,9 +55,7 @@ def store(
                 new.append((number, record if record.key else _keyless(log, cache, record)))
         change.versions[part.origin] = Version(number, max(upto, part.upto))
     advance(log.sql, change.versions.values())
-    if in_sync:
-        set_meta(log.sql, {"in_sync": msgspec.json.encode(in_sync).decode()})
-        log.sql.executemany(_NAME_NODE, [(*member.identity, member.incarnation) for member in in_sync.members])
+    _store_in_sync(log, in_sync)
     if change.erased or cache.erased:
         new = _not_erased(log, cache, change, new)
         catalog.mark_urgent(log.sql, change.erased)
@@ -63,6 +63,12 @@ def store(
     if change.expired:
         cutoffs.apply(log, change)
     return change
+
+
+def _store_in_sync(log: Log, in_sync: InSyncSet | None) -> None:
+    if in_sync:
+        set_meta(log.sql, {"in_sync": msgspec.json.encode(in_sync).decode()})
+        log.sql.executemany(_NAME_NODE, [(*member.identity, member.incarnation) for member in in_sync.members])
 
 
 def _can_merge(log: Log, record: Record) -> bool:

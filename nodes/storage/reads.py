@@ -11,6 +11,7 @@ from nodes.storage.log import Log
 from nodes.storage.tables import IN_LIST, as_list
 from nodes.storage.values import ABOVE_ALL, Matches, Stored, hour_of
 
+_SHARE = "SELECT messages, digest FROM segment_hours WHERE segment = ? AND hour = ?"
 _KNOWN = f"""SELECT id FROM (SELECT id FROM messages UNION ALL SELECT id FROM superseded UNION ALL SELECT id FROM twins)
     WHERE id {IN_LIST}"""  # noqa: S608 (made of constants)
 
@@ -71,7 +72,9 @@ def hours(log: Log, from_hour: int, until: str) -> dict[int, HourDigest]:
         query = "SELECT count(*), coalesce(sum(crc), 0) FROM messages WHERE id > ? AND id < ?"
         count, crcs = log.sql.execute(query, later).fetchone()
         for segment in log.overlapping(*later):
-            for sealed, sealed_crcs in log.reader(segment).checksums(*later):
+            is_later = segment.first_id > until
+            sums = log.sql.execute(_SHARE, (segment.name, last)) if is_later else log.reader(segment).checksums(*later)
+            for sealed, sealed_crcs in sums:
                 count, crcs = count + sealed, crcs + sealed_crcs
         digests[last] = HourDigest(last, whole.messages - count, whole.digest - crcs)
     return {hour: digest for hour, digest in digests.items() if digest.messages > 0}

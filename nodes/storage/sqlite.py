@@ -371,7 +371,8 @@ class SqliteJournal:
 
     async def hours(self, from_hour: int, until: str) -> dict[int, HourDigest]:
         """The digest of each hour from `from_hour` to the id `until`."""
-        return await self._read(self._scanner, lambda log: reads.hours(log, from_hour, until))
+        database = self._files.sealer if until < self.segments.last_id else self._scanner  # it may decode a segment
+        return await self._read(database, lambda log: reads.hours(log, from_hour, until))
 
     async def size(self) -> Size:
         """The size of the journal."""

@@ -80,8 +80,8 @@ class Sizes(NamedTuple):
         step_rows: limit on the rows that one transaction moves into a segment; commits wait for it.
     """
 
-    segment_rows: int = 131_072
-    segment_bytes: int = 32_000_000
+    segment_rows: int = 65_536
+    segment_bytes: int = 20_000_000
     group_rows: int = 8_192
     step_rows: int = 1_024
 

@@ -16,8 +16,8 @@ from nodes.storage.segments.folder import Folder
 log = structlog.get_logger()
 
 # Separate caches, so that a long read cannot evict what commits need.
-FOOTER_BYTES = 40_000_000  # about 100 full segments
-DECODED_BYTES = 48_000_000  # a whole segment: a read by position may need all of its row groups for each page
+FOOTER_BYTES = 40_000_000  # about 10 million messages
+DECODED_BYTES = 32_000_000  # a whole segment: a read by position may need all of its row groups for each page
 HASH_BYTES = 48_000_000  # 12 million ids and keys
 
 _SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # these say nothing about the file

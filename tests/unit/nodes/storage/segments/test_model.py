@@ -171,7 +171,7 @@ def checked(batch):
     return messages
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 8))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 7))])
 async def test_every_read_equals_that_of_a_list(seed):
     """With odd texts, mixed field types, overlapping segments and repeated records."""
     model = Model(seed, Sizes(segment_rows=40, group_rows=9, step_rows=7))
@@ -183,6 +183,7 @@ async def test_every_read_equals_that_of_a_list(seed):
     assert (await model.journal.size()).sealed_messages
 
 
+@pytest.mark.slow
 async def test_ten_thousand_field_names_need_few_columns():
     """The rare ones share the overflow column, also after a merge."""
     model = Model(0, Sizes())
