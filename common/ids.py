@@ -2,7 +2,6 @@
 
 import functools
 import secrets
-import struct
 import time
 import uuid
 from collections.abc import Callable, Iterator
@@ -13,8 +12,8 @@ import uuid_utils
 AHEAD_MS = 60_000  # how far the time of an id may be ahead of a clock of another process: clocks differ a little
 HIGHEST_MS = (1 << 48) - 1  # the highest time that an id can carry
 _LAST_MS = 253_402_300_799_999  # the last millisecond of the year 9999
+_LATE_MS, _LATEST = 250, 4_095  # the unit of lateness in `RecordIds`; over 17 minutes count as 17
 _THREE_DIGITS = [f"{number:03x}" for number in range(16**3)]
-_HALVES = struct.Struct(">QQ")
 
 
 def new_id() -> str:
@@ -40,19 +39,26 @@ class RecordIds:
     The other 50 are a counter with a random start, which keeps facades apart and compresses well.
     """
 
-    LATE_MS, LATEST = 250, 4_095  # the unit of lateness; over 17 minutes count as 17
-
     def __init__(self) -> None:
-        self._counter = secrets.randbits(49)
+        self._run, self._count = secrets.randbits(37), 0  # the counter: its first 38 bits, and its last 12
         self._arrival_ms = 0
+        self._period = self._late = -1  # for which the digits in `_start` and `_middle` are valid
+        self._start = self._middle = ""
 
     def id_at(self, made_ns: int, arrival_ms: int) -> str:
         """A new id for a record that was made and has arrived at these times since 1970."""
-        self._counter += 1
         if arrival_ms > self._arrival_ms:  # noqa: PLR1730 (`max` is slower); a clock that steps back must not reorder
             self._arrival_ms = arrival_ms
-        late = (self._arrival_ms - made_ns // 1_000_000) // self.LATE_MS
-        return id_at(made_ns, (0 if late < 0 else late if late < self.LATEST else self.LATEST) << 50 | self._counter)
+        made_ms = made_ns // 1_000_000
+        late = (self._arrival_ms - made_ms) // _LATE_MS
+        late = _LATEST if late > _LATEST else late if late > 0 else 0
+        self._count = count = (self._count + 1) & 0xFFF
+        if not count or late != self._late or made_ms >> 12 != self._period:  # else only nine digits change
+            self._run, self._late, self._period = self._run + (not count), late, made_ms >> 12
+            template = id_at(made_ns, late << 50 | self._run << 12)
+            self._start, self._middle = template[:10], template[18:33]
+        digits, fraction = _THREE_DIGITS, made_ns % 1_000_000 * 4_096 // 1_000_000
+        return f"{self._start}{digits[made_ms & 0xFFF]}-7{digits[fraction]}{self._middle}{digits[count]}"
 
 
 def id_at(made_ns: int, last: int) -> str:
@@ -61,8 +67,8 @@ def id_at(made_ns: int, last: int) -> str:
     The 12 bits after the milliseconds are the fraction of a millisecond (RFC 9562, method 3).
     """
     made_ms, rest_ns = divmod(made_ns, 1_000_000)
-    first = (made_ms if made_ms < HIGHEST_MS else HIGHEST_MS) << 16 | 0x7000 | (rest_ns << 12) // 1_000_000
-    digits = _HALVES.pack(first, 1 << 63 | last).hex()
+    number = (min(made_ms, HIGHEST_MS) << 80) | (0x7 << 76) | ((rest_ns << 12) // 1_000_000 << 64)
+    digits = f"{number | (0b10 << 62) | last:032x}"
     return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
 
 

@@ -11,7 +11,6 @@ Zone = tzinfo | Literal["local"]  # that of this machine, with its summer time
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
-_RFC_3339 = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d{1,6}(\d{0,3}))?(?:Z|[+-]\d\d:?\d\d|)", re.ASCII)
 _OFFSET = r"(?: ?(?P<offset>[Zz]|UTC|GMT|[+ -]\d\d(?::?\d\d)?)(?: [A-Z]{3,5})?)?"
 # RFC 3339 and its relatives: 2026-11-24T08:00:00Z, 2026-11-24 08:00:00,123 +0100, 2026/11/24 08:00, 2026-11-24. An
 # unescaped + in a URL arrives as a blank.
@@ -63,13 +62,6 @@ def ns_of_text(text: str, zone: Zone | None = None) -> int:
         NoOffsetError: the text has no offset, and there is no `zone`.
         ValueError: it is no time.
     """
-    if found := _RFC_3339.fullmatch(text):  # a shortcut for what nearly all shippers send
-        try:
-            time_ns = _us_of(datetime.fromisoformat(text), zone) * 1_000
-        except ValueError:  # perhaps a leap second
-            pass
-        else:
-            return time_ns + int(found[1].ljust(3, "0")) if found[1] else time_ns
     text = text.strip()
     if _NUMBER.fullmatch(text):
         return ns_of_number(int(text) if text.isdigit() else Decimal(text))

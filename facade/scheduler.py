@@ -83,23 +83,32 @@ class Semaphore:
 
     @contextmanager
     def held(self, timeout_s: float) -> Iterator[None]:
-        """Run the block in its turn; raises TimeoutError after `timeout_s`, or at once if the queue is full."""
-        if self._free:
-            self._free -= 1
-        elif len(self._waiting) == self._queue:
+        """Run the block in its turn; raises TimeoutError if `acquire` fails."""
+        if not self.acquire(timeout_s):
             raise TimeoutError
-        else:
-            self._waiting.append(turn := self._scheduler.event())
-            if not turn.wait(timeout_s):
-                self._waiting.remove(turn)
-                raise TimeoutError
         try:
             yield
         finally:
-            if self._waiting:
-                self._waiting.popleft().set()
-            else:
-                self._free += 1
+            self.release()
+
+    def acquire(self, timeout_s: float) -> bool:
+        """Wait for a turn. Returns False after `timeout_s`, or at once if the queue is full."""
+        if self._free:
+            self._free -= 1
+            return True
+        if len(self._waiting) == self._queue:
+            return False
+        self._waiting.append(turn := self._scheduler.event())
+        if not turn.wait(timeout_s):
+            self._waiting.remove(turn)
+        return turn.is_set()
+
+    def release(self) -> None:
+        """End a turn."""
+        if self._waiting:
+            self._waiting.popleft().set()
+        else:
+            self._free += 1
 
 
 class Scheduler:

@@ -40,6 +40,7 @@ BATCHES_IN_FLIGHT = 2  # limit on batches in flight; the next one fills meanwhil
 BATCH_MESSAGES = 200  # limit on the posts in a batch: some milliseconds of work for a node
 BATCH_BYTES = 524_288  # of texts and fields in one request to a node; with ids and keys it stays below REQUEST_BYTES
 MAX_WAIT_S = 0.01  # for the loop to become idle
+RECENT_S = 0.5  # for this long after a single post, another one is expected
 AHEAD_S = ids.AHEAD_MS // 1_000  # nodes refuse a message whose time is later than that
 CLOCKS_MS = 5_000  # clocks that differ by more are wrong: the order of messages of several facades depends on them
 REFUSAL_S = 10.0  # for which a refusal by a clock is remembered: load balancers notice it, and clocks are set again
@@ -132,6 +133,7 @@ class Posts:
         self._free = BATCHES_IN_FLIGHT
         self._scheduled = False
         self._refusal, self._refusal_ends_s = "", 0.0
+        self._single_s = float("-inf")
 
     @property
     def refusal(self) -> str:
@@ -140,6 +142,10 @@ class Posts:
         It is forgotten after REFUSAL_S, because a facade that says that it is not ready may get no more messages.
         """
         return self._refusal if self._clock() < self._refusal_ends_s else ""
+
+    def has_single_posts(self) -> bool:
+        """True if a client has recently posted a single message. Large batches then leave room for the next one."""
+        return self._clock() - self._single_s < RECENT_S
 
     def append(self, entry: Message, timing: Timing | None = None) -> Acknowledgement:
         """Store a message at any logging node; its id makes it safe to try the next node after a failure.
@@ -156,6 +162,7 @@ class Posts:
 
     def outcome_of(self, entry: Message, timing: Timing) -> Outcome:
         """Like `append`, but a refusal is returned."""
+        self._single_s = self._clock()
         if entry.key:
             (outcome,) = self.append_all([entry], timing)
         else:

@@ -21,6 +21,7 @@ CUT, DROPPED = "threefold.cut", "threefold.dropped"  # the names of truncated va
 NOTES_BYTES = 160  # of JSON for both
 GAP = "[...]"  # replaces the middle of a truncated value
 TOO_DEEP = "nested too deeply"  # replaces such a value
+KNOWN_NAMES = 1_000  # limit on the names that an encoder remembers as valid
 SHORTEST_BYTES = 48  # values are not truncated below this, so that ids stay whole; fields are dropped instead
 
 # The fields that are dropped last: level, service and trace ids, under the names that loggers and shippers use.
@@ -43,6 +44,7 @@ class FieldEncoder:
         self._limits = limits
         self._shared: Flat = {}
         self._suffix = b""
+        self._names: set[str] = set()  # recent valid names
         if shared:
             self._shared = _fitted(shared, limits.fields, limits.fields_bytes)
             if CUT in self._shared or DROPPED in self._shared:  # leave room for the records' own fields
@@ -55,6 +57,8 @@ class FieldEncoder:
         flat: Flat = {}
         try:
             if len(text.encode()) <= limits.message_bytes and _flatten(members, "", flat) == len(flat):
+                if not self._names.issuperset(flat):
+                    self._check_names(flat)
                 if not shared:
                     encoded = _encode(flat) if flat else b""
                 elif flat.keys().isdisjoint(shared.keys()):
@@ -69,6 +73,14 @@ class FieldEncoder:
         text = _truncated(whole, limits.message_bytes)
         flat = _fitted(members, limits.fields, limits.fields_bytes, shared, is_text_cut=text != whole)
         return text, canonical(flat) if flat else ""
+
+    def _check_names(self, flat: Flat) -> None:
+        """Remember the names as valid, or raise ValueError."""
+        if len(flat) > self._limits.fields or "" in flat or max(map(len, flat)) > NAME_CHARACTERS:
+            raise ValueError("invalid names")
+        if len(self._names) > KNOWN_NAMES:
+            self._names.clear()
+        self._names.update(flat)
 
 
 def as_unicode(text: str) -> str:
@@ -90,14 +102,12 @@ def json_of(value: object) -> str:
 
 def _flatten(members: Mapping[str, Any], prefix: str, flat: Flat) -> int:
     """Add the members to `flat`, and count them. Raises ValueError for one that needs repair."""
-    count, room = len(members), NAME_CHARACTERS - len(prefix)
+    count = len(members)
     for name, value in members.items():
-        if not 0 < len(name) <= room:
-            raise ValueError("invalid name")
         kind = type(value)
         if kind is str or kind is int or kind is bool or (kind is float and is_plain_float(value)):
             flat[prefix + name] = value
-        elif kind is dict:
+        elif kind is dict and name and len(prefix) + len(name) < NAME_CHARACTERS:
             count += _flatten(value, f"{prefix}{name}.", flat) - 1
         elif value is None:
             count -= 1

@@ -38,7 +38,7 @@ def post_messages(services: Services, request: falcon.Request, response: falcon.
     shape = query.shape(params)
     with services.pipeline.open(request, response) as upload:
         parsed = native.parse(request.content_type, upload.body, limits, shape)
-        if isinstance(parsed, LogRecord | ExactRecord):
+        if isinstance(parsed, (LogRecord, ExactRecord)):
             parsed.key = native.key_of(header, parsed.key, limits)
             stored = upload.store_one(parsed, upgrade.same_line if shape else None)
             response.status = falcon.HTTP_201
@@ -69,6 +69,8 @@ def _summary(batch: BatchOutcome) -> dict[str, Any]:
         results = list(_results(batch))
         if len(msgspec.json.encode(results)) <= RESULTS_BYTES:
             return {"results": results}
+    if batch.stored == len(batch.outcomes):
+        return {"stored": batch.stored, "results": []}
     failed = (index for index, outcome in enumerate(batch.outcomes) if not isinstance(outcome, Acknowledgement))
     return {"stored": batch.stored, "results": [_failure(batch, index) for index in itertools.islice(failed, FAILURES)]}
 

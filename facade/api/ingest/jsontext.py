@@ -34,6 +34,7 @@ _NAME = re.compile(rb"\s*+(%b)\s*+:" % _STRING, re.DOTALL)
 _VISIBLE, _VISIBLE_TEXT = re.compile(rb"\S"), re.compile(r"[^\s\x1e]")
 # The escaped bytes of one character; or an escaped backslash, which begins no other escape.
 _HEXADECIMAL = re.compile(r"\\x[0-9A-Fa-f]{2}(?:\\x[89ABab][0-9A-Fa-f]){0,3}|\\\\")
+_ESCAPED_COLON = re.compile(rb"\\u003[aA]")
 _ZEROS = bytes.maketrans(b"123456789", b"0" * 9)
 _ERRORS = (msgspec.MsgspecError, ValueError, RecursionError)
 _decode_lines = msgspec.json.Decoder().decode_lines
@@ -254,7 +255,7 @@ def _not_json(name: str) -> NoReturn:
 
 def _has_unique_names(data: bytes, values: list[Any]) -> bool:
     """A repeated name loses its colon in decoding, which only an escaped colon could make up for."""
-    return data.count(b":") == msgspec.json.encode(values).count(b":") and rb"\u003a" not in data.lower()
+    return data.count(b":") == msgspec.json.encode(values).count(b":") and not _ESCAPED_COLON.search(data)
 
 
 def _lenient_text(data: bytes) -> str:
@@ -279,7 +280,10 @@ def _integer(digits: str) -> int | str:
 
 
 def _has_short_numbers(data: bytes, _values: list[Any]) -> bool:
-    return len(data) < DIGITS or b"0" * (DIGITS - 1) not in data.translate(_ZEROS)
+    """Only data that has a run of digits in a sample of its bytes is searched entirely."""
+    return b"0" * (DIGITS // 16) not in data[::16].translate(_ZEROS) or b"0" * (DIGITS - 1) not in data.translate(
+        _ZEROS
+    )
 
 
 STRICT = JsonDialect(

@@ -4,8 +4,6 @@ Every request may hold SMALL_BYTES. To hold more it needs one of a few medium sl
 only large slot. Slots are always taken in this order, so requests cannot deadlock.
 """
 
-from contextlib import ExitStack
-
 from common.errors import OverloadError, TooLargeError
 from facade.scheduler import Scheduler, Semaphore
 
@@ -33,13 +31,12 @@ class MemoryBudget:
         self.limit_bytes = max(LARGE_BYTES, EXPANSION * batch_bytes)
 
 
-class Reservation(ExitStack):
-    """The slots of one request, which are released when its `with` block ends."""
+class Reservation:
+    """The slots of one request."""
 
     def __init__(self, budget: MemoryBudget) -> None:
-        super().__init__()
-        self._tiers = list(budget.tiers)
-        self._limit_bytes = budget.limit_bytes
+        self._budget = budget
+        self._held: list[Semaphore] = []
 
     def grow_to(self, total_bytes: int) -> None:
         """Wait until the request may hold this much.
@@ -48,14 +45,18 @@ class Reservation(ExitStack):
             TooLargeError: no request may.
             OverloadError: too many requests wait, or no slot became free within WAIT_S.
         """
-        if total_bytes > self._limit_bytes:
+        if total_bytes > self._budget.limit_bytes:
             raise TooLargeError(
-                f"the records, each with its shared fields, are over the limit of {self._limit_bytes} bytes of memory; "
-                "send smaller batches"
+                f"the records, each with its shared fields, are over the limit of {self._budget.limit_bytes} bytes "
+                "of memory; send smaller batches"
             )
-        while self._tiers and total_bytes > self._tiers[0][0]:
-            _, slots = self._tiers.pop(0)
-            try:
-                self.enter_context(slots.held(WAIT_S))
-            except TimeoutError as error:
-                raise OverloadError("too many large batches are waiting; nothing was stored") from error
+        for above_bytes, slots in self._budget.tiers:
+            if total_bytes > above_bytes and slots not in self._held:
+                if not slots.acquire(WAIT_S):
+                    raise OverloadError("too many large batches are waiting; nothing was stored")
+                self._held.append(slots)
+
+    def release(self) -> None:
+        """Give all slots back."""
+        while self._held:
+            self._held.pop().release()

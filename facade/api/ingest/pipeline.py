@@ -5,9 +5,12 @@ proved to be within the limits are the messages sent, in parts: a refused reques
 holds a reservation (`memory`), and lets other requests run (`turns`).
 """
 
+import bisect
+import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 import falcon
@@ -27,7 +30,8 @@ from facade.client.posts import BATCH_BYTES, Acknowledgement, KeyTakenError, Old
 
 PARTS_AT_ONCE = 3  # of one batch; `facade.client.throttle` limits those of all batches
 ITEM_BYTES = 400  # memory of a message and its outcome, in addition to its content
-STEP_BYTES = 16_384  # of memory between two checkpoints
+POLITE_SHARE = 0.1  # of a full part; nodes need about as long for that as for a single post
+STEP_ITEMS, STEP_BYTES = 32, 65_536  # between two checkpoints
 GZIP_MAGIC = b"\x1f\x8b"  # no other format begins with it, so the sender has forgotten Content-Encoding
 NOT_SENT = ServiceError("it was not sent, because an earlier one failed")
 
@@ -45,8 +49,8 @@ class BatchOutcome:
         unconfirmed: the ids of the messages that no node has confirmed, by index.
     """
 
-    outcomes: list[Outcome | None] = field(default_factory=list)
-    stored: int = 0
+    outcomes: list[Outcome | None]
+    stored: int
     refused: dict[int, str] = field(default_factory=dict)
     unconfirmed: dict[int, str] = field(default_factory=dict)
 
@@ -98,10 +102,13 @@ class IngestPipeline:
             RequestError: the body cannot be decompressed, or (TooLargeError) exceeds the limit.
             OverloadError: see `Reservation.grow_to`.
         """
-        with Reservation(self._budget) as memory:
+        memory = Reservation(self._budget)
+        try:
             body = _read(request, memory, limit_bytes or self.maker.limits.batch_bytes, coding)
-            with Turns(self.client.scheduler):
+            with Turns(self.client.scheduler, self.client.posts.has_single_posts):
                 yield Upload(body, self, memory, request.context, response)
+        finally:
+            memory.release()
 
 
 class Upload:
@@ -140,75 +147,85 @@ class Upload:
         Raises:
             RequestError, OverloadError: from the format or from a limit. Nothing is stored.
         """
-        batch = BatchOutcome()
-        self._send(self._collect(items, defaults, batch), batch)
+        messages, offsets, skipped = self._collect(items, defaults)
+        outcomes = self._send(messages, offsets)
+        nodes = [outcome.node for outcome in outcomes if type(outcome) is Acknowledgement]
+        self._response.set_header("X-Logging-Node", ", ".join(dict.fromkeys(nodes)))
+        if len(nodes) == len(messages) and not skipped:
+            return BatchOutcome([*outcomes], len(nodes))
+        batch, sent = BatchOutcome([], len(nodes)), zip(messages, outcomes, strict=True)
+        for index in range(len(messages) + len(skipped)):
+            message, outcome = (None, skipped[index]) if index in skipped else next(sent)
+            batch.outcomes.append(outcome)
+            if isinstance(outcome, RequestError):
+                batch.refused[index] = str(outcome)
+            elif message and isinstance(outcome, ServiceError):
+                batch.unconfirmed[index] = message.id
         return batch
 
     def _collect(
-        self, items: Iterable[Item], defaults: Mapping[str, Any], batch: BatchOutcome
-    ) -> list[dict[int, Message]]:
-        """The messages by index, in parts that fit one request to a node. Notes the invalid items in `batch`."""
-        convert = self._maker.converter(self._context.client, defaults)
-        parts: list[dict[int, Message]] = []
-        part: dict[int, Message] = {}
-        part_bytes, total_bytes, checked_bytes = 0, len(self.body), 0
-        for index, item in enumerate(items):
-            if index == RECORDS:
-                raise TooLargeError(TOO_MANY_RECORDS)
+        self, items: Iterable[Item], defaults: Mapping[str, Any]
+    ) -> tuple[list[Message], list[int], dict[int, RequestError | None]]:
+        """The messages; the bytes before each of them and after the last; and the other items by index."""
+        convert, items = self._maker.converter(self._context.client, defaults), iter(items)
+        messages, offsets, skipped = list[Message](), [0], dict[int, RequestError | None]()
+        total_bytes = checked_bytes = 0
+        for index, item in enumerate(itertools.islice(items, RECORDS)):
             message = convert(item) if isinstance(item, (LogRecord, ExactRecord)) else item
-            error, size = None, 0
             if isinstance(message, Message):
-                _, text, fields, key, _ = message
-                # A character takes at most 4 bytes, both in memory and in UTF-8.
-                size = (
-                    len(text) * (1 if text.isascii() else 4) + len(fields) * (1 if fields.isascii() else 4) + len(key)
-                )
-                if not part or len(part) == PAGE_MESSAGES or part_bytes + size > BATCH_BYTES:
-                    part, part_bytes = {}, 0
-                    parts.append(part)
+                content = f"{message.msg}{message.fields}{message.key}"
+                size = len(content) if content.isascii() else 4 * len(content)  # at most, in memory as in UTF-8
                 if size > OLD_FIELDS_BYTES and isinstance(item, ExactRecord):
                     self._exact.add(message.id)
-                part[index] = message
-                part_bytes += size
-            elif message:
-                error = message.with_traceback(None)  # frames and causes would keep the decoded record alive
-                error.__cause__ = error.__context__ = None
-                batch.refused[index] = str(error)
-            batch.outcomes.append(error)
-            total_bytes += ITEM_BYTES + size
-            if total_bytes > checked_bytes + STEP_BYTES:
-                self._memory.grow_to(checked_bytes := total_bytes)
+                messages.append(message)
+                offsets.append(total_bytes := total_bytes + size)
+            else:
+                if message:  # its frames and causes would keep the decoded record alive
+                    message.__traceback__ = message.__cause__ = message.__context__ = None
+                skipped[index] = message
+            if not index % STEP_ITEMS or total_bytes - checked_bytes > STEP_BYTES:
+                checked_bytes = total_bytes
+                self._memory.grow_to(len(self.body) + total_bytes + index * ITEM_BYTES)
                 checkpoint()
-        return parts
+        for _ in items:
+            raise TooLargeError(TOO_MANY_RECORDS)
+        return messages, offsets, skipped
 
-    def _send(self, parts: list[dict[int, Message]], batch: BatchOutcome) -> None:
-        """Send the parts, and note the outcomes in `batch`."""
-        waiting, context = iter(parts), request_context.current()
-        nodes: dict[str, None] = {}
+    def _send(self, messages: list[Message], offsets: list[int]) -> list[Outcome]:
+        """Send the messages in parts. Beside single posts, a large batch sends one small part at a time."""
+        outcomes: list[Outcome] = [NOT_SENT] * len(messages)
+        is_large = offsets[-1] + len(messages) * ITEM_BYTES > MEDIUM_BYTES
+        context, end = request_context.current(), 0
 
-        def send_waiting() -> None:
+        def send_parts(*, is_polite: bool) -> None:
+            nonlocal end
+            share = POLITE_SHARE if is_polite else 1
             with request_context.use(context):
-                for part in waiting:
-                    outcomes = (
-                        [NOT_SENT] * len(part)
-                        if self._has_failed
-                        else self._client.append_all([*part.values()], self._context.timing)
-                    )
-                    self._has_failed |= all(isinstance(outcome, ServiceError) for outcome in outcomes)
-                    for index, first in zip(part, outcomes, strict=True):
-                        outcome = self._amend(part[index], first) if isinstance(first, RequestError) else first
-                        batch.outcomes[index] = outcome
-                        if isinstance(outcome, Acknowledgement):
-                            batch.stored += 1
-                            nodes[outcome.node] = None
-                        elif isinstance(outcome, RequestError):
-                            batch.refused[index] = str(outcome)
-                        else:
-                            batch.unconfirmed[index] = part[index].id
-                    part.clear()
+                while end < len(messages) and not self._has_failed and is_polite == must_be_polite():
+                    start, fitting = end, bisect.bisect(offsets, offsets[end] + BATCH_BYTES * share) - 1
+                    end = min(max(fitting, start + 1), start + int(PAGE_MESSAGES * share))
+                    part = slice(start, end)
+                    outcomes[part] = self._append(messages[part])
 
-        self._client.scheduler.all([send_waiting] * min(len(parts), PARTS_AT_ONCE))
-        self._response.set_header("X-Logging-Node", ", ".join(nodes))
+        def must_be_polite() -> bool:
+            return is_large and self._client.posts.has_single_posts()
+
+        while end < len(messages) and not self._has_failed:
+            if must_be_polite():
+                send_parts(is_polite=True)
+            else:
+                self._client.scheduler.all([partial(send_parts, is_polite=False)] * PARTS_AT_ONCE)
+        return outcomes
+
+    def _append(self, part: list[Message]) -> list[Outcome]:
+        outcomes = self._client.append_all(part, self._context.timing)
+        if set(map(type, outcomes)) == {Acknowledgement}:
+            return outcomes
+        self._has_failed |= all(isinstance(outcome, ServiceError) for outcome in outcomes)
+        return [
+            self._amend(message, outcome) if isinstance(outcome, RequestError) else outcome
+            for message, outcome in zip(part, outcomes, strict=True)
+        ]
 
     def _amend(self, message: Message, outcome: Outcome, reconcile: upgrade.Reconcile | None = None) -> Outcome:
         """The final outcome of a refused message, which is sent again if `upgrade` can amend it."""

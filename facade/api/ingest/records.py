@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import Any
+from typing import Any, final
 
 from msgspec import Struct
 
@@ -26,6 +26,7 @@ _METADATA = re.compile(
 )
 
 
+@final
 class LogRecord(Struct):
     """A record of a shipper. Invalid values are converted or truncated; the record is kept.
 
@@ -83,7 +84,8 @@ def record_of(value: object, shape: RecordShape, key_characters: int = 255) -> L
         found = _pop(without_key := fields.copy(), shape.key_field)
         if isinstance(found, (str, int)) and len(given := str(found)) <= key_characters and KEY.fullmatch(given):
             key, fields = given, without_key
-    if is_blank(text, fields) or not (text := line_of(value if text is None or text == "" else text)):
+    is_ready = type(text) is str and text and not text[-1].isspace()
+    if not is_ready and (is_blank(text, fields) or not (text := line_of(value if text in (None, "") else text))):
         return None
     return LogRecord(text, fields, time, shape.time_field, key)
 
