@@ -2,9 +2,10 @@
 
 import functools
 import secrets
+import struct
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 
 import uuid_utils
@@ -12,8 +13,7 @@ import uuid_utils
 AHEAD_MS = 60_000  # how far the time of an id may be ahead of a clock of another process: clocks differ a little
 HIGHEST_MS = (1 << 48) - 1  # the highest time that an id can carry
 _LAST_MS = 253_402_300_799_999  # the last millisecond of the year 9999
-_LATE_MS, _LATEST = 250, 4_095  # the unit of lateness in `RecordIds`; over 17 minutes count as 17
-_THREE_DIGITS = [f"{number:03x}" for number in range(16**3)]
+_LATE_NS, _LATEST = 250_000_000, 4_095  # the unit of lateness in `RecordIds`; over 17 minutes count as 17
 
 
 def new_id() -> str:
@@ -29,7 +29,7 @@ def consecutive(make_id: Callable[[], str] = new_id) -> Iterator[str]:
     """
     while True:
         yield (first := make_id())
-        yield from map(first[:-3].__add__, _THREE_DIGITS[int(first[-3:], 16) + 1 :])
+        yield from map(f"{first[:-3]}%03x".__mod__, range(int(first[-3:], 16) + 1, 16**3))
 
 
 class RecordIds:
@@ -40,25 +40,33 @@ class RecordIds:
     """
 
     def __init__(self) -> None:
-        self._run, self._count = secrets.randbits(37), 0  # the counter: its first 38 bits, and its last 12
-        self._arrival_ms = 0
-        self._period = self._late = -1  # for which the digits in `_start` and `_middle` are valid
-        self._start = self._middle = ""
+        self._counter = 0b10 << 62 | secrets.randbits(49)  # with the two bits of the UUID variant
+        self._arrival_ns = 0
 
-    def id_at(self, made_ns: int, arrival_ms: int) -> str:
-        """A new id for a record that was made and has arrived at these times since 1970."""
-        if arrival_ms > self._arrival_ms:  # noqa: PLR1730 (`max` is slower); a clock that steps back must not reorder
-            self._arrival_ms = arrival_ms
-        made_ms = made_ns // 1_000_000
-        late = (self._arrival_ms - made_ms) // _LATE_MS
-        late = _LATEST if late > _LATEST else late if late > 0 else 0
-        self._count = count = (self._count + 1) & 0xFFF
-        if not count or late != self._late or made_ms >> 12 != self._period:  # else only nine digits change
-            self._run, self._late, self._period = self._run + (not count), late, made_ms >> 12
-            template = id_at(made_ns, late << 50 | self._run << 12)
-            self._start, self._middle = template[:10], template[18:33]
-        digits, fraction = _THREE_DIGITS, made_ns % 1_000_000 * 4_096 // 1_000_000
-        return f"{self._start}{digits[made_ms & 0xFFF]}-7{digits[fraction]}{self._middle}{digits[count]}"
+    def ids_at(self, times_ns: Sequence[int], arrival_ms: int) -> list[str]:
+        """New ids, laid out as by `id_at`, for records that were made and have arrived at these times since 1970."""
+        self._arrival_ns = now_ns = max(self._arrival_ns, arrival_ms * 1_000_000)  # the clock may step back
+        first, self._counter = self._counter, self._counter + len(times_ns)
+
+        def lateness(made_ns: int) -> int:
+            late = (now_ns - made_ns) // _LATE_NS
+            return (_LATEST if late > _LATEST else late if late > 0 else 0) << 50
+
+        ends: Sequence[int]
+        if (late := lateness(min(times_ns))) == lateness(max(times_ns)):
+            ends = range(first + late, self._counter + late)
+        else:
+            ends = [count + lateness(made_ns) for count, made_ns in enumerate(times_ns, first)]
+        starts = [made_ns * 4_096 // 1_000_000 for made_ns in times_ns]
+        return [
+            f"{start[1:9]}-{start[9:13]}-7{start[13:]}-{end[:4]}-{end[4:]}"
+            for start, end in zip(_hexadecimal(starts), _hexadecimal(ends), strict=True)
+        ]
+
+
+def _hexadecimal(numbers: Sequence[int]) -> list[str]:
+    """16 digits for each number; several times as fast as formatting them one by one."""
+    return struct.pack(f">{len(numbers)}Q", *numbers).hex(" ", 8).split()
 
 
 def id_at(made_ns: int, last: int) -> str:

@@ -528,6 +528,8 @@ class Client:
 
 def _fullness(request: Append) -> float:
     """The size of a request as a share of the largest one, by messages or by text."""
+    if len(request.entries) == PAGE_MESSAGES:
+        return 1.0
     characters = sum(len(entry.msg) + len(entry.fields) for entry in request.entries)
     return max(len(request.entries) / PAGE_MESSAGES, characters / BATCH_BYTES)
 

@@ -10,6 +10,8 @@ After a failure it is safe to send a message to the next node, because a node ig
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import repeat
+from operator import ne
 
 import structlog
 from msgspec import Struct, structs
@@ -316,10 +318,9 @@ def _only(request: Append, places: Sequence[int]) -> Append:
 
 def _outcomes(entries: Sequence[Message], appended: Appended) -> list[Outcome]:
     """What a node answered about each message of a request."""
-    node, stored_as = appended.node, appended.stored_as or [entry.id for entry in entries]
-    outcomes: list[Outcome] = [
-        Acknowledgement(stored, node, stored != entry.id) for entry, stored in zip(entries, stored_as, strict=True)
-    ]
+    sent_as = [entry.id for entry in entries]
+    stored_as = appended.stored_as or sent_as
+    outcomes: list[Outcome] = list(map(Acknowledgement, stored_as, repeat(appended.node), map(ne, stored_as, sent_as)))
     for index in appended.expired:
         outcomes[index] = RequestError(EXPIRED)
     for index in appended.conflicts:

@@ -1,13 +1,12 @@
 """Helpers for tests of the formats that a facade ingests."""
 
-from facade.api.ingest.maker import MessageMaker
-from facade.api.ingest.records import ExactRecord, LogRecord
+from facade.api.ingest.maker import MessageMaker, MessageRun
 
 
-def converted(items, limits=None):
+def converted(items, limits=None, maker=None):
     """The items of a format, with the message of each record in its place."""
-    convert = MessageMaker(limits).converter()
-    return [convert(item) if isinstance(item, LogRecord | ExactRecord) else item for item in items]
+    runs = (maker or MessageMaker(limits)).runs(items)
+    return [item for run in runs for item in (run.messages if isinstance(run, MessageRun) else [run])]
 
 
 def field(number, data):

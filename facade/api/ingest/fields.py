@@ -1,7 +1,7 @@
 """Flattens the fields of a record, and encodes them within the limits.
 
-Nested members get names like `kubernetes.pod`, lists become JSON text, and null is left out. An ordinary record is
-encoded in one pass. Only an odd one is repaired; the fields CUT and DROPPED then say what it lost. Both ways give the
+Nested members get names like `kubernetes.pod`, lists become JSON text, and null is left out. Ordinary records are
+encoded together. Only an odd one is repaired; the fields CUT and DROPPED then say what it lost. Both ways give the
 same bytes for a record that loses nothing, because idempotency keys compare them.
 """
 
@@ -9,6 +9,7 @@ import json
 import math
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -16,12 +17,12 @@ import msgspec
 from common.config import Limits
 from common.protocol.content import canonical, is_plain_float
 from common.protocol.search import NAME_CHARACTERS
+from facade.api.ingest.turns import checkpoint
 
 CUT, DROPPED = "threefold.cut", "threefold.dropped"  # the names of truncated values; the number of dropped fields
 NOTES_BYTES = 160  # of JSON for both
 GAP = "[...]"  # replaces the middle of a truncated value
 TOO_DEEP = "nested too deeply"  # replaces such a value
-KNOWN_NAMES = 1_000  # limit on the names that an encoder remembers as valid
 SHORTEST_BYTES = 48  # values are not truncated below this, so that ids stay whole; fields are dropped instead
 
 # The fields that are dropped last: level, service and trace ids, under the names that loggers and shippers use.
@@ -31,56 +32,64 @@ _IMPORTANT = re.compile(
     r"|(service|app(lication)?)([._-]?name)?|(trace|span)[._-]?id|traceparent)",
     re.IGNORECASE,
 )
-_encode = msgspec.json.Encoder().encode
+_encode_lines = msgspec.json.Encoder().encode_lines
 _encode_any = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode  # also NaN and Infinity
 
 Flat = dict[str, Any]
 
 
 class FieldEncoder:
-    """Encodes the records that have some fields in common; a record's own field wins over a shared one."""
+    """Encodes records that have some fields in common; a record's own field wins over a shared one.
+
+    Attributes:
+        shared_json: the shared fields, which are encoded only once.
+    """
 
     def __init__(self, limits: Limits, shared: Mapping[str, object] | None = None) -> None:
         self._limits = limits
-        self._shared: Flat = {}
-        self._suffix = b""
-        self._names: set[str] = set()  # recent valid names
-        if shared:
-            self._shared = _fitted(shared, limits.fields, limits.fields_bytes)
-            if CUT in self._shared or DROPPED in self._shared:  # leave room for the records' own fields
-                self._shared = _fitted(shared, limits.fields * 3 // 4, limits.fields_bytes * 3 // 4)
-            self._suffix = canonical(self._shared).encode()[1:]
+        self._shared = _fitted(shared, limits.fields, limits.fields_bytes) if shared else {}
+        if shared and (CUT in self._shared or DROPPED in self._shared):  # leave room for the records' own fields
+            self._shared = _fitted(shared, limits.fields * 3 // 4, limits.fields_bytes * 3 // 4)
+        self.shared_json = canonical(self._shared) if self._shared else ""
 
-    def encode(self, text: str, members: Mapping[str, object]) -> tuple[str, str]:
-        """The text and the fields as JSON ("" for none), both within the limits."""
-        limits, shared = self._limits, self._shared
-        flat: Flat = {}
-        try:
-            if len(text.encode()) <= limits.message_bytes and _flatten(members, "", flat) == len(flat):
-                if not self._names.issuperset(flat):
-                    self._check_names(flat)
-                if not shared:
-                    encoded = _encode(flat) if flat else b""
-                elif flat.keys().isdisjoint(shared.keys()):
-                    encoded = b"%b%b%b" % (_encode(flat)[:-1], b"," if flat else b"", self._suffix)
-                else:
-                    encoded = canonical(flat | shared | flat).encode()
-                if len(flat) + len(shared) <= limits.fields and len(encoded) <= limits.fields_bytes:
-                    return text, encoded.decode()
-        except ValueError:  # a lone surrogate, an unusual number, or an invalid name
-            pass
-        whole = as_unicode(text)
+    def encode(self, texts: list[str], members: list[Mapping[str, object]]) -> tuple[list[str], list[str]]:
+        """The text of each record, and its fields as JSON ("" for none), all within the limits."""
+        with suppress(ValueError):
+            return texts, self._ordinary(texts, members)
+        results = list(map(self.encode_one, texts, members))
+        return [text for text, _ in results], [fields for _, fields in results]
+
+    def encode_one(self, text: str, members: Mapping[str, object]) -> tuple[str, str]:
+        """The same for one record, which is repaired if it needs that."""
+        checkpoint()
+        with suppress(ValueError):
+            return text, self._ordinary([text], [members])[0]
+        limits, whole = self._limits, as_unicode(text)
         text = _truncated(whole, limits.message_bytes)
-        flat = _fitted(members, limits.fields, limits.fields_bytes, shared, is_text_cut=text != whole)
+        flat = _fitted(members, limits.fields, limits.fields_bytes, self._shared, is_text_cut=text != whole)
         return text, canonical(flat) if flat else ""
 
-    def _check_names(self, flat: Flat) -> None:
-        """Remember the names as valid, or raise ValueError."""
-        if len(flat) > self._limits.fields or "" in flat or max(map(len, flat)) > NAME_CHARACTERS:
-            raise ValueError("invalid names")
-        if len(self._names) > KNOWN_NAMES:
-            self._names.clear()
-        self._names.update(flat)
+    def _ordinary(self, texts: list[str], members: list[Mapping[str, object]]) -> list[str]:
+        """The JSON of each record's fields; raises ValueError if any record needs repair."""
+        limits, shared = self._limits, self._shared
+        flats = _flattened(members)
+        names = set[str]().union(*flats)
+        if "" in names or max(map(len, names), default=0) > NAME_CHARACTERS:
+            raise ValueError("invalid name")
+        if names.isdisjoint(shared):
+            encoded = _encode_lines(flats).decode().split("\n")[:-1]
+            if shared or not all(flats):
+                end = f",{self.shared_json[1:]}" if shared else "}"
+                encoded = [self.shared_json if own == "{}" else own[:-1] + end for own in encoded]
+        else:
+            encoded = [canonical(flat | shared | flat) for flat in flats]
+        if (
+            max(map(len, flats)) + len(shared) > limits.fields
+            or _exceeds(encoded, limits.fields_bytes)
+            or _exceeds(texts, limits.message_bytes)
+        ):
+            raise ValueError("too large")
+        return encoded
 
 
 def as_unicode(text: str) -> str:
@@ -100,22 +109,47 @@ def json_of(value: object) -> str:
         return TOO_DEEP
 
 
-def _flatten(members: Mapping[str, Any], prefix: str, flat: Flat) -> int:
-    """Add the members to `flat`, and count them. Raises ValueError for one that needs repair."""
-    count = len(members)
-    for name, value in members.items():
-        kind = type(value)
-        if kind is str or kind is int or kind is bool or (kind is float and is_plain_float(value)):
-            flat[prefix + name] = value
-        elif kind is dict and name and len(prefix) + len(name) < NAME_CHARACTERS:
-            count += _flatten(value, f"{prefix}{name}.", flat) - 1
-        elif value is None:
-            count -= 1
-        elif kind is list:
-            flat[prefix + name] = json_of(value)
-        else:
-            raise ValueError("unusual value")
-    return count
+def _exceeds(texts: list[str], most_bytes: int) -> bool:
+    """True if a text is too long; raises ValueError for a lone surrogate."""
+    return len("".join(texts).encode()) > most_bytes and max(map(len, map(str.encode, texts))) > most_bytes
+
+
+def _flattened(records: list[Mapping[str, Any]]) -> list[Flat]:
+    """The fields of each record; raises ValueError if one needs repair. This is the hottest loop of a facade."""
+    flats = []
+    for members in records:
+        flat, count = {}, len(members)
+        for name, value in members.items():
+            if type(value) is str or type(value) is int:
+                flat[name] = value
+            else:
+                count += _add(flat, name, value) - 1
+        if count != len(flat):
+            raise ValueError("two fields have one name")
+        flats.append(flat)
+    return flats
+
+
+def _add(flat: Flat, name: str, value: Any) -> int:
+    """Add the fields of a value, and return their number; raises ValueError if it needs repair."""
+    kind = type(value)
+    if kind is dict and 0 < len(name) < NAME_CHARACTERS:
+        prefix, count = name + ".", len(value)
+        for inner, member in value.items():
+            if type(member) is str:
+                flat[prefix + inner] = member
+            else:
+                count += _add(flat, prefix + inner, member) - 1
+        return count
+    if (kind is float and is_plain_float(value)) or kind is int or kind is bool:
+        flat[name] = value
+    elif kind is list:
+        flat[name] = json_of(value)
+    elif value is None:
+        return 0
+    else:
+        raise ValueError("unusual value")
+    return 1
 
 
 def _fitted(

@@ -1,28 +1,61 @@
-"""Turns the records of any format into messages: gives each its id and its key, and encodes its fields."""
+"""Turns the records of any format into messages: gives each its id and its key, and encodes its fields.
+
+Records are converted column by column, up to a few hundred at a time, which takes half the time of one by one.
+"""
 
 import hashlib
 import re
-from collections.abc import Callable, Mapping
+from bisect import bisect
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
-from typing import Any
+from functools import partial
+from itertools import groupby, islice, repeat
+from math import floor
+from operator import attrgetter
+from typing import Any, NamedTuple, Self
 
 from common import ids, times
 from common.config import Limits
 from common.errors import RequestError
 from common.protocol.content import Message
 from facade.api.ingest.fields import FieldEncoder
-from facade.api.ingest.records import NO_FIELDS, ExactRecord, LogRecord
+from facade.api.ingest.records import NO_FIELDS, ExactRecord, Item, LogRecord
+from facade.api.ingest.turns import slices
 
 DAY_MS = 86_400_000
 MARGIN_MS = 60_000  # before the end of retention: a message that old could be removed before it is confirmed
 EARLIEST_S = 100_000_000  # 1973; a smaller number is rather an uptime, a count of days, or a date such as 20261124
 FUTURE_MS = ids.AHEAD_MS // 2  # how far a record may be ahead, so that nodes whose clocks are a bit behind accept it
+SHARED_CHARACTERS = 131_072  # limit on the copies of shared fields in one run of messages
+SMALLEST_NS = 10**18  # 2001; such a number is in nanoseconds
 
-_NANOSECONDS = re.compile(r".{20}[0-9]{6}([0-9]{1,3})")  # which `datetime` drops
-_fromisoformat = datetime.fromisoformat
-_new = tuple.__new__  # makes a Message in half the time of its constructor
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_NANOSECONDS = re.compile(r"\.[0-9]{6}([0-9]{1,3})")  # which `datetime` drops
+_UNREADABLE, _MISSING, _EXPIRED, _VALID, _FUTURE = range(5)  # the time of a record
+_shared = attrgetter("shared")
 
-Convert = Callable[[LogRecord | ExactRecord], Message | RequestError]
+
+class MessageRun(NamedTuple):
+    """Consecutive messages of a batch.
+
+    Attributes:
+        sizes: an upper bound on the bytes of each one's text, fields and key, in UTF-8 as well as in memory.
+        is_exact: they must not be truncated.
+    """
+
+    messages: list[Message]
+    sizes: list[int]
+    is_exact: bool
+
+    @classmethod
+    def of(
+        cls, made: list[str], texts: list[str], fields: list[str], keys: list[str], *, is_exact: bool = False
+    ) -> Self:
+        """The run of these columns; `made` has the ids."""
+        rows = zip(made, texts, fields, keys, repeat(""))
+        contents = map("".join, zip(texts, fields, keys, strict=True))
+        sizes = [len(content) if content.isascii() else 4 * len(content) for content in contents]
+        return cls(list(map(tuple.__new__, repeat(Message), rows)), sizes, is_exact)  # `Message()` takes twice as long
 
 
 class MessageMaker:
@@ -48,51 +81,103 @@ class MessageMaker:
         self._retention_ms = int(retention_days * DAY_MS)
         self._now_ms = now_ms
         self._record_ids = ids.RecordIds()
-        self._encoder = FieldEncoder(self.limits)
 
-    def converter(self, client: str = "", defaults: Mapping[str, Any] = NO_FIELDS) -> Convert:
-        """A function that converts the records of one request, and returns an error for one older than retention.
+    def message(self, record: LogRecord | ExactRecord, client: str = "") -> Message:
+        """The message of a single record; raises RequestError if it is older than retention."""
+        if isinstance(record, ExactRecord):
+            return Message(self._new_id(), record.text, record.fields, _key(record.key, client))
+        (run,) = self._of_records([record], FieldEncoder(self.limits, record.shared), iter(self._new_id, None), client)
+        if isinstance(run, RequestError):
+            raise run
+        return run.messages[0]
+
+    def runs(
+        self, items: Iterable[Item], client: str = "", defaults: Mapping[str, Any] = NO_FIELDS
+    ) -> Iterator[MessageRun | RequestError | None]:
+        """The messages of a batch in short runs, and between them each item that is not stored.
 
         Args:
-            client: the name of the client's token, or "". Each token has its own idempotency keys.
+            items: what a format has found.
+            client: the name of the client's token, or "".
             defaults: fields for the records that lack them.
         """
         new_ids = ids.consecutive(self._new_id)
-        shared, encoder = NO_FIELDS, FieldEncoder(self.limits, defaults) if defaults else self._encoder
+        shared, encoder = NO_FIELDS, FieldEncoder(self.limits, defaults)
+        for group in _groups(items):
+            if isinstance(group[0], ExactRecord):
+                texts, fields = [record.text for record in group], [record.fields for record in group]
+                yield MessageRun.of([*islice(new_ids, len(group))], texts, fields, _keys(group, client), is_exact=True)
+            elif isinstance(group[0], LogRecord):
+                if group[0].shared is not shared:
+                    shared = group[0].shared
+                    encoder = FieldEncoder(self.limits, {**defaults, **shared})
+                step = SHARED_CHARACTERS // (len(encoder.shared_json) + 1)
+                for start in range(0, len(group), step):
+                    yield from self._of_records(group[start : start + step], encoder, new_ids, client)
+            else:
+                yield from group
 
-        def convert(record: LogRecord | ExactRecord) -> Message | RequestError:
-            nonlocal shared, encoder
-            key = record.key
-            if key and client:
-                key = hashlib.sha256(f"{client}\0{key}".encode()).hexdigest()
-            if type(record) is not LogRecord:
-                return _new(Message, (next(new_ids), record.text, record.fields, key, ""))
-            if record.shared is not shared:
-                shared, encoder = record.shared, FieldEncoder(self.limits, {**defaults, **record.shared})
-            fields, time_ns, now_ms = record.fields, _ns_of(record.time), self._now_ms()
-            if time_ns is None or (age_ms := now_ms - time_ns // 1_000_000) < -FUTURE_MS:
-                fields, time_ns = {record.time_field or "time": record.time, **fields}, 0
-            elif time_ns and self._retention_ms and age_ms > self._retention_ms - MARGIN_MS:
-                return RequestError(f"the record is older than the {self._retention_ms / DAY_MS:g} days of retention")
-            text, encoded = encoder.encode(record.text, fields)
-            message_id = self._record_ids.id_at(time_ns, now_ms) if time_ns else next(new_ids)
-            return _new(Message, (message_id, text, encoded, key, ""))
+    def _of_records(
+        self, records: list[LogRecord], encoder: FieldEncoder, new_ids: Iterator[str], client: str
+    ) -> Iterator[MessageRun | RequestError]:
+        now_ms, times_ns = self._now_ms(), _times_ns([record.time for record in records])
+        future_ns = (now_ms + FUTURE_MS + 1) * 1_000_000
+        oldest_ns = (now_ms - self._retention_ms + MARGIN_MS) * 1_000_000 if self._retention_ms else 0
+        # The times fall into five ranges, and those of a run usually into the same one.
+        range_of = partial(bisect, (0, 1, min(max(oldest_ns, 1), future_ns), future_ns))
+        end = 0
+        for kind, group in groupby(times_ns, range_of):
+            times_of_run = list(group)
+            run = records[end : (end := end + len(times_of_run))]
+            if kind == _EXPIRED:
+                reason = f"the record is older than the {self._retention_ms / DAY_MS:g} days of retention"
+                yield from repeat(RequestError(reason), len(run))
+                continue
+            members = [record.fields for record in run]
+            if kind in (_UNREADABLE, _FUTURE):
+                members = [{record.time_field or "time": record.time, **record.fields} for record in run]
+            made = self._record_ids.ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, len(run))]
+            yield MessageRun.of(made, *encoder.encode([record.text for record in run], members), _keys(run, client))
 
-        return convert
+
+def _groups(items: Iterable[Item]) -> Iterator[list[Any]]:
+    """Short lists of consecutive items that have the same type, and the same shared fields."""
+    taken: list[Any]
+    for taken in slices(items):
+        for kind, same_kind in groupby(taken, type):
+            group = list(same_kind)
+            if kind is LogRecord and any(map(_shared, group)):
+                yield from (list(same) for _, same in groupby(group, lambda record: id(_shared(record))))
+            else:
+                yield group
 
 
-def _ns_of(time: object) -> int | None:
-    """Nanoseconds since 1970, in UTC unless the time has an offset; 0 for no time, None for an unreadable one."""
-    if type(time) is str and time[4:17:3] in ("--T::", "-- ::"):  # a shortcut for RFC 3339, which most shippers send
-        try:
-            moment = _fromisoformat(time)
-            time_ns = int((moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp() * 1e6 + 0.5) * 1_000
-        except ValueError:
-            pass
-        else:
-            if time[26:27].isdigit() and (rest := _NANOSECONDS.match(time)):
-                time_ns += int(rest[1].ljust(3, "0"))
-            return time_ns if time_ns > 0 else 0
+def _keys(records: list[Any], client: str) -> list[str]:
+    return [record.key and _key(record.key, client) for record in records]
+
+
+def _key(key: str, client: str) -> str:
+    """An idempotency key as nodes know it: each token has its own keys."""
+    return hashlib.sha256(f"{client}\0{key}".encode()).hexdigest() if key and client else key
+
+
+def _times_ns(given: list[Any]) -> list[int]:
+    """`_ns_of` each time, with shortcuts for what most shippers send: nanoseconds, and RFC 3339."""
+    if type(given[0]) is int and set(map(type, given)) == {int} and min(given) >= SMALLEST_NS:
+        return given
+    try:
+        moments = map(datetime.fromisoformat, given)
+        times_ns = [floor((moment - _EPOCH).total_seconds() * 1e6 + 0.5) * 1_000 for moment in moments]
+    except (TypeError, ValueError):  # TypeError: also a time without an offset
+        return list(map(_ns_of, given))
+    if _NANOSECONDS.search(" ".join(given)):
+        rests = zip(times_ns, map(_NANOSECONDS.search, given), strict=True)
+        times_ns = [time_ns + int(rest[1].ljust(3, "0")) if rest else time_ns for time_ns, rest in rests]
+    return times_ns if min(times_ns) >= 0 else list(map(_ns_of, given))
+
+
+def _ns_of(time: object) -> int:
+    """Nanoseconds since 1970, in UTC unless the time has an offset; 0 for no time, -1 for an unreadable one."""
     try:
         if time and isinstance(time, str):
             return max(times.ns_of_text(time, UTC), 0)
@@ -102,4 +187,4 @@ def _ns_of(time: object) -> int | None:
             return round(time * 1_000_000) * 1_000 if EARLIEST_S <= time < times.SINCE_S else times.ns_of_number(time)
     except (ValueError, OverflowError):
         pass
-    return None
+    return -1

@@ -24,7 +24,7 @@ _TYPES = {
 _CURL_FLAGS = {JSON: """--json '{"msg":"..."}'""", TEXT: f"-H 'Content-Type: {TEXT}'"}
 
 
-def parse_legacy(content_type: str | None, body: bytes, limits: Limits) -> LogRecord:
+def parse_legacy(content_type: str | None, body: bytes, limits: Limits) -> LogRecord | ExactRecord:
     """The body of `POST /facade`: `msg` is the text, and all other members become fields.
 
     Raises:
@@ -34,7 +34,8 @@ def parse_legacy(content_type: str | None, body: bytes, limits: Limits) -> LogRe
     """
     charset = _allowed_type(content_type, (JSON,))[1]
     value = STRICT.decode(as_utf8(_within(body, limits.body_bytes), charset))
-    return LogRecord(_pop_text(value, limits, hint=""), value)  # its clients compare the error message
+    text = _pop_text(value, limits, hint="")  # its clients compare the error message
+    return LogRecord(text, value) if value else ExactRecord(text)
 
 
 def parse(

@@ -127,22 +127,34 @@ def _of_protobuf(request: bytes) -> Iterator[Item]:
                     "scope": scope,
                 }
                 time = record.time_unix_nano or record.observed_time_unix_nano
-                yield _record(_value(record.body), time, built_in, _attributes(record), resource)
+                yield _record(
+                    _text((body := record.body).string_value) or _value(body),
+                    time,
+                    built_in,
+                    _attributes(record),
+                    resource,
+                )
 
 
 def _attributes(owner: Any) -> dict[str, Any]:
-    return dict(
-        [_cached_attribute(raw) if len(raw) <= CACHED_BYTES else _attribute(raw) for raw in owner.attributes[:]]
-    )
+    return dict(map(_cache.__getitem__, owner.attributes[:]))
 
 
-def _attribute(raw: bytes) -> tuple[str, Any]:
-    checkpoint()
-    pair = protobuf.decode(_KEY_VALUE, raw)
-    return _text(pair.key) or "unnamed", _value(pair.value)
+class _AttributeCache(dict[bytes, tuple[str, Any]]):
+    """The name and the value of an encoded attribute."""
+
+    def __missing__(self, raw: bytes) -> tuple[str, Any]:
+        if len(self) >= CACHED_ATTRIBUTES:
+            self.clear()
+            checkpoint()
+        pair = protobuf.decode(_KEY_VALUE, raw)
+        attribute = _text(pair.key) or "unnamed", _value(pair.value)
+        if len(raw) <= CACHED_BYTES:
+            self[raw] = attribute
+        return attribute
 
 
-_cached_attribute = functools.lru_cache(CACHED_ATTRIBUTES)(_attribute)
+_cache = _AttributeCache()
 
 
 def _value(value: Any, depth: int = 0) -> Any:

@@ -21,17 +21,16 @@ from common.protocol.messages import PAGE_MESSAGES
 from common.telemetry import request_context
 from facade.api import coding as codings
 from facade.api.ingest import upgrade
-from facade.api.ingest.maker import MessageMaker
+from facade.api.ingest.maker import MessageMaker, MessageRun
 from facade.api.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, MemoryBudget, Reservation
 from facade.api.ingest.records import NO_FIELDS, RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord
-from facade.api.ingest.turns import Turns, checkpoint
+from facade.api.ingest.turns import Turns
 from facade.client.client import Client
 from facade.client.posts import BATCH_BYTES, Acknowledgement, KeyTakenError, OldLimitError, Outcome, acknowledged
 
 PARTS_AT_ONCE = 3  # of one batch; `facade.client.throttle` limits those of all batches
 ITEM_BYTES = 400  # memory of a message and its outcome, in addition to its content
 POLITE_SHARE = 0.1  # of a full part; nodes need about as long for that as for a single post
-STEP_ITEMS, STEP_BYTES = 32, 65_536  # between two checkpoints
 GZIP_MAGIC = b"\x1f\x8b"  # no other format begins with it, so the sender has forgotten Content-Encoding
 NOT_SENT = ServiceError("it was not sent, because an earlier one failed")
 
@@ -127,9 +126,7 @@ class Upload:
 
     def store_one(self, record: LogRecord | ExactRecord, reconcile: upgrade.Reconcile | None = None) -> Acknowledgement:
         """Store a single message; `reconcile` is tried if its key is taken. Raises as `Posts.append`."""
-        message = self._maker.converter(self._context.client)(record)
-        if isinstance(message, RequestError):
-            raise message
+        message = self._maker.message(record, self._context.client)
         if isinstance(record, ExactRecord):
             self._exact.add(message.id)
         outcome = self._client.posts.outcome_of(message, self._context.timing)
@@ -167,28 +164,20 @@ class Upload:
         self, items: Iterable[Item], defaults: Mapping[str, Any]
     ) -> tuple[list[Message], list[int], dict[int, RequestError | None]]:
         """The messages; the bytes before each of them and after the last; and the other items by index."""
-        convert, items = self._maker.converter(self._context.client, defaults), iter(items)
         messages, offsets, skipped = list[Message](), [0], dict[int, RequestError | None]()
-        total_bytes = checked_bytes = 0
-        for index, item in enumerate(itertools.islice(items, RECORDS)):
-            message = convert(item) if isinstance(item, (LogRecord, ExactRecord)) else item
-            if isinstance(message, Message):
-                content = f"{message.msg}{message.fields}{message.key}"
-                size = len(content) if content.isascii() else 4 * len(content)  # at most, in memory as in UTF-8
-                if size > OLD_FIELDS_BYTES and isinstance(item, ExactRecord):
-                    self._exact.add(message.id)
-                messages.append(message)
-                offsets.append(total_bytes := total_bytes + size)
+        for run in self._maker.runs(items, self._context.client, defaults):
+            if isinstance(run, MessageRun):
+                messages += run.messages
+                offsets += itertools.accumulate(run.sizes, initial=offsets.pop())
+                if run.is_exact and max(run.sizes) > OLD_FIELDS_BYTES:
+                    self._exact.update(message.id for message in run.messages)
             else:
-                if message:  # its frames and causes would keep the decoded record alive
-                    message.__traceback__ = message.__cause__ = message.__context__ = None
-                skipped[index] = message
-            if not index % STEP_ITEMS or total_bytes - checked_bytes > STEP_BYTES:
-                checked_bytes = total_bytes
-                self._memory.grow_to(len(self.body) + total_bytes + index * ITEM_BYTES)
-                checkpoint()
-        for _ in items:
-            raise TooLargeError(TOO_MANY_RECORDS)
+                if run:  # its frames and causes would keep the decoded record alive
+                    run.__traceback__ = run.__cause__ = run.__context__ = None
+                skipped[len(messages) + len(skipped)] = run
+            if (count := len(messages) + len(skipped)) > RECORDS:
+                raise TooLargeError(TOO_MANY_RECORDS)
+            self._memory.grow_to(len(self.body) + offsets[-1] + count * ITEM_BYTES)
         return messages, offsets, skipped
 
     def _send(self, messages: list[Message], offsets: list[int]) -> list[Outcome]:

@@ -30,11 +30,11 @@ def fields(raw: bytes | memoryview, number: int) -> Iterator[memoryview]:
     view, position, end = memoryview(raw), 0, len(raw)
     wanted = number << 3 | _LENGTH_DELIMITED
     for count in range(FIELDS):
-        if not count % 8:
+        if not count % 32:
             checkpoint()
         if position == end:
             return
-        tag, position = _varint(view, position)
+        tag, position = (tag, position + 1) if (tag := view[position]) < _MORE else _varint(view, position)
         if tag & 7 == _LENGTH_DELIMITED:
             length, position = _varint(view, position)
         elif tag & 7 == _VARINT:

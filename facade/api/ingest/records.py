@@ -1,10 +1,10 @@
 """What a format turns a body into, and how a JSON object of any shape becomes such a record."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import Any, final
+from typing import Any
 
 from msgspec import Struct
 
@@ -26,8 +26,7 @@ _METADATA = re.compile(
 )
 
 
-@final
-class LogRecord(Struct):
+class LogRecord(Struct, gc=False):
     """A record of a shipper. Invalid values are converted or truncated; the record is kept.
 
     Attributes:
@@ -45,7 +44,7 @@ class LogRecord(Struct):
     shared: Mapping[str, Any] = NO_FIELDS
 
 
-class ExactRecord(Struct):
+class ExactRecord(Struct, gc=False):
     """A validated message, with its fields as JSON. It is stored unchanged or refused."""
 
     text: str
@@ -77,8 +76,9 @@ def record_of(value: object, shape: RecordShape, key_characters: int = 255) -> L
             return value
         return RequestError(f"a record must be a JSON object, not {json_type(value)}")
     fields = value.copy()
-    text = _pop(fields, shape.msg_field)
-    time = _pop(fields, shape.time_field) if shape.time_field else None
+    pop: Callable[..., Any] = _pop if "." in shape.msg_field or "." in shape.time_field else dict.pop
+    text = pop(fields, shape.msg_field, None)
+    time = pop(fields, shape.time_field, None) if shape.time_field else None
     key = ""
     if shape.key_field:
         found = _pop(without_key := fields.copy(), shape.key_field)
@@ -108,13 +108,13 @@ def json_type(value: object) -> str:
     return names.get(type(value), "a number")
 
 
-def _pop(members: dict[str, Any], name: str) -> Any:
-    """Remove and return a member, or None. For a name like `a.b`, the nested object is replaced by a copy."""
+def _pop(members: dict[str, Any], name: str, default: None = None) -> Any:
+    """Like `dict.pop`, also for nested members. For a name like `a.b`, the nested object is replaced by a copy."""
     if name in members or "." not in name:
-        return members.pop(name, None)
+        return members.pop(name, default)
     for dot in re.finditer(r"\.", name):
         outer, inner = name[: dot.start()], name[dot.end() :]
         if isinstance(members.get(outer), dict) and (found := _pop(rest := members[outer].copy(), inner)) is not None:
             members[outer] = rest
             return found
-    return None
+    return default

@@ -4,9 +4,11 @@ Code that loops over a body calls `checkpoint`. The state is in a context variab
 functions of bytes, which also work outside of a request.
 """
 
+import itertools
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
+from typing import TypeVar
 
 from common.errors import TooLargeError
 from facade.scheduler import Scheduler
@@ -14,6 +16,9 @@ from facade.scheduler import Scheduler
 TURN_S, SHORT_TURN_S = 0.005, 0.0005  # turns are short beside single posts, which wait for about four of them
 PAUSE_S = 0.002  # limit on the pause after a turn, so that a batch advances on a facade that is never idle
 CHECKPOINTS = 2_000_000  # limit for one body, several times what the largest real batch needs
+SLICE_ITEMS = 256
+
+T = TypeVar("T")
 
 
 class Turns:
@@ -51,3 +56,21 @@ def checkpoint() -> None:
         raise TooLargeError(f"the body is over the limit of {CHECKPOINTS} elements; send smaller batches")
     if time.perf_counter() >= turns.ends_s:
         turns.pause()
+
+
+def slices(items: Iterable[T]) -> Iterator[list[T]]:
+    """The items in lists that can be processed in about a turn, with a checkpoint after each list.
+
+    A list ends when producing it has taken a short turn. That also bounds its memory, whatever the size of the items.
+    """
+    remaining, clock = iter(items), time.perf_counter
+    while True:
+        taken, ends_s = [], clock() + SHORT_TURN_S
+        for item in itertools.islice(remaining, SLICE_ITEMS):
+            taken.append(item)
+            if clock() > ends_s:
+                break
+        if not taken:
+            return
+        yield taken
+        checkpoint()

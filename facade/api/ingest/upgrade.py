@@ -24,7 +24,7 @@ Reconcile = Callable[[Message, Message | None], Message | None]
 def within_old_limit(message: Message, limits: Limits) -> Message:
     """The message with fields that earlier releases accept."""
     encoder = FieldEncoder(structs.replace(limits, fields_bytes=OLD_FIELDS_BYTES))
-    return message._replace(fields=encoder.encode("", json.loads(message.fields))[1])
+    return message._replace(fields=encoder.encode_one("", json.loads(message.fields))[1])
 
 
 def may_have_been_truncated(message: Message) -> bool:

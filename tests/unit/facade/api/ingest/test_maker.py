@@ -16,6 +16,7 @@ from facade.api.ingest import native
 from facade.api.ingest.fields import CUT, DROPPED
 from facade.api.ingest.maker import MessageMaker
 from facade.api.ingest.records import LogRecord
+from tests.support.ingest import converted
 
 NOW_MS = 1_795_507_200_000
 DAY_MS = 86_400_000
@@ -29,13 +30,13 @@ def maker(limits=None, **more):
 
 def message_of(maker, *record):
     """The message of a LogRecord with these arguments."""
-    return maker.converter()(LogRecord(*record))
+    return converted([LogRecord(*record)], maker=maker)[0]
 
 
 def posted(value, parse=native.parse):
     """Text, fields and key of the message of an object."""
     body = json.dumps(value).replace("Infinity", "1e999").encode()
-    _, text, fields, key, _ = maker().converter()(parse(JSON, body, Limits()))
+    _, text, fields, key, _ = maker().message(parse(JSON, body, Limits()))
     return text, json.loads(fields or "{}"), key
 
 
@@ -197,7 +198,7 @@ def test_a_record_older_than_retention_is_an_error():
 def test_keys_of_two_clients_are_different_keys():
     """With tokens. A record of any age keeps its key."""
     record = LogRecord("paid", {}, "2020-01-01T00:00:00Z", key="k")
-    keys = [maker().converter(client)(record).key for client in ("", "alice", "bob")]
+    keys = [maker().message(record, client).key for client in ("", "alice", "bob")]
 
     assert ("k", 3) == (keys[0], len(set(keys)))
 
@@ -210,9 +211,9 @@ def test_a_key_in_the_header_may_have_quotes():
 def test_ids_of_batches_are_unique_ordered_and_compressible():
     """Also with single posts between the batches, and at two facades that get records of the same times."""
     first, second = MessageMaker(), MessageMaker()
-    untimed = [m.id for size in (5_000, 1, 5_000, 1) for m in map(first.converter(), [LogRecord("a", {})] * size)]
+    untimed = [m.id for size in (5_000, 1, 5_000, 1) for m in converted([LogRecord("a", {})] * size)]
     records = [LogRecord("a", {}, NOW_MS - DAY_MS + number // 3) for number in range(1_000)]
-    timed = [message.id for facade in (first, second) for message in map(facade.converter(), records)]
+    timed = [message.id for facade in (first, second) for message in converted(records, maker=facade)]
 
     assert untimed == sorted(set(untimed))
     assert 2_000 == len(set(timed))
