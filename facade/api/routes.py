@@ -4,6 +4,7 @@ A new route needs a handler and an entry here.
 """
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta
@@ -15,8 +16,8 @@ from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
 from facade.api import resources
 from facade.api.coding import JSON, NDJSON, PROTOBUF, TEXT
 from facade.api.feed import WAIT_S
+from facade.api.ingest import auto, elastic, loki, otlp
 from facade.api.ingest import handlers as ingest
-from facade.api.ingest import otlp
 from facade.api.page.files import PAGES
 from facade.api.query import LIMIT
 from facade.api.read import handlers as read
@@ -72,7 +73,26 @@ _NODE: Named = {"X-Logging-Node": (str, "host:port of the logging node that answ
 _KEY: Named = {"Idempotency-Key": (_Key, "Repeating a post with the same key does not store the message again")}
 _REPLAYED: Named = {"Idempotent-Replayed": (Literal["true"], "The message was already stored under its key")}
 _WRITE_FAILS = (400, 413, 415, 422, 503)
-IN_PATHS: Named = {"message_id": (Id, "Id of a message")}
+IN_PATHS: Named = {
+    "message_id": (Id, "Id of a message"),
+    "index": (str, "The index of actions that name none"),
+}
+
+_ELASTIC_ERRORS = ErrorFormat(elastic.failure, {JSON: dict[str, Any]})
+_HANDSHAKE = Operation(
+    elastic.handshake, Scope.WRITE, "", "The version handshake of Elasticsearch", {200: {JSON: dict[str, Any]}}
+)
+_BULK = Operation(
+    elastic.bulk,
+    Scope.WRITE,
+    "",
+    "Store the documents of an Elasticsearch bulk request",
+    {200: {JSON: elastic.BulkResponse}},
+    (*_WRITE_FAILS, 404),
+    {NDJSON: Annotated[Any, Meta(description="For each document, a line with its action and a line with itself")]},
+    response_headers=_NODE,
+)
+_ELASTIC = Operation(elastic.other, Scope.WRITE)
 
 ROUTES: Mapping[str, Route] = {
     "/facade": Route(
@@ -196,6 +216,57 @@ ROUTES: Mapping[str, Route] = {
             {JSON: OtlpRequest, PROTOBUF: bytes},
             response_headers=_NODE,
         ),
+    ),
+    "/v1/ingest": Route(
+        in_history=True,
+        post=Operation(
+            auto.post,
+            Scope.WRITE,
+            "ingest",
+            "Store a log file, JSON records or a form; the format is detected",
+            {200: {JSON: auto.IngestCount}},
+            _WRITE_FAILS,
+            {TEXT: Annotated[Any, Meta(description="Any media type is accepted", examples=["ERROR disk full"])]},
+            query={
+                "field.NAME": (str, "Adds the field NAME to each record that lacks it"),
+                "tz": (str, "The zone of times without an offset, such as Europe/Berlin; by default UTC"),
+                "msg_field": (str, "The member with the text, if it has an unusual name"),
+                "time_field": (str, "The member with the time, if it has an unusual name"),
+            },
+            response_headers=_NODE,
+        ),
+        get=Operation(auto.get, Scope.WRITE),  # only for Python's HTTPHandler
+    ),
+    "/loki/api/v1/push": Route(
+        in_history=True,
+        post=Operation(
+            loki.push,
+            Scope.WRITE,
+            "lokiPush",
+            "Store the lines of a Loki push request",
+            {204: {}},
+            _WRITE_FAILS,
+            {JSON: loki.LokiPush, PROTOBUF: bytes},
+            response_headers=_NODE,
+        ),
+    ),
+    "/elastic": Route(errors=_ELASTIC_ERRORS, get=replace(_HANDSHAKE, id="elasticVersion")),
+    "/elastic/": Route(errors=_ELASTIC_ERRORS, get=_HANDSHAKE),
+    "/elastic/_bulk": Route(
+        in_history=True,
+        errors=_ELASTIC_ERRORS,
+        post=replace(_BULK, id="elasticBulk"),
+        put=replace(_BULK, id="elasticPutBulk"),
+    ),
+    "/elastic/{index}/_bulk": Route(
+        in_history=True,
+        errors=_ELASTIC_ERRORS,
+        post=replace(_BULK, id="elasticIndexBulk"),
+        put=replace(_BULK, id="elasticPutIndexBulk"),
+    ),
+    **dict.fromkeys(
+        ("/elastic/{index}", "/elastic/{index}/{rest:path}"),
+        Route(in_history=True, errors=_ELASTIC_ERRORS, get=_ELASTIC, post=_ELASTIC, put=_ELASTIC, delete=_ELASTIC),
     ),
     "/v1/cluster": Route(
         unqueued=True,

@@ -151,7 +151,7 @@ class Origins:
             CrossSiteError: the request may change something, and comes from a page of another site.
         """
         host, origin, fetch_site = header("Host"), header("Origin"), header("Sec-Fetch-Site")
-        is_checked = not any_host and _is_of_browser(header)
+        is_checked = not any_host and is_of_browser(header)
         if host is not None and is_checked and not self._is_known(host_name(host)):
             raise MisdirectedError(
                 f"this facade does not answer browsers for the host {host[:100]!r}; add its name to `[facade] hosts`"
@@ -201,7 +201,7 @@ def host_name(host: str) -> str:
     return (name if colon and (port.isdecimal() or not port) and ":" not in name else host).rstrip(".").lower()
 
 
-def _is_of_browser(header: Callable[[str], str | None]) -> bool:
+def is_of_browser(header: Callable[[str], str | None]) -> bool:
     """True if a browser may have sent a request with these headers.
 
     Browsers send the languages of their user, and a page cannot keep them from it. So does the `fetch` of Node, but it

@@ -2,19 +2,27 @@
 
 import os
 import re
+import select
 import shlex
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import Any
+from typing import IO, Any
 
 import click
 
-from common import files
+from common import files, times
+from common.zones import zone_of
 from scripts import load, output
 from scripts.api import LINE_BYTES, ApiError, field_options, stored
 from scripts.client.client import BATCH_MESSAGES
 from scripts.commands.terminal import NAME, Terminal, form_option
+
+LARGE_BYTES = 1_000_000  # a file of this size gets a progress bar
+PAUSE_S = 0.5  # without input, after which --parse no longer waits for the rest of a stack trace
+
+Results = Iterator[dict[str, Any]]
+Store = Callable[[Iterable[bytes], Callable[[], bool]], Results]  # takes chunks, and a test for a pause in the input
 
 
 class Duration(click.ParamType[float]):
@@ -40,33 +48,105 @@ class Duration(click.ParamType[float]):
     help="Wait so long for a facade that cannot be reached, such as 60s; no message is stored twice.",
 )
 @click.option("--field", "fields", metavar="NAME=VALUE", multiple=True, help="A field of each message.")
+@click.option(
+    "--parse",
+    is_flag=True,
+    help="Turn JSON into fields and a leading timestamp into the time, and join stack traces. TEXTS may be files.",
+)
+@click.option(
+    "--tz",
+    type=zone_of,
+    metavar="ZONE",
+    help="With --parse: the zone of times without an offset, such as UTC or Europe/Berlin; by default local.",
+)
 @form_option
 @click.pass_obj
-def send(terminal: Terminal, texts: tuple[str, ...], retry_s: float, fields: tuple[str, ...]) -> None:
+def send(
+    terminal: Terminal,
+    texts: tuple[str, ...],
+    retry_s: float,
+    fields: tuple[str, ...],
+    *,
+    parse: bool = False,
+    tz: times.Zone | None = None,
+) -> None:
     """Store each of TEXTS as a message. Without TEXTS, or with `-`, store each line of stdin as it arrives."""
-    if texts and all(map(os.path.isfile, texts)):  # Path.is_file raises for a long text
-        hint = f"to store the lines of the file: {NAME} send < {shlex.quote(texts[0])}"
-        click.echo(f"note: the text {texts[0]!r} is stored; {hint}", err=True)
-    sent, failed, of_each = 0, 0, field_options(fields)
-    client = terminal.client(retry_s)
+    if tz and not parse:
+        raise click.UsageError("--tz needs --parse")
+    of_each, client = field_options(fields), terminal.client(retry_s)
+    store_texts = partial(stored, client, fields=of_each, may_repeat=retry_s > 0)
 
-    def results() -> Iterator[dict[str, Any]]:
-        nonlocal sent, failed
-        lines: Iterable[list[bytes]] = [[os.fsencode(text) for text in texts]]
-        if texts in ((), ("-",)):
-            arriving = files.arriving_lines(files.chunks_of(sys.stdin), longest=LINE_BYTES)
-            lines = ([line for line in some if line.strip()] for some in arriving)
-        for batch in lines:
-            for result in stored(client, batch, of_each, may_repeat=retry_s > 0):
-                failed += "message" in result
-                yield result | ({"index": sent} if "message" in result else {})
-                sent += 1
-            if sys.stderr.isatty() and not sys.stdout.isatty():
-                click.echo(f"\r{sent} messages", nl=False, err=True)
+    def store_lines(chunks: Iterable[bytes], _has_paused: object) -> Results:
+        for lines in files.arriving_lines(chunks, longest=LINE_BYTES):
+            yield from store_texts([line for line in lines if line.strip()])
 
-    output.results(results(), terminal.form)
-    if failed:
-        raise ApiError(f"{failed} of {sent} messages were not stored")
+    report = _Report(terminal.form)
+    if parse:
+        from scripts.commands.parsing import ParsingSender  # noqa: PLC0415 (slow to import)
+
+        report.print(_parsed(texts, ParsingSender(client, of_each, tz or "local", may_repeat=retry_s > 0).send, report))
+    elif texts in ((), ("-",)):
+        report.print(report.of_file(sys.stdin, store_lines))
+    else:
+        if all(map(os.path.isfile, texts)):  # Path.is_file raises for a long text
+            hint = f"to store the lines of the file: {NAME} send < {shlex.quote(texts[0])}"
+            click.echo(f"note: the text {texts[0]!r} is stored; {hint}", err=True)
+        report.print(store_texts([os.fsencode(text) for text in texts]))
+
+
+class _Report:
+    """Prints results and progress. On a terminal, the bar of a large file takes the place of its ids."""
+
+    def __init__(self, form: output.Format) -> None:
+        self._form = form
+        self._sent = self._failed = 0
+        self._hides_ids = False
+
+    def of_file(self, file: IO[Any], store: Store) -> Results:
+        """Store a file or a pipe, showing the progress."""
+        is_large = os.fstat(file.fileno()).st_size >= LARGE_BYTES
+        visible = (
+            sys.stderr.isatty()
+            and not file.isatty()
+            and (not sys.stdout.isatty() or (is_large and self._form == "table"))
+        )
+        self._hides_ids |= visible and sys.stdout.isatty()
+        with output.copy_progress(file, visible=visible) as progress:
+            for result in store(progress.chunks(file), lambda: not select.select([file], [], [], PAUSE_S)[0]):
+                yield result
+                if visible:
+                    progress.count(self._sent)
+
+    def print(self, results: Results) -> None:
+        """Print all results; raises ApiError if a message was not stored."""
+        output.results(self._counted(results), self._form)
+        if self._failed:
+            raise ApiError(f"{self._failed} of {self._sent} messages were not stored")
+        if self._hides_ids:
+            click.echo(f"{self._sent} messages stored")
+
+    def _counted(self, results: Results) -> Results:
+        for result in results:
+            if "message" in result:
+                self._failed += 1
+                yield result | {"index": self._sent}
+            elif not self._hides_ids:
+                yield result
+            self._sent += 1
+
+
+def _parsed(arguments: tuple[str, ...], store: Store, report: _Report) -> Results:
+    """Store files. An argument that names none is itself a line, unless it looks like a mistyped file name."""
+    for argument in arguments or ("-",):
+        try:
+            file = click.open_file(argument, "rb")
+        except OSError as error:
+            if os.path.lexists(argument) or not re.search(r"[\s{]", argument):
+                raise ApiError(f"cannot read {argument}: {error.strerror}") from error
+            yield from store([os.fsencode(argument)], lambda: False)
+        else:
+            with file:
+                yield from report.of_file(file, store)
 
 
 @click.command()

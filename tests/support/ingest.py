@@ -26,3 +26,9 @@ def otlp_request(resource, records):
 def otlp_record(text):
     """An encoded record for `otlp_request`."""
     return field(2, field(5, field(1, text.encode())))
+
+
+def stored(http):
+    """The text, time and fields of the first 1,000 messages behind a test client."""
+    messages = http.simulate_get("/v1/messages?limit=1000").json["messages"]
+    return [(message["msg"], message["time"], message.get("fields", {})) for message in messages]

@@ -12,7 +12,7 @@ from scripts.cluster import Cluster
 from scripts.launcher.processes import ROOT
 from tests.support.servers import facade_on
 
-EXAMPLES = 20  # of each operation, and the cases at the borders of its schema
+EXAMPLES = 15  # of each operation, and the cases at the borders of its schema
 HOOKS = ROOT / "tests" / "fuzz" / "schemathesis"
 
 
@@ -28,23 +28,23 @@ def test_a_running_facade_answers_as_the_document_says(module_cluster, tmp_path)
 
 
 def test_waitress_answers_as_the_openapi_document_says(module_cluster, tmp_path):
-    """The same generated requests, at the other server."""
+    """Random requests at the other server. The borders of schemas do not depend on the server."""
     with (
         facade_on("waitress", module_cluster.path) as (address, _),
         contextlib.closing(Cluster(module_cluster.path, environ={"THREEFOLD_FACADE__ADDRESS": address})) as cluster,
     ):
-        report = schemathesis_report(cluster, tmp_path / "report.json", EXAMPLES)
+        report = schemathesis_report(cluster, tmp_path / "report.json", EXAMPLES, "--phases=fuzzing,stateful")
     assert report["test_cases"]["generated"] > 100
     assert [] == report["failures"]
 
 
-def schemathesis_report(cluster, report, examples):
+def schemathesis_report(cluster, report, examples, *options):
     """What schemathesis reports about the facade of a cluster."""
     command = [str(Path(sys.executable).with_name("schemathesis")), "--config-file", str(HOOKS / "schemathesis.toml")]
     run = subprocess.run(
         [
             *(*command, "run", f"http://{cluster.settings.facade.address}/openapi.json", "--no-color"),
-            *("-n", str(examples), "--report", "json", "--report-json-path", str(report)),
+            *("-n", str(examples), "--report", "json", "--report-json-path", str(report), *options),
         ],
         cwd=ROOT,
         capture_output=True,

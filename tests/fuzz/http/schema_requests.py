@@ -18,6 +18,10 @@ _PATHS = (
     *(b"/", b"/facade", b"/v1/messages", f"/v1/messages/{ID}".encode(), b"/v1/cluster", b"/v1/history"),
     *(b"/v1/limits", b"/livez", b"/readyz", b"/readyz?verbose", b"/metrics", b"/openapi.json", b"/assets/page.js"),
 )
+_POST_PATHS = (
+    *(b"/facade", b"/v1/messages", b"/v1/messages", b"/v1/logs", b"/v1/ingest", b"/loki/api/v1/push"),
+    *(b"/elastic/_bulk", b"/elastic/logs/_doc"),
+)
 _ODD_PATHS = (
     *(b"", b"*", b"//", b"/..", b"/../../etc/passwd", b"/assets/%2e%2e/app.py", b"/assets/..%2f..%2fapp.py"),
     *(b"/assets/%00", b"/v1/messages/%ff", b"/v1/messages/" + b"x" * 200, b"http://x/facade", b"http://[/facade"),
@@ -93,6 +97,12 @@ _ODD_JSON = (
         b"[" + b"1," * 9_000,
     ),
 )
+_SHIPPED = (
+    b'{"streams":[{"stream":{"a":"b"},"values":[["1763971200000000000","a",{"c":"d"}]]}]}',
+    b'{"create":{"_index":"logs","_id":"1"}}\n{"message":"a"}\n',
+    b'Nov 24 08:00:00 a\njava.io.IOException\n\tat A.b(A.java:1)\n{"logs":[{"msg":"a"}]}',
+    b"msg=%25s&args=(1,)&levelname=INFO&created=1763971200.5",
+)
 
 
 def _mostly(valid, odd):
@@ -112,6 +122,7 @@ bodies = st.one_of(  # media type and body
     st.tuples(st.just(JSON), _posts.map(lambda value: json.dumps(value).encode())),
     st.tuples(st.just(JSON), st.lists(_posts, max_size=6).map(_dumped)),
     st.tuples(st.just(NDJSON), st.lists(_posts.map(_dumped), max_size=6).map(b"\n".join)),
+    st.tuples(st.sampled_from((JSON, b"application/x-www-form-urlencoded")), st.sampled_from(_SHIPPED)),
     st.tuples(st.just(TEXT), _text.map(lambda text: text.encode("utf-8", "surrogatepass"))),
     st.tuples(st.sampled_from((JSON, NDJSON, TEXT)), st.sampled_from(_ODD_JSON) | st.binary(max_size=100)),
     st.tuples(st.sampled_from((b"", b"a/b", b"application/json; charset=\xff")), st.binary(max_size=30)),
@@ -147,7 +158,7 @@ def http_requests(draw):
     """One request; about five of eight are valid HTTP."""
     version = draw(_mostly(_VERSIONS, _ODD_VERSIONS))
     if draw(st.booleans()):
-        method, path = b"POST", draw(st.sampled_from((b"/facade", b"/v1/messages", b"/v1/messages", b"/v1/logs")))
+        method, path = b"POST", draw(st.sampled_from(_POST_PATHS))
     else:
         method, path = draw(_mostly(_METHODS, _ODD_METHODS)), draw(_mostly(_PATHS, _ODD_PATHS))
     queries, most = (_POST_QUERIES, draw(st.integers(0, 9)) // 8) if method == b"POST" else (_QUERIES, 2)

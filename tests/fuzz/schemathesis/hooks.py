@@ -7,9 +7,10 @@ import schemathesis
 
 
 @schemathesis.serializer("application/x-ndjson")  # without it this media type is never sent
-def ndjson(_context, value):
+def ndjson(context, value):
     """Send any JSON value as one line; the answer reports a wrong line in its results."""
-    return json.dumps(value).encode("utf-8", "surrogatepass")
+    action = '{"index":{}}\n' if context.case.operation.path.endswith("/_bulk") else ""
+    return (action + json.dumps(value)).encode("utf-8", "surrogatepass")
 
 
 @schemathesis.deserializer("application/x-ndjson")
@@ -46,7 +47,12 @@ def before_call(_context, case, _kwargs):
     if case.operation.path == "/v1/logs":  # the description leaves out what is in OTLP's ResourceLogs
         case.body = {"resourceLogs": []}
         return
-    for name in ("msg_field", "time_field", "key_field"):
+    if case.operation.path == "/loki/api/v1/push":  # and what is in a stream
+        case.body, case.media_type = {"streams": [{"values": [["0", "a"]]}]}, "application/json"
+        return
+    if case.operation.path == "/v1/ingest":  # any text is valid, but an array must have records
+        case.body = f"line {case.body!a}"
+    for name in ("msg_field", "time_field", "key_field", "tz"):
         (case.query or {}).pop(name, None)
     for message in case.body if isinstance(case.body, list) else [case.body]:
         if isinstance(message, dict) and "key" in message:

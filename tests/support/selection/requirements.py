@@ -11,10 +11,12 @@ import pytest
 
 from common.errors import FatalError
 from nodes.hazelcast import java
+from scripts.launcher.processes import ROOT
 
 ROOT_RIGHTS = "root"  # to make network namespaces
 JAVA = "java"  # Java and the Hazelcast jar
 IPV6 = "ipv6"  # the loopback address ::1
+SHIPPERS = ROOT / "build" / "shippers"  # filled by .ci/shippers
 # Requirements that are tried, because a container may have the program and not the right to use it.
 TRIED = {
     "git": ("git", "cat-file", "-e", "db34e4d"),  # to run earlier versions, which a shallow clone lacks
@@ -37,7 +39,7 @@ def is_missing(requirement):
         with socket.socket(socket.AF_INET6) as probe:
             return probe.connect_ex(("::1", 9)) == errno.EADDRNOTAVAIL
     if shutil.which(requirement) is None:
-        return True
+        return not (requirement.startswith("shippers/") and (SHIPPERS.parent / requirement).exists())
     tried = TRIED.get(requirement)
     return tried is not None and subprocess.run(tried, check=False, capture_output=True).returncode != 0
 

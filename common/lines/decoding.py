@@ -1,0 +1,47 @@
+"""Splits a log file into lines of text, however it was saved."""
+
+import codecs
+import itertools
+import re
+from collections.abc import Iterable, Iterator
+
+from common import files
+from common.errors import RequestError
+
+LINE_BYTES = 1_048_576  # the rest of a longer line is dropped; a message keeps far less, and is marked as cut
+
+_ARCHIVE = re.compile(rb"\x1f\x8b|PK\x03\x04|\x28\xb5\x2f\xfd|\xfd7zXZ|BZh\d1AY")
+_UNMARKED = {  # UTF-16 without a byte order mark, recognised by four Latin characters
+    re.compile(rb"(?:[^\0]\0){4}"): codecs.BOM_UTF16_LE,
+    re.compile(rb"(?:\0[^\0]){4}"): codecs.BOM_UTF16_BE,
+}
+_WINDOWS_1252 = {0xDC00 + byte: bytes([byte]).decode("cp1252", "replace") for byte in range(128, 256)}
+
+
+def text_lines(chunks: Iterable[bytes]) -> Iterator[list[str]]:
+    """Yield the lines that are complete after each chunk. Bytes that are not valid UTF-8 are read as Windows-1252.
+
+    Raises:
+        RequestError: the input is compressed.
+    """
+    source = iter(chunks)
+    first = next(source, b"")
+    if _ARCHIVE.match(first):
+        raise RequestError("the input is compressed: send its text, such as the output of zcat, zstdcat or unzip -p")
+    mark = next((mark for pattern, mark in _UNMARKED.items() if pattern.match(first)), b"")
+    source = itertools.chain([mark + first], source)
+    if b"\r" in first[:-1] and b"\n" not in first and b"\0" not in first:  # lines end with CR alone
+        source = (chunk.replace(b"\r", b"\n") for chunk in source)
+    try:
+        for lines in files.arriving_lines(source, longest=LINE_BYTES):
+            yield list(map(_decoded, lines))
+    except UnicodeDecodeError as error:
+        raise RequestError(f"the input is not valid {error.encoding}: save it as UTF-8") from error
+
+
+def _decoded(line: bytes) -> str:
+    line = line.lstrip(b"\0").rstrip(b"\r\x1a")  # the hole that logrotate's copytruncate leaves; the end mark of DOS
+    try:
+        return line.decode()
+    except UnicodeDecodeError:
+        return line.decode(errors="surrogateescape").translate(_WINDOWS_1252)

@@ -1,0 +1,102 @@
+"""Finds the timestamp at the start of a log line."""
+
+import re
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC
+
+from common import times
+
+EARLIEST_NS = 10**17  # 1973; an earlier time comes from a clock that was never set
+AHEAD_NS = 86_400 * 10**9  # a time without a year may be this far ahead, because its zone may be wrong
+MONTHS = 12
+
+_MONTH = "(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
+_CLOCK = r"\d\d?:\d\d(?::\d\d(?:[.,]\d{1,9})?)?(?: ?[AaPp][Mm]\b)?"
+_OFFSET = r"(?:(?: ?(?:UTC|GMT))? ?[+-]\d\d:?\d\d\b|[+-][01]\d\b| [+-][01]\d(?= \[|$)| ?(?:Z|UTC|GMT)\b|z\b)?"
+_BEFORE = (
+    r"(?:\x1b\[[\d;]{0,20}m)?"  # a colour
+    r"(?:<\d{1,3}>(?:1 )?"  # the priority and version of syslog
+    r"|(?:time|timestamp|ts|t)="  # logfmt
+    r"|[DIWEF], "  # Ruby
+    r"|\[?(?:TRACE|DEBUG|INFO|WARN|WARNING|ERROR|FATAL|CRITICAL)\]?:?\s+"
+    r"|\S+ - \S+ (?=\[))??"  # the client and user of an access log
+    r"[\[(\"]?(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun),? )?"
+)
+_LEADING = re.compile(
+    f"{_BEFORE}(?:"
+    rf"(?P<date>\d{{4}}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.]\d{{4}})(?:[Tt_]|,? )(?P<clock>{_CLOCK}{_OFFSET})"
+    rf"|(?P<whole>(?:\d\d?[ /-]{_MONTH}[ /-]|{_MONTH} +\d\d?,? )\d{{4}},?[ :]{_CLOCK}{_OFFSET}"
+    rf"|{_MONTH} +\d\d? {_CLOCK}{_OFFSET} (?:19|20)\d\d(?![\w.:-]\w)\b"
+    rf"|\d{{8}}T\d{{6}}(?:\.\d{{1,9}})?{_OFFSET}"
+    r"|1\d{9}\.\d{3,9}\b)"  # seconds since 1970; an integer could be anything
+    rf"|(?P<day>{_MONTH} +\d\d?) (?P<of_day>{_CLOCK})(?![\d:]| [A-Z]{{3,4}} \d{{4}})"
+    rf"|[IWEF](?P<klog>\d{{4}}) (?P<of_klog>{_CLOCK})"
+    ")",
+    re.ASCII,
+)
+_HOUR = re.compile(r"(\d+)([\d:.,]+)(?: ?([ap])m)?(.*)", re.IGNORECASE)
+
+
+class Timestamps:
+    """Reads the timestamps that loggers write.
+
+    Args:
+        zone: that of times without an offset.
+        now_ns: nanoseconds since 1970, which give syslog's timestamps their year.
+    """
+
+    def __init__(self, zone: times.Zone = UTC, now_ns: Callable[[], int] = time.time_ns) -> None:
+        self.zone = zone
+        self._now_ns = now_ns
+        self._last = ("", 0)  # a timestamp and its time, which consecutive lines often share
+
+    def leading(self, line: str) -> int | None:
+        """Nanoseconds since 1970 of the timestamp that starts a line; None if it has none, or an ambiguous one."""
+        if match := _LEADING.match(line[: times.LONGEST].lstrip()):
+            with suppress(ValueError, OverflowError):
+                if match[0] != self._last[0]:
+                    self._last = match[0], self._ns_of(match)
+                return self._last[1] if self._last[1] >= EARLIEST_NS else None
+        return None
+
+    def _ns_of(self, match: re.Match[str]) -> int:
+        if match["date"]:
+            with suppress(ValueError):  # most need no rewriting
+                return times.ns_of_text(f"{match['date']}T{match['clock']}", self.zone)
+            return times.ns_of_text(f"{_iso_date(match['date'])}T{_iso_clock(match['clock'])}", self.zone)
+        if match["whole"]:
+            return times.ns_of_text(re.sub(r"(?<=:\d\d),", ".", match["whole"]), self.zone)
+        if day := match["klog"]:
+            return self._in_latest_year(f"{{}}-{day[:2]}-{day[2:]}T{match['of_klog']}")
+        return self._in_latest_year(f"{match['day']} {{}} {match['of_day'].replace(',', '.')}")
+
+    def _in_latest_year(self, template: str) -> int:
+        """The latest time that is not in the future; `{}` in the template stands for the year."""
+        latest_ns = self._now_ns() + AHEAD_NS
+        latest_year = time.gmtime(latest_ns // 10**9).tm_year
+        for year in range(latest_year, latest_year - 5, -1):  # February 29 needs a leap year
+            with suppress(ValueError):
+                if (time_ns := times.ns_of_text(template.format(year), self.zone)) <= latest_ns:
+                    return time_ns
+        raise ValueError("no year has this day")
+
+
+def _iso_date(date: str) -> str:
+    """A numeric date as YYYY-MM-DD; raises ValueError for one like 01/02/2026. With dots, the day comes first."""
+    first, second, third = map(int, date.replace("/", "-").replace(".", "-").split("-"))
+    if date[:4].isdigit():
+        return f"{first:04}-{second:02}-{third:02}"
+    if second > MONTHS:
+        return f"{third:04}-{first:02}-{second:02}"
+    if first > MONTHS or first == second or "." in date:
+        return f"{third:04}-{second:02}-{first:02}"
+    raise ValueError("day and month are ambiguous")
+
+
+def _iso_clock(clock: str) -> str:
+    """A time of day with a two-digit hour from 00 to 23, followed by its offset."""
+    digits, rest, half, offset = _HOUR.findall(clock)[0]
+    hour = int(digits) % times.NOON + times.NOON * (half in "pP") if half else int(digits)
+    return f"{hour:02}{rest}{offset.lstrip(' UTCGM') or offset}"

@@ -1,0 +1,163 @@
+"""`/v1/ingest`: recognises the format of a body by its content, because few senders label it correctly."""
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import UTC
+from functools import partial
+from typing import Annotated
+
+import falcon
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from common.errors import CrossSiteError, MediaTypeError, RequestError, ServiceError, TooLargeError
+from common.lines.decoding import text_lines
+from common.lines.timestamps import Timestamps
+from common.lines.traces import EntryJoiner, LogEntry
+from common.zones import zone_of
+from facade.api import query
+from facade.api.coding import JSON, type_and_charset
+from facade.api.ingest import forms, jsontext
+from facade.api.ingest.inference import BATCH_NAMES, TEXT_NAMES, TIME_NAMES, Inference
+from facade.api.ingest.jsontext import CHUNK_BYTES, LENIENT
+from facade.api.ingest.pipeline import BatchOutcome
+from facade.api.ingest.records import Item
+from facade.api.ingest.turns import checkpoint
+from facade.api.services import Services
+from facade.auth.access import is_of_browser
+
+PARAMETERS = ("field.NAME", "tz", "msg_field", "time_field")
+LINES = 1_000_000  # limit for a log file; its stack traces make it longer than its number of records
+SYSLOG_NG = ("host", "program", "facility", "level")  # by default it sends these as headers, such as X-Syslog-Level
+
+_ARRAY = re.compile(rb'\s*+\[\s*+\{\s*+["}]')
+_OBJECT = re.compile(rb'\s*+\{(\s*+)["}]')
+
+
+class IngestCount(Struct, frozen=True):
+    """The response to `POST /v1/ingest`."""
+
+    stored: Annotated[int, Meta(description="Number of stored messages")]
+    rejected: Annotated[int, Meta(description="Number of records that are not stored, if any")] | UnsetType = UNSET
+    message: Annotated[str, Meta(description="Why the first of them is not")] | UnsetType = UNSET
+
+
+def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Store the records of the body, and answer with their number."""
+    params = query.single(request.params)
+    query.refuse_unknown(params, PARAMETERS)
+    if request.get_header("Idempotency-Key") is not None:
+        raise RequestError(
+            "/v1/ingest has no Idempotency-Key; use /v1/messages or `threefold send --parse --retry 60s`"
+        )
+    try:
+        timestamps = Timestamps(zone_of(params["tz"]) if "tz" in params else UTC)
+    except ValueError as error:
+        raise RequestError(f"tz must be a time zone like Europe/Berlin or -05:00, not {params['tz'][:40]!r}") from error
+    text_name, time_name = params.get("msg_field"), params.get("time_field")
+    inference = Inference(
+        timestamps, (text_name, *TEXT_NAMES) if text_name else TEXT_NAMES, (time_name,) if time_name else TIME_NAMES
+    )
+    records = partial(parse, request.content_type, inference)
+    _respond(response, services.pipeline.store(request, response, records, defaults=_added_fields(request)))
+
+
+def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Store the record that Python's HTTPHandler puts into the query, unless it is told to use POST."""
+    if request.method != "GET" or not forms.is_of_handler(request.params):
+        raise falcon.HTTPMethodNotAllowed(["POST"])
+    if is_of_browser(request.get_header):  # any page can cause a GET, without revealing its origin
+        raise CrossSiteError("a browser must use POST to store messages")
+    form = {name: value for name, value in query.single(request.params).items() if not name.startswith("field.")}
+    record = Inference().of_object(forms.record_in(form))
+    _respond(response, services.pipeline.store(request, response, lambda _: [record], defaults=_added_fields(request)))
+
+
+def parse(content_type: str | None, inference: Inference, body: bytes) -> Iterator[Item]:
+    """The records of a form, of JSON documents, or else of the lines of a log file."""
+    media_type, charset = type_and_charset(content_type)
+    if media_type.startswith("multipart/"):
+        raise MediaTypeError("send the file itself as the body, such as with `curl --data-binary @app.log`")
+    if media_type.endswith(("msgpack", "protobuf")):
+        raise MediaTypeError("send text or JSON, such as with `format json` in Fluent Bit; OTLP goes to /v1/logs")
+    if not body.startswith(bytes(4)):  # a hole in a file, not UTF-32
+        body = jsontext.as_utf8(body, charset)
+    if media_type == forms.MEDIA_TYPE and (form := forms.parse(body)):
+        yield inference.of_object(forms.record_in(form))
+    elif _ARRAY.match(body, 0, CHUNK_BYTES) or (jsontext.kind(body[:CHUNK_BYTES]) == b"[" and _is_one_value(body)):
+        yield from inference.of_batch(LENIENT.array(body))
+    elif _is_objects(body, media_type):
+        yield from _of_objects(body, inference)
+    else:
+        yield from inference.of_entries(_entries(body, inference.timestamps))
+
+
+def _is_objects(body: bytes, media_type: str) -> bool:
+    """True for JSON objects, false for a log file, in which text may follow a line of JSON."""
+    if not (start := _OBJECT.match(body, 0, CHUNK_BYTES)):
+        return False
+    if b"\n" in start[1] or _is_one_value(body):
+        return True
+    is_one_line = body.find(b"\n", start.end(), -1) < 0
+    return is_one_line and (media_type == JSON or b'}{"' in body or len(body) > CHUNK_BYTES)  # `curl -d` joins lines
+
+
+def _is_one_value(body: bytes) -> bool:
+    try:
+        msgspec.json.decode(body, type=msgspec.Raw)
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return False
+    return True
+
+
+def _of_objects(body: bytes, inference: Inference) -> Iterator[Item]:
+    """The records of consecutive objects. A large wrapped batch is decoded one record at a time."""
+    arrays = {}
+    if len(body) > CHUNK_BYTES:
+        with suppress(RequestError):  # there are several objects
+            arrays = jsontext.members(body, *BATCH_NAMES)
+    for name, array in arrays.items():
+        if len(array) > len(body) // 2 and jsontext.kind(array) == b"[":
+            wrapper = LENIENT.decode(body.replace(array, b"[{}]", 1))
+            if inference.batch_name(wrapper) == name:
+                del wrapper[name]
+                yield from inference.of_batch(LENIENT.array(array), wrapper)
+                return
+    for value in LENIENT.values(body):
+        yield from inference.of_value(value)
+
+
+def _entries(body: bytes, timestamps: Timestamps) -> Iterator[LogEntry]:
+    if body.count(b"\n") > LINES:
+        raise TooLargeError(f"the body is over the limit of {LINES} lines; use `threefold send --parse`")
+    joiner = EntryJoiner(timestamps)
+    for lines in text_lines(body[start : start + CHUNK_BYTES] for start in range(0, len(body), CHUNK_BYTES)):
+        for line in lines:
+            checkpoint()
+            yield from joiner.add(line)
+    yield from joiner.flush()
+
+
+def _added_fields(request: falcon.Request) -> dict[str, object]:
+    """The fields that the query and the headers give to each record that lacks them."""
+    fields: dict[str, object] = {name: value for name in SYSLOG_NG if (value := request.get_header(f"X-Syslog-{name}"))}
+    if "field." in request.params:
+        raise RequestError("a field needs a name, such as field.service=web")
+    return fields | {
+        name.removeprefix("field."): value for name, value in request.params.items() if name.startswith("field.")
+    }
+
+
+def _respond(response: falcon.Response, batch: BatchOutcome) -> None:
+    """A partly stored batch is a 200 that says so: after an error, shippers would send its stored records again."""
+    if isinstance(error := batch.error, ServiceError):
+        raise error
+    count = IngestCount(batch.stored)
+    if batch.refused:
+        index, reason = next(iter(batch.refused.items()))
+        count = IngestCount(batch.stored, len(batch.refused), f"record {index + 1}: {reason}")
+        if not batch.stored:
+            kind = TooLargeError if isinstance(batch.outcomes[index], TooLargeError) else RequestError
+            raise kind(f"nothing is stored; {count.message}")
+    response.data = msgspec.json.encode(count)

@@ -1,0 +1,83 @@
+"""URL-encoded forms, above all that of Python's `logging.handlers.HTTPHandler`.
+
+The handler sends `str()` of each attribute of a record, so its text arrives as a template and the `repr` of arguments.
+"""
+
+import ast
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from urllib.parse import parse_qsl
+
+from common.errors import TooLargeError
+
+MEDIA_TYPE = "application/x-www-form-urlencoded"
+FORM_BYTES = 524_288  # a form is one record, and is decoded in one step
+ARGUMENT_CHARACTERS = 10_000  # longer arguments are not parsed, and remain a field
+PLACEHOLDERS = 100  # the same for a template with more; each could repeat the longest argument
+
+_FORM = re.compile(rb"(?:[\w.%+-]++=[^&\s]*+&){0,100}?(?:msg|message)=[^=&\n]*+(?:&[^\n]*+)?\Z")
+_HUGE_WIDTH = re.compile(r"[%)][-+ #\d.]*?(?:\d{4}|\*)")
+_STRING_OR_OBJECT = re.compile(r"""'(?:[^'\\]|\\.)*+'?|"(?:[^"\\]|\\.)*+"?|(<(?:[^<>]|<[^<>]*+>)*+>)""")
+_REDUNDANT = ("msecs", "relativeCreated", "asctime")  # `created` has the time
+_OPTIONAL = ("args", "exc_info", "exc_text", "stack_info", "taskName")
+
+
+def parse(body: bytes) -> dict[str, str]:
+    """The values of a form with a message; none for another body, because curl labels every body as a form."""
+    if not _FORM.match(body, 0, FORM_BYTES):
+        return {}
+    if len(body) > FORM_BYTES:
+        raise TooLargeError(f"the form is over the limit of {FORM_BYTES} bytes")
+    return dict(parse_qsl(body.decode(errors="replace"), keep_blank_values=True))
+
+
+def is_of_handler(form: Mapping[str, object]) -> bool:
+    """True if a form has the attributes of a Python log record."""
+    return form.keys() >= {"msg", "levelname", "created"}
+
+
+def record_in(form: dict[str, str]) -> dict[str, str]:
+    """The members of a record. That of the handler gets its formatted text, and loses its empty attributes."""
+    if not is_of_handler(form):
+        return form
+    members = {
+        name: value
+        for name, value in form.items()
+        if name not in _REDUNDANT and not (name in _OPTIONAL and value in ("None", "()"))
+    }
+    text = members.pop("msg")
+    if "message" in members:  # another handler has formatted the record
+        text = members.pop("message")
+        members.pop("args", None)
+    elif "args" in members and (formatted := _formatted(text, members["args"])):
+        text = formatted
+        del members["args"]
+    traces = [members.pop(name) for name in ("exc_text", "stack_info") if name in members]
+    return {"message": "\n".join((text, *traces)), "@timestamp": members.pop("created"), **members}
+
+
+def _formatted(template: str, arguments: str) -> str:
+    """The template with its arguments; "" if that is not possible. Nothing is evaluated but literals."""
+    if len(arguments) > ARGUMENT_CHARACTERS or template.count("%") > PLACEHOLDERS or _HUGE_WIDTH.search(template):
+        return ""
+    source = _STRING_OR_OBJECT.sub(lambda match: repr(match[1]) if match[1] else match[0], arguments)
+    with suppress(SyntaxError, ValueError, TypeError, LookupError, OverflowError, RecursionError, MemoryError):
+        tree = ast.parse(source, mode="eval").body
+        return template % (tuple(map(_value, tree.elts)) if isinstance(tree, ast.Tuple) else ast.literal_eval(tree))
+    return ""
+
+
+class _Source(str):
+    """A `repr` that `%r` does not quote again."""
+
+    __slots__ = ()
+    __repr__ = str.__str__
+
+
+def _value(node: ast.expr) -> object:
+    """The value of a literal, or else its source, such as `UUID('…')`."""
+    try:
+        return ast.literal_eval(node)
+    except ValueError:
+        return _Source(ast.unparse(node))

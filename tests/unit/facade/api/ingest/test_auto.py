@@ -1,0 +1,167 @@
+"""Tests of `/v1/ingest`: facade.api.ingest.auto, with the inference and the forms that it uses."""
+
+import gzip
+import json
+import logging
+import uuid
+from urllib.parse import urlencode
+
+import pytest
+
+from facade.api.ingest.forms import FORM_BYTES, MEDIA_TYPE
+from facade.api.ingest.maker import MessageMaker
+from tests.support.ingest import stored
+
+TIME = "2025-11-24T08:00:00.000Z"
+RECORDS = [{"message": "Grüße", "time": TIME, "n": 1}, {"msg": "b", "ts": 1763971200, "fields": {"n": 2}}]
+LINES = "".join(f"{json.dumps(record, ensure_ascii=False)}\n" for record in RECORDS)
+LOG = f"[{TIME}] Grüße 100% a+b&c=d\njava.io.IOException: x\n\tat A.b(A.java:1)"
+
+
+def post(http, body, query="", content_type=MEDIA_TYPE):
+    """Post a body, by default as curl labels it."""
+    return http.simulate_post(f"/v1/ingest?{query}", body=body, content_type=content_type)
+
+
+def handler_form(template, *arguments, **more):
+    """What Python's HTTPHandler sends."""
+    record = logging.LogRecord("shop", logging.ERROR, "shop.py", 1, template, arguments, None)
+    return urlencode(vars(record) | {"created": 1763971200.0} | more)
+
+
+@pytest.mark.parametrize("content_type", [MEDIA_TYPE, "application/json", None])
+@pytest.mark.parametrize(
+    "body",
+    [
+        LINES,
+        LINES.replace("\n", ""),
+        json.dumps(RECORDS),
+        json.dumps(RECORDS, indent=2).encode("utf-16"),
+        json.dumps({"logs": RECORDS}),
+        json.dumps({"data": RECORDS}, indent=2),
+        json.dumps({"lines": LINES.splitlines()}),
+        "\n".join(json.dumps(record, indent=2) for record in RECORDS),
+        "\n".join(json.dumps({"logs": [record]}) for record in RECORDS),
+    ],
+    ids=["lines", "joined", "array", "utf-16", "wrapped", "data", "strings", "indented", "wrapped lines"],
+)
+def test_json_is_recognised_in_every_layout(http, body, content_type):
+    """The label does not matter."""
+    response = post(http, body, content_type=content_type)
+
+    assert (200, {"stored": 2}) == (response.status_code, response.json)
+    assert [("Grüße", TIME, {"n": 1}), ("b", TIME, {"n": 2})] == stored(http)
+
+
+@pytest.mark.parametrize(
+    "save",
+    [
+        str.encode,
+        lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
+        lambda text: text.replace("\n", "\r").encode(),
+        lambda text: text.encode("utf-16-le"),
+        lambda text: text.encode("cp1252"),
+        lambda text: bytes(100) + text.encode(),
+        lambda text: gzip.compress(text.encode()),
+    ],
+)
+def test_a_log_file_is_read_however_it_was_saved(http, save):
+    """Text and JSON may alternate."""
+    assert {"stored": 4} == post(http, save(f'{LOG}\n\n{LINES}{{"broken')).json
+
+    assert [(LOG, TIME, {}), ("Grüße", TIME, {"n": 1}), ("b", TIME, {"n": 2})] == stored(http)[:3]
+    assert '{"broken' == stored(http)[3][0]
+
+
+@pytest.mark.parametrize("count", [2, 900])
+def test_the_other_members_of_a_wrapper_are_fields_of_each_record(http, count):
+    """Small and large batches are read alike."""
+    post(http, json.dumps({"host": "a", "logs": RECORDS[:1] * count}))
+
+    assert [("Grüße", TIME, {"n": 1, "host": "a"})] * count == stored(http)
+
+
+@pytest.mark.parametrize(
+    "record",
+    [{"msg": "a", "logs": RECORDS}, {"order": 7, "items": [{"sku": 1}, {"sku": 2}]}, {"level": 50, "errors": RECORDS}],
+)
+def test_a_record_with_an_array_is_not_a_batch(http, record):
+    """It stays one message."""
+    assert {"stored": 1} == post(http, json.dumps(record)).json
+
+
+def test_parameters_add_fields_a_zone_and_unusual_names(http):
+    """A record's own field wins."""
+    body = '2025-11-24 09:00:00 a\n{"m":"b","at":"2025-11-24 09:00:00","service":"own"}'
+    post(http, body, "field.service=web&tz=Europe/Berlin&msg_field=m&time_field=at")
+
+    assert [("2025-11-24 09:00:00 a", TIME, {"service": "web"}), ("b", TIME, {"service": "own"})] == stored(http)
+
+
+@pytest.mark.parametrize(
+    ("body", "text"),
+    [
+        (handler_form("100% & more"), "100% & more"),
+        (handler_form("%s has %.1f", "<é>", 2), "<é> has 2.0"),
+        (handler_form("%(a)d", {"a": 1}), "1"),
+        (handler_form("%s %r", int, uuid.UUID(int=0)), f"{int} {uuid.UUID(int=0)!r}"),
+        (handler_form("%s", 1, message="one", exc_text="Traceback"), "one\nTraceback"),
+        (handler_form("%999999999d", 1), "%999999999d"),
+        (handler_form("%d", "a"), "%d"),
+        ("level=error&msg=disk full", "disk full"),
+        ("msg=disk level=error", "msg=disk level=error"),
+    ],
+    ids=range(9),
+)
+def test_the_text_of_a_form_is_formatted(http, body, text):
+    """A template that cannot be formatted safely stays as it is, and a line of logfmt is not a form."""
+    post(http, body)
+
+    assert [text] == [message[0] for message in stored(http)]
+
+
+def test_only_the_http_handler_stores_by_get(http):
+    """An image in another site's page stores nothing."""
+    path = f"/v1/ingest?{handler_form('a')}"
+
+    assert 403 == http.simulate_get(path, headers={"Accept-Language": "en"}).status_code
+    assert 405 == http.simulate_head(path).status_code
+    assert 405 == http.simulate_get("/v1/ingest?msg=a").status_code
+    assert [] == stored(http)
+    assert {"stored": 1} == http.simulate_get(path).json
+
+
+def test_rejected_records_are_counted(system):
+    """It is an error only if nothing is stored."""
+    http = system.http(maker=MessageMaker(retention_days=1))
+    count = post(http, f"new\n{TIME} old").json
+
+    assert (1, 1) == (count["stored"], count["rejected"])
+    assert "retention" in count["message"]
+    assert 400 == post(http, f"{TIME} old").status_code
+    assert {"stored": 0} == post(http, '{"logs":[]}').json
+
+
+@pytest.mark.parametrize(
+    ("body", "query", "content_type", "status", "hint"),
+    [
+        ("a", "tz=Berlin", None, 400, "Europe/Berlin"),
+        ("a", "service=web", None, 400, "field.NAME"),
+        ("a", "field.=web", None, 400, "field.service"),
+        ("a", "", "multipart/form-data; boundary=x", 415, "--data-binary"),
+        (b"\x92", "", "application/msgpack", 415, "format json"),
+        (b"PK\3\4", "", None, 400, "unzip"),
+        ('[{"msg":"a"},{"ms', "", None, 400, "JSON"),
+        ('{"logs":[{"msg":"a"},{"ms', "", "application/json", 400, "JSON"),
+        ('{"logs":[{"msg":"a"},]}', "", None, 400, "JSON"),
+        pytest.param("\n" * 1_000_001, "", None, 413, "lines", id="many lines"),
+        pytest.param('{"a":"' + "a" * 2_000_000 + '"}\n{"logs":[]}', "", None, 413, "limit", id="long line"),
+        pytest.param("msg=" + "a" * FORM_BYTES, "", MEDIA_TYPE, 413, "limit", id="long form"),
+    ],
+)
+def test_a_wrong_request_is_explained(http, body, query, content_type, status, hint):
+    """Nothing is stored."""
+    response = post(http, body, query, content_type)
+
+    assert (status, []) == (response.status_code, stored(http))
+    assert hint in response.json["detail"]
