@@ -2,6 +2,7 @@
 
 import contextlib
 import shutil
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -49,6 +50,10 @@ class Files:
                 yield database
             finally:
                 database.abort()
+
+    def sleep(self, seconds: float) -> None:
+        """Block the thread of a connection."""
+        time.sleep(seconds)
 
     def size_bytes(self) -> int:
         """The size of the database and its log."""

@@ -137,7 +137,7 @@ class SqliteJournal:
         except (OSError, sqlite3.Error, UnusableError) as error:
             advice = f"; {ADVICE}" if is_damage(error) else ""
             raise FatalError(f"cannot use {path} as a journal: {reason_of(error)}{advice}") from error
-        self.sealer = Sealer(self, sizes)
+        self.sealer = Sealer(self, sizes, self._files.sleep)
 
     def _open(self, files: Files, cluster_name: str) -> None:
         self._files, self._path, self._wal = files, files.path, files.log

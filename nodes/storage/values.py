@@ -83,7 +83,7 @@ class Sizes(NamedTuple):
     segment_rows: int = 65_536
     segment_bytes: int = 20_000_000
     group_rows: int = 8_192
-    step_rows: int = 1_024
+    step_rows: int = 512
 
 
 DEFAULT_SIZES = Sizes()

@@ -13,6 +13,7 @@ from common.errors import StoreError
 from nodes.storage.log import Log
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Span
+from nodes.storage.segments.pace import Pace
 from nodes.storage.segments.store import Segments
 from nodes.storage.values import Range, Sizes
 
@@ -69,8 +70,9 @@ class Sealer:
         error: why the last round of `run` failed; "" if it succeeded.
     """
 
-    def __init__(self, journal: Journal, sizes: Sizes) -> None:
+    def __init__(self, journal: Journal, sizes: Sizes, sleep: Callable[[float], object]) -> None:
         self._journal, self._segments, self._sizes = journal, journal.segments, sizes
+        self._rest = Pace(journal.last_arrival, sleep).rest
         self._job = asyncio.Lock()
         self._has_freed = bool(journal.segments.last_id)  # SQLite may have free pages
         self.error = ""
@@ -129,12 +131,15 @@ class Sealer:
             await self._load_pyarrow()
             from nodes.storage.segments import steps  # noqa: PLC0415
 
-            parts, moves = await self._journal.in_background(partial(steps.read_rows, sizes=self._sizes))
+            parts, moves = await self._journal.in_background(lambda log: steps.read_rows(log, self._sizes, self._rest))
             if moves:
-                encoded = await self._journal.in_background(partial(steps.write, parts=parts, sizes=self._sizes))
+                encoded = await self._journal.in_background(
+                    lambda log: steps.write(log, parts, self._sizes, self._rest)
+                )
                 await self._journal.in_transaction(partial(steps.list_hidden, encoded=encoded))
                 for move in moves:
                     await self._journal.in_transaction(partial(steps.move_rows, encoded=encoded, move=move))
+                    await self._journal.in_thread(self._rest)
                 self._has_freed = True
             return bool(moves)
 
@@ -223,7 +228,9 @@ class Sealer:
             await self._load_pyarrow()
             from nodes.storage.segments import steps  # noqa: PLC0415
 
-            encoded = await self._journal.in_background(lambda log: steps.write_merged(log, old, self._sizes))
+            encoded = await self._journal.in_background(
+                lambda log: steps.write_merged(log, old, self._sizes, self._rest)
+            )
             await self._journal.in_transaction(lambda log: steps.swap(log, old, encoded))
         else:
             await self._journal.in_transaction(lambda log: [catalog.drop(log.sql, segment.name) for segment in old])

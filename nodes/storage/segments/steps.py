@@ -5,7 +5,7 @@ Each job first writes a file from a snapshot while commits go on. Its transactio
 
 import heapq
 import itertools
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -57,7 +57,7 @@ class Move(NamedTuple):
 # Sealing
 
 
-def read_rows(log: Log, sizes: Sizes) -> tuple[list[pa.RecordBatch], list[Move]]:
+def read_rows(log: Log, sizes: Sizes, rest: Callable[[], None]) -> tuple[list[pa.RecordBatch], list[Move]]:
     """The oldest rows that fill a segment. Raises UnusableError if one is damaged."""
     parts, moves, after, total, total_bytes, limit = [], [], 0, 0, 0, sizes.step_rows
     while total < sizes.segment_rows and total_bytes < sizes.segment_bytes:
@@ -79,13 +79,14 @@ def read_rows(log: Log, sizes: Sizes) -> tuple[list[pa.RecordBatch], list[Move]]
         sums = hours.sums_of(zip(named["id"], crcs, strict=True))
         moves.append(Move((after, upto), state, range(total, total + count), sums))
         after, total, total_bytes = upto, total + count, total_bytes + size
+        rest()
     return parts, moves
 
 
-def write(log: Log, parts: list[pa.RecordBatch], sizes: Sizes) -> Encoded:
+def write(log: Log, parts: list[pa.RecordBatch], sizes: Sizes, rest: Callable[[], None]) -> Encoded:
     """Encode records and store the file durably. `parts` is emptied, to free its memory early."""
     try:
-        encoded = writer.encode((parts.pop(0) for _ in range(len(parts))), sizes.group_rows)
+        encoded = writer.encode((parts.pop(0) for _ in range(len(parts))), sizes.group_rows, rest)
     finally:
         pa.default_memory_pool().release_unused()
     log.segments.folder.write(encoded.segment.name, encoded.data)
@@ -113,11 +114,11 @@ def move_rows(log: Log, encoded: Encoded, move: Move) -> None:
 # Merging and rewriting
 
 
-def write_merged(log: Log, old: Sequence[Segment], sizes: Sizes) -> Encoded:
+def write_merged(log: Log, old: Sequence[Segment], sizes: Sizes, rest: Callable[[], None]) -> Encoded:
     """Write the visible rows of some segments to a new file."""
     for segment in old:
         log.segments.verify(segment.name)  # damage must not be copied under a new checksum
-    return write(log, [part for segment in old for part in log.reader(segment).records()], sizes)
+    return write(log, [part for segment in old for part in log.reader(segment).records()], sizes, rest)
 
 
 def swap(log: Log, old: Sequence[Segment], encoded: Encoded) -> None:
@@ -159,7 +160,7 @@ def write_rebuilt(log: Log, old: Segment, ranges: Sequence[Range], sizes: Sizes)
     for start in range(0, len(unique), sizes.step_rows):
         parts.append(writer.records_of(zip(*itertools.islice(rows, sizes.step_rows), strict=True)))
         sums += hours.sums_of((record.id, checksum(record)) for record, _ in unique[start : start + sizes.step_rows])
-    return write(log, parts, sizes) if parts else None, sums
+    return write(log, parts, sizes, rest=lambda: None) if parts else None, sums
 
 
 def swap_rebuilt(log: Log, old: Segment, encoded: Encoded | None, sums: Sequence[Sums]) -> None:

@@ -3,7 +3,7 @@
 import itertools
 import zlib
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
@@ -45,6 +45,7 @@ class _Group(Batch):
     def __init__(self, records: pa.RecordBatch) -> None:
         self.records = records
         self._members, self._inexact = members.split(records["fields"])
+        self.hashes = {name: columns.hashes(records[name].drop_null().to_pylist()) for name in ("id", "key")}
 
     def __len__(self) -> int:
         return len(self.records)
@@ -78,14 +79,17 @@ def records_of(lists: Iterable[Sequence[Any]]) -> pa.RecordBatch:
     return pa.record_batch(list(map(pa.array, lists, RECORDS.types)), schema=RECORDS)
 
 
-def encode(parts: Iterable[pa.RecordBatch], group_rows: int) -> Encoded:
-    """Encode RECORDS, at least one, with distinct ids and in any order."""
+def encode(parts: Iterable[pa.RecordBatch], group_rows: int, rest: Callable[[], None]) -> Encoded:
+    """Encode RECORDS, at least one, with distinct ids and in any order; `rest` is called between steps."""
     records = pa.concat_batches(list(parts))
     order = pc.sort_indices(records["id"]).cast(pa.int64())
     records = records.take(order)
     sizes = pc.add(pc.binary_length(records["msg"]), pc.binary_length(records["fields"]))
     starts = list(_group_starts(sizes, group_rows))
-    groups = [_Group(records[start:stop]) for start, stop in itertools.pairwise(starts)]
+    groups = []
+    for start, stop in itertools.pairwise(starts):
+        rest()
+        groups.append(_Group(records[start:stop]))
     names = _frequent_fields(groups, len(records))
     footer = Footer(
         fields=names,
@@ -96,7 +100,7 @@ def encode(parts: Iterable[pa.RecordBatch], group_rows: int) -> Encoded:
         last_ids=[group.ids()[-1].as_py() for group in groups],
         row_bytes=[group.records.nbytes // len(group) for group in groups],
     )
-    data = _write(groups, footer)
+    data = _write(groups, footer, rest)
     first_arrival, last_arrival = pc.min_max(records["arrival"]).as_py().values()
     first_key, last_key = pc.min_max(records["key"]).as_py().values()
     segment = Segment(
@@ -119,7 +123,7 @@ def encode(parts: Iterable[pa.RecordBatch], group_rows: int) -> Encoded:
     return Encoded(data, segment, list(_spans(records)), rows)
 
 
-def _write(groups: Sequence[_Group], footer: Footer) -> bytes:
+def _write(groups: Sequence[_Group], footer: Footer, rest: Callable[[], None]) -> bytes:
     hashes = pa.record_batch({f"{name}_hashes": _sorted_hashes(groups, name) for name in ("id", "key")})
     encoded = (
         group.encode(footer.fields, hashes.slice(start, len(group)))
@@ -138,7 +142,9 @@ def _write(groups: Sequence[_Group], footer: Footer) -> bytes:
         store_schema=False,
     ) as writer:
         for batch in itertools.chain([first], encoded):
+            rest()
             writer.write_batch(batch)
+            rest()
         writer.add_key_value_metadata({FOOTER_KEY: msgspec.json.encode(footer)})
     return bytes(sink.getvalue())
 
@@ -173,7 +179,7 @@ def _is_repetitive(groups: Iterable[_Group], name: str) -> bool:
 
 def _sorted_hashes(groups: Sequence[_Group], name: str) -> pa.Array:
     """The hashes of a column's values in ascending order, padded with nulls."""
-    hashes = [columns.hashes(group.records[name].drop_null().to_pylist()) for group in groups]
+    hashes = [group.hashes[name] for group in groups]
     padding = pa.nulls(sum(map(len, groups)) - sum(map(len, hashes)), pa.uint32())
     return pa.concat_arrays([*hashes, padding]).sort()
 

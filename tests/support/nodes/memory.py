@@ -97,6 +97,9 @@ class MemoryTables:
     def checker(self):
         return contextlib.nullcontext(self)
 
+    def sleep(self, _seconds):
+        pass
+
     def size_bytes(self):
         return 0
 
