@@ -33,6 +33,7 @@ IDLE_S = 120.0  # before a connection without a request is closed; load balancer
 SPARE_S = 1.0  # time to receive a request on a spare connection, so that the next client gets one
 # Complete requests that may wait behind the one that is answered: reading on notices a client that leaves. With more
 # than one, a half-closed connection could stay open after a request that is refused.
+READ_BYTES = 16_384  # bounds the requests in one read
 AHEAD = 1
 
 _ENVIRONMENT = {
@@ -194,8 +195,8 @@ class Connection(asyncio.BufferedProtocol):
         self.spare = self.server.opened(self)
 
     def get_buffer(self, _size: int) -> memoryview:
-        """See asyncio.BufferedProtocol."""
-        return self.server.received
+        """Room for READ_BYTES, or for more if all of it belongs to the current body."""
+        return self.server.received[: max(self._request.body_missing, READ_BYTES) if self._request else READ_BYTES]
 
     def buffer_updated(self, size: int) -> None:
         """Parse received bytes, and start the request that is complete."""

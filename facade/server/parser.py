@@ -19,7 +19,7 @@ from common.config import Limits
 _TOKEN = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 _REQUEST_LINE = re.compile(_TOKEN + rb" [!-~]+ HTTP/1\.[01]")
 DEFAULT = Limits()
-BODY_BYTES = 524_288  # of a body in memory; a larger one is kept in a temporary file
+BODY_BYTES = 262_144  # of a body in memory; a larger one is kept in a temporary file
 _HEAD_END = b"\r\n\r\n"
 _LETTERS = re.compile(rb"[\x80-\xff]")  # of other alphabets than ASCII
 _ESCAPED_LETTERS = re.compile(rb"(?:%[89A-Fa-f][0-9A-Fa-f])+")
@@ -152,6 +152,11 @@ class Parser:
     def body_received(self) -> int:
         """The bytes of the body that have arrived."""
         return self._received
+
+    @property
+    def body_missing(self) -> int:
+        """The bytes that are certain to follow in the body, or in its current chunk."""
+        return self._chunk_left if self._chunked else self._length - self._received
 
     def get_body_stream(self) -> Any:
         """The body as a file."""

@@ -47,8 +47,7 @@ class HttpServer:
         crowded: the limit on connections was exceeded since the last check, which then closes idle ones.
         queue: the connections whose requests wait.
         refused: the number of requests that were refused because too many waited.
-        received: the buffer into which all connections read, because each takes its bytes out at once. It bounds the
-            requests in one read.
+        received: the buffer into which all connections read, because each takes its bytes out at once.
 
     Raises:
         FatalError: waitress has a version whose private parts were not tested.
@@ -71,7 +70,7 @@ class HttpServer:
         self.crowded = False
         self.queue: deque[Connection] = deque()
         self.refused = 0
-        self.received = memoryview(bytearray(16_384))
+        self.received = memoryview(bytearray(262_144))
         self._listening = listening
         self._free = requests
         self._limits = limits

@@ -30,6 +30,9 @@ _BETWEEN_OBJECTS = re.compile(rb'\}[\s\x1e]*+(?=\{\s*+"[^\s,:\]}])')  # cannot o
 _LINE = re.compile(rb"[^\s\x1e][^\n]*")
 _STRING = rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?'
 _TOKEN = re.compile(_STRING + rb"|(?P<open>[\[{])|(?P<close>[\]}])|(?P<comma>,)", re.DOTALL)
+_NESTED_TOKEN = re.compile(  # skips to the next bracket
+    rb'(?!\Z)(?:[^"\[\]{}]{1,1000}+|%b){0,100}(?:(?P<open>[\[{])|(?P<close>[\]}]))?' % _STRING, re.DOTALL
+)
 _NAME = re.compile(rb"\s*+(%b)\s*+:" % _STRING, re.DOTALL)
 _VISIBLE, _VISIBLE_TEXT = re.compile(rb"\S"), re.compile(r"[^\s\x1e]")
 # The escaped bytes of one character; or an escaped backslash, which begins no other escape.
@@ -70,7 +73,8 @@ class JsonDialect:
     def lines(self, body: bytes) -> Iterator[Any]:
         """The values of NDJSON. An invalid line does not affect the others."""
         for chunk in _chunks(body, _NEWLINE, CHUNK_BYTES):
-            if len(values := self._fast(chunk)) == chunk.count(b"\n", 0, -1) + 1:
+            lines = len(chunk) - len(chunk[:-1].replace(b"\n", b""))  # several times as fast as `count`
+            if len(values := self._fast(chunk)) == lines:
                 yield from values
                 continue
             # Concatenated files have a byte order mark at the start of each.
@@ -184,28 +188,26 @@ def _decoder_of(names: tuple[str, ...]) -> "msgspec.json.Decoder[Any]":
 
 def _chunks(data: bytes, boundary: re.Pattern[bytes], least_bytes: int) -> Iterator[bytes]:
     """The data in at least one piece; each ends with the first boundary after `least_bytes`."""
-    start = 0
-    while (found := boundary.search(data, start + least_bytes)) and found.end() < len(data):
-        yield data[start : found.end()]
-        start = found.end()
+    start, position = 0, least_bytes
+    while position < len(data):
+        if (found := boundary.search(data, position, position + 2 * CHUNK_BYTES)) and found.end() < len(data):
+            yield data[start : found.end()]
+            start, position = found.end(), found.end() + least_bytes
+        else:
+            position += CHUNK_BYTES
         checkpoint()
     yield data[start:]
 
 
-def _tokens(raw: Raw) -> Iterator[re.Match[bytes]]:
-    """The brackets and commas outside of strings."""
-    for count, token in enumerate(_TOKEN.finditer(raw), 1):
-        if not count % 64:
-            checkpoint()
-        if token.lastgroup:
-            yield token
-
-
 def _split(raw: Raw, brackets: bytes) -> Iterator[memoryview]:
     """The comma-separated parts of an object or of consecutive arrays, without validating the parts."""
-    view, depth, start = memoryview(raw), 0, 0
-    for token in _tokens(raw):
-        role = token.lastgroup
+    view, depth, start, position, count = memoryview(raw), 0, 0, 0, 0
+    while token := (_NESTED_TOKEN if depth > 1 else _TOKEN).search(raw, position):
+        role, position, count = token.lastgroup, token.end(), count + 1
+        if not count % 2:
+            checkpoint()
+        if not role:
+            continue
         if depth == 0:
             if token[0] != brackets[:1] or kind(view[start : token.start()]) or (start and brackets == b"{}"):
                 break
@@ -225,8 +227,11 @@ def _split(raw: Raw, brackets: bytes) -> Iterator[memoryview]:
 def _limited(data: bytes) -> bytes:
     """The same JSON; raises TooLargeError if it contains over VALUES values."""
     if len(data) >= SAFE_BYTES:
-        for count, _ in enumerate(token for token in _tokens(data) if token.lastgroup != "close"):
-            if count == VALUES:
+        count = 0
+        for token in _TOKEN.finditer(data):
+            count += token.lastgroup in ("open", "comma")
+            checkpoint()
+            if count > VALUES:
                 raise TooLargeError(TOO_MANY_VALUES)
     return data
 

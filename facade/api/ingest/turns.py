@@ -13,10 +13,10 @@ from typing import TypeVar
 from common.errors import TooLargeError
 from facade.scheduler import Scheduler
 
-TURN_S, SHORT_TURN_S = 0.005, 0.0005  # turns are short beside single posts, which wait for about four of them
+TURN_S, SHORT_TURN_S = 0.008, 0.001  # turns are short beside single posts, which wait for about four of them
 PAUSE_S = 0.002  # limit on the pause after a turn, so that a batch advances on a facade that is never idle
 CHECKPOINTS = 2_000_000  # limit for one body, several times what the largest real batch needs
-SLICE_ITEMS = 256
+SLICE_ITEMS = 500
 
 T = TypeVar("T")
 
@@ -27,7 +27,8 @@ class Turns:
     def __init__(self, scheduler: Scheduler, is_contended: Callable[[], bool]) -> None:
         self._scheduler = scheduler
         self._is_contended = is_contended
-        self.ends_s = time.perf_counter() + TURN_S
+        self.length_s = SHORT_TURN_S
+        self.ends_s = time.perf_counter() + self.length_s
         self.checkpoints = 0
 
     def pause(self) -> None:
@@ -35,7 +36,8 @@ class Turns:
         idle = self._scheduler.event()
         self._scheduler.when_idle(idle.set, PAUSE_S)
         idle.wait()
-        self.ends_s = time.perf_counter() + (SHORT_TURN_S if self._is_contended() else TURN_S)
+        self.length_s = SHORT_TURN_S if self._is_contended() else TURN_S
+        self.ends_s = time.perf_counter() + self.length_s
 
     def __enter__(self) -> None:
         self._token = _current.set(self)
@@ -61,11 +63,11 @@ def checkpoint() -> None:
 def slices(items: Iterable[T]) -> Iterator[list[T]]:
     """The items in lists that can be processed in about a turn, with a checkpoint after each list.
 
-    A list ends when producing it has taken a short turn. That also bounds its memory, whatever the size of the items.
+    A list ends when producing it has taken half a turn. That also bounds its memory, whatever the size of the items.
     """
-    remaining, clock = iter(items), time.perf_counter
+    remaining, clock, turns = iter(items), time.perf_counter, _current.get()
     while True:
-        taken, ends_s = [], clock() + SHORT_TURN_S
+        taken, ends_s = [], clock() + (turns.length_s if turns else TURN_S) / 2
         for item in itertools.islice(remaining, SLICE_ITEMS):
             taken.append(item)
             if clock() > ends_s:

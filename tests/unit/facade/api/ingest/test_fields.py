@@ -1,0 +1,67 @@
+"""Tests of facade.api.ingest.fields: what a record keeps."""
+
+import json
+import random
+
+import pytest
+
+from common.config import Limits
+from common.protocol.content import canonical
+from facade.api.ingest.fields import CUT, DROPPED, GAP, FieldEncoder
+
+IMPORTANT = {"level": "error", "service.name": "shop", "trace_id": "a" * 32, "spanId": "b" * 16}
+LABELS = {f"label-{number}": "x" * 60 for number in range(300)}
+VALUES = [0, -0.0, 1.0, 1e-4, 9e-5, 1e15, 1e16, 1.5e300, 2**64, -(10**30), True, "", '\0\b\x1f\x7f\n"\\/é\u2028😀']
+
+
+def stored(fields, shared=None, limits=None):
+    """The fields that a record gets."""
+    return json.loads(FieldEncoder(limits or Limits(), shared).encode_one("a", fields)[1])
+
+
+def test_fields_are_written_as_the_standard_library_writes_them():
+    """Earlier releases did so, and idempotency keys compare the bytes."""
+    draw = random.Random(1)
+    values = VALUES + [draw.uniform(-1, 1) * 10 ** draw.randint(-6, 18) for _ in range(500)]
+    records = [{"z": value, "k": {"b": value, "a": {"c": 1}, "none": None}, "a": "x"} for value in values]
+    flats = [{"z": value, "k.b": value, "k.a.c": 1, "a": "x"} for value in values]
+    expected = [json.dumps(flat, ensure_ascii=False, separators=(",", ":")) for flat in flats]
+
+    assert expected == FieldEncoder(Limits()).encode(["a"] * len(records), records)[1]
+    assert expected == list(map(canonical, flats))
+
+
+def test_many_labels_and_a_long_trace_are_kept_whole():
+    """Up to 128 fields and 64 kB."""
+    fields = {f"label-{number}": "x" for number in range(123)} | {"trace": "frame\n" * 8_000} | IMPORTANT
+
+    assert fields == stored(fields)
+
+
+@pytest.mark.parametrize("limits", [Limits(), Limits(fields=8), Limits(fields_bytes=600)])
+@pytest.mark.parametrize(
+    ("own", "shared"), [(LABELS | IMPORTANT, {}), (LABELS, IMPORTANT), (IMPORTANT, LABELS), ({}, LABELS | IMPORTANT)]
+)
+def test_level_service_and_trace_are_dropped_last(own, shared, limits):
+    """Wherever they stand; the dropped fields are counted."""
+    fields = stored(own, shared, limits)
+
+    assert IMPORTANT.items() <= fields.items()
+    assert len(fields) <= limits.fields
+    assert len(LABELS) == len(fields.keys() & LABELS) + fields[DROPPED]
+
+
+def test_a_long_value_loses_its_middle():
+    """Java names the cause of an exception first, and Python last."""
+    trace = "first\n" + "é frame\n" * 20_000 + "last"
+    text, encoded = FieldEncoder(Limits()).encode_one(trace, {"trace": trace})
+
+    assert "msg,trace" == json.loads(encoded)[CUT]
+    assert all(65_000 < len(part.encode()) <= 65_536 for part in (text, encoded))
+    for kept in (text, json.loads(encoded)["trace"]):
+        assert ("first", "last", 1) == (kept[:5], kept[-4:], kept.count(GAP))
+
+
+def test_a_field_of_the_record_wins_over_a_shared_one():
+    """Also if it is nested."""
+    assert {"a.b": 1, "c": 3} == stored({"a": {"b": 1}}, {"a.b": 2, "c": 3})
