@@ -34,10 +34,10 @@ Fields = Annotated[
 ]
 FieldName = Annotated[str, Meta(min_length=1, max_length=NAME_CHARACTERS)]
 NewFields = Annotated[
-    dict[FieldName, str | float | bool],
+    dict[FieldName, str | float | bool | None],
     Meta(
         description=f"At most {_LIMITS.fields} fields, {_LIMITS.fields_bytes:,} bytes as JSON: text, numbers and "
-        "booleans by name",
+        "booleans by name; null is left out",
         max_length=_LIMITS.fields,
     ),
 ]

@@ -307,6 +307,8 @@ def acknowledged(outcome: Outcome) -> Acknowledgement:
     """Return an acknowledgement, and raise any other outcome as the error that clients know."""
     if isinstance(outcome, Acknowledgement):
         return outcome
+    if isinstance(outcome, OldLimitError):
+        raise TooLargeError(OLD_FIELDS_LIMIT)
     raise KeyConflictError(KEY_CONFLICT) if isinstance(outcome, KeyTakenError) else outcome
 
 

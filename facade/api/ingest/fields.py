@@ -28,7 +28,7 @@ SHORTEST_BYTES = 48  # values are not truncated below this, so that ids stay who
 # The fields that are dropped last: level, service and trace ids, under the names that loggers and shippers use.
 _IMPORTANT = re.compile(
     r"(resource\.|attributes\.|fields\.|dd\.|otel|@|_)?"
-    r"((log[._-]?|detected_)?level([._]?(name|no))?|lvl|severity([._]?(text|number))?|priority"
+    r"((log[._-]?|detected_)?level([._]?(name|no))?|lvl|@l|(syslog[._-]?)?severity([._-]?(text|number))?|priority"
     r"|(service|app(lication)?)([._-]?name)?|(trace|span)[._-]?id|traceparent)",
     re.IGNORECASE,
 )

@@ -30,7 +30,7 @@ SHARED_CHARACTERS = 131_072  # limit on the copies of shared fields in one run o
 SMALLEST_NS = 10**18  # 2001; such a number is in nanoseconds
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_NANOSECONDS = re.compile(r"\.[0-9]{6}([0-9]{1,3})")  # which `datetime` drops
+_NANOSECONDS = re.compile(r":..[.,][0-9]{6}([0-9]{1,3})")  # which `datetime` drops
 _UNREADABLE, _MISSING, _EXPIRED, _VALID, _FUTURE = range(5)  # the time of a record
 _shared = attrgetter("shared")
 
@@ -170,7 +170,7 @@ def _times_ns(given: list[Any]) -> list[int]:
         times_ns = [floor((moment - _EPOCH).total_seconds() * 1e6 + 0.5) * 1_000 for moment in moments]
     except (TypeError, ValueError):  # TypeError: also a time without an offset
         return list(map(_ns_of, given))
-    if _NANOSECONDS.search(" ".join(given)):
+    if max(map(len, given)) > len("2026-11-24T08:00:00.123456Z"):
         rests = zip(times_ns, map(_NANOSECONDS.search, given), strict=True)
         times_ns = [time_ns + int(rest[1].ljust(3, "0")) if rest else time_ns for time_ns, rest in rests]
     return times_ns if min(times_ns) >= 0 else list(map(_ns_of, given))

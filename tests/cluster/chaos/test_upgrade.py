@@ -108,6 +108,31 @@ def test_a_cluster_is_upgraded_and_taken_back_without_a_failed_request(tmp_path,
     assert verdict.acknowledged > 50
 
 
+def test_large_fields_wait_for_the_last_process_of_an_earlier_version(tmp_path):
+    """Until then records are truncated and messages refused, by old and new nodes alike. Keyed retries are replayed."""
+    mixed = MixedCluster(tmp_path, "b5032b9", "embedded")
+    mixed.new.add("facade-2")
+    shipped = "/v1/messages?msg_field=msg&key_field=key"
+
+    def post(http, path, **members):
+        body = json.dumps({"msg": "large", **members}).encode()
+        return http.call("POST", path, body, {"Content-Type": "application/json"})
+
+    with up_until_killed(mixed), client(mixed.parts[-2].address) as old, client(mixed.parts[-1].address) as new:
+        keyed = {"key": "k", "trace": "x" * 30_000} | {f"label-{number}": number for number in range(40)}
+        first = post(old, shipped, **keyed).document
+        for upgraded in ((), ORDER[:-1]):
+            mixed.switch(*upgraded)
+            for trace in ("x" * 30_000, "é" * 10_000):
+                assert 413 == post(new, "/v1/messages", fields={"trace": trace}).status
+                stored = post(new, shipped, trace=trace).document["id"]
+                assert "trace" == old.call("GET", f"/v1/messages/{stored}").document["fields"]["threefold.cut"]
+            assert first == post(new, shipped, **keyed).document
+        mixed.switch("facade")
+        eventually(lambda: post(new, "/v1/messages", fields={"trace": "x" * 30_000}).status == 201)
+        assert first == post(new, shipped, **keyed).document
+
+
 def test_an_erased_text_leaves_the_map_after_an_upgrade_from_another_key_form(runtime, tmp_path):
     """50c0d90 put a partition hash into each key, so that `map.get(id)` and `map.delete(id)` look elsewhere."""
     del runtime

@@ -2,12 +2,13 @@
 
 import itertools
 import json
+from datetime import UTC
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from common import ids
+from common import ids, times
 from common.config import Limits
 from common.errors import RequestError, TooLargeError
 from common.protocol.content import Message, check_fields
@@ -180,7 +181,7 @@ def test_records_of_one_time_keep_their_order():
     makers = [MessageMaker(now_ms=lambda: now_ms) for _ in range(2)]
     made = []
     for turn in range(40):
-        made += [message_of(makers[turn % 2], "a", {}, (NOW_MS - 1_000) / 1_000).id for _ in range(500)]
+        made += [m.id for m in converted([LogRecord("a", {}, NOW_MS - 1_000)] * 500, maker=makers[turn % 2])]
         now_ms += 250
 
     assert made == sorted(set(made))
@@ -220,3 +221,12 @@ def test_ids_of_batches_are_unique_ordered_and_compressible():
     for made in (untimed, timed):
         counters = [int(message_id[-12:], 16) for message_id in made]
         assert sum(after != before + 1 for before, after in itertools.pairwise(counters)) < 30
+
+
+@pytest.mark.parametrize("odd", [[], ["2026-11-24T07:59:60Z", "2026-11-24 07:00:00", "1795507100123"]])
+def test_each_record_of_a_batch_gets_its_own_time(odd):
+    """To a fraction of a microsecond, whether or not all times have the usual form."""
+    texts = ["2026-11-24T07:59:58.123456789Z", "2026-11-24 08:59:59,9999995+01:00", "2020-01-01T00:00:00.001Z", *odd]
+    messages = converted([LogRecord("a", {}, text) for text in texts], maker=maker())
+
+    assert [ids.id_at(times.ns_of_text(text, UTC), 0)[:18] for text in texts] == [m.id[:18] for m in messages]
