@@ -8,19 +8,22 @@ import contextlib
 import functools
 import json
 import re
+from array import array
 from collections.abc import Callable, Iterator
+from itertools import chain, islice
 from typing import Any, NoReturn
 
 import msgspec
 
 from common.errors import RequestError, TooLargeError
 from facade.api.coding import codec_of, text_of
-from facade.api.ingest.records import RECORDS, TOO_MANY_VALUES, VALUES
+from facade.api.ingest.records import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
 from facade.api.ingest.turns import checkpoint
 
 Raw = bytes | memoryview  # JSON that is not decoded yet
 
 CHUNK_BYTES = 32_768  # decoded in one call, in a fraction of a turn
+COUNTED_BYTES = 1_500_000  # the lines of a larger body are counted before any is decoded
 SAFE_BYTES = 2 * VALUES  # a shorter text cannot have too many values
 COMMAS = 1_200_000  # an array with fewer is split in one call, which takes up to 70 MB for a moment
 DIGITS = 300  # a longer integer in a record becomes text; the largest float has about as many
@@ -70,8 +73,14 @@ class JsonDialect:
         except _ERRORS as error:
             raise _invalid(error) from error
 
-    def lines(self, body: bytes) -> Iterator[Any]:
-        """The values of NDJSON. An invalid line does not affect the others."""
+    def lines(self, body: bytes, most: int = 2 * RECORDS) -> Iterator[Any]:
+        """The values of NDJSON. An invalid line does not affect the others.
+
+        Raises:
+            TooLargeError: the body is large, and has over `most` lines. Some formats have two lines for a record.
+        """
+        if len(body) > COUNTED_BYTES and body.count(b"\n") >= most and any(islice(_LINE.finditer(body), most, None)):
+            raise TooLargeError(TOO_MANY_RECORDS)
         for chunk in _chunks(body, _NEWLINE, CHUNK_BYTES):
             lines = len(chunk) - len(chunk[:-1].replace(b"\n", b""))  # several times as fast as `count`
             if len(values := self._fast(chunk)) == lines:
@@ -90,11 +99,11 @@ class JsonDialect:
             for part in _chunks(chunk, _BETWEEN_OBJECTS, 0):
                 yield from self._slow(part)
 
-    def array(self, raw: Raw) -> Iterator[Any]:
-        """The items of an array, or of several that follow each other; raises RequestError for a syntax error."""
+    def array(self, raw: Raw, most: int = RECORDS) -> Iterator[Any]:
+        """The items of an array, or of several that follow each other. Raises as `items`, and for a syntax error."""
         if kind(raw) != b"[":
             raise _invalid("expected an array")
-        for item in items(raw):
+        for item in items(raw, most):
             try:
                 yield self.decode(item)
             except RequestError as error:
@@ -130,16 +139,25 @@ def kind(raw: Raw) -> bytes:
     return bytes(first[0]) if (first := _VISIBLE.search(raw)) else b""
 
 
-def items(raw: Raw) -> Iterator[Raw]:
-    """The undecoded items of an array; none for another value. Raises RequestError if its brackets do not match."""
+def items(raw: Raw, most: int = RECORDS) -> Iterator[Raw]:
+    """The undecoded items of an array; none for another value.
+
+    Raises:
+        RequestError: its brackets do not match, or (TooLargeError) it has over `most` items.
+    """
     checkpoint()
     if kind(raw) != b"[":
         return iter(())
     if len(raw) < COMMAS or bytes(raw).count(b",") < COMMAS:
         with contextlib.suppress(*_ERRORS):
-            if len(found := _decode_items(raw)) <= RECORDS:
-                return map(memoryview, found)
-    return _split(raw, b"[]")
+            if len(found := _decode_items(raw)) > most:
+                del found  # the traceback would keep it
+                raise TooLargeError(TOO_MANY_RECORDS)
+            return map(memoryview, found)
+    bounds, view = array("Q", chain.from_iterable(islice(_split(raw, b"[]"), most + 1))), memoryview(raw)
+    if len(bounds) > 2 * most:
+        raise TooLargeError(TOO_MANY_RECORDS)
+    return (view[start:end] for start, end in zip(bounds[::2], bounds[1::2], strict=True))
 
 
 def members(raw: Raw, *names: str) -> dict[str, Raw]:
@@ -151,12 +169,12 @@ def members(raw: Raw, *names: str) -> dict[str, Raw]:
         values = msgspec.structs.astuple(_decoder_of(names).decode(raw))
         return {name: memoryview(value) for name, value in zip(names, values, strict=True) if value is not None}
     found: dict[str, Raw] = {}
-    for member in _split(raw, b"{}"):
+    for start, end in _split(raw, b"{}"):
         checkpoint()
-        if not (start := _NAME.match(member)):
+        if not (named := _NAME.match(raw, start, end)):
             raise _invalid("expected the name of a member")
-        if (name := LENIENT.decode(start[1])) in names:
-            found[name] = member[start.end() :]
+        if (name := LENIENT.decode(named[1])) in names:
+            found[name] = memoryview(raw)[named.end() : end]
     return found
 
 
@@ -199,8 +217,8 @@ def _chunks(data: bytes, boundary: re.Pattern[bytes], least_bytes: int) -> Itera
     yield data[start:]
 
 
-def _split(raw: Raw, brackets: bytes) -> Iterator[memoryview]:
-    """The comma-separated parts of an object or of consecutive arrays, without validating the parts."""
+def _split(raw: Raw, brackets: bytes) -> Iterator[tuple[int, int]]:
+    """Start and end of each comma-separated part of an object or of consecutive arrays; parts are not validated."""
     view, depth, start, position, count = memoryview(raw), 0, 0, 0, 0
     while token := (_NESTED_TOKEN if depth > 1 else _TOKEN).search(raw, position):
         role, position, count = token.lastgroup, token.end(), count + 1
@@ -215,9 +233,8 @@ def _split(raw: Raw, brackets: bytes) -> Iterator[memoryview]:
         elif depth == 1 and role != "open":
             if role == "close" and token[0] != brackets[1:]:
                 break
-            part = view[start : token.start()]
-            if role == "comma" or view[start - 1] != brackets[0] or kind(part):  # else the container is empty
-                yield part
+            if role == "comma" or view[start - 1] != brackets[0] or kind(view[start : position - 1]):  # else: empty
+                yield start, position - 1
             start = token.end()
         depth += (role == "open") - (role == "close")
     if depth or kind(view[start:]):

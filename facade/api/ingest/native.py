@@ -51,17 +51,17 @@ def parse(
         TooLargeError: the body exceeds its limit, or the text of a single message does.
         RequestError: a single message is not valid, or a batch is malformed, empty or too long.
     """
-    dialect = LENIENT if shape else STRICT
+    dialect, most = (LENIENT, RECORDS) if shape else (STRICT, limits.batch_messages)
     media_type, charset = _allowed_type(content_type, (JSON, NDJSON, TEXT))
     if media_type == TEXT:
         text = _text(_within(body, limits.body_bytes), charset)
         return LogRecord(text, {}) if shape and text else ExactRecord(_checked_text(text, limits))
     body = as_utf8(body, charset)
     if kind(body) == b"[" and (media_type == JSON or b"\n" not in body.strip() or _is_array(body, dialect)):
-        return _items(dialect.array(body), limits, shape)
+        return _items(dialect.array(body, most), most, limits, shape)
     if media_type == NDJSON:
-        return _items(dialect.lines(body), limits, shape)
-    items = _items(dialect.values(body), limits, shape)
+        return _items(dialect.lines(body, most), most, limits, shape)
+    items = _items(dialect.values(body), most, limits, shape)
     first, *more = itertools.islice(items, 2)
     if more or first is None:
         return itertools.chain([first], more, items)
@@ -86,16 +86,18 @@ def key_of(header: str | None, key: str, limits: Limits) -> str:
     return header
 
 
-def _items(values: Iterator[Any], limits: Limits, shape: RecordShape | None) -> Iterator[Item]:
-    most = RECORDS if shape else limits.batch_messages  # shippers limit their batches by bytes only
+def _items(values: Iterator[Any], most: int, limits: Limits, shape: RecordShape | None) -> Iterator[Item]:
     count = 0
-    for count, value in enumerate(values, 1):
-        if count > most:
-            break
-        try:
-            yield record_of(value, shape, limits.key_characters) if shape else _message(value, limits)
-        except RequestError as error:
-            yield error
+    try:
+        for count, value in enumerate(values, 1):
+            if count > most:
+                break
+            try:
+                yield record_of(value, shape, limits.key_characters) if shape else _message(value, limits)
+            except RequestError as error:
+                yield error
+    except TooLargeError:  # this route answers too many messages with 400
+        count = most + 1
     if not 1 <= count <= most:
         raise RequestError(f"a batch has 1 to {most} messages, not {'more' if count else 0}")
 
@@ -103,10 +105,10 @@ def _items(values: Iterator[Any], limits: Limits, shape: RecordShape | None) -> 
 def _is_array(body: bytes, dialect: JsonDialect) -> bool:
     """False for lines whose first only looks like an array, such as `[INFO] started`."""
     try:
-        for _ in itertools.islice(dialect.array(body), RECORDS):
+        for _ in dialect.array(body):
             checkpoint()
-    except RequestError:
-        return False
+    except RequestError as error:
+        return isinstance(error, TooLargeError)
     return True
 
 

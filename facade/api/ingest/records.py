@@ -82,7 +82,7 @@ def record_of(value: object, shape: RecordShape, key_characters: int = 255) -> L
     key = ""
     if shape.key_field:
         found = _pop(without_key := fields.copy(), shape.key_field)
-        if type(found) in (str, int) and len(given := str(found)) <= key_characters and KEY.fullmatch(given):
+        if isinstance(found, (str, int)) and len(given := str(found)) <= key_characters and KEY.fullmatch(given):
             key, fields = given, without_key
     is_ready = type(text) is str and text and not text[-1].isspace()
     if not is_ready and (is_blank(text, fields) or not (text := line_of(value if text in (None, "") else text))):

@@ -127,7 +127,7 @@ def test_large_fields_wait_for_the_last_process_of_an_earlier_version(tmp_path):
                 assert 413 == post(new, "/v1/messages", fields={"trace": trace}).status
                 stored = post(new, shipped, trace=trace).document["id"]
                 assert "trace" == old.call("GET", f"/v1/messages/{stored}").document["fields"]["threefold.cut"]
-            assert first == post(new, shipped, **keyed).document
+        assert first == post(new, shipped, **keyed).document
         mixed.switch("facade")
         eventually(lambda: post(new, "/v1/messages", fields={"trace": "x" * 30_000}).status == 201)
         assert first == post(new, shipped, **keyed).document
