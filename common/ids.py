@@ -14,6 +14,8 @@ AHEAD_MS = 60_000  # how far the time of an id may be ahead of a clock of anothe
 HIGHEST_MS = (1 << 48) - 1  # the highest time that an id can carry
 _LAST_MS = 253_402_300_799_999  # the last millisecond of the year 9999
 _LATE_NS, _LATEST = 250_000_000, 4_095  # the unit of lateness in `RecordIds`; over 17 minutes count as 17
+_TEMPLATE = b"tttttttt-tttt-7ttt-eeee-eeeeeeeeeeee "
+_TIME_COLUMNS, _END_COLUMNS = ([index for index, byte in enumerate(_TEMPLATE) if byte == mark] for mark in b"te")
 
 
 def new_id() -> str:
@@ -57,16 +59,17 @@ class RecordIds:
             ends = range(first + late, self._counter + late)
         else:
             ends = [count + lateness(made_ns) for count, made_ns in enumerate(times_ns, first)]
-        starts = [made_ns * 4_096 // 1_000_000 for made_ns in times_ns]
-        return [
-            f"{start[1:9]}-{start[9:13]}-7{start[13:]}-{end[:4]}-{end[4:]}"
-            for start, end in zip(_hexadecimal(starts), _hexadecimal(ends), strict=True)
-        ]
+        return _texts([made_ns * 4_096 // 1_000_000 for made_ns in times_ns], ends)
 
 
-def _hexadecimal(numbers: Sequence[int]) -> list[str]:
-    """16 digits for each number; several times as fast as formatting them one by one."""
-    return struct.pack(f">{len(numbers)}Q", *numbers).hex(" ", 8).split()
+def _texts(starts: Sequence[int], ends: Sequence[int]) -> list[str]:
+    """The ids with these 60 bits of time and last 64 bits. Each digit is written for all ids at once, which is fast."""
+    texts = bytearray(_TEMPLATE * len(starts))
+    for numbers, columns in ((starts, _TIME_COLUMNS), (ends, _END_COLUMNS)):
+        digits = bytearray(struct.pack(f">{len(numbers)}Q", *numbers).hex(), "ascii")
+        for digit, column in enumerate(columns, 16 - len(columns)):
+            texts[column :: len(_TEMPLATE)] = digits[digit::16]
+    return texts[:-1].decode().split(" ")
 
 
 def id_at(made_ns: int, last: int) -> str:

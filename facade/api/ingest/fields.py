@@ -116,33 +116,36 @@ def _exceeds(texts: list[str], most_bytes: int) -> bool:
 
 def _flattened(records: list[Mapping[str, Any]]) -> list[Flat]:
     """The fields of each record; raises ValueError if one needs repair. This is the hottest loop of a facade."""
-    flats = []
+    flats, count = [], sum(map(len, records))
     for members in records:
-        flat, count = {}, len(members)
+        flat: Flat = {}
         for name, value in members.items():
-            if type(value) is str or type(value) is int:
+            if type(value) is str:
+                flat[name] = value
+            elif type(value) is dict and 0 < len(name) < NAME_CHARACTERS:  # `_add` could do this, but a call is slow
+                prefix, count = name + ".", count + len(value) - 1
+                for inner, member in value.items():
+                    if type(member) is str:
+                        flat[prefix + inner] = member
+                    else:
+                        count += _add(flat, prefix + inner, member) - 1
+            elif type(value) is int or (type(value) is float and is_plain_float(value)):
                 flat[name] = value
             else:
                 count += _add(flat, name, value) - 1
-        if count != len(flat):
-            raise ValueError("two fields have one name")
         flats.append(flat)
+    if count != sum(map(len, flats)):
+        raise ValueError("two fields have one name")
     return flats
 
 
 def _add(flat: Flat, name: str, value: Any) -> int:
-    """Add the fields of a value, and return their number; raises ValueError if it needs repair."""
+    """Add the fields of any value, and return their number; raises ValueError if it needs repair."""
     kind = type(value)
-    if kind is dict and 0 < len(name) < NAME_CHARACTERS:
-        prefix, count = name + ".", len(value)
-        for inner, member in value.items():
-            if type(member) is str:
-                flat[prefix + inner] = member
-            else:
-                count += _add(flat, prefix + inner, member) - 1
-        return count
-    if (kind is float and is_plain_float(value)) or kind is int or kind is bool:
+    if kind is str or kind is int or kind is bool or (kind is float and is_plain_float(value)):
         flat[name] = value
+    elif kind is dict and 0 < len(name) < NAME_CHARACTERS:
+        return sum([_add(flat, f"{name}.{inner}", member) for inner, member in value.items()])
     elif kind is list:
         flat[name] = json_of(value)
     elif value is None:

@@ -10,8 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from functools import partial
 from itertools import groupby, islice, repeat
-from math import floor
-from operator import attrgetter
+from operator import attrgetter, sub
 from typing import Any, NamedTuple, Self
 
 from common import ids, times
@@ -126,7 +125,8 @@ class MessageMaker:
         # The times fall into five ranges, and those of a run usually into the same one.
         range_of = partial(bisect, (0, 1, min(max(oldest_ns, 1), future_ns), future_ns))
         end = 0
-        for kind, group in groupby(times_ns, range_of):
+        is_uniform = (lowest := range_of(min(times_ns))) == range_of(max(times_ns))
+        for kind, group in [(lowest, times_ns)] if is_uniform else groupby(times_ns, range_of):
             times_of_run = list(group)
             run = records[end : (end := end + len(times_of_run))]
             if kind == _EXPIRED:
@@ -167,7 +167,8 @@ def _times_ns(given: list[Any]) -> list[int]:
         return given
     try:
         moments = map(datetime.fromisoformat, given)
-        times_ns = [floor((moment - _EPOCH).total_seconds() * 1e6 + 0.5) * 1_000 for moment in moments]
+        spans = map(sub, moments, repeat(_EPOCH))
+        times_ns = [(span.days * 86_400 + span.seconds) * 10**9 + span.microseconds * 1_000 for span in spans]
     except (TypeError, ValueError):  # TypeError: also a time without an offset
         return list(map(_ns_of, given))
     if max(map(len, given)) > len("2026-11-24T08:00:00.123456Z"):

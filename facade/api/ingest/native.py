@@ -12,7 +12,7 @@ from common.protocol.content import canonical, text_bytes
 from common.protocol.search import NAME_CHARACTERS
 from facade.api.coding import JSON, NDJSON, TEXT, text_of, type_and_charset
 from facade.api.ingest.jsontext import LENIENT, STRICT, JsonDialect, as_utf8, kind
-from facade.api.ingest.records import KEY, RECORDS, ExactRecord, Item, LogRecord, RecordShape, json_type, record_of
+from facade.api.ingest.records import KEY, RECORDS, ExactRecord, Item, LogRecord, RecordShape, json_type, records_of
 from facade.api.ingest.turns import checkpoint
 
 _TYPES = {
@@ -87,19 +87,26 @@ def key_of(header: str | None, key: str, limits: Limits) -> str:
 
 
 def _items(values: Iterator[Any], most: int, limits: Limits, shape: RecordShape | None) -> Iterator[Item]:
-    count = 0
+    """The item of each value; raises RequestError unless there are 1 to `most`."""
+    limit = f"a batch has 1 to {most} messages"
     try:
-        for count, value in enumerate(values, 1):
-            if count > most:
-                break
-            try:
-                yield record_of(value, shape, limits.key_characters) if shape else _message(value, limits)
-            except RequestError as error:
-                yield error
-    except TooLargeError:  # this route answers too many messages with 400
-        count = most + 1
-    if not 1 <= count <= most:
-        raise RequestError(f"a batch has 1 to {most} messages, not {'more' if count else 0}")
+        first = list(itertools.islice(values, 1))
+    except TooLargeError as error:
+        raise RequestError(f"{limit}, not more") from error
+    if not first:
+        raise RequestError(f"{limit}, not 0")
+    allowed = itertools.chain(first, itertools.islice(values, most - 1))
+    yield from records_of(allowed, shape, limits.key_characters) if shape else _messages(allowed, limits)
+    for _ in values:
+        raise RequestError(f"{limit}, not more")
+
+
+def _messages(values: Iterator[Any], limits: Limits) -> Iterator[Item]:
+    for value in values:
+        try:
+            yield _message(value, limits)
+        except RequestError as error:
+            yield error
 
 
 def _is_array(body: bytes, dialect: JsonDialect) -> bool:

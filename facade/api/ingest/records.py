@@ -1,7 +1,7 @@
 """What a format turns a body into, and how a JSON object of any shape becomes such a record."""
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any
@@ -69,6 +69,18 @@ class RecordShape:
     key_field: str = ""
 
 
+def records_of(values: Iterable[Any], shape: RecordShape, key_characters: int) -> Iterator[Item]:
+    """`record_of` each value, with a shortcut for ordinary records without keys, whose objects it modifies."""
+    msg_field, time_field = shape.msg_field, shape.time_field
+    is_plain = time_field and "." not in time_field and not shape.key_field
+    for value in values:
+        if is_plain and type(value) is dict and type(text := value.get(msg_field)) is str and text.strip():
+            del value[msg_field]
+            yield LogRecord(line_of(text) if text[-1] < " " else text, value, value.pop(time_field, None), time_field)
+        else:
+            yield record_of(value, shape, key_characters)
+
+
 def record_of(value: object, shape: RecordShape, key_characters: int = 255) -> LogRecord | RequestError | None:
     """The record of a decoded JSON value; one without a text has its whole JSON as text. An error is passed on."""
     if not isinstance(value, dict):
@@ -76,16 +88,14 @@ def record_of(value: object, shape: RecordShape, key_characters: int = 255) -> L
             return value
         return RequestError(f"a record must be a JSON object, not {json_type(value)}")
     fields = value.copy()
-    pop: Callable[..., Any] = _pop if "." in shape.msg_field or "." in shape.time_field else dict.pop
-    text = pop(fields, shape.msg_field, None)
-    time = pop(fields, shape.time_field, None) if shape.time_field else None
+    text = _pop(fields, shape.msg_field)
+    time = _pop(fields, shape.time_field) if shape.time_field else None
     key = ""
     if shape.key_field:
         found = _pop(without_key := fields.copy(), shape.key_field)
         if isinstance(found, (str, int)) and len(given := str(found)) <= key_characters and KEY.fullmatch(given):
             key, fields = given, without_key
-    is_ready = type(text) is str and text and not text[-1].isspace()
-    if not is_ready and (is_blank(text, fields) or not (text := line_of(value if text in (None, "") else text))):
+    if is_blank(text, fields) or not (text := line_of(value if text in (None, "") else text)):
         return None
     return LogRecord(text, fields, time, shape.time_field, key)
 
@@ -108,13 +118,13 @@ def json_type(value: object) -> str:
     return names.get(type(value), "a number")
 
 
-def _pop(members: dict[str, Any], name: str, default: None = None) -> Any:
-    """Like `dict.pop`, also for nested members. For a name like `a.b`, the nested object is replaced by a copy."""
+def _pop(members: dict[str, Any], name: str) -> Any:
+    """Remove and return a member, or None. For a name like `a.b`, the nested object is replaced by a copy."""
     if name in members or "." not in name:
-        return members.pop(name, default)
+        return members.pop(name, None)
     for dot in re.finditer(r"\.", name):
         outer, inner = name[: dot.start()], name[dot.end() :]
         if isinstance(members.get(outer), dict) and (found := _pop(rest := members[outer].copy(), inner)) is not None:
             members[outer] = rest
             return found
-    return default
+    return None
