@@ -19,6 +19,7 @@ from greenlet import getcurrent, greenlet
 log = structlog.get_logger()
 
 CONNECTION_CLOSED = "threefold.connection_closed"  # WSGI key of an Event that is set when the client has left
+PACE_S = 0.002  # of computation between two turns of the loop; a post needs several turns
 IDLE_GREENLETS = 64  # most idle greenlets that are kept for reuse: a new one costs 8 us
 
 T = TypeVar("T")
@@ -210,6 +211,15 @@ class Scheduler:
         """Wait for some seconds while other greenlets run."""
         with suppress(TimeoutError):
             self.wait(self.create_future(), seconds)
+
+    def paced(self, items: Iterable[T]) -> Iterator[T]:
+        """The same items; other greenlets run whenever the caller has worked on them for PACE_S."""
+        ends_s = time.perf_counter() + PACE_S
+        for item in items:
+            if time.perf_counter() > ends_s:
+                self.sleep(0.0)
+                ends_s = time.perf_counter() + PACE_S
+            yield item
 
     def _switch_until(self, future: "asyncio.Future[Any]", timeout_s: float | None) -> None:
         """Let the loop run until the future is done, or until `timeout_s` have passed."""

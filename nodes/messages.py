@@ -25,10 +25,10 @@ from common.protocol.messages import (
     WireMessage,
 )
 from common.protocol.versions import older_form
+from common.query.steps import ALL_MS
 from common.rpc.client import Network, expected
 
 ANSWER_S = 0.4  # timeout of one node: a facade waits for half a second, and then asks another way
-EVER_MS = 100 * 365 * 86_400_000  # one step for the whole log
 _UNITS = ((86_400, "day"), (3_600, "hour"), (60, "minute"))
 
 ReplyType = TypeVar("ReplyType", bound=WireMessage)
@@ -70,7 +70,7 @@ class MessagesNode:
         newest = await self._ask_any(Read(after="", limit=1, newest_first=True, session=request.session), Page)
         if isinstance(newest, Failure) or not newest.entries:
             return newest if isinstance(newest, Failure) else Description(text="no messages yet")
-        counted = await self._ask_any(Count(step_ms=EVER_MS, session=request.session), Counted)
+        counted = await self._ask_any(Count(step_ms=ALL_MS, session=request.session), Counted)
         if isinstance(counted, Failure):
             return counted
         messages = sum(step.messages for step in counted.steps)

@@ -36,6 +36,8 @@ from common.protocol.messages import (
     ReadSince,
     State,
     Status,
+    Survey,
+    Surveyed,
     Tail,
     Tailed,
     failure,
@@ -177,6 +179,7 @@ class LoggingNode:
             ReadSince: (self._read_since, STEP_S),
             Tail: (self._tail, TAIL_S + STEP_S),
             Count: (self._count, STEP_S),
+            Survey: (self._survey, STEP_S),
             Ping: (self._ping, STEP_S),
             Inspect: (lambda _: self.report(), STEP_S),
             Lookup: (self._health, STEP_S),
@@ -221,7 +224,7 @@ class LoggingNode:
         answer, limit_s = self._answers[type(request)]
         if isinstance(request, Append) and request.is_batch:
             limit_s = BATCH_S
-        is_client = isinstance(request, Append | Erase | Read | ReadSince | Tail | Count)
+        is_client = isinstance(request, Append | Erase | Read | ReadSince | Tail | Count | Survey)
         if is_client and (refusal := self._refusal()):
             return refusal
         self._serving += is_client
@@ -381,8 +384,12 @@ class LoggingNode:
         )
 
     async def _count(self, request: Count) -> Counted:
-        (steps, following), vector = await self._consistent(request.session, lambda: self._journal.count(request))
-        return Counted(steps=tuple(steps), next=following, node=self._address, vector=vector)
+        reply, vector = await self._consistent(request.session, lambda: self._journal.count(request))
+        return structs.replace(reply, node=self._address, vector=vector)
+
+    async def _survey(self, request: Survey) -> Surveyed:
+        reply, vector = await self._consistent(request.session, lambda: self._journal.survey(request))
+        return structs.replace(reply, vector=vector)
 
     async def _tail(self, request: Tail) -> Tailed:
         """The messages that arrived after a number, as a long poll: wait for one at most TAIL_S."""

@@ -40,6 +40,8 @@ from common.protocol.messages import (
     ReadSince,
     Register,
     Status,
+    Survey,
+    Surveyed,
     Tail,
     Tailed,
     WireMessage,
@@ -80,6 +82,7 @@ Request = (
     | ReadSince
     | Tail
     | Count
+    | Survey
     | Describe
     | Join
     | Heartbeat
@@ -108,6 +111,7 @@ Reply = (
     | Arrived
     | Tailed
     | Counted
+    | Surveyed
     | Description
     | ReplicaState
     | Replicated
@@ -149,6 +153,8 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
         arrivals = tuple([record.arrived_ms for record in message.records])
         force_setattr(framed, "records", [record[:-1] for record in message.records])
         force_setattr(framed, "arrivals", arrivals if any(arrivals) else ())
+    if (search := getattr(message, "search", None)) is not None and not search.tree:  # as older nodes expect it
+        force_setattr(framed, "search", search[:-1])
     for name in message.ADDED:
         if getattr(framed, name) == ADDED_DEFAULTS[type(message)][name]:
             force_setattr(framed, name, UNSET)

@@ -22,7 +22,10 @@ from common.protocol.content import (
     text_bytes,
 )
 from common.protocol.position import PositionText
-from common.protocol.search import NO_SEARCH, FieldName, Search, Wanted
+from common.protocol.search import NAME_CHARACTERS, NO_SEARCH, FieldName, Search, Wanted
+from common.protocol.summaries import SentSummary
+from common.query.steps import HOUR_MS
+from common.query.summaries import FIELD_NAMES
 from common.telemetry.request_context import RequestContext
 
 OLDEST_WIRE = 4  # the lowest version of the protocol that this process runs beside; it stands in each frame
@@ -210,9 +213,13 @@ class Count(WireMessage, frozen=True, kw_only=True):
         by: names of fields; the values of the first one that a message has are counted, too.
         search: only messages that match.
         session: as in Read.
+        by_level: group by the normalised level instead of `by`.
+        top: the number of values that the client wants for each step.
+        of: the name of a field whose numbers are summarised, or "".
+        tz: the time zone whose clocks the steps follow; "" for UTC.
     """
 
-    ADDED = ("session",)
+    ADDED = ("session", "by_level", "top", "of", "tz")
 
     step_ms: Annotated[int, Meta(ge=1_000)]
     after: Cursor = ""
@@ -221,6 +228,30 @@ class Count(WireMessage, frozen=True, kw_only=True):
     search: Search = NO_SEARCH
     session: Vector = ()
     wire: Wire = UNSET
+    by_level: bool = False
+    top: Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)] = COUNTED_VALUES
+    of: Annotated[str, Meta(max_length=NAME_CHARACTERS)] = ""
+    tz: Annotated[str, Meta(max_length=64)] = ""
+
+    @property
+    def needs_scan(self) -> bool:
+        """False for unfiltered counts of whole hours, which are precomputed."""
+        return bool(self.search or self.by or self.by_level or self.of or self.tz or self.step_ms % HOUR_MS)
+
+
+class Survey(WireMessage, frozen=True, kw_only=True):
+    """Asks a logging node for the fields of messages and their values, newest first. Answered by Surveyed.
+
+    Attributes:
+        after, before, search, session: as in Read.
+        name: only this field; "" for all.
+    """
+
+    after: Cursor = ""
+    before: Cursor = ""
+    search: Search = NO_SEARCH
+    session: Vector = ()
+    name: Annotated[str, Meta(max_length=NAME_CHARACTERS)] = ""
 
 
 class Describe(WireMessage, frozen=True, kw_only=True):
@@ -361,13 +392,33 @@ class Counted(WireReply, frozen=True, kw_only=True):
 
     Attributes:
         vector: as in Page.
+        summaries: for each step, all that a scan has found; `steps` has only what version 5 understands.
     """
 
-    ADDED = ("vector",)
+    ADDED = ("vector", "summaries")
 
     steps: Annotated[tuple[StepCount, ...], Meta(max_length=PAGE_MESSAGES)]
     next: Cursor | None
     node: Name
+    vector: Vector = ()
+    summaries: Annotated[tuple[SentSummary, ...], Meta(max_length=PAGE_MESSAGES)] = ()
+
+
+class Surveyed(WireReply, frozen=True, kw_only=True):
+    """The fields of the messages that a node has scanned.
+
+    Attributes:
+        messages: the number of matches.
+        fields: the most frequent names, each with a summary of its values.
+        has_more: less frequent names were left out.
+        next: the `before` with which to continue; None if everything was scanned.
+        vector: as in Page.
+    """
+
+    messages: Annotated[int, Meta(ge=0)]
+    fields: Annotated[tuple[tuple[Wanted, SentSummary], ...], Meta(max_length=FIELD_NAMES)]
+    has_more: bool
+    next: Cursor | None
     vector: Vector = ()
 
 

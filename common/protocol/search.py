@@ -1,91 +1,79 @@
-"""Search: which messages contain a text, or have a field with a value.
-
-Neither case matters, for all of Unicode, nor whether a letter such as é is one character or an e with an accent, as in
-the names of files on macOS.
-"""
+"""A search as it travels from a facade to a node."""
 
 import functools
-import json
-import unicodedata
 from typing import Annotated, NamedTuple
 
+import msgspec
 from msgspec import Meta
 
+from common.errors import InvalidMessageError
 from common.protocol.content import Content
+from common.query.message import DecodedMessage
+from common.query.text import as_text, composed, fields_of, folded
+from common.query.tree import And, Builtin, Condition, Contains, Equals
+
+__all__ = ["NO_SEARCH", "Matcher", "Search", "as_text", "composed", "condition_of", "fields_of", "folded", "matcher"]
 
 CONTAINS_CHARACTERS = 1_000  # limit on a text that is searched for
 NAME_CHARACTERS = 128  # limit on the name of a field
 FIELDS = 16  # limit on the fields of one search
+TREE_CHARACTERS = 65_536  # limit on an expression tree as JSON
 
 Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
 FieldName = Annotated[str, Meta(min_length=1, max_length=NAME_CHARACTERS)]
 
+_decode_tree = msgspec.json.Decoder(Condition).decode
+
 
 class Search(NamedTuple):
-    """What a message must have to be found; all of it.
+    """Conditions that a message must all meet.
 
     Attributes:
         contains: a part of its text; "" for any text.
-        fields: names of its fields, each with its value. A number or a boolean is compared in the form of JSON.
+        fields: names of its fields, each with its value.
+        tree: an expression tree as JSON, or "". Nodes before wire version 6 refuse a search that has one.
     """
 
     contains: Wanted = ""
     fields: Annotated[tuple[tuple[FieldName, Wanted], ...], Meta(max_length=FIELDS)] = ()
+    tree: Annotated[str, Meta(max_length=TREE_CHARACTERS)] = ""
+
+    @classmethod
+    def of(cls, condition: Condition) -> "Search":
+        """The search for a tree."""
+        return cls(tree=msgspec.json.encode(condition).decode())
 
     def __bool__(self) -> bool:
-        """False if every message is found."""
-        return bool(self.contains or self.fields)
+        """False if there is no condition."""
+        return any(self)
 
 
 NO_SEARCH = Search()
 
 
-class Matcher:
-    """Tells which messages a search finds.
+@functools.lru_cache(maxsize=256)
+def condition_of(search: Search) -> Condition:
+    """All conditions of a search as one tree; raises InvalidMessageError if its `tree` is not valid."""
+    operands: list[Condition] = [Equals(composed(name), folded(value)) for name, value in search.fields]
+    if search.contains:
+        operands.append(Contains(Builtin.TEXT, folded(search.contains)))
+    if search.tree:
+        try:
+            operands.append(_decode_tree(search.tree))
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise InvalidMessageError(f"the tree of a search is not valid: {error}") from error
+    return And(tuple(operands))
 
-    Attributes:
-        contains: the text that is searched for, folded.
-        fields: the names of fields, each with its value, folded.
-    """
+
+class Matcher:
+    """Tests single messages against a search, as a facade does for its followers."""
 
     def __init__(self, search: Search) -> None:
-        self.contains = folded(search.contains)
-        self.fields = [(composed(name), folded(value)) for name, value in search.fields]
+        self._condition = condition_of(search)
 
     def matches(self, content: Content) -> bool:
         """True if the search finds a message."""
-        return self.contains in folded(content.msg) and (not self.fields or self._has_fields(content.fields))
-
-    def _has_fields(self, fields: str) -> bool:
-        values = {composed(name): value for name, value in fields_of(fields).items()}
-        return all(name in values and folded(as_text(values[name])) == value for name, value in self.fields)
+        return DecodedMessage(content.msg, content.fields).satisfies(self._condition)
 
 
-def composed(text: str) -> str:
-    """The text with each letter and its accents as one character, if there is one for them."""
-    return text if text.isascii() else unicodedata.normalize("NFC", text)
-
-
-def folded(text: str) -> str:
-    """The form in which texts are compared; of ASCII text, it is the same text in lower case."""
-    return composed(text.casefold())  # in this order, because the form without case may be in parts, as that of ΐ is
-
-
-def fields_of(fields: str) -> dict[str, str | int | float | bool]:
-    """The fields of a message, decoded; {} for "", and for what a broken peer may have sent."""
-    try:
-        found = json.loads(fields) if fields else {}
-    except (ValueError, RecursionError):
-        found = {}
-    return found if isinstance(found, dict) else {}
-
-
-def as_text(value: str | float | bool) -> str:
-    """The value of a field as text: a number or a boolean in the form of JSON."""
-    return value if isinstance(value, str) else json.dumps(value)
-
-
-@functools.lru_cache(maxsize=16)
-def matcher(search: Search) -> Matcher:
-    """The matcher of a search; that of the same search is made once."""
-    return Matcher(search)
+matcher = Matcher

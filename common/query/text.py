@@ -10,7 +10,7 @@ import unicodedata
 
 FieldValue = str | int | float | bool
 
-# Turkish pairs I with a dotless i, and i with a dotted capital, which folds to i and a combining dot. All four are equal.
+# Turkish pairs I with a dotless i, and i with a dotted capital, which folds to i and a combining dot. All are equal.
 TURKISH_I = "[i\u0131]\u0307+|\u0131"
 
 

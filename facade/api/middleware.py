@@ -15,6 +15,7 @@ from common.errors import (
     MediaTypeError,
     MissingError,
     OutcomeUnknownError,
+    QueryError,
     RateError,
     ThreefoldError,
 )
@@ -120,7 +121,9 @@ def _allow_origin(request: falcon.Request, response: falcon.Response, origin: st
 
 def on_error(request: falcon.Request, response: falcon.Response, error: ThreefoldError, _params: Any) -> None:
     """Answer one of our own errors with its HTTP status."""
-    more = {"uuid": error.message_id} if isinstance(error, OutcomeUnknownError) else {}
+    more: dict[str, object] = {"uuid": error.message_id} if isinstance(error, OutcomeUnknownError) else {}
+    if isinstance(error, QueryError):
+        more["position"] = error.position
     if (status := problem.status_of(error)) >= HTTPStatus.INTERNAL_SERVER_ERROR:
         log.error("request failed", status=status, reason=error)
     else:

@@ -11,12 +11,19 @@ from common import ids, times
 from common.errors import RequestError
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES
-from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NAME_CHARACTERS, NO_SEARCH, Search
+from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NAME_CHARACTERS, NO_SEARCH, TREE_CHARACTERS, Search
+from common.query import parser
+from common.query.text import composed, folded
+from common.query.tree import EVERYTHING, And, Builtin, Contains, Equals, Or
 from facade.api.ingest.records import RecordShape
 
 LIMIT = 100  # messages in a page by default
-SEARCH = ("contains", "field.NAME")  # parameters of pages, lines and events
-PARAMETERS = ("after", "limit", "from", "to", "order", "position", "since", "wait", *SEARCH)
+SEARCH = ("q", "contains", "field.NAME")  # the parameters that select messages; each may be repeated
+EXTRAS = ("level", "matches")  # what the parameter `with` can add to each message
+QUERIES = 4  # limit on the repetitions of `q`
+PARAMETERS = ("after", "limit", "from", "to", "order", "position", "since", "wait", "with", *SEARCH)
+
+Parameters = Mapping[str, str | list[str]]  # a repeated parameter has a list
 
 _FIELD = "field."  # begins the name of a parameter that compares a field
 
@@ -31,6 +38,7 @@ class Query:
         newest_first: descending order of ids.
         search: what the messages must have.
         given: the parameters, with the times that they mean: the next page has the same bounds.
+        extras: those of EXTRAS that the client wants.
     """
 
     after: str = ""
@@ -38,7 +46,8 @@ class Query:
     limit: int = LIMIT
     newest_first: bool = False
     search: Search = NO_SEARCH
-    given: Mapping[str, str] = field(default_factory=dict)
+    given: Parameters = field(default_factory=dict)
+    extras: frozenset[str] = frozenset()
 
     def bounds(self, cursor: str) -> dict[str, Any]:
         """The arguments of `Client.page` for the messages that follow a cursor."""
@@ -47,15 +56,16 @@ class Query:
 
     def following(self, cursor: str) -> str:
         """The query string of the next page."""
-        return urlencode({**self.given, "after": cursor})
+        return urlencode({**self.given, "after": cursor}, doseq=True)
 
 
-def parse(given: Mapping[str, str], now_ns: int | None = None) -> Query:
+def parse(parameters: Parameters, now_ns: int | None = None) -> Query:
     """The query that the parameters describe at a time in nanoseconds since 1970, by default now.
 
     Raises:
         RequestError: a parameter is unknown or not valid; the error names it and what is allowed.
     """
+    given = options(parameters)
     if "wait" in given:
         raise RequestError("wait needs a position, such as position=now&wait=10")
     refuse_unknown(given, PARAMETERS)
@@ -71,26 +81,61 @@ def parse(given: Mapping[str, str], now_ns: int | None = None) -> Query:
         before=min(filter(None, (until, cursor)), default="") if newest_first else until,
         limit=limit(given),
         newest_first=newest_first,
-        search=search(given),
-        given={**given, **{name: ids.text_of_ms(ms) for name, ms in bounds.items()}},
+        search=search(parameters),
+        extras=extras(given),
+        given={**parameters, **{name: ids.text_of_ms(ms) for name, ms in bounds.items()}},
     )
 
 
-def search(given: Mapping[str, str]) -> Search:
-    """The search that the parameters describe.
+def search(parameters: Parameters) -> Search:
+    """The search that the parameters describe: every `q` and `contains`, and any of the values of each field.
 
     Raises:
-        RequestError: a text is too long, or there are too many fields.
+        RequestError: a query is not understood, or a limit is exceeded.
     """
-    fields = tuple((name.removeprefix(_FIELD), value) for name, value in given.items() if name.startswith(_FIELD))
-    found = Search(given.get("contains", ""), fields)
+    given = {name: [value] if isinstance(value, str) else value for name, value in parameters.items()}
+    queries, texts = given.get("q", []), given.get("contains", [""])
+    fields = {name.removeprefix(_FIELD): values for name, values in given.items() if name.startswith(_FIELD)}
+    pairs = tuple((name, value) for name, values in fields.items() for value in values)
     if len(fields) > FIELDS:
         raise RequestError(f"{len(fields)} fields are compared, over the limit of {FIELDS}")
-    if not all(1 <= len(name) <= NAME_CHARACTERS for name, _ in fields):
+    if len(queries) > QUERIES or len(texts) + len(pairs) > parser.TERMS:
+        raise RequestError(f"q may be given {QUERIES} times, contains and field.NAME {parser.TERMS} times together")
+    if not all(1 <= len(name) <= NAME_CHARACTERS for name in fields):
         raise RequestError(f"field.NAME needs a name of 1 to {NAME_CHARACTERS} characters")
-    if any(len(text) > CONTAINS_CHARACTERS for text in (found.contains, *(value for _, value in fields))):
+    if any(len(text) > CONTAINS_CHARACTERS for text in (*texts, *(value for _, value in pairs))):
         raise RequestError(f"a text to search for has at most {CONTAINS_CHARACTERS} characters")
-    return found
+    conditions = [condition for condition in map(parser.parse, queries) if condition != EVERYTHING]
+    if not conditions and len(texts) == 1 and len(pairs) == len(fields):
+        return Search(texts[0], pairs)  # nodes of earlier releases understand this form, too
+    conditions += [Or(tuple(Equals(composed(name), folded(value)) for value in fields[name])) for name in fields]
+    conditions += [Contains(Builtin.TEXT, folded(text)) for text in texts if text]
+    combined = Search.of(And(tuple(conditions)))
+    if len(combined.tree) > TREE_CHARACTERS:
+        raise RequestError("the conditions are too long together; a wildcard can replace many, such as q=host=web-*")
+    return combined
+
+
+def options(parameters: Parameters) -> dict[str, str]:
+    """The parameters besides those of the search; raises RequestError if one is repeated."""
+    return single(
+        {name: value for name, value in parameters.items() if not (name in SEARCH or name.startswith(_FIELD))}
+    )
+
+
+def extras(given: Mapping[str, str]) -> frozenset[str]:
+    """What the parameter `with` adds to each message; raises RequestError."""
+    names = frozenset(given.get("with", "").split(",")) - {""}
+    if not names.issubset(EXTRAS):
+        raise RequestError(f"with must be level, matches or level,matches, not {given['with'][:40]!r}")
+    return names
+
+
+def field_name(given: Mapping[str, str], parameter: str) -> str:
+    """The name of a field in a parameter, "" without it; raises RequestError."""
+    if len(name := given.get(parameter, "")) > NAME_CHARACTERS:
+        raise RequestError(f"{parameter} must be a field name of at most {NAME_CHARACTERS} characters, such as took_ms")
+    return name
 
 
 def shape(given: Mapping[str, str]) -> RecordShape | None:
@@ -113,14 +158,14 @@ def shape(given: Mapping[str, str]) -> RecordShape | None:
     return RecordShape(text, moment, key) if text else None
 
 
-def refuse_unknown(given: Mapping[str, str], known: Sequence[str], where: str = "") -> None:
+def refuse_unknown(given: Parameters, known: Sequence[str], where: str = "") -> None:
     """Raise RequestError for a parameter that is not in `known`; `where` is added to the message."""
-    is_search = SEARCH[1] in known
+    is_search = "field.NAME" in known
     if unknown := sorted(name for name in given if name not in known and not (is_search and name.startswith(_FIELD))):
         raise RequestError(f"there is no parameter {unknown[0][:40]!r}{where}; known: {', '.join(known)}")
 
 
-def single(given: Mapping[str, str | list[str]]) -> dict[str, str]:
+def single(given: Parameters) -> dict[str, str]:
     """The same parameters, each with one value; raises RequestError if one is given more than once."""
     values: dict[str, str] = {}
     for name, value in given.items():
@@ -156,7 +201,12 @@ def _ms_of(text: str, name: str, now_ns: int | None) -> int:
 
 def limit(given: Mapping[str, str]) -> int:
     """The limit on the messages of a page; raises RequestError."""
-    text = given.get("limit", str(LIMIT))
+    return number(given, "limit", LIMIT)
+
+
+def number(given: Mapping[str, str], name: str, default: int) -> int:
+    """A parameter that is a number from 1 to PAGE_MESSAGES; raises RequestError."""
+    text = given.get(name, str(default))
     if not re.fullmatch("[0-9]{1,4}", text) or not 1 <= int(text) <= PAGE_MESSAGES:
-        raise RequestError(f"limit must be a number from 1 to {PAGE_MESSAGES}")
+        raise RequestError(f"{name} must be a number from 1 to {PAGE_MESSAGES}")
     return int(text)

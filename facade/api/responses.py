@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from typing import Any, Self, cast
 
 import msgspec
@@ -14,10 +15,14 @@ from common import ids
 from common.errors import ServiceError
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, Page
-from common.protocol.search import fields_of
+from common.protocol.search import Search, condition_of
+from common.query.message import DecodedMessage
+from common.query.text import fields_of
+from common.query.tree import Builtin
 from facade.api.query import Query
-from facade.api.schema import MessageBody
+from facade.api.schema import Highlights, MessageBody
 from facade.client.client import Client
+from facade.scheduler import Scheduler
 
 log = structlog.get_logger()
 
@@ -28,13 +33,34 @@ CHUNK_BYTES = 262_144  # of a streamed body; a page of control characters is 6 M
 SEARCH_S = 3.0  # for a page of a search: then it has what was found until then, and a cursor to go on
 
 
-def message_body(entry: Message, position: str = "", *, truncated: bool = False) -> MessageBody:
+def message_body(entry: Message) -> MessageBody:
     """A message in the form of the HTTP interface."""
     is_valid = bool(fields_of(entry.fields))
     fields = cast("dict[str, Any]", msgspec.Raw(entry.fields.encode())) if is_valid else UNSET  # it is JSON already
-    return MessageBody(
-        entry.id, ids.time_text(entry.id), entry.msg, fields, entry.node or UNSET, position or UNSET, truncated or UNSET
-    )
+    return MessageBody(entry.id, ids.time_text(entry.id), entry.msg, fields, entry.node or UNSET)
+
+
+@dataclass(frozen=True)
+class Presenter:
+    """Makes the bodies of messages, with the extras that a client has asked for. Equal presenters make equal bodies."""
+
+    scheduler: Scheduler
+    extras: frozenset[str]
+    search: Search
+
+    def bodies(self, entries: Sequence[Message]) -> Iterator[MessageBody]:
+        """The body of each message."""
+        return map(self._with_extras, self.scheduler.paced(entries)) if self.extras else map(message_body, entries)
+
+    def _with_extras(self, entry: Message) -> MessageBody:
+        body, message = message_body(entry), DecodedMessage(entry.msg, entry.fields)
+        if "level" in self.extras:
+            body = replace(body, level=message.level or UNSET)
+        if "matches" in self.extras:
+            spans = message.spans(condition_of(self.search))
+            in_fields = {name: spans[name] for name in spans if isinstance(name, str)}
+            body = replace(body, matches=Highlights(spans.get(Builtin.TEXT, []), in_fields))
+        return body
 
 
 class StreamSemaphore:
@@ -118,13 +144,20 @@ def aborting() -> Iterator[None]:
         raise ConnectionAbortedError(str(error)) from error
 
 
-def searched(client: Client, first: Page, query: Query, *, clock: Callable[[], float] = time.monotonic) -> Page:
+def searched(
+    client: Client,
+    first: Page,
+    query: Query,
+    must_end: Callable[[], bool] = lambda: False,
+    *,
+    clock: Callable[[], float] = time.monotonic,
+) -> Page:
     """The first page of a search, filled up by further scans until it is full, everything is read, or SEARCH_S is over.
 
-    It also ends when no node answers, with what was found until then.
+    It also ends when no node answers or the client has left (`must_end`), with what was found until then.
     """
     ends_s, found, cursor = clock() + SEARCH_S, list(first.entries), first.next
-    while cursor is not None and not is_full(found, query.limit) and clock() < ends_s:
+    while cursor is not None and not is_full(found, query.limit) and clock() < ends_s and not must_end():
         try:
             page = client.page(**query.bounds(cursor), limit=query.limit - len(found))
         except ServiceError as error:
@@ -172,7 +205,8 @@ def _description(client: Client) -> str:
 
 def ndjson(client: Client, first: Page, query: Query) -> Generator[bytes, None, None]:
     """All messages as NDJSON: one JSON object per line."""
+    presenter = Presenter(client.scheduler, query.extras, query.search)
     for page in pages(client, first, query):
         if not page.entries and page.next:
             yield b"\n"  # while a search finds nothing: the client gets the headers, and it is noticed if it leaves
-        yield from joined(msgspec.json.encode(message_body(entry)) + b"\n" for entry in page.entries)
+        yield from joined(msgspec.json.encode(body) + b"\n" for body in presenter.bodies(page.entries))

@@ -13,14 +13,16 @@ from common.config import Limits
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
+from common.query.parser import QUERY_CHARACTERS
 from facade.api import resources
 from facade.api.coding import JSON, NDJSON, PROTOBUF, TEXT
-from facade.api.feed import WAIT_S
 from facade.api.ingest import auto, elastic, loki, otlp
 from facade.api.ingest import handlers as ingest
 from facade.api.page.files import PAGES
 from facade.api.query import LIMIT
 from facade.api.read import handlers as read
+from facade.api.read.counts import PERCENTILES
+from facade.api.read.feed import WAIT_S
 from facade.api.route import ErrorFormat, Named, Operation, Route
 from facade.api.schema import (
     EVENTS,
@@ -28,6 +30,7 @@ from facade.api.schema import (
     ClientLimits,
     Counts,
     Events,
+    FieldList,
     FieldName,
     HealthStatus,
     Id,
@@ -69,6 +72,14 @@ _Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
 _Name = Annotated[str, Meta(max_length=NAME_CHARACTERS)]
 _Batch = Annotated[list[NewRecord], Meta(min_length=1, max_length=Limits().batch_messages)]
 _NewLines = Annotated[NewRecord, Meta(description="One such object in each line")]
+_Top = Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)]
+_SELECTION: Named = {
+    "q": (Annotated[str, Meta(max_length=QUERY_CHARACTERS)], "A query, such as `level>=warn host=web-* -cron`"),
+    "contains": (_Wanted, "Only messages whose text contains this, in any case; if repeated, all of them"),
+    "field.NAME": (_Wanted, "Only messages whose field NAME has this value, in any case; if repeated, any of them"),
+    "from": (_Moment, "Only messages whose ids were made at or after this time"),
+    "to": (_Moment, "Only messages whose ids were made before this time"),
+}
 _NODE: Named = {"X-Logging-Node": (str, "host:port of the logging node that answered")}
 _KEY: Named = {"Idempotency-Key": (_Key, "Repeating a post with the same key does not store the message again")}
 _REPLAYED: Named = {"Idempotent-Replayed": (Literal["true"], "The message was already stored under its key")}
@@ -141,8 +152,8 @@ ROUTES: Mapping[str, Route] = {
             (400, 414, 503),
             query={
                 "after": (_Cursor, "Only messages after this id; also for server-sent events"),
-                "contains": (_Wanted, "Only messages whose text contains this, in any case; also for events"),
-                "field.NAME": (_Wanted, "Only messages whose field NAME has this value, in any case; also for events"),
+                **_SELECTION,
+                "with": (Literal["level", "matches", "level,matches"], "Add these members to each message"),
                 "position": (
                     _Position,
                     "What this position lacks, in the order of arrival: empty, `now`, or an earlier `next`",
@@ -153,8 +164,6 @@ ROUTES: Mapping[str, Route] = {
                     "Seconds to wait for a message; only with `position`",
                 ),
                 "order": (Literal["asc", "desc"], "Ascending or descending order of the ids"),
-                "from": (_Moment, "Only messages whose ids were made at or after this time"),
-                "to": (_Moment, "Only messages whose ids were made before this time"),
                 "limit": (
                     Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)],
                     f"Most messages in a page, by default {LIMIT}; only for JSON",
@@ -172,13 +181,29 @@ ROUTES: Mapping[str, Route] = {
             {200: {JSON: Counts}},
             (400, 414, 503),
             query={
-                "step": (Annotated[str, Meta(pattern="^[1-9][0-9]{0,4}[smhd]$")], "Length of a step, by default 1h"),
-                "by": (str, "Count the values of this field, too; of up to 4 names, the first that a message has"),
+                "step": (Annotated[str, Meta(pattern="^([1-9][0-9]{0,4}[smhd]|all)$")], "Step length, by default 1h"),
+                "by": (str, "Group by the first of up to 4 fields that a message has, or by `@level`"),
                 "after": (_Cursor, "Continue after this cursor"),
-                "from": (_Moment, "Only messages whose ids were made at or after this time"),
-                "to": (_Moment, "Only messages whose ids were made before this time"),
-                "contains": (_Wanted, "Only messages whose text contains this, in any case"),
-                "field.NAME": (_Wanted, "Only messages whose field NAME has this value, in any case"),
+                "top": (_Top, "Most values in `by`, by default 20"),
+                "of": (_Name, "Add statistics of the numbers in this field"),
+                "percentiles": (Annotated[str, Meta(pattern=f"^{PERCENTILES}$")], "With `of`; by default 50,90,95,99"),
+                "tz": (str, "Align steps to the clocks of this time zone, such as Europe/Berlin"),
+                **_SELECTION,
+            },
+        ),
+    ),
+    "/v1/fields": Route(
+        get=Operation(
+            read.list_fields,
+            Scope.READ,
+            "listFields",
+            "The fields of messages, with their most frequent values",
+            {200: {JSON: FieldList}},
+            (400, 414, 503),
+            query={
+                "name": (_Name, "Only this field"),
+                "top": (_Top, "Most values of a field, by default 10"),
+                **_SELECTION,
             },
         ),
     ),

@@ -46,6 +46,9 @@ Key = Annotated[
     Meta(description="Idempotency key: a message with the same key is stored once", pattern="^[!-~]{1,255}$"),
 ]
 Truncated = Annotated[bool, Meta(description="With `position`: retention removed unread messages before this point")]
+Hint = Annotated[str, Meta(description="Why a query may have found nothing")]
+Statistics = Annotated[dict[str, float], Meta(description="count, sum, mean, min, max, and percentiles such as p99")]
+Spans = Annotated[list[tuple[int, int]], Meta(description="Start and end of each match, in code points")]
 
 
 class NewMessage(Struct, frozen=True):
@@ -82,6 +85,13 @@ class StoredMessage(Struct, frozen=True):
     time: Time
 
 
+class Highlights(Struct, frozen=True):
+    """Where the search matches a message; only for `with=matches`."""
+
+    msg: Spans
+    fields: Annotated[dict[str, Spans], Meta(description="The same for the values of fields, by name")]
+
+
 class MessageBody(Struct, frozen=True):
     """A message."""
 
@@ -96,6 +106,8 @@ class MessageBody(Struct, frozen=True):
         UNSET
     )
     truncated: Truncated | UnsetType = UNSET
+    level: Annotated[str, Meta(description="For `with=level`: the normalised level, if any")] | UnsetType = UNSET
+    matches: Annotated[Highlights, Meta(description="For `with=matches`: what to highlight")] | UnsetType = UNSET
 
 
 class MessagePage(Struct, frozen=True):
@@ -108,6 +120,7 @@ class MessagePage(Struct, frozen=True):
     ]
     more: Annotated[bool, Meta(description="With `position`: false if everything was read")] | UnsetType = UNSET
     truncated: Truncated | UnsetType = UNSET
+    hint: Hint | UnsetType = UNSET
 
 
 class CountedStep(Struct, frozen=True):
@@ -115,9 +128,13 @@ class CountedStep(Struct, frozen=True):
 
     time: Annotated[str, Meta(description="Begin of the step", extra_json_schema={"format": "date-time"})]
     messages: Annotated[int, Meta(description="Number of messages")]
-    by: Annotated[dict[str, int], Meta(description="Number of messages by the value of a field; at most 20")] | (
+    by: Annotated[dict[str, int], Meta(description="Number of messages by the value of a field; at most `top`")] | (
         UnsetType
     ) = UNSET
+    more_values: Annotated[bool, Meta(description="`by` leaves out less frequent values")] | UnsetType = UNSET
+    approximate: Annotated[bool, Meta(description="`by` and `stats_by` may be inexact")] | UnsetType = UNSET
+    stats: Statistics | UnsetType = UNSET
+    stats_by: Annotated[dict[str, Statistics], Meta(description="`stats` for each value in `by`")] | UnsetType = UNSET
 
 
 class Counts(Struct, frozen=True):
@@ -128,6 +145,33 @@ class Counts(Struct, frozen=True):
     next: Annotated[
         str | None, Meta(description="Cursor to go on from, for the parameter `after`; null if everything was counted")
     ]
+    hint: Hint | UnsetType = UNSET
+
+
+class ListedValue(Struct, frozen=True):
+    """A frequent value of a field."""
+
+    value: Annotated[str, Meta(description="The value as text; a number is spelled as it is stored")]
+    messages: Annotated[int, Meta(description="Number of messages with this value")]
+    truncated: Annotated[bool, Meta(description="This stands for all values that start with it")] | UnsetType = UNSET
+
+
+class ListedField(Struct, frozen=True):
+    """A field with its most frequent values."""
+
+    name: Annotated[str, Meta(description="Name of the field")]
+    messages: Annotated[int, Meta(description="Number of messages that have it")]
+    values: Annotated[list[ListedValue], Meta(description="At most `top` values, the most frequent first")]
+    approximate: Annotated[bool, Meta(description="Counts may be too low, and a frequent value may be missing")]
+
+
+class FieldList(Struct, frozen=True):
+    """The fields of the matching messages."""
+
+    messages: Annotated[int, Meta(description="Number of matching messages that were examined")]
+    fields: Annotated[list[ListedField], Meta(description="At most 200 fields, the most frequent first")]
+    approximate: Annotated[bool, Meta(description="Older messages or rare fields were left out")]
+    hint: Hint | UnsetType = UNSET
 
 
 class BatchResult(Struct, frozen=True):
@@ -221,6 +265,7 @@ class Problem(Struct, frozen=True):
     results: (
         Annotated[list[BatchResult], Meta(description="Results of a batch that was not stored completely")] | UnsetType
     ) = UNSET
+    position: Annotated[int, Meta(description="Number of characters in `q` before the mistake")] | UnsetType = UNSET
     draining: Annotated[bool, Meta(description="From `/readyz?verbose`")] | UnsetType = UNSET
     logging_nodes: Annotated[dict[str, str], Meta(description="From `/readyz?verbose`")] | UnsetType = UNSET
 

@@ -48,6 +48,7 @@ from common.protocol.messages import (
     ReadSince,
     State,
     Status,
+    Survey,
     Tail,
     Tailed,
     WireMessage,
@@ -338,11 +339,14 @@ class Client:
                     return
 
     def count(self, request: Count, timing: Timing | None = None) -> Counted:
-        """The messages in each step of time, from the messages service, or a logging node; raises UnavailableError."""
-        try:
-            return self.ask("messages-service", request, Counted, policy=ONE_ROUND, timing=timing)
-        except UnavailableError:
-            return self.ask("logging-service", request, Counted, timing=timing)
+        """The messages in each step of time; raises UnavailableError.
+
+        Scans bypass the messages service, whose short timeout would make a second node repeat the work.
+        """
+        if not request.needs_scan:
+            with contextlib.suppress(UnavailableError):
+                return self.ask("messages-service", request, Counted, policy=ONE_ROUND, timing=timing)
+        return self.ask("logging-service", request, Counted, timing=timing)
 
     def description(self) -> str:
         """What the messages service says about the log. Tries each node once; raises UnavailableError."""
@@ -389,7 +393,7 @@ class Client:
                 case Pause(seconds=seconds):
                     if _all_refuse(last_round := failures[round_begins:], Code.AHEAD):
                         raise AheadError(service, [failure.address for failure in last_round])
-                    if _all_refuse(last_round, Code.INVALID) and isinstance(request, ReadSince | Erase):
+                    if _all_refuse(last_round, Code.INVALID) and _may_be_too_new(request):
                         reason = f"finish the upgrade, a process of an earlier version runs ({failures[-1]})"
                         raise UnavailableError(service, reason)
                     self._note_behind(last_round)
@@ -532,6 +536,15 @@ def _fullness(request: Append) -> float:
         return 1.0
     characters = sum(len(entry.msg) + len(entry.fields) for entry in request.entries)
     return max(len(request.entries) / PAGE_MESSAGES, characters / BATCH_BYTES)
+
+
+def _may_be_too_new(request: Request) -> bool:
+    """True for requests that nodes of some earlier release refuse as invalid."""
+    return (
+        bool(request.search.tree)
+        if isinstance(request, Read)
+        else isinstance(request, ReadSince | Erase | Count | Survey)
+    )
 
 
 def _all_refuse(failures: Sequence[PeerError], code: Code) -> bool:

@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import compress
+from typing import TypeVar
 
 import structlog
 from msgspec.structs import replace
@@ -18,10 +20,11 @@ from common.errors import ServiceError
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_MESSAGES, Tailed
 from common.protocol.position import NOW, Position
-from common.protocol.search import NO_SEARCH, Search, matcher
+from common.protocol.search import NO_SEARCH, Search, condition_of
+from common.query.message import DecodedMessage
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
-from facade.scheduler import Event
+from facade.scheduler import Event, Scheduler
 
 log = structlog.get_logger()
 
@@ -31,9 +34,11 @@ BACKLOG_MESSAGES = 10_000  # limit for one slow follower; one more detaches it
 BACKLOG_BYTES = 8_388_608  # the same in bytes of texts and fields
 DELIVERIES_PER_TURN = 50  # 1 to 2 ms of work; then other requests run
 
+T = TypeVar("T")
+
 
 @dataclass
-class Batch:
+class Delivery:
     """Messages in the order of arrival. Followers that share a batch also share the work of filtering and encoding it.
 
     Attributes:
@@ -46,7 +51,8 @@ class Batch:
     next: str
     truncated: bool = False
     start: str = ""
-    _matches: dict[Search, "Batch"] = field(default_factory=dict)
+    _verdicts: dict[Search, list[bool]] = field(default_factory=dict)
+    _matches: dict[Search, "Delivery"] = field(default_factory=dict)
     _encodings: dict[object, list[bytes]] = field(default_factory=dict)
 
     @cached_property
@@ -54,26 +60,29 @@ class Batch:
         """The size of all texts and fields."""
         return sum(map(content_bytes, self.entries))
 
-    def encoded(self, encode: Callable[["Batch"], Iterable[bytes]]) -> Iterable[bytes]:
-        """The result of `encode`, which is called once for a shared batch."""
+    def encoded(self, encode: Callable[["Delivery", T], Iterable[bytes]], style: T) -> Iterable[bytes]:
+        """The result of `encode(self, style)`, which is computed once for a shared batch."""
         if not self.start:
-            return encode(self)
-        if encode not in self._encodings:
-            self._encodings[encode] = list(encode(self))
-        return self._encodings[encode]
+            return encode(self, style)
+        if (encode, style) not in self._encodings:
+            self._encodings[encode, style] = list(encode(self, style))
+        return self._encodings[encode, style]
 
-    def matching(self, search: Search) -> "Batch":
-        """The part that a search finds."""
+    def matching(self, search: Search, scheduler: Scheduler) -> "Delivery":
+        """The part that a search finds. Other requests run in between if that takes long."""
         if not search:
             return self
+        condition, verdicts = condition_of(search), self._verdicts.setdefault(search, [])
+        for _ in scheduler.paced(self.entries):  # during a pause, another follower continues the same list
+            if len(verdicts) == len(self.entries):
+                break
+            verdicts.append(self._decoded[len(verdicts)].satisfies(condition))
         if search not in self._matches:
-            matches = matcher(search).matches
-            kept = [index for index, entry in enumerate(self.entries) if matches(entry)]
-            entries, positions = [self.entries[index] for index in kept], [self.positions[index] for index in kept]
-            self._matches[search] = Batch(entries, positions, self.next, start=self.start)
+            entries, positions = list(compress(self.entries, verdicts)), list(compress(self.positions, verdicts))
+            self._matches[search] = Delivery(entries, positions, self.next, start=self.start)
         return self._matches[search]
 
-    def after(self, read: Mapping[int, int]) -> "Batch":
+    def after(self, read: Mapping[int, int]) -> "Delivery":
         """The entries that the version vector `read` does not cover, with `read` merged into their positions."""
         previous = self._start_vector
         if all(read.get(origin, 0) <= upto for origin, upto in previous.items()):
@@ -89,7 +98,11 @@ class Batch:
                 entries.append(entry)
                 positions.append(merged(position))
             previous = position.named
-        return Batch(entries, positions, merged(Position.parse(self.next)))
+        return Delivery(entries, positions, merged(Position.parse(self.next)))
+
+    @cached_property
+    def _decoded(self) -> list[DecodedMessage]:
+        return [DecodedMessage(entry.msg, entry.fields) for entry in self.entries]
 
     @cached_property
     def _start_vector(self) -> dict[int, int]:
@@ -115,7 +128,7 @@ class Subscription:
         self._limit_bytes = backlog_bytes
         self._messages = self._bytes = 0
         self._changed = changed
-        self._backlog: deque[Batch] = deque()
+        self._backlog: deque[Delivery] = deque()
         self._ended = False
 
     def attach(self) -> None:
@@ -129,7 +142,7 @@ class Subscription:
         self.is_attached = False
         self._changed.set()
 
-    def put(self, batch: Batch) -> None:
+    def put(self, batch: Delivery) -> None:
         """Add a batch to the backlog, and wake the follower."""
         if self._ended:
             return
@@ -140,7 +153,7 @@ class Subscription:
         if not self.is_attached or self._messages > self._limit or self._bytes > self._limit_bytes:
             self.detach()
 
-    def take(self) -> Batch | None:
+    def take(self) -> Delivery | None:
         """Remove the oldest batch from the backlog; None if it is empty."""
         if not self._backlog:
             return None
@@ -215,7 +228,7 @@ class Subscriptions:
                 if resets != self._client.session.resets:  # the position may cover records that new followers lack
                     position, resets, journal = NOW, self._client.session.resets, ""
                     continue
-                self._deliver(Batch(page.entries, page.positions, page.position, page.truncated, start=position))
+                self._deliver(Delivery(page.entries, page.positions, page.position, page.truncated, start=position))
                 position, journal, arrival, node = (
                     page.position,
                     "" if page.more else page.journal,
@@ -241,7 +254,7 @@ class Subscriptions:
         tailed = replace(tailed, entries=page.entries, more=page.more, truncated=page.truncated)
         return replace(tailed, position=page.next, positions=page.positions)
 
-    def _deliver(self, batch: Batch) -> None:
+    def _deliver(self, batch: Delivery) -> None:
         """Pass on a batch. After a jump of the shared position, each follower must find out what it lacks."""
         for number, subscription in enumerate(tuple(self._open), 1):
             if batch.start == NOW or batch.truncated:

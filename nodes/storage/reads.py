@@ -1,10 +1,10 @@
-"""Reads without a search condition: pages, and what anti-entropy compares. SqliteJournal documents them."""
+"""Reads of a snapshot: pages, scans, and what anti-entropy compares. SqliteJournal documents them."""
 
 import itertools
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 from common.protocol.content import Message, content_bytes
-from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
+from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, Read, Survey, Surveyed
 from common.protocol.replication import HourDigest
 from nodes.storage.hours import last_id_of
 from nodes.storage.log import Log
@@ -20,6 +20,20 @@ def page(log: Log, after: str, before: str, limit: int, *, newest_first: bool) -
     """The first messages between two exclusive ids."""
     messages, last = _fill(log, log.between(after, before, newest_first=newest_first, read_ahead=limit), limit)
     return Matches(messages, last.record.id if last else None)
+
+
+def search(log: Log, request: Read, is_late: Callable[[], bool]) -> Matches:
+    """The first messages that match a search."""
+    from nodes.storage.scan import pages  # noqa: PLC0415 (imports pyarrow)
+
+    return pages.scan(log, request, is_late)
+
+
+def survey(log: Log, request: Survey, is_late: Callable[[], bool]) -> Surveyed:
+    """The fields of the newest messages that match a search."""
+    from nodes.storage.scan import fields  # noqa: PLC0415 (imports pyarrow)
+
+    return fields.scan(log, request, is_late)
 
 
 def arrivals(log: Log, after: int, upto: int) -> tuple[list[Message], int]:

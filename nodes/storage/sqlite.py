@@ -16,7 +16,7 @@ import structlog
 from common import ids
 from common.errors import FatalError, StoreError
 from common.protocol.content import Message
-from common.protocol.messages import Count, ReadSince, StepCount
+from common.protocol.messages import Count, Counted, Read, ReadSince, Survey, Surveyed
 from common.protocol.position import draw_incarnation
 from common.protocol.replication import HourDigest, InSyncSet, Record
 from common.protocol.search import NO_SEARCH, Search
@@ -62,6 +62,7 @@ START_BYTES = 2_000_000  # size up to which the opening also checks the structur
 SHORT_S = 0.002  # duration of the last transaction up to which the event loop's thread commits: it saves a hand-over
 
 T = TypeVar("T")
+R = TypeVar("R")
 
 
 class SqliteJournal:
@@ -91,6 +92,7 @@ class SqliteJournal:
         segments, sealer: the segment files, and the jobs that write them.
         broken: set when the content cannot be trusted any more.
         why: the reason for `broken`, "" before.
+        scan_s: seconds after which a scan returns what it has, with a cursor.
         key_bytes: the estimated size of the idempotency keys after the last `forget_keys`.
         needs_scrub: the files may still hold removed messages, or the space that they took.
         on_removed: called after a commit, in the thread that committed, with the ids of the messages that left the log
@@ -122,6 +124,7 @@ class SqliteJournal:
         self._clock, self._short_s = clock, short_s
         self.retention = retention
         self.sealing = False
+        self.scan_s = SCAN_S
         self.key_bytes = 0
         self._flushed_ms = 0
         self._checks_structure = False
@@ -308,16 +311,13 @@ class SqliteJournal:
 
         Only those that match `wanted`, at most `limit`, and about PAGE_BYTES. With `newest_first`: the last ones, in
         descending order. The node that accepted a message is known if it was in an in-sync set that was committed here.
-        A search also ends SCAN_S after its begin, with what it has found until then.
+        A search also ends after `scan_s`, with what it has found until then.
         """
         bounds = (after, before or ABOVE_ALL, limit)
         if not wanted:
             return await self._read(self._reader, lambda log: reads.page(log, *bounds, newest_first=newest_first))
-        ends_s = time.monotonic() + SCAN_S  # the time for which it waits for the thread counts, too
-        return await self._read(
-            self._scanner,
-            lambda log: counting.search(log, wanted, *bounds, ends_s=ends_s, newest_first=newest_first),
-        )
+        request = Read(after=after, before=before, limit=limit, newest_first=newest_first, search=wanted)
+        return await self._scan(reads.search, request)
 
     async def get(self, message_ids: Collection[str]) -> list[Message]:
         """The messages in the log that have one of up to PAGE_MESSAGES ids, in id order."""
@@ -341,10 +341,13 @@ class SqliteJournal:
         database = self._scanner if wanted.search else self._reader
         return await self._read(database, lambda log: feed.read(log, wanted, stored, live))
 
-    async def count(self, wanted: Count) -> tuple[list[StepCount], str | None]:
-        """The messages in each step of time, and the cursor to go on from: it ends SCAN_S after its begin."""
-        ends_s = time.monotonic() + SCAN_S
-        return await self._run(self._scanner, lambda connection: counting.count(connection, wanted, ends_s=ends_s))
+    async def count(self, wanted: Count) -> Counted:
+        """The messages in each step of time, as far as they are counted within `scan_s`."""
+        return await self._scan(counting.count, wanted)
+
+    async def survey(self, wanted: Survey) -> Surveyed:
+        """The fields of as many of the newest matches as are scanned within `scan_s`."""
+        return await self._scan(reads.survey, wanted)
 
     async def lacking(self, entries: Sequence[Message]) -> list[Message]:
         """Those of some messages that are neither stored, merged nor erased here."""
@@ -433,6 +436,11 @@ class SqliteJournal:
         return await self._write(partial(self._transact, work=lambda sql: work(Log(sql, self.segments))))
 
     # Internals
+
+    async def _scan(self, scan: Callable[[Log, R, Callable[[], bool]], T], request: R) -> T:
+        """Run a scan, which asks whether it is late. The time for which it waits for the thread counts, too."""
+        ends_s = time.monotonic() + self.scan_s
+        return await self._read(self._scanner, lambda log: scan(log, request, lambda: time.monotonic() >= ends_s))
 
     async def _read(self, database: Database, work: Callable[[Log], T]) -> T:
         """Run `work` in a thread, on one snapshot of rows and segments."""

@@ -9,7 +9,7 @@ from typing import Any
 import click
 import msgspec
 
-from tests.fuzz import corpus, watched
+from tests.fuzz import corpus, queries, watched
 from tests.fuzz.frames import coverage_guided, frame_phase, frames
 from tests.fuzz.http import http_phase, second_opinion
 from tests.fuzz.http.schema_requests import http_requests
@@ -26,7 +26,7 @@ class FuzzPlan:
 
     Attributes:
         seed: of all random choices.
-        http: number of requests to the facade.
+        http: number of requests to the facade, and of queries that are parsed in this process.
         read: number of requests that the facade's parser and h11 parse in this process.
         frames: number of frames to real servers.
         decoded: number of frames that are decoded in this process.
@@ -105,6 +105,7 @@ def on_cluster(cluster, plan):
             servers, made, count=plan.frames, seed=seed, hang_s=plan.hang_s, first=frames.KNOWN_NAMES
         ),
         "decoded": frame_phase.decode(made, count=plan.decoded, seed=seed),
+        "queries": queries.run(count=plan.http, seed=seed),
         "cluster": watched.look(cluster, before),
     }
     processes = watched.compared(before, watched.held(cluster))

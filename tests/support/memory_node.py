@@ -4,6 +4,8 @@ import asyncio
 import copy
 import uuid
 
+from msgspec.structs import replace
+
 from common import ids
 from common.errors import InvalidMessageError
 from common.protocol import messages
@@ -87,14 +89,17 @@ class MemoryNode:
             case Append():
                 ahead = service.ahead(request.entries, self._now_ms(), self.address)
                 return ahead or await self.append(request)
-            case Read() | ReadSince() | Tail() | Count():
+            case Read() | ReadSince() | Tail() | Count() | messages.Survey():
                 return await getattr(self, type(request).__name__.lower())(request)
         raise InvalidMessageError(f"a node in memory does not answer {type(request).__name__}")
 
     async def count(self, request):
         """Count messages."""
-        steps, following = await self.journal.count(request)
-        return messages.Counted(steps=tuple(steps), next=following, node=self.address)
+        return replace(await self.journal.count(request), node=self.address)
+
+    async def survey(self, request):
+        """List fields."""
+        return await self.journal.survey(request)
 
     def _now_ms(self):
         return ids.now_ms() - self.behind_ms

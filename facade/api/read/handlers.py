@@ -5,11 +5,13 @@ from urllib.parse import urlencode
 
 import falcon
 import msgspec
+from msgspec.structs import replace
 
 from common.errors import MissingError, OverloadError, RequestError
 from common.protocol.messages import PAGE_MESSAGES, Page
-from common.protocol.position import NOW, PREFIX
-from facade.api import coding, counts, events, feed, query, responses, schema
+from common.protocol.position import BEGINNING, NOW, PREFIX
+from facade.api import coding, query, responses, schema
+from facade.api.read import counts, events, feed, fields, hints
 from facade.api.schema import EVENTS
 from facade.api.services import Services
 from facade.scheduler import CONNECTION_CLOSED
@@ -37,9 +39,9 @@ def list_messages(services: Services, request: falcon.Request, response: falcon.
         case "application/x-ndjson":
             if "limit" in request.params:
                 raise RequestError(f"limit is for pages: {coding.NDJSON} has no limit")
-            _everything(services, request, response, query.parse(query.single(request.params)))
+            _everything(services, request, response, query.parse(request.params))
         case _:
-            _page(services, request, response, query.parse(query.single(request.params)))
+            _page(services, request, response, query.parse(request.params))
 
 
 def get_message(services: Services, request: falcon.Request, response: falcon.Response, message_id: str) -> None:
@@ -54,16 +56,33 @@ def get_message(services: Services, request: falcon.Request, response: falcon.Re
 
 def count_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Answer with the number of messages in each step of time."""
-    params = query.single(request.params)
-    found = counts.count(services.client, counts.parse(params), params.get("step", "1h"), request.context.timing)
-    response.data = msgspec.json.encode(found)
+    question, context = counts.parse(request.params), request.context
+    answer = counts.count(services.client, question, context.timing, context.must_end)
+    if answer.next is None and not answer.counts:
+        answer = replace(answer, hint=_hint(services, request, question.messages))
+    elif answer.next is None and question.request.of and not any(step.stats for step in answer.counts):
+        answer = replace(answer, hint=f"None of these messages has a number in the field {question.request.of}.")
+    response.data = msgspec.json.encode(answer)
+
+
+def list_fields(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Answer with the fields of the matching messages, and their most frequent values."""
+    wanted, survey, top = fields.parse(request.params)
+    answer = fields.survey(services.client, survey, top, request.context.timing, request.context.must_end)
+    if not answer.messages:
+        answer = replace(answer, hint=_hint(services, request, wanted))
+    response.data = msgspec.json.encode(answer)
+
+
+def _hint(services: Services, request: falcon.Request, wanted: query.Query) -> str | msgspec.UnsetType:
+    return hints.for_search(services.client, wanted, request.context.must_end) or msgspec.UNSET
 
 
 def _since(
     services: Services, request: falcon.Request, response: falcon.Response, form: str | None, last: str | None
 ) -> None:
     """Answer with what a position lacks; that of a client which reconnects is `last`."""
-    params = query.single(request.params)
+    params = query.options(request.params)
     name = "since" if "since" in params else "position"
     if params.keys() >= {"position", "since"}:
         raise RequestError("since is the earlier name of position: give one of them, such as position=now")
@@ -94,11 +113,12 @@ def _since(
         finally:
             services.streams.release()
     response.set_header("X-Logging-Node", page.node)
-    response.append_link(f"/v1/messages?{urlencode({**params, name: page.next})}", "next")
-    messages = list(map(responses.message_body, page.entries))
-    response.data = msgspec.json.encode(
-        schema.MessagePage(messages, page.next, page.more, page.truncated or msgspec.UNSET)
-    )
+    response.append_link(f"/v1/messages?{urlencode({**request.params, name: page.next}, doseq=True)}", "next")
+    messages = list(reader.presenter.bodies(page.entries))
+    answer = schema.MessagePage(messages, page.next, page.more, page.truncated or msgspec.UNSET)
+    if position == BEGINNING and not (messages or page.more):  # later pages are empty whenever nothing has arrived
+        answer = replace(answer, hint=_hint(services, request, query.Query(search=reader.search, given=request.params)))
+    response.data = msgspec.json.encode(answer)
 
 
 def _feed(services: Services, request: falcon.Request, position: str, params: dict[str, str]) -> feed.Feed:
@@ -106,7 +126,8 @@ def _feed(services: Services, request: falcon.Request, position: str, params: di
         services.client,
         services.subscriptions,
         position,
-        query.search(params),
+        query.search(request.params),
+        extras=query.extras(params),
         must_end=request.context.must_end,
         closed=request.env.get(CONNECTION_CLOSED),
         timing=request.context.timing,
@@ -116,10 +137,10 @@ def _feed(services: Services, request: falcon.Request, position: str, params: di
 def _page(services: Services, request: falcon.Request, response: falcon.Response, wanted: query.Query) -> None:
     page = _read(services, request, response, wanted, wanted.limit)
     if wanted.search:
-        page = responses.searched(services.client, page, wanted)
-    response.data = msgspec.json.encode(
-        schema.MessagePage([responses.message_body(entry) for entry in page.entries], page.next)
-    )
+        page = responses.searched(services.client, page, wanted, request.context.must_end)
+    messages = list(responses.Presenter(services.client.scheduler, wanted.extras, wanted.search).bodies(page.entries))
+    hint = msgspec.UNSET if messages or page.next else _hint(services, request, wanted)
+    response.data = msgspec.json.encode(schema.MessagePage(messages, page.next, hint=hint))
     if page.next:
         response.append_link(f"/v1/messages?{wanted.following(page.next)}", "next")
 
@@ -131,8 +152,8 @@ def _everything(services: Services, request: falcon.Request, response: falcon.Re
 
 
 def _follow(services: Services, request: falcon.Request, response: falcon.Response, last: str | None) -> None:
-    params = query.single(request.params)
-    query.refuse_unknown(params, ("after", *query.SEARCH), f" for {EVENTS}")
+    params = query.options(request.params)
+    query.refuse_unknown(params, ("after", "with", *query.SEARCH), f" for {EVENTS}")
     given = last or params.get("after")
     after = query.message_id(given, "Last-Event-ID" if last else "after") if given else None
     reader = _feed(services, request, NOW, params)

@@ -92,9 +92,12 @@ def test_a_cluster_is_upgraded_and_taken_back_without_a_failed_request(tmp_path,
                 assert reader.page_since("", {"contains": first.writes[0].text, "wait": "9"})["messages"]
             mixed.switch("facade", *reversed(ORDER[:-1]))
             if earlier != "50c0d90":  # the new facade with old nodes
-                paths = ("/v1/counts", "/v1/messages?since=", "/v1/cluster")
+                paths = ("/v1/counts?by=level", "/v1/messages?since=&contains=a", "/v1/cluster")
                 assert {200} == {http.call("GET", path).status for path in paths}
+            queries = ("/v1/messages?q=-a", "/v1/counts?of=n", "/v1/fields")  # they need one new node
+            assert all("finish the upgrade" in http.call("GET", path).document["message"] for path in queries)
             mixed.switch("logging-1")  # what the earlier version has written since is not taken for damage
+            assert {200} == {http.call("GET", path).status for path in queries}
         second.read(http)
         differing = convergence.differing(mixed, set(second.reads[-1].texts))
     reads = [

@@ -36,6 +36,16 @@ def keep_positions_valid(_context, case, _kwargs):
         case.query.update(since="", wait=0)
 
 
+@schemathesis.hook("before_call")
+def keep_queries_valid(_context, case, _kwargs):
+    """The description has neither the grammar of queries nor the names of time zones; `percentiles` needs `of`."""
+    if case.meta and case.meta.generation.mode.is_positive and case.query:
+        valid = {"q": "level>=warn OR -disk", "tz": "Europe/Berlin"}
+        case.query.update({name: valid[name] for name in valid.keys() & case.query.keys()})
+        if "percentiles" in case.query:
+            case.query["of"] = "took_ms"
+
+
 @schemathesis.hook
 def before_call(_context, case, _kwargs):
     """Keep positive cases valid: a key belongs to one message (otherwise 422) and to no batch (otherwise 400).

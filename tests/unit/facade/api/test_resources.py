@@ -367,7 +367,7 @@ def test_pages_and_lines_can_be_searched(http):
         ("field.=x", "field.NAME needs a name of 1 to 128 characters"),
         (f"contains={'x' * 1_001}", "a text to search for has at most 1000 characters"),
         ("&".join(f"field.f{number}=x" for number in range(17)), "17 fields are compared, over the limit of 16"),
-        ("contains=a&contains=b", "contains is given 2 times"),
+        ("limit=1&limit=2", "limit is given 2 times"),
     ],
 )
 def test_a_search_out_of_bounds_is_refused(http, query, reason):

@@ -13,9 +13,10 @@ from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Page
 from common.protocol.search import NO_SEARCH, Search
 from common.telemetry.metrics import Timing
-from facade.api import events, responses
-from facade.api.feed import Feed
+from facade.api import responses
 from facade.api.query import Query
+from facade.api.read import events
+from facade.api.read.feed import Feed
 from facade.api.responses import Stream, StreamSemaphore
 from nodes.storage.values import Matches
 from tests.support.facade import NODES, MemorySystem

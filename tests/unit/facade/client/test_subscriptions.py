@@ -15,9 +15,9 @@ from common.protocol.messages import Code, Failure, ReadSince
 from common.protocol.position import Position
 from common.protocol.search import NO_SEARCH, Search
 from common.telemetry.metrics import Timing
-from facade.api import events
-from facade.api.feed import Feed
-from facade.client.subscriptions import BACKLOG_MESSAGES, Batch, Subscription
+from facade.api.read import events
+from facade.api.read.feed import Feed
+from facade.client.subscriptions import BACKLOG_MESSAGES, Delivery, Subscription
 from nodes.storage.values import Range
 from tests.support.facade import NODES, MemorySystem
 from tests.support.memory_node import MemoryNode
@@ -123,8 +123,8 @@ def test_a_follower_that_is_ahead_skips_the_start_of_a_shared_batch(system, feed
         system.store_message(text)
     page = system.client.since(start, 10, NO_SEARCH, each=True, timing=Timing())
     read = Position.parse(page.positions[1]).named
-    rest = Batch(page.entries, page.positions, page.next, start=start).after(read)
-    nothing = Batch(page.entries[:1], page.positions[:1], page.positions[0], start=start).after(read)
+    rest = Delivery(page.entries, page.positions, page.next, start=start).after(read)
+    nothing = Delivery(page.entries[:1], page.positions[:1], page.positions[0], start=start).after(read)
 
     assert (["c"], [page.next]) == ([entry.msg for entry in rest.entries], rest.positions)
     assert ([], page.positions[1]) == (nothing.entries, nothing.next)
@@ -154,7 +154,7 @@ def test_a_slow_follower_catches_up_by_itself(system, follow):
 @pytest.mark.parametrize("limit", [{"backlog_messages": 3}, {"backlog_bytes": 3_999}])
 def test_a_backlog_is_limited(system, limit):
     """In messages and in bytes."""
-    subscription, batch = Subscription(system.scheduler.event(), **limit), Batch([Message("", "x" * 1_000)], [], "")
+    subscription, batch = Subscription(system.scheduler.event(), **limit), Delivery([Message("", "x" * 1_000)], [], "")
     subscription.attach()
     attached = [subscription.put(batch) or subscription.is_attached for _ in range(4)]
 

@@ -14,16 +14,17 @@ from common.protocol.position import NOW, PREFIX, Position
 from common.protocol.search import Search, matcher
 from common.telemetry.metrics import Timing
 from facade.api import query
-from facade.api.responses import SEARCH_S, aborting, is_full, joined, message_body
+from facade.api.responses import SEARCH_S, Presenter, aborting, is_full, joined
+from facade.api.schema import MessageBody
 from facade.client.client import Client
-from facade.client.subscriptions import Batch, Subscription, Subscriptions
+from facade.client.subscriptions import Delivery, Subscription, Subscriptions
 from facade.scheduler import Event
 
 WAIT_S = 60  # limit of the parameter `wait`: proxies close a connection that is silent for longer
 POLL_S = 2.0  # a reader that waits asks again after this time, because its signal is lost when a node dies
 OLD_NODES = "finish the upgrade"  # in the error of a read by position that no node understands
-PAGE_PARAMETERS = ("position", "since", "limit", "wait", *query.SEARCH)
-STREAM_PARAMETERS = ("position", "since", *query.SEARCH)
+PAGE_PARAMETERS = ("position", "since", "limit", "wait", "with", *query.SEARCH)
+STREAM_PARAMETERS = ("position", "since", "with", *query.SEARCH)
 
 
 class Feed:
@@ -37,6 +38,7 @@ class Feed:
         must_end: returns True if the client has left, or its token is not valid any more.
         closed: set when the client has left.
         timing: records the durations of the request.
+        extras: what to add to each message; see `query.EXTRAS`.
     """
 
     def __init__(
@@ -49,6 +51,7 @@ class Feed:
         must_end: Callable[[], bool],
         closed: Event | None,
         timing: Timing,
+        extras: frozenset[str] = frozenset(),
     ) -> None:
         self.client = client
         self.subscriptions = subscriptions
@@ -57,12 +60,13 @@ class Feed:
         self.must_end = must_end
         self._closed = closed
         self._timing = timing
+        self.presenter = Presenter(client.scheduler, extras, search)
 
     def page(self, limit: int) -> Arrived:
         """The next messages. Nodes are asked until the page is full, nothing is left, or SEARCH_S is over."""
         page, ends_s = self._read(limit), time.monotonic() + SEARCH_S
         with suppress(ServiceError):  # what was read until then is a page, too
-            while page.more and not is_full(page.entries, limit) and time.monotonic() < ends_s:
+            while page.more and not is_full(page.entries, limit) and time.monotonic() < ends_s and not self.must_end():
                 rest = self._read(limit - len(page.entries))
                 page = replace(rest, entries=page.entries + rest.entries, truncated=page.truncated or rest.truncated)
         return page
@@ -87,10 +91,9 @@ class Feed:
         if is_truncated := page.truncated:
             on_truncated()
         while True:
-            yield from joined(
-                msgspec.json.encode(message_body(*pair, truncated=is_truncated and not index)) + b"\n"
-                for index, pair in enumerate(zip(page.entries, page.positions, strict=True))
-            )
+            pairs = zip(self.presenter.bodies(page.entries), page.positions, strict=True)
+            bodies = (replace(body, position=position) for body, position in pairs)
+            yield from joined(line + b"\n" for line in encoded(bodies, truncated=is_truncated))
             if not page.more:
                 return
             if self.search and not page.entries:
@@ -100,7 +103,7 @@ class Feed:
                 page = self._read(PAGE_MESSAGES, each=True)
             is_truncated = is_truncated or page.truncated
 
-    def batches(self, interval_s: float, *, needs_positions: bool = True) -> Generator[Batch, None, None]:
+    def batches(self, interval_s: float, *, needs_positions: bool = True) -> Generator[Delivery, None, None]:
         """Messages as they arrive, and an empty batch after `interval_s` without any.
 
         The call itself makes the first read, so that "now" is fixed and an error can still set the status.
@@ -112,14 +115,15 @@ class Feed:
                 raise
             return self._tailing(self.client.tail("", 0, ""))
 
-    def _following(self, page: Arrived, interval_s: float) -> Generator[Batch, None, None]:
+    def _following(self, page: Arrived, interval_s: float) -> Generator[Delivery, None, None]:
         with self._subscribed() as subscription, aborting():
             while True:
-                yield Batch(page.entries, page.positions, page.next, page.truncated)
+                yield Delivery(page.entries, page.positions, page.next, page.truncated)
                 read = Position.parse(page.next).named
                 while not page.more and subscription.is_attached and self._wait(subscription, interval_s):
                     shared = subscription.take()
-                    batch = shared.after(read).matching(self.search) if shared else Batch((), (), self._position)
+                    batch = shared.after(read) if shared else Delivery((), (), self._position)
+                    batch = batch.matching(self.search, self.client.scheduler)
                     self._position = batch.next
                     yield batch
                 if not self._wait(subscription, 0.0):
@@ -127,12 +131,12 @@ class Feed:
                 subscription.attach()
                 page = self._read(PAGE_MESSAGES, each=True)
 
-    def _tailing(self, tailed: Tailed) -> Generator[Batch, None, None]:
+    def _tailing(self, tailed: Tailed) -> Generator[Delivery, None, None]:
         """Follow one journal of nodes that are too old for positions. If it goes away, the client must reconnect."""
         journal, matches = tailed.journal, matcher(self.search).matches
         with aborting():
             while tailed.journal == journal and not (self.must_end() or self.subscriptions.stopped):
-                yield Batch(list(filter(matches, tailed.entries)), (), "")
+                yield Delivery(list(filter(matches, tailed.entries)), (), "")
                 tailed = self.client.tail(journal, tailed.next, tailed.node)
 
     def _read(self, limit: int, *, each: bool = False) -> Arrived:
@@ -150,6 +154,12 @@ class Feed:
     def _wait(self, subscription: Subscription, timeout_s: float) -> bool:
         """Wait until there may be new messages; False if the request must end."""
         return subscription.wait(timeout_s) and not self.must_end()
+
+
+def encoded(bodies: Iterator[MessageBody], *, truncated: bool) -> Iterator[bytes]:
+    """Each body as JSON; after a gap (`truncated`), the first one says so."""
+    for index, body in enumerate(bodies):
+        yield msgspec.json.encode(replace(body, truncated=True) if truncated and not index else body)
 
 
 def position(text: str, name: str) -> str:

@@ -8,10 +8,10 @@ import msgspec
 
 from common import ids
 from common.protocol.messages import Page
-from facade.api.feed import Feed
 from facade.api.query import Query
-from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, joined, message_body, pages
-from facade.client.subscriptions import Batch
+from facade.api.read.feed import Feed, encoded
+from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, Presenter, joined, pages
+from facade.client.subscriptions import Delivery
 
 RETRY = b"retry: 1000\n\n"
 TRUNCATED = b"event: truncated\n\n"  # without data, which existing clients would take for a message
@@ -39,7 +39,10 @@ def by_position(
                 is_truncated = True  # until a message has carried the mark: browsers ignore an event without data
                 yield TRUNCATED
             if batch.entries:
-                yield from _positioned(batch, truncated=True) if is_truncated else batch.encoded(_positioned)
+                if is_truncated:
+                    yield from _positioned(batch, feed.presenter, truncated=True)
+                else:
+                    yield from batch.encoded(_positioned, feed.presenter)
                 sent_s, is_truncated = time.monotonic(), False
             elif time.monotonic() - sent_s >= keep_alive_s - interval_s:
                 yield b": still here\n\n" if is_truncated else b"id: %b\n\n" % batch.next.encode()
@@ -78,7 +81,7 @@ def by_id(
                     return
                 sent |= {entry.id for entry in page.entries if ids.time_ms(entry.id) > overlap_ms}
                 if page.entries:
-                    yield from _identified(Batch(page.entries, (), ""), cursor, set())
+                    yield from _identified(Delivery(page.entries, (), ""), feed.presenter, cursor, set())
                 elif page.next not in (None, begin):  # a search that finds nothing for long
                     yield cursor.line(page.next) + b"\n"
         sent_s = time.monotonic()
@@ -86,7 +89,7 @@ def by_id(
             if batch.truncated:
                 yield TRUNCATED
             if batch.entries or time.monotonic() - sent_s > keep_alive_s - TIMER_S:
-                yield from _identified(batch, cursor, sent) if batch.entries else [b": still here\n\n"]
+                yield from _identified(batch, feed.presenter, cursor, sent) if batch.entries else [b": still here\n\n"]
                 sent_s = time.monotonic()
 
 
@@ -115,18 +118,15 @@ class EventCursor:
         return b"id: %b\n" % message_id.encode()
 
 
-def _positioned(batch: Batch, *, truncated: bool = False) -> Iterator[bytes]:
-    return joined(
-        b"id: %b\ndata: %b\n\n"
-        % (position.encode(), msgspec.json.encode(message_body(entry, truncated=truncated and not index)))
-        for index, (entry, position) in enumerate(zip(batch.entries, batch.positions, strict=True))
-    )
+def _positioned(batch: Delivery, presenter: Presenter, *, truncated: bool = False) -> Iterator[bytes]:
+    pairs = zip(batch.positions, encoded(presenter.bodies(batch.entries), truncated=truncated), strict=True)
+    return joined(b"id: %b\ndata: %b\n\n" % (position.encode(), data) for position, data in pairs)
 
 
-def _identified(batch: Batch, cursor: EventCursor, skipped: set[str]) -> Iterator[bytes]:
-    pairs = zip(batch.entries, batch.encoded(_data), strict=True)
+def _identified(batch: Delivery, presenter: Presenter, cursor: EventCursor, skipped: set[str]) -> Iterator[bytes]:
+    pairs = zip(batch.entries, batch.encoded(_data, presenter), strict=True)
     return joined(cursor.line(entry.id) + data for entry, data in pairs if entry.id not in skipped)
 
 
-def _data(batch: Batch) -> Iterable[bytes]:
-    return (b"data: %b\n\n" % msgspec.json.encode(message_body(entry)) for entry in batch.entries)
+def _data(batch: Delivery, presenter: Presenter) -> Iterable[bytes]:
+    return (b"data: %b\n\n" % msgspec.json.encode(body) for body in presenter.bodies(batch.entries))

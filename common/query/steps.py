@@ -1,0 +1,28 @@
+"""The steps of time in which messages are counted."""
+
+from datetime import datetime, timedelta, tzinfo
+
+HOUR_MS = 3_600_000
+ALL_MS = 1_000 * 365 * 24 * HOUR_MS  # one step for the whole log
+
+
+def step_at(time_ms: int, step_ms: int, zone: tzinfo | None = None) -> tuple[int, int]:
+    """The start and end of the step that contains a time, in milliseconds since 1970.
+
+    Steps start at multiples of their length since 1970 on the clocks of `zone`, so a day may have 23 or 25 hours. Steps
+    of up to an hour ignore daylight saving time, so that the repeated hour has steps of its own.
+    """
+    if zone is None or step_ms <= HOUR_MS or step_ms >= ALL_MS:
+        offset = datetime(2025, 1, 1, tzinfo=zone).utcoffset() if step_ms <= HOUR_MS else None
+        begin_ms = time_ms - (time_ms + (offset // timedelta(milliseconds=1) if offset else 0)) % step_ms
+        return max(begin_ms, 0), begin_ms + step_ms
+
+    def start_of(number: int) -> int:
+        return round((datetime(1970, 1, 1, tzinfo=zone) + timedelta(milliseconds=number * step_ms)).timestamp() * 1_000)
+
+    number = time_ms // step_ms
+    while start_of(number) > time_ms:
+        number -= 1
+    while start_of(number + 1) <= time_ms:
+        number += 1
+    return max(start_of(number), 0), start_of(number + 1)

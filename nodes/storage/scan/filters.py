@@ -1,0 +1,129 @@
+"""Evaluates an expression tree on a batch.
+
+Fields are dictionary-encoded, so a term tests each distinct value once, and the rows look up the result.
+"""
+
+import functools
+from collections.abc import Iterable, Iterator
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import re2
+
+from common.protocol.search import Search, condition_of
+from common.query import tree
+from common.query.text import composed
+from common.query.tree import Builtin
+from nodes.storage.batch import Batch
+from nodes.storage.scan import strings
+
+_RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.greater_equal}
+
+
+def matching(batch: Batch, search: Search) -> pa.Array:
+    """Whether the search finds each message, as booleans without nulls."""
+    return _evaluate(batch, condition_of(search))
+
+
+def cost(search: Search) -> int:
+    """The worst-case work for one message, in searches for one word. Windows shrink by it, so that they end in time."""
+    return max(
+        1,
+        sum(
+            tree.compiled(term.expression).programsize // 2 if isinstance(term, tree.Regex | tree.Wildcard) else 1
+            for term, _ in tree.terms(condition_of(search))
+        ),
+    )
+
+
+def columns_named(batch: Batch, name: str) -> list[pa.Array]:
+    """The values of a field; there are several columns if its name is stored in several Unicode compositions."""
+    spellings = [name] if name.isascii() else [stored for stored in batch.names() if composed(stored) == composed(name)]
+    return [column for column in map(batch.field, spellings) if column is not None]
+
+
+def _evaluate(batch: Batch, condition: tree.Condition) -> pa.Array:
+    match condition:
+        case tree.Not(operand):
+            return pc.invert(_evaluate(batch, operand))
+        case tree.Or(operands):
+            return _any_of(batch, (_evaluate(batch, operand) for operand in operands))
+        case tree.And(operands):
+            mask = _constant(len(batch), value=True)
+            for operand in operands:
+                mask = pc.and_(mask, _evaluate(batch, operand))
+                if not mask.true_count:  # the other operands need not read their columns
+                    break
+            return mask
+        case _:
+            return _any_of(batch, _test_subject(batch, condition))
+
+
+def _test_subject(batch: Batch, term: tree.Term) -> Iterator[pa.Array]:
+    """The results of a term for the columns that its subject stands for."""
+    if isinstance(term.subject, str):
+        yield from (_test_encoded(term, column) for column in columns_named(batch, term.subject))
+    elif term.subject is Builtin.LEVEL:
+        yield _test_encoded(term, batch.levels())
+    else:
+        yield _test(term, batch.texts())
+    if term.subject is Builtin.ANY_TEXT:
+        for name in batch.columns:
+            if (mask := _test_encoded(term, batch.field(name))).true_count:
+                yield pc.and_(mask, batch.is_text(name))
+        members = batch.overflow()
+        if (mask := _test_encoded(term, members.values)).true_count:
+            yield pc.is_in(pa.arange(0, len(batch)), members.rows.filter(pc.and_(mask, members.is_text)))
+
+
+def _test_encoded(term: tree.Term, column: pa.Array) -> pa.Array:
+    if len(column.dictionary) > len(column):  # a small slice of a row group
+        return _test(term, column.dictionary_decode())
+    results = _test(term, column.dictionary)
+    return results.take(column.indices) if results.true_count else _constant(len(column), value=False)
+
+
+def _test(term: tree.Term, values: pa.Array) -> pa.Array:
+    """`term.accepts` for each of some strings; null counts as false."""
+    match term:
+        case tree.Contains(text=text):
+            return _contains(strings.folded(values), text) if text else values.is_valid()
+        case tree.Equals(text=text):
+            return pc.equal(strings.folded(values), text)
+        case tree.Wildcard():
+            return pc.match_substring_regex(strings.folded(values), term.expression)
+        case tree.Regex():
+            return pc.match_substring_regex(strings.composed(values), term.expression)
+        case tree.Compare():
+            return _compare(term, values)
+    raise NotImplementedError(type(term))
+
+
+def _contains(values: pa.Array, text: str) -> pa.Array:
+    if text.encode() not in strings.concatenated(values):
+        return _constant(len(values), value=False)
+    return pc.match_substring_regex(values, re2.escape(text))  # twice as fast as match_substring
+
+
+def _compare(term: tree.Compare, values: pa.Array) -> pa.Array:
+    numbers, bound = strings.numbers(values), float(term.number)
+    results = _RELATIONS[term.relation](numbers, bound)
+    if abs(bound) < tree.EXACT_FLOATS:
+        return results
+    is_tie = pc.equal(numbers, bound)  # as floats, which cannot tell such large integers apart
+    exact = pa.array(map(term.accepts, values.filter(is_tie).to_pylist()), pa.bool_())
+    return pc.replace_with_mask(results, is_tie, exact)
+
+
+def _any_of(batch: Batch, masks: Iterable[pa.Array]) -> pa.Array:
+    union = _constant(len(batch), value=False)
+    for mask in masks:
+        union = pc.or_(union, pc.and_kleene(mask, mask.is_valid()) if mask.null_count else mask)
+        if union.true_count == len(batch):
+            break
+    return union
+
+
+@functools.lru_cache(maxsize=16)
+def _constant(length: int, *, value: bool) -> pa.Array:
+    return pa.repeat(value, length)

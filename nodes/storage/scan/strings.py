@@ -1,0 +1,59 @@
+"""The conversions of `common.query.text`, for whole Arrow arrays of strings."""
+
+import functools
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.text import TURKISH_I
+from common.query.tree import NUMBER
+
+_CASED = range(0x80, 0x10000)  # beyond this, case folding equals lower case
+
+
+def composed(values: pa.Array) -> pa.Array:
+    """The values in normalisation form C."""
+    return values if concatenated(values).isascii() else pc.utf8_normalize(values, "NFC")
+
+
+def folded(values: pa.Array) -> pa.Array:
+    """The form in which values are compared."""
+    lowered = pc.ascii_lower(values)
+    if concatenated(lowered).isascii():
+        return lowered
+    is_unicode = pc.invert(pc.string_is_ascii(lowered)).fill_null(fill_value=False)
+    texts = _fold_special(pc.utf8_lower(lowered.filter(is_unicode)))
+    texts = pc.utf8_normalize(pc.replace_substring_regex(texts, TURKISH_I, "i"), "NFC")
+    return pc.replace_with_mask(lowered, is_unicode, texts)
+
+
+def numbers(values: pa.Array) -> pa.Array:
+    """The numbers that the values spell, as floats; null for other values."""
+    is_number = pc.match_substring_regex(values, f"^{NUMBER}$")
+    return pc.if_else(is_number, values, pa.scalar(None, pa.string())).cast(pa.float64())
+
+
+def concatenated(values: pa.Array) -> bytes:
+    """All values without separators. One test of these bytes is many times faster than a test of each value."""
+    if not len(values):
+        return b""
+    _, offsets, data = values.buffers()
+    bounds = memoryview(offsets)[: 4 * (values.offset + len(values) + 1)].cast("i")
+    return bytes(memoryview(data or b"")[bounds[values.offset] : bounds[-1]])
+
+
+def _fold_special(lowered: pa.Array) -> pa.Array:
+    """Fold the lower-case letters that Arrow leaves alone, such as ß and the final sigma."""
+    pattern = _special_letters()
+    is_special = pc.match_substring_regex(lowered, pattern)
+    texts = lowered.filter(is_special)
+    while letters := pc.struct_field(pc.extract_regex(texts, pattern), 0).drop_null().unique().to_pylist():
+        for letter in letters:
+            texts = pc.replace_substring(texts, letter, letter.casefold())
+    return pc.replace_with_mask(lowered, is_special, texts)
+
+
+@functools.cache
+def _special_letters() -> str:
+    letters = "".join(letter for letter in map(chr, _CASED) if letter.lower() == letter != letter.casefold())
+    return f"(?P<letter>[{letters}])"

@@ -1,0 +1,47 @@
+"""Fuzzes the query parser: any text is refused with a position, or is a tree that nodes and facades evaluate alike."""
+
+import random
+
+from common import ids
+from common.errors import QueryError
+from common.protocol.content import Message, canonical
+from common.protocol.search import Search, condition_of
+from common.query import parser
+from common.query.message import DecodedMessage
+from nodes.storage.batch import MessageBatch
+from nodes.storage.scan import filters
+from tests.fuzz.outcome import Outcome
+
+SYNTAX = (*' ()"\\-*=~<>!|[]{}^$.+?:\n\0', " ", " OR ", " AND ", "NOT ", "!=", ">=", "{999}", "(?i", "(" * 30)
+ESCAPES = (r"\pL", r"\C", r"\Q", r"\b", r"\ud83d", r"\ude00", r"\u00e9")
+WORDS = ("a", "n", "error", "1", "-2.5", "1e999", "9007199254740993", "ß", "İ", "e\u0301", "ς", "😀", "한")
+STARTS = (" a=", " n>", " n<=", " msg~", " a~", " level>=", " level=", ' "a"!=', ' msg~"')
+MESSAGES = [Message(ids.new_id(), f"{word} {word.upper()}", canonical({"a": word, "n": word})) for word in WORDS]
+
+
+def run(*, count, seed):
+    """Check `count` random texts."""
+    rng, outcome, batch = random.Random(seed), Outcome("queries", count), MessageBatch(MESSAGES)
+    while outcome.take():
+        kinds = (SYNTAX, ESCAPES, WORDS, STARTS, chr(rng.randrange(0xD800)))
+        query = "".join(map(rng.choice, rng.choices(kinds, (6, 1, 8, 3, 1), k=rng.choice((2, 3, 5, 8, 40)))))
+        try:
+            outcome.count(_check(query, batch))
+        except Exception as error:
+            outcome.found(repr(error), query.encode())
+    return outcome.done()
+
+
+def _check(query, batch):
+    try:
+        condition = parser.parse(query)
+    except QueryError as error:
+        if 0 <= error.position <= len(query):
+            return "refused"
+        raise
+    search, messages = Search.of(condition), [DecodedMessage(message.msg, message.fields) for message in MESSAGES]
+    assert (condition,) == condition_of(search).operands
+    assert [message.satisfies(condition) for message in messages] == filters.matching(batch, search).to_pylist()
+    for message in messages:
+        message.spans(condition)
+    return "parsed"

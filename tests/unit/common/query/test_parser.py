@@ -1,0 +1,66 @@
+"""Tests of common.query.parser. The examples of docs/search.md are in tests/unit/facade/api/read."""
+
+import pytest
+
+from common.errors import QueryError
+from common.query.parser import parse
+from common.query.tree import EVERYTHING, Builtin, Contains, Equals, Not, Regex
+from tests.fuzz import queries
+
+
+@pytest.mark.parametrize(
+    "word",
+    [
+        *("/data/year=2026/a.txt", "~/.ssh/config", r"c:\new\table.txt", "http://a.example/x_(y)?a=1&b=2", "/a?b>=1"),
+        *("[::1]:80", "10.0.0.0/8", "2026-11-24t08:00:00+01:00", "main()", "--force", "a->b", "<html>", "can't", "=>"),
+    ],
+)
+def test_pasted_text_is_a_word(word):
+    """Also in parentheses."""
+    assert Contains(Builtin.ANY_TEXT, word) == parse(word) == parse(f"({word})")
+
+
+@pytest.mark.parametrize(
+    ("query", "tree"),
+    [
+        (" ", EVERYTHING),
+        ("*", EVERYTHING),
+        ("ORDER", Contains(Builtin.ANY_TEXT, "order")),
+        ("NOT(a=b)", Not(Equals("a", "b"))),
+        ("app.kubernetes.io/name=a=b", Equals("app.kubernetes.io/name", "a=b")),
+        ("नाम=x", Equals("नाम", "x")),
+        (r'"a \"b\""="*\\n\n\d\ud83d\ude00"', Equals('a "b"', "*\\n\n\\d😀")),
+        ('"msg"=""', Equals("msg", "")),
+        ("level=WARNING", Equals(Builtin.LEVEL, "warn")),
+        (r"(a!~(b|c)\))", Not(Regex("a", r"(b|c)\)"))),
+    ],
+)
+def test_any_name_and_value_can_be_written(query, tree):
+    """Quotes make everything literal."""
+    assert tree == parse(query)
+
+
+@pytest.mark.parametrize(
+    ("query", "position"),
+    [
+        *(("a (b", 2), ("a b)", 3), ("()", 1), ('a "b', 2), ("a OR", 4), ("AND a", 0), ("a AND OR b", 6), ("NOT", 3)),
+        *(("a -", 3), ("a=", 2), ("a= b", 2), ("a =b", 2), ("a >=5", 2), ("a==b", 2), ("a=~b", 2), ("a>x", 2)),
+        *(("a=(b OR c)", 2), ("a='b c'", 2), ('a="b"c', 5), ("level=loud", 6), ("level>3", 6), (r'"\ud83d"', 0)),
+        *(('a~"("', 2), (r"a~(b)\1", 2), (r"a~\pL{9}", 2), ("a~" + "b" * 1_001, 2)),
+        *(("a" * 4_001, 4_000), ("a " * 101, 200), ("(" * 2_000, 21), ("NOT " * 30 + "a", 84)),
+    ],
+    ids=lambda value: str(value)[:20],
+)
+def test_a_mistake_has_a_position_and_an_example(query, position):
+    """So does a query over a limit."""
+    with pytest.raises(QueryError, match="Example: ") as raised:
+        parse(query)
+    assert position == raised.value.position
+
+
+def test_random_texts_are_parsed_or_refused():
+    """A short run of the fuzzer."""
+    outcome = queries.run(count=500, seed=1)
+
+    assert [] == outcome.findings
+    assert min(outcome.counts["parsed"], outcome.counts["refused"]) > 100

@@ -1,0 +1,134 @@
+"""Tests of counts, statistics and field lists, from HTTP down to the scan."""
+
+import itertools
+import random
+from datetime import datetime
+
+import pytest
+
+from common.errors import RequestError
+from common.telemetry.metrics import Timing
+from facade.api.read import counts, fields
+
+
+def answers(system, seconds=3, **params):
+    """The steps of each answer, if every request to a node takes some seconds."""
+    cursor = ""
+    while cursor is not None:
+        question, clock = counts.parse({**params, "after": cursor}), lambda: seconds * len(system.attempts())
+        answer = counts.count(system.client, question, Timing(), lambda: False, clock=clock)
+        cursor = answer.next
+        yield answer.counts
+
+
+def test_the_most_frequent_value_is_first_although_it_comes_last(store, get):
+    """One client sends 5,000 of 11,000 messages, after 6,000 others."""
+    store({"client": f"c{number}" if number < 6_000 else "flood"} for number in range(11_000))
+    (step,), (field,) = get("counts", by="client")["counts"], get("fields", name="client")["fields"]
+
+    assert ("flood", 5_000) == next(iter(step["by"].items()))
+    assert (20, True, None) == (len(step["by"]), step["more_values"], step.get("approximate"))
+    assert ({"value": "flood", "messages": 5_000}, False) == (field["values"][0], field["approximate"])
+    (field,) = get("fields")["fields"]  # among all fields, fewer values are kept
+    assert ("flood", True) == (field["values"][0]["value"], field["approximate"])
+
+
+def test_groups_are_the_stored_values_of_the_first_field(store, get):
+    """Empty values form no group, long ones are truncated and marked, and `@level` is the normalised level."""
+    store([{"level": "ERROR", "n": 2}, {"level": 50}, {"n": True}, {"n": 1.0}, {"n": ""}, {"url": "é" * 101}])
+
+    assert {"ERROR": 1, "50": 1, "true": 1, "1.0": 1} == get("counts", by="level,n")["counts"][0]["by"]
+    assert {"error": 2} == get("counts", by="@level")["counts"][0]["by"]
+    assert get("counts", by="url")["counts"][0]["approximate"]
+    n, _, url = get("fields", top=3)["fields"]
+    assert (4, ["", "1.0", "2"]) == (n["messages"], [value["value"] for value in n["values"]])
+    assert [{"value": "é" * 100, "messages": 1, "truncated": True}] == url["values"]
+
+
+def test_statistics_of_few_numbers_are_exact(store, get):
+    """Numbers in texts count, other values do not."""
+    store([*({"n": number, "odd": number % 2} for number in range(1, 100)), {"n": "100"}, {"n": "x"}, {"n": "1e999"}])
+    (step,) = get("counts", of="n", by="odd", percentiles="7,99.9")["counts"]
+
+    assert {"count": 100, "sum": 5_050, "mean": 50.5, "min": 1, "max": 100, "p7": 7, "p99.9": 100} == step["stats"]
+    assert {"0": 2_450, "1": 2_500} == {value: stats["sum"] for value, stats in step["stats_by"].items()}
+    assert "took" in get("counts", of="took")["hint"]
+
+
+@pytest.mark.usefixtures("short_scans")
+def test_a_slow_step_with_statistics_is_never_split(system, store):
+    """Its percentiles are within 1 %. If it takes too long, the request fails instead of describing a part."""
+    rng = random.Random(1)
+    numbers = [rng.lognormvariate(3, 2) * rng.choice((-1, 0, 1, 1, 1, 1)) for _ in range(6_000)]
+    store({"n": number} for number in numbers)
+    ((step,),) = answers(system, 0.5, of="n", percentiles="1,25,50,99")
+
+    assert (min(numbers), max(numbers)) == (step.stats["min"], step.stats["max"])
+    assert pytest.approx(sum(numbers)) == step.stats["sum"]
+    for percent in (1, 25, 50, 99):
+        assert pytest.approx(sorted(numbers)[60 * percent - 1], rel=0.01) == step.stats[f"p{percent}"]
+    with pytest.raises(RequestError, match="shorter"):
+        list(answers(system, 60, of="n"))
+
+
+@pytest.mark.usefixtures("short_scans")
+def test_partial_answers_add_up_and_say_what_they_lack(system, store):
+    """Top values of a step that is split between answers are marked, and so is an unfinished field list."""
+    store({"n": number % 30} for number in range(3_000))
+    parts = list(itertools.chain(*answers(system, by="n", top="1")))
+    assert (3_000, True, True) == (sum(part.messages for part in parts), parts[0].approximate, parts[-1].approximate)
+    for seconds in (0.7, 1, 2):
+        steps = itertools.chain(*answers(system, seconds, step="1s", of="n"))
+        assert [1_000] * 3 == [step.stats["count"] for step in steps]
+
+    _, request, top = fields.parse({})
+    listed = fields.survey(system.client, request, top, Timing(), lambda: False, clock=itertools.count(0, 3).__next__)
+    assert listed.approximate is listed.fields[0].approximate is True
+
+
+def test_a_field_list_says_that_rare_names_are_left_out(store, get):
+    """The frequent ones stay exact."""
+    store({f"rare{number}": 1, "host": "a"} for number in range(500))
+    answer = get("fields")
+
+    assert (200, True) == (len(answer["fields"]), answer["approximate"])
+    assert answer["fields"][0].items() >= {"name": "host", "messages": 500, "approximate": False}.items()
+
+
+@pytest.mark.parametrize(
+    ("tz", "step", "begin", "hours"),
+    [
+        ("Europe/Berlin", "1d", "2026-03-27T23:00", [24, 23, 24]),
+        ("Europe/Berlin", "1d", "2026-10-23T22:00", [24, 25, 24]),
+        ("Europe/Berlin", "1h", "2026-10-24T23:00", [1, 1, 1, 1]),
+        ("America/New_York", "6h", "2026-11-01T04:00", [7, 6]),
+        ("America/Santiago", "1d", "2026-09-05T04:00", [24, 23]),  # a day without a midnight
+        ("Asia/Kolkata", "1h", "2026-01-01T00:30", [1, 1]),
+        ("-05:30", "1d", "2026-01-01T05:30", [24, 1]),
+    ],
+)
+def test_steps_follow_the_clocks_of_a_time_zone(store, get, tz, step, begin, hours):
+    """Also when they change."""
+    store([{}] * sum(hours), every_ms=3_600_000, begin_ms=int(datetime.fromisoformat(f"{begin}Z").timestamp()) * 1_000)
+    steps = get("counts", step=step, tz=tz)["counts"]
+
+    assert (f"{begin}:00.000Z", hours) == (steps[0]["time"], [step["messages"] for step in steps])
+
+
+@pytest.mark.parametrize("step", ["1s", "1h"])
+def test_many_steps_take_several_answers(system, store, step):
+    """Both from a scan and from the precomputed hours."""
+    store([{}] * 2_100, every_ms=3_600_000)
+    pages = list(answers(system, 0, step=step))
+
+    assert len(pages) > 1
+    assert [1] * 2_100 == [step.messages for page in pages for step in page]
+
+
+@pytest.mark.parametrize(
+    "given", ["tz=Berlin", "tz=Europe", "tz=../UTC", "tz=-25:00", "top=0", "percentiles=50", "of=" + "n" * 129]
+)
+def test_an_invalid_parameter_is_named(http, given):
+    """With status 400."""
+    answer = http.simulate_get(f"/v1/counts?{given}").json
+    assert (400, given.partition("=")[0]) == (answer["status"], answer["detail"].split()[0])

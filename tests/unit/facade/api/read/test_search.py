@@ -1,0 +1,139 @@
+"""Tests of searches over HTTP, on the messages and with the examples of docs/search.md."""
+
+import json
+import re
+from contextlib import closing
+
+import pytest
+
+from common.telemetry.metrics import Timing
+from facade.api import query
+from facade.api.read import events
+from facade.api.read.feed import Feed
+from facade.client.subscriptions import Subscriptions
+from facade.scheduler import CONNECTION_CLOSED
+from scripts.launcher.processes import ROOT
+from tests.support.facade import MemorySystem
+from tests.support.memory_node import MemoryNode
+
+MANUAL = (ROOT / "docs/search.md").read_text()
+
+
+def table(header):
+    """The cells of the manual's table with this header."""
+    lines = MANUAL.split(header)[1].split("\n\n")[0].splitlines()[2:]
+    return [[cell.strip(" `").replace(r"\|", "|") for cell in re.split(r"(?<!\\)\|", line)[1:-1]] for line in lines]
+
+
+RECORDS = [{"_msg": text, **json.loads(fields)} for _, text, fields in table("| # | text |")]
+
+
+@pytest.fixture(autouse=True)
+def _examples(store):
+    store(RECORDS)
+
+
+def numbers(messages):
+    """The numbers that messages have in the manual."""
+    texts = [record["_msg"] for record in RECORDS]
+    return " ".join(str(texts.index(message["msg"]) + 1) for message in messages)
+
+
+def test_the_documented_queries_find_the_same_in_every_kind_of_read(http, get):
+    """Pages, positions, lines, counts and field lists."""
+    for queries, found, _ in table("| query | finds |"):
+        for q in queries.split("`, `"):
+            for params in ({"q": q}, {"q": q, "position": ""}):
+                lines = http.simulate_get("/v1/messages", params=params, headers={"Accept": "application/x-ndjson"})
+                assert found == numbers(map(json.loads, lines.text.splitlines())), q
+                assert found == numbers(get("messages", **params)["messages"]), q
+            assert len(found.split()) == get("counts", q=q)["counts"][0]["messages"] == get("fields", q=q)["messages"]
+
+
+def test_the_documented_mistakes_and_questions_are_answered(http, get):
+    """An error has its position as a member, too."""
+    for q, response in table("| query | response |"):
+        for answer in (get("messages", q=q), get("messages", q=q, position=""), get("counts", q=q), get("fields", q=q)):
+            assert response in answer.get("hint", answer.get("detail"))
+    assert get("messages", q="a (b").items() >= {"status": 400, "position": 2}.items()
+    for path, _ in table("| request | answers |"):
+        answer = http.simulate_get(path).json
+        assert answer.get("fields") or answer["counts"][0]["by"]
+
+
+@pytest.mark.parametrize(
+    ("q", "advice"),
+    [
+        *(("@status:>=500", "status>=500"), ("status:[400 TO 499]", "status>=400"), ('{app="web"}', "braces")),
+        *(("disk or route", "capitals"), ("fail*", "needs no *"), ("msg=disk", "whole text"), ("a |= b", "pipes")),
+    ],
+)
+def test_the_syntax_of_other_tools_gets_a_hint(get, q, advice):
+    """It says how to write the same here."""
+    assert advice in get("messages", q=q)["hint"]
+
+
+def test_a_hint_judges_the_whole_range_and_nothing_else(get):
+    """A correct query that finds nothing gets none."""
+    last = get("messages")["messages"][-1]
+
+    assert "hint" not in get("messages", q="host=db http://a.example 08:15", after=last["id"])
+    assert "hint" not in get("messages", q="cron: OR rhost=1")
+    assert "field host" in get("messages", q="host=db", **{"from": last["time"]})["hint"]
+
+
+def test_repeated_parameters_are_combined(http, get):
+    """All of `q` and `contains`, any value of a field. `contains` and `field.NAME` stay literal."""
+    assert "2" == numbers(get("messages", contains=["cron", "disk"])["messages"])
+    assert "1" == numbers(get("messages", q=["disk OR route", "level=error"], contains="full")["messages"])
+    for literal in ({"contains": "timeouterror"}, {"field.host": "web-*"}, {"field.level": "info"}):
+        assert [] == get("messages", **literal)["messages"]
+    first = http.simulate_get("/v1/messages?field.host=web-2&field.host=web-1&limit=1")
+    second = http.simulate_get(first.headers["Link"].partition(">")[0][1:])
+    assert "1 3" == numbers(first.json["messages"] + second.json["messages"])
+
+
+@pytest.mark.parametrize("params", [{"q": ["a"] * 5}, {"contains": ["a" * 999] * 99}, {"with": "colour"}])
+def test_invalid_parameters_are_refused(get, params):
+    """Repetition does not get around the limits."""
+    assert 400 == get("messages", **params)["status"]
+
+
+def test_level_and_matches_are_added_on_request(store, get):
+    """Spans refer to the stored text, although folding changes its length."""
+    store([{"_msg": "WARN 😀 Straße cafe\u0301 x12", "city": "İzmir", "n": 1.0}])
+    q = r"strasse asse café msg~\d+ izm n=1.0 -(warn absent)"
+    (plain,), (extended,) = (
+        get("messages", q=q)["messages"],
+        get("messages", q=q, **{"with": "level,matches"})["messages"],
+    )
+
+    matches = {"msg": [[7, 13], [14, 19], [21, 23]], "fields": {"city": [[0, 3]], "n": [[0, 3]]}}
+    assert plain | {"level": "warn", "matches": matches} == extended
+    assert not plain.keys() & {"level", "matches"}
+
+
+def test_a_live_stream_is_filtered_by_a_query():
+    """Both while it catches up and when it shares the facade's reader."""
+    system = MemorySystem(lambda *arguments: MemoryNode(*arguments, tail_s=0.05), threaded=True)
+    options = {"must_end": lambda: False, "closed": None, "timing": Timing(), "extras": frozenset({"level"})}
+    feed = Feed(system.client, Subscriptions(system.client), "", query.search({"q": "level>=warn -cron"}), **options)
+    with closing(events.by_position(feed)) as chunks:
+        for number in range(4):
+            for text in ("INFO up", "ERROR cron", f"ERROR {number}"):
+                system.store_message(text)
+            event = json.loads(next(chunk for chunk in chunks if b"data: " in chunk).partition(b"data: ")[2])
+            assert (f"ERROR {number}", "error") == (event["msg"], event["level"])
+
+
+@pytest.mark.usefixtures("short_scans")
+@pytest.mark.parametrize("path", ["messages?q=no=1", "messages?q=no=1&position=", "counts?of=n", "fields"])
+def test_a_scan_stops_when_its_client_has_left(system, http, store, path):
+    """The nodes get no further request."""
+    store([{"n": 1}] * 3_000)
+    closed = system.scheduler.event()
+    closed.set()
+    http.simulate_get(f"/v1/{path}", extras={CONNECTION_CLOSED: closed})
+    assert 1 == len(system.attempts())
+    http.simulate_get(f"/v1/{path}")
+    assert len(system.attempts()) > 2
