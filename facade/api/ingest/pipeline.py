@@ -30,7 +30,7 @@ from facade.client.posts import BATCH_BYTES, Acknowledgement, KeyTakenError, Old
 
 PARTS_AT_ONCE = 3  # of one batch; `facade.client.throttle` limits those of all batches
 ITEM_BYTES = 400  # memory of a message and its outcome, in addition to its content
-POLITE_SHARE = 0.1  # of a full part; nodes need about as long for that as for a single post
+POLITE_SHARE = 0.25  # of a full part; a single post behind it takes about three times as long as usual
 GZIP_MAGIC = b"\x1f\x8b"  # no other format begins with it, so the sender has forgotten Content-Encoding
 NOT_SENT = ServiceError("it was not sent, because an earlier one failed")
 

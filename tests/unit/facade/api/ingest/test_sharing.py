@@ -44,7 +44,7 @@ def test_a_body_over_a_limit_stores_nothing(system, monkeypatch, module, limit, 
     assert [] == http.simulate_get("/facade").json["logs"]
 
 
-@pytest.mark.parametrize(("has_neighbour", "parts"), [(False, [1_000, 200]), (True, [1] + [100] * 12)])
+@pytest.mark.parametrize(("has_neighbour", "parts"), [(False, [1_000, 200]), (True, [1, 250, 250, 250, 250, 200])])
 def test_a_single_post_overtakes_a_large_batch(system, http, monkeypatch, has_neighbour, parts):
     """It is stored while the batch is decoded, and the batch then leaves room at the nodes for more."""
     monkeypatch.setattr(pipeline, "MEDIUM_BYTES", 100_000)
