@@ -26,7 +26,7 @@ MARGIN_MS = 60_000  # before the end of retention: a message that old could be r
 EARLIEST_S = 100_000_000  # 1973; a smaller number is rather an uptime, a count of days, or a date such as 20261124
 FUTURE_MS = ids.AHEAD_MS // 2  # how far a record may be ahead, so that nodes whose clocks are a bit behind accept it
 SHARED_CHARACTERS = 131_072  # limit on the copies of shared fields in one run of messages
-SMALLEST_NS = 10**18  # 2001; such a number is in nanoseconds
+LARGEST_S, SMALLEST_NS = 10**10, 10**18  # the years 2286 and 2001: the unit of such numbers is clear
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _NANOSECONDS = re.compile(r":..[.,][0-9]{6}([0-9]{1,3})")  # which `datetime` drops
@@ -162,9 +162,12 @@ def _key(key: str, client: str) -> str:
 
 
 def _times_ns(given: list[Any]) -> list[int]:
-    """`_ns_of` each time, with shortcuts for what most shippers send: nanoseconds, and RFC 3339."""
-    if type(given[0]) is int and set(map(type, given)) == {int} and min(given) >= SMALLEST_NS:
+    """`_ns_of` each time, with shortcuts for what most shippers send: nanoseconds, seconds, and RFC 3339."""
+    kinds = set() if type(given[0]) is str else set(map(type, given))
+    if kinds == {int} and min(given) >= SMALLEST_NS:
         return given
+    if kinds == {float} and all(times.SINCE_S <= seconds < LARGEST_S for seconds in given):
+        return [round(seconds * 1e9 / 1_000) * 1_000 for seconds in given]
     try:
         moments = map(datetime.fromisoformat, given)
         spans = map(sub, moments, repeat(_EPOCH))

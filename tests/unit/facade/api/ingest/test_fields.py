@@ -1,6 +1,7 @@
 """Tests of facade.api.ingest.fields: what a record keeps."""
 
 import json
+import logging
 import random
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 from common.config import Limits
 from common.protocol.content import canonical
 from facade.api.ingest.fields import CUT, DROPPED, GAP, FieldEncoder
+from scripts.client.records import line_of
 
 IMPORTANT = {"level": "error", "service.name": "shop", "trace_id": "a" * 32, "spanId": "b" * 16}
 LABELS = {f"label-{number}": "x" * 60 for number in range(300)}
@@ -65,3 +67,12 @@ def test_a_long_value_loses_its_middle():
 def test_a_field_of_the_record_wins_over_a_shared_one():
     """Also if it is nested."""
     assert {"a.b": 1, "c": 3} == stored({"a": {"b": 1}}, {"a.b": 2, "c": 3})
+
+
+def test_the_logging_handler_keeps_both_ends_too(http):
+    """It truncates a huge text before the facade does."""
+    line = line_of(logging.makeLogRecord({}), "first" + "x" * 500_000 + "last", {})
+    http.simulate_post("/v1/messages?msg_field=_msg&time_field=_time", body=line, content_type="application/json")
+    (text,) = http.simulate_get("/facade").json["logs"]
+
+    assert ("first", "last", 1) == (text[:5], text[-4:], text.count(GAP))
