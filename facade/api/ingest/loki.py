@@ -13,7 +13,7 @@ from facade.api.coding import JSON, SNAPPY, type_and_charset
 from facade.api.ingest import jsontext, protobuf
 from facade.api.ingest.inference import Inference, json_in
 from facade.api.ingest.jsontext import LENIENT
-from facade.api.ingest.records import RECORDS, TOO_MANY_RECORDS, Item, LogRecord, line_of
+from facade.api.ingest.records import Item, LogRecord, line_of
 from facade.api.ingest.turns import checkpoint
 from facade.api.services import Services
 
@@ -64,9 +64,7 @@ def parse_json(body: bytes) -> Iterator[Item]:
     streams = jsontext.members(jsontext.as_utf8(body, ""), "streams").get("streams", b"")
     if jsontext.kind(streams) != b"[":
         raise RequestError(f"expected a push request like {EXAMPLE}")
-    for count, raw in enumerate(jsontext.items(streams)):
-        if count == RECORDS:
-            raise TooLargeError(TOO_MANY_RECORDS)
+    for raw in jsontext.items(streams):
         stream = jsontext.members(raw, "stream", "labels", "values", "entries")
         labels = LENIENT.decode(stream.get("stream") or stream.get("labels") or b"{}") or {}
         labels = _labels(labels) if isinstance(labels, str) else labels

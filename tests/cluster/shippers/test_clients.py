@@ -12,7 +12,6 @@ import elasticsearch.helpers
 import logging_loki
 import pytest
 
-from common.query.levels import level_of
 from scripts.api import Api
 from tests.support import commands
 from tests.support.selection.requirements import SHIPPERS
@@ -37,7 +36,7 @@ def assert_arrives(url, text, fields, time=TIME):
     """Wait for the text, and check that it is stored once, as an error, with these fields and this time."""
     with contextlib.closing(Api(url)) as api:
         (message,) = eventually(lambda: api.page({"contains": text}))
-    assert "error" == level_of(message["msg"], message["fields"])
+        assert [message] == api.page({"contains": text, "q": "level=error"})
     assert text == message["msg"].strip()
     assert fields.items() <= message["fields"].items()
     assert time in (None, message["time"])
