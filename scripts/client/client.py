@@ -233,7 +233,7 @@ class Client:
             yield from stored_context(self.find, matches, context_lines, newest_first=newest_first)
             if query and matches.hint:
                 warnings.warn(matches.hint, HintWarning, stacklevel=3)
-            elif matches.hint and more.keys() & {"q", "query"}:
+            elif not matches.count and limit != 0 and more.keys() & {"q", "query"}:
                 warnings.warn('pass the query without a name: read("status>=500")', HintWarning, stacklevel=3)
 
         return Results(messages(), matches)

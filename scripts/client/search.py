@@ -22,12 +22,14 @@ class Search(Iterator[dict[str, Any]]):
     """Iterates over the messages that `GET /v1/messages` finds, as JSON objects.
 
     Attributes:
+        count: the number of messages in the pages that have been read.
         hint: after a search without a match, the facade's explanation, if it has one.
     """
 
     def __init__(
         self, connection: Connection, parameters: Parameters, limit: int | None, on_progress: OnProgress | None
     ) -> None:
+        self.count = 0
         self.hint = ""
         self._connection = connection
         self._next: Parameters | None = parameters  # of the next page; None at the end
@@ -48,14 +50,13 @@ class Search(Iterator[dict[str, Any]]):
         return bool(page["messages"] or page["next"])
 
     def _read(self, limit: float, on_progress: OnProgress | None) -> Generator[dict[str, Any], None, None]:
-        count = 0
-        while self._next is not None and count < limit:
-            page, self._next = self._page(self._next, int(min(limit - count, PAGE_MESSAGES)))
+        while self._next is not None and self.count < limit:
+            page, self._next = self._page(self._next, int(min(limit - self.count, PAGE_MESSAGES)))
             yield from page["messages"]
-            count += len(page["messages"])
-            self.hint = "" if count else page.get("hint", "")
-            if on_progress and page["next"] and count < limit:
-                on_progress(count, time_of(page["next"]))
+            self.count += len(page["messages"])
+            self.hint = "" if self.count else page.get("hint", "")
+            if on_progress and page["next"] and self.count < limit:
+                on_progress(self.count, time_of(page["next"]))
 
     def _page(self, parameters: Parameters, limit: int) -> tuple[dict[str, Any], Parameters | None]:
         """A page, and the parameters of the next one."""

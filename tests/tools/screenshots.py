@@ -1,7 +1,7 @@
 """`python -m tests.tools.screenshots [FOLDER]` (`make screenshots`): takes the pictures of the page in docs/.
 
-They show an empty log, a thousand messages of a shop, a search, an opened trace, a phone, and a cluster with two dead
-nodes. Prints how long the page took to show the warning.
+They show an empty log, a thousand messages of a shop, a search, an opened trace, its context, a phone, and a cluster
+with two dead nodes. Prints how long the page took to show the warning.
 """
 
 import contextlib
@@ -14,10 +14,9 @@ import urllib.request
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from playwright.sync_api import sync_playwright
-
 from scripts.launcher.processes import ROOT
 from tests.support.clusters import running_cluster
+from tests.support.page import chromium
 
 SCREEN, PHONE = {"width": 1_280, "height": 800}, {"width": 390, "height": 800}
 MESSAGES = 1_000
@@ -94,13 +93,21 @@ def take(browser, cluster, folder, prepare=lambda _context: None):
         page.get_by_role("textbox", name="Message").wait_for()
     fill(url)
     with opened("log") as page:
-        page.locator(".plot path").first.wait_for(state="attached")
-    with opened("search", "/?q=order+service%3Dbilling&level=error,warn") as page:
-        page.locator(".text").first.wait_for()
-    with opened("trace", "/?level=error", scheme="dark") as page:
+        page.locator("aside .top").first.wait_for()
+    with opened("search", "/?q=(bank+OR+slow)+level>%3Dwarn") as page:
+        page.locator("aside .top").first.wait_for()
+        page.get_by_role("searchbox").fill("(bank OR slow) level>=warn service=")
+        page.get_by_role("listbox").wait_for()
+        page.keyboard.press("ArrowDown")
+    with opened("trace", "/?levels=error", scheme="dark") as page:
+        page.locator("aside .top").first.wait_for()
         page.locator(".what", has_text="BankError").first.click()
+    with opened("context", "/?q=IllegalState") as page:
+        page.locator(".what").nth(2).click()
+        page.keyboard.press("c")
+        page.locator(".target").wait_for()
     with opened("phone", size=PHONE) as page:
-        page.locator(".text").first.wait_for()
+        page.locator(".total b").wait_for()
     with opened("two-dead", "/cluster") as page:
         cluster.kill([1, 2])
         began_s = time.monotonic()
@@ -116,13 +123,9 @@ def main():
     with (
         tempfile.TemporaryDirectory() as folder,
         running_cluster(Path(folder), engine="embedded") as cluster,
-        sync_playwright() as playwright,
+        chromium() as browser,
     ):
-        browser = playwright.chromium.launch(
-            executable_path="/usr/bin/chromium", args=["--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"]
-        )
         print(f"warning shown {take(browser, cluster, target):.2f} s after the kill")  # noqa: T201 (a program)
-        browser.close()
 
 
 if __name__ == "__main__":

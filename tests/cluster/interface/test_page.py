@@ -5,24 +5,21 @@ import gzip
 import io
 import json
 import re
-import shutil
 import urllib.request
 from datetime import UTC, datetime, timedelta
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import urlsplit
 
 import pytest
-from axe_playwright_python.sync_playwright import Axe
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import expect
 
 from facade.api.openapi import OPERATIONS
 from facade.auth.tokens import Scope, Token, digest_of
 from scripts import tokens
 from tests.support.clusters import another_facade, running_cluster
+from tests.support.page import CHROMIUM, downloaded, get, line_of, live, post, post_at, texts, url, violations
 from tests.support.proxy import below
 from tests.support.waiting import eventually
 
-CHROMIUM = "chromium"  # that of Debian
-OPTIONS = ["--no-sandbox", "--disable-gpu", "--disable-background-networking", "--disable-dev-shm-usage"]
 WEIGHT_BYTES = 80_000  # most for all files of the page, compressed
 SCROLLED = 100_000  # messages
 ROWS, HEAP_BYTES = 150, 100_000_000  # most in the document, and in memory, after so many messages
@@ -30,74 +27,6 @@ BATCH = 10_000
 SAFE = re.compile(r"^\s*safe")  # the number of warnings may follow, which depends on the machine
 
 pytestmark = pytest.mark.needs(CHROMIUM)
-expect.set_options(timeout=20_000)  # the machine may be busy
-
-
-@pytest.fixture(scope="module")
-def browser():
-    """Chromium without a window, for all tests of this file."""
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=shutil.which(CHROMIUM), args=OPTIONS)
-        yield browser
-        browser.close()
-
-
-@pytest.fixture
-def page(browser):
-    """A tab without cookies and storage of other tests."""
-    with browser.new_context() as context:
-        yield context.new_page()
-
-
-@pytest.fixture
-def strict_page(page):
-    """A tab in which no script may fail, and nothing may break the content security policy."""
-    wrong = []
-    page.on("console", lambda line: wrong.append(line.text) if line.type == "error" else None)
-    page.on("pageerror", lambda error: wrong.append(str(error)))
-    yield page
-    assert [] == wrong
-
-
-def url(cluster, path="/", **place):
-    """A URL of the facade; `place` is what the page shows."""
-    query = urlencode({name.removesuffix("_"): value for name, value in place.items()})
-    return f"http://{cluster.settings.facade.address}{path}{'?' if query else ''}{query}"
-
-
-def post(cluster, *messages, query=""):
-    """Store a batch; returns the ids."""
-    body = json.dumps(messages).encode()
-    asked = urllib.request.Request(url(cluster, f"/v1/messages{query}"), body, {"Content-Type": "application/json"})
-    with urllib.request.urlopen(asked, timeout=30) as answer:
-        return [result.get("id") for result in json.load(answer).get("results", [])]
-
-
-def post_at(cluster, *messages):
-    """Store messages with times of their own, each a pair of a time and an object with `msg`."""
-    records = [{**message, "date": time.isoformat()} for time, message in messages]
-    return post(cluster, *records, query="?msg_field=msg&time_field=date&results=all")
-
-
-def get(cluster, message_id):
-    """A stored message."""
-    with urllib.request.urlopen(url(cluster, f"/v1/messages/{message_id}"), timeout=10) as answer:
-        return json.load(answer)
-
-
-def texts(page):
-    """The texts of the messages that are shown."""
-    return page.locator(".text")
-
-
-def line_of(page, text):
-    """The line of a message, which can be opened."""
-    return page.locator(".what", has_text=text)
-
-
-def live(page):
-    """The button that says whether new messages are shown."""
-    return page.locator(".live")
 
 
 def test_an_empty_log_below_a_path_of_a_proxy(strict_page, tmp_path):
@@ -154,13 +83,13 @@ def transfer_bytes(address):
 
 def test_a_line_has_what_a_reader_needs_and_opens_to_show_the_rest(strict_page, embedded_cluster):
     """Time, level, text and fields in the line; a trace and the node in the opened one. Control characters show."""
-    trace = 'Traceback (most recent call last):\n  File "a.py"\nValueError: anatomy \u202e\x1b[1m'
+    trace = 'Traceback (most recent call last):\n  File "a.py"\nValueError: anatomy \u202e\x01'
     fields = {"level": "Error", "n": 5, "took": 2.0, "big": 12345678901234567890, "on": True, "<b>": "a\u2066"}
     [posted] = post(embedded_cluster, {"msg": trace, "fields": fields})
     strict_page.goto(url(embedded_cluster, q="anatomy"))
     line = strict_page.locator(".row", has_text="anatomy")
     expect(line.locator(".level")).to_have_text("ERROR")
-    expect(texts(strict_page)).to_have_text(["ValueError: anatomy \\u202e\\x1b[1m"])
+    expect(texts(strict_page)).to_have_text(["ValueError: anatomy \\u202e\\x01"])
     shown = ["n=5", "took=2.0", "big=12345678901234567890", "on=true", "<b>=a\\u2066"]
     expect(line.locator(".value")).to_have_text(shown)
     stored = get(embedded_cluster, posted)
@@ -184,7 +113,7 @@ def test_a_search_is_for_history_and_for_new_messages(strict_page, embedded_clus
     box.fill("disk full")
     box.press("Enter")
     expect(texts(strict_page)).to_have_text(["disk full too", "disk full"])
-    expect(strict_page.locator("mark")).to_have_text(["disk full"] * 2)
+    expect(strict_page.locator("mark")).to_have_text(["disk", "full"] * 2)
     expect(live(strict_page)).to_have_text("Live")
     strict_page.locator(".values .value", has_text="web 1").click()
     expect(texts(strict_page)).to_have_text(["disk full"])
@@ -207,18 +136,6 @@ def test_a_search_is_for_history_and_for_new_messages(strict_page, embedded_clus
     expect(box).to_have_value('disk full -host="web 1" -again')
 
 
-def test_an_invalid_search_shows_the_sentence_of_the_facade(page, embedded_cluster):
-    """Nothing is sent again, and a corrected search works."""
-    page.goto(url(embedded_cluster, q="level=info level=error"))
-    expect(page.get_by_text("field.level is given 2 times")).to_be_visible()
-    expect(texts(page)).to_have_count(0)
-
-    post(embedded_cluster, {"msg": "is corrected"})
-    page.get_by_role("searchbox").fill('"is corrected"')
-    page.get_by_role("button", name="Search", exact=True).click()
-    expect(texts(page)).to_have_text(["is corrected"])
-
-
 def test_levels_are_known_in_every_spelling(strict_page, embedded_cluster):
     """The buttons count and choose them, whichever program wrote the message."""
     levels = [
@@ -231,17 +148,18 @@ def test_levels_are_known_in_every_spelling(strict_page, embedded_cluster):
     levels += [("level", "info"), ("level", "trace"), ("level", "x")]
     post(embedded_cluster, *({"msg": "has a level", "fields": {name: value}} for name, value in levels))
     post(embedded_cluster, {"msg": "has a level or not"})
-    strict_page.goto(url(embedded_cluster, q="has a level"))
+    strict_page.goto(url(embedded_cluster, q='"has a level"'))
     buttons = strict_page.get_by_role("group", name="Levels").get_by_role("button")
-    expect(buttons).to_have_text(["error 3", "warning 2", "info 1", "debug 1", "other 2"])
+    expect(buttons).to_have_text(["fatal 1", "error 2", "warn 2", "info 1", "debug 0", "trace 1", "other 2"])
 
-    buttons.nth(0).click()
-    expect(strict_page.locator(".level")).to_have_text(["50", "ERROR2", "FATAL"])
-    buttons.nth(3).click()
-    expect(strict_page.locator(".level")).to_have_text(["TRACE", "50", "ERROR2", "FATAL"])
+    buttons.nth(1).click()
+    expect(strict_page.locator(".level")).to_have_text(["ERROR", "ERROR"])
+    buttons.last.click()
+    expect(strict_page.locator(".level")).to_have_text(["", "", "ERROR", "ERROR"])
     post(embedded_cluster, {"msg": "has a level", "fields": {"level": "err"}})
-    expect(buttons.nth(0)).to_have_text("error 4")
-    expect(strict_page.locator(".level").first).to_have_text("ERR")
+    expect(buttons.nth(1)).to_have_text("error 3")
+    strict_page.goto(url(embedded_cluster, q='"has a level"', level="error,debug"))  # a link of an earlier release
+    expect(strict_page.locator(".level")).to_have_text(["ERROR", "TRACE", "ERROR", "ERROR", "FATAL"])
 
 
 def test_bars_and_ranges_choose_the_time(strict_page, embedded_cluster):
@@ -300,7 +218,7 @@ def test_messages_stay_in_their_place_when_the_bars_come(strict_page, embedded_c
     before = line.bounding_box()
     eventually(lambda: strict_page.title() and held)  # each call lets Playwright handle what came
     held[0].continue_()
-    expect(strict_page.locator("figure.bars")).to_be_visible()
+    expect(strict_page.locator(".total b")).to_be_visible()
     assert before == line.bounding_box()
 
 
@@ -314,11 +232,7 @@ def test_what_is_found_can_be_downloaded(strict_page, embedded_cluster):
     post(embedded_cluster, *stored, {"msg": "not this", "fields": {"saved": True, "out": 1}})
     strict_page.goto(url(embedded_cluster, q="saved=true -out=1"))
     expect(texts(strict_page)).to_have_count(len(odd))
-    files = {}
-    for kind in ("NDJSON", "CSV"):
-        with strict_page.expect_download() as started:
-            strict_page.get_by_role("button", name=f"Download {kind}").click()
-        files[kind] = started.value.path().read_bytes().decode("utf-8-sig")
+    files = {kind: downloaded(strict_page, kind) for kind in ("NDJSON", "CSV")}
 
     lines = [json.loads(line) for line in files["NDJSON"].splitlines()]
     assert stored == [{"msg": line["msg"], "fields": line["fields"]} for line in lines]
@@ -479,18 +393,12 @@ def test_every_view_is_accessible_and_fits(browser, embedded_cluster, scheme, wi
         assert [] == violations(page)
         for path, place, shown in (
             ("/", {"id": ids[0]}, ".details"),
-            ("/", {"q": "a=1 a=2"}, ".wrong"),
+            ("/", {"q": "(a"}, ".wrong"),
             ("/cluster", {}, ".banner.good"),
         ):
             page.goto(url(embedded_cluster, path, **place))
             expect(page.locator(shown)).to_be_visible()
             assert ([], [width, 800]) == (violations(page), page.evaluate(SIZE))
-
-
-def violations(page):
-    """What is serious or worse among that which axe finds."""
-    found = Axe().run(page).response["violations"]
-    return [one["id"] for one in found if one["impact"] in ("serious", "critical")]
 
 
 def test_the_state_of_the_cluster_is_one_word_that_opens_its_own_view(strict_page, embedded_cluster):
@@ -541,7 +449,7 @@ def test_the_page_resumes_from_its_position(page, embedded_cluster):
     """A record that is dated back beyond the first page, and arrives while there is no stream, is not missed."""
     post(embedded_cluster, *({"msg": f"resumed {number}"} for number in range(150)))
     held = []
-    page.route(re.compile(r"since=p"), lambda route: held.append(route), times=2)  # noqa: PLW0108 (no built-in method)
+    page.route(re.compile(r"position=p"), lambda route: held.append(route), times=2)  # noqa: PLW0108 (no built-in method)
     page.goto(url(embedded_cluster, q="resumed"))
     eventually(lambda: page.title() and held)
     live(page).click()

@@ -54,6 +54,9 @@ def run(*arguments, **environ):
         (("tail", "-n", "1001"), "'-n'"),
         (("top", "--seconds", "0"), "'--seconds'"),
         (("bench", "--clients", "129"), "'--clients'"),
+        (("read", "-v", "cron"), "-v"),
+        (("read", "cron", "--contains"), "--contains"),
+        (("tail", "-20"), "-n 20"),
         (("get",), "'ID'"),
         (("help", "raed"), "'raed'"),
     ],
@@ -94,6 +97,22 @@ def test_the_options_of_read_are_the_query(serve):
         {"limit": "100", "order": "asc", "contains": "disk", "field.level": "error", "field.a.b": "x=y"},
     ] == [query for _, query, _ in facade.asked]
     assert "--from is 'soon': use a time such as" in str(run("--url", url, "read", "--from", "soon").exception)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "query"),
+    [
+        (("-nginx", "-failed", "-order", "-host=a", "-Cron"), "-nginx -failed -order -host=a -Cron"),
+        (("-n5", "-cron level=error", "-ojson", "-C", "2"), "-cron level=error"),
+        (("--contains", "-rf", "--", "-x", "-404"), "-x -404"),
+    ],
+)
+def test_a_query_may_start_with_a_minus(serve, arguments, query):
+    """Even if its first letter is that of an option."""
+    facade = Facade({"messages": [], "next": None})
+    run("--url", serve(facade), "tail", *arguments)
+
+    assert [query] == [asked["q"] for _, asked, _ in facade.asked]
 
 
 def test_url_and_token_may_be_in_the_environment(serve):

@@ -4,13 +4,14 @@
 const TOKEN_KEY = "threefold-token"; // in the session storage
 const FINAL = [400, 401, 403, 404]; // HTTP statuses
 const PART = 500; // events that are decoded at once
-const INEXACT = /:-?(\d+\.\d*0|\d{16,}|[\d.]+e[-+]?\d+)[,}]/; // numbers that JavaScript would write in another way, such as 2.0
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|:\s*(-?\d[\d.eE+-]*)/g; // in JSON; only numbers that are values of members
 
-/** An error response; `status` is the HTTP status. */
+/** An error response; `status` is the HTTP status, and `position` that of a syntax error in the query. */
 export class Refused extends Error {
-  constructor(status, message) {
+  constructor(status, message, position) {
     super(message);
     this.status = status;
+    this.position = position;
   }
 }
 
@@ -34,10 +35,9 @@ export function isLocked(error) {
   return error.status === 401 || error.status === 403;
 }
 
-/** A message, or several, from JSON; numbers that JavaScript would change stay texts, where the browser has their source. */
+/** Messages from JSON. The numbers in their fields stay text, because JavaScript would change 1.0 and 9007199254740993. */
 export function decoded(text) {
-  if (!INEXACT.test(text)) return JSON.parse(text);
-  return JSON.parse(text, (_, value, context) => (typeof value === "number" && context && String(value) !== context.source ? context.source : value));
+  return JSON.parse(text.replace(STRING_OR_NUMBER, (token, digits) => (digits ? `:"${digits}"` : token)));
 }
 
 /** Send a request and return its successful response; throws Refused with the message of the problem document. */
@@ -46,7 +46,7 @@ export async function ask(url, { headers, ...options } = {}) {
   const answer = await fetch(url, { ...options, headers: { ...headers, ...(token && { Authorization: `Bearer ${token}` }) } });
   if (answer.ok) return answer;
   const problem = await answer.json().catch(() => ({}));
-  throw new Refused(answer.status, problem.message || `${answer.status}`);
+  throw new Refused(answer.status, problem.message || `${answer.status}`, problem.position);
 }
 
 /** The JSON value of a successful response; `decode` is `decoded` for messages. */

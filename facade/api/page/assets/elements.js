@@ -1,8 +1,30 @@
 // The elements that several parts of the page use.
 import { h } from "preact";
+import { useRef, useState } from "preact/hooks";
 import htm from "htm";
 
 export const html = htm.bind(h);
+
+/** A function that draws the component again, at most once a frame. */
+export function useRedraw() {
+  const [, draw] = useState({});
+  const frame = useRef(0);
+  return () => {
+    frame.current ||= requestAnimationFrame(() => {
+      frame.current = 0;
+      draw({});
+    });
+  };
+}
+
+/** `dialog` is the reference through which the caller opens it. */
+export function Dialog({ dialog, title, children }) {
+  return html`<dialog ref=${dialog} aria-label=${title}>
+    <h2>${title}</h2>
+    ${children}
+    <button type="button" onClick=${() => dialog.current.close()}>Close</button>
+  </dialog>`;
+}
 
 export function Badge({ status, text }) {
   return html`<span class="badge ${status}">${text || status}</span>`;

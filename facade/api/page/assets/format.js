@@ -1,6 +1,6 @@
 // Formats numbers, times, texts and commands for display.
 
-const HIDDEN = /[\x00-\x08\x0b-\x1f\x7f-\x9f\xad\u061c\u180e\u200b-\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g;
+const HIDDEN = /[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]/g; // not joiners and marks, which many scripts need
 const DATE = { year: "numeric", month: "2-digit", day: "2-digit", hour: "2-digit", minute: "2-digit", second: "2-digit" };
 
 export function number(value) {
@@ -43,9 +43,16 @@ export function dayOf(time) {
   return known.day;
 }
 
-/** Date and time without seconds, such as "22 Dec, 06:45"; with seconds if they matter. */
+/** Date and time without seconds, such as "22 Dec, 06:45"; with the year and the seconds if they matter. */
 export function moment(time, seconds = new Date(time).getSeconds() > 0) {
-  return new Date(time).toLocaleString("en-GB", { day: "numeric", month: "short", hour: "2-digit", minute: "2-digit", ...(seconds && { second: "2-digit" }) });
+  const year = new Date(time).getFullYear() === new Date().getFullYear() ? undefined : "numeric";
+  return new Date(time).toLocaleString("en-GB", { year, day: "numeric", month: "short", hour: "2-digit", minute: "2-digit", ...(seconds && { second: "2-digit" }) });
+}
+
+/** A range in words; the day stands once if both ends have the same. */
+export function between({ from, to }) {
+  const [begin, end] = [from ? moment(from) : "The start", to ? moment(to) : "now"];
+  return `${begin} to ${end.split(",")[0] === begin.split(",")[0] ? end.split(", ")[1] : end}`;
 }
 
 /** Date and time in the time zone of the user, with its name. */
@@ -64,7 +71,7 @@ export function timeOf(id) {
   return new Date(parseInt(id.replace("-", "").slice(0, 12), 16)).toISOString();
 }
 
-/** A text in which control characters, and those that change the direction or have no width, are written as escapes. */
+/** A text in which control characters, and those that override the direction, are written as escapes. */
 export function visible(text) {
   return text.replace(HIDDEN, (found) => {
     const code = found.charCodeAt(0);

@@ -1,112 +1,176 @@
-// How many messages of each level there are in each step of time.
+// Counts the messages of a view by level and step of time. Times are milliseconds since 1970.
 import { jsonOf } from "./access.js";
-import { FIELDS, KINDS, kindOf, levelOf } from "./levels.js";
-import { parameters } from "./search.js";
+import { timeOf } from "./format.js";
+import { LEVELS, NO_LEVEL } from "./levels.js";
+import { urlOf } from "./search.js";
 
-const BARS = 100; // most of a chart
+const BARS = 100; // limit when the step is chosen; a live chart grows to twice as many before it gets a longer step
+const SHORTEST_MS = 3e5; // of a chart without a chosen range
+const RECOUNT_MS = 500; // shortest pause between two counts
+const REST = 5; // the pause is at least so many times as long as the last count took
+const REMEMBERED = 50000; // ids of new messages, which a stream may repeat after a failover
 const UNITS = { s: 1e3, m: 6e4, h: 36e5, d: 864e5 };
-const STEPS = ["1s", "2s", "5s", "10s", "15s", "30s", "1m", "2m", "5m", "10m", "15m", "30m", "1h", "2h", "3h", "6h", "12h", "1d", "2d", "7d", "30d", "90d", "365d"];
+const STEPS = "1s 2s 5s 10s 15s 30s 1m 2m 5m 10m 15m 30m 1h 2h 3h 6h 12h 1d 2d 7d 14d 30d 90d 365d 3650d 36500d".split(" ");
 
-function lengthOf(step) {
-  return parseInt(step, 10) * UNITS[step.at(-1)];
+const lengthOf = (step) => parseInt(step, 10) * UNITS[step.at(-1)];
+const iso = (time) => new Date(time).toISOString();
+
+/** Add to the number of a level in the step that begins at a time. */
+function add(steps, begin, level, number) {
+  if (!steps.has(begin)) steps.set(begin, Object.fromEntries(LEVELS.map((name) => [name, 0])));
+  steps.get(begin)[level] += number;
+}
+
+/** Equal steps between two times, aligned to the user's clock. */
+class Scale {
+  constructor(from, to) {
+    this.from = from;
+    this.to = Math.max(to, from + 1);
+    this.step = STEPS.find((step) => (to - from) / lengthOf(step) <= BARS) || STEPS.at(-1);
+    this.length = lengthOf(this.step);
+    this.offset = -Math.round(new Date(to).getTimezoneOffset()) * UNITS.m;
+    this.tz = (this.offset < 0 ? "-" : "+") + iso(Math.abs(this.offset)).slice(11, 16);
+  }
+
+  beginOf(time) {
+    return Math.floor((time + this.offset) / this.length) * this.length - this.offset;
+  }
+
+  covers(time) {
+    return time >= this.from && time < this.from + 2 * BARS * this.length;
+  }
 }
 
 /**
- * The counts of a search between two times, in milliseconds since 1970.
- *
- * to: 0 for no end; then new messages are counted as they arrive.
- * changed: called when there are more counts.
- *
- * steps: the number of messages by kind of level, by the time at which the step begins.
+ * The server counts up to `until`, the end of the log at the start; later messages are added as they arrive. One that
+ * arrives with an earlier time may or may not have been counted, so the server counts its step again.
  */
 export class Counts {
-  constructor({ search, from, to }, changed) {
-    this.search = search;
-    this.from = from;
-    this.to = to;
-    this.until = to - 1; // what is later is counted as it arrives
-    this.early = to ? null : []; // what has arrived before that time was known
+  constructor(view, changed) {
+    this.view = view;
     this.changed = changed;
-    this.step = STEPS.find((step) => ((to || Date.now()) - from) / lengthOf(step) <= BARS) || STEPS.at(-1);
-    this.length = lengthOf(this.step);
-    this.steps = new Map();
+    this.scale = null; // until the range is known
+    this.until = 0;
+    this.stored = new Map(); // numbers by level, by the begin of their step
+    this.streamed = new Map(); // the same from `until` on
+    this.seen = new Set();
+    this.early = []; // messages that arrived while there was no scale
+    this.staleFrom = Infinity; // the time from which the server has to count again
+    this.isCounting = false;
+    this.progress = 0; // from 0 to 1
     this.done = false;
     this.error = "";
     this.stopped = new AbortController();
   }
 
-  async start() {
-    try {
-      if (!this.to) await this.meetStream();
-      const bounds = { step: this.step, by: FIELDS.join(), from: new Date(this.from).toISOString(), to: new Date(this.until + 1).toISOString() };
-      for (let next = ""; next !== null;) {
-        const query = new URLSearchParams([...parameters(this.search), ...Object.entries(bounds), ...(next ? [["after", next]] : [])]);
-        const answer = await jsonOf(`v1/counts?${query}`, { signal: this.stopped.signal });
-        for (const { time, messages, by } of answer.counts) {
-          const known = Object.entries(by || {});
-          for (const [name, number] of known) this.add(Date.parse(time), kindOf(name), number);
-          this.add(Date.parse(time), "other", messages - known.reduce((sum, [, number]) => sum + number, 0));
-        }
-        next = answer.next;
-        this.changed();
-      }
-      this.done = true;
-    } catch (error) {
-      if (this.stopped.signal.aborted) return;
-      this.error = error.message;
-    }
-    this.changed();
-  }
-
-  /** Take the newest message of the log as the end, by the clock that made its id: that of the browser may be wrong. */
-  async meetStream() {
-    const { messages } = await jsonOf("v1/messages?order=desc&limit=1", { signal: this.stopped.signal });
-    this.until = Math.max(messages.length ? Date.parse(messages[0].time) : 0, this.from);
-    const early = this.early;
-    this.early = null;
-    this.arrived(early);
+  /** Count everything, on a new scale. */
+  start() {
+    return this.recount(-Infinity);
   }
 
   stop() {
     this.stopped.abort();
   }
 
-  add(time, kind, number) {
-    const begin = Math.floor(time / this.length) * this.length;
-    if (!this.steps.has(begin)) this.steps.set(begin, Object.fromEntries(KINDS.map((one) => [one, 0])));
-    this.steps.get(begin)[kind] += number;
-  }
-
   /** Count messages that have arrived. */
   arrived(messages) {
-    if (this.early) {
-      this.early.push(...messages);
-      return;
-    }
+    if (this.seen.size > REMEMBERED) this.seen.clear();
     for (const message of messages) {
       const time = Date.parse(message.time);
-      if (time > this.until) this.add(time, kindOf(levelOf(message)), 1);
+      if (this.error || this.seen.has(message.id)) continue;
+      if (!this.scale) this.early.push(message);
+      else if (!this.scale.covers(time)) this.start();
+      else if (time < this.until) this.recount(time);
+      else {
+        this.seen.add(message.id);
+        add(this.streamed, this.scale.beginOf(time), message.level ?? NO_LEVEL, 1);
+      }
     }
   }
 
-  /**
-   * The end of the last step before a time that has messages of these kinds. What is between need not be read. The begin of
-   * the counts if no step has any, and the same time if that is not known.
-   */
-  lastWith(kinds, before) {
-    if (!this.done || (this.to && before > this.to)) return before;
-    const begins = [...this.steps].filter(([begin, bar]) => begin < before && kinds.some((kind) => bar[kind])).map(([begin]) => begin);
-    return Math.min(begins.length ? Math.max(...begins) + this.length : this.from, before);
+  /** The number of messages of a level, or of all. */
+  total(level) {
+    if (!level) return LEVELS.reduce((sum, name) => sum + this.total(name), 0);
+    return [...this.stored.values(), ...this.streamed.values()].reduce((sum, step) => sum + step[level], 0);
   }
 
-  /** All steps from the begin to the end, or to now, also those without messages: `time` and a number for each kind. */
+  /** All steps, also empty ones, each with its `time` and a number for each level. */
   bars() {
-    const last = Math.max(...[...this.steps.keys()].slice(-1), this.to ? this.to - 1 : Date.now());
-    const first = Math.floor(this.from / this.length);
-    const number = Math.min(Math.floor(last / this.length) - first + 1, 2 * BARS);
-    return Array.from({ length: number }, (_, at) => {
-      const time = (first + at) * this.length;
-      return { time, ...this.steps.get(time) };
-    });
+    const { scale, stored, streamed } = this;
+    const last = Math.max(scale.to - 1, ...streamed.keys());
+    const bars = [];
+    for (let time = scale.beginOf(scale.from); time <= last; time += scale.length) {
+      const numbers = LEVELS.map((level) => [level, (stored.get(time)?.[level] ?? 0) + (streamed.get(time)?.[level] ?? 0)]);
+      bars.push({ time, ...Object.fromEntries(numbers) });
+    }
+    return bars;
+  }
+
+  /** Let the server count from a time on: one count at a time, with pauses that keep its load low. */
+  async recount(time) {
+    this.staleFrom = Math.min(this.staleFrom, time);
+    if (this.isCounting) return;
+    this.isCounting = true;
+    while (this.staleFrom < Infinity && !this.stopped.signal.aborted) {
+      const [from, began] = [this.staleFrom, performance.now()];
+      this.staleFrom = Infinity;
+      try {
+        if (from === -Infinity || this.error) await this.reset();
+        await this.count(this.done ? Math.max(this.scale.beginOf(from), this.scale.from) : this.scale.from);
+      } catch (error) {
+        this.error = error.message;
+      }
+      this.done = !this.error;
+      this.changed();
+      const pause = this.error ? RECOUNT_MS : Math.max(RECOUNT_MS, REST * (performance.now() - began));
+      await new Promise((resume) => setTimeout(resume, pause));
+    }
+    this.isCounting = false;
+  }
+
+  /** Forget all counts and choose the scale. Without a range, it reaches from the oldest match to the end of the log. */
+  async reset() {
+    Object.assign(this, { scale: null, done: false, error: "", progress: 0, early: [] });
+    for (const collection of [this.stored, this.streamed, this.seen]) collection.clear();
+    const { from, to } = this.view;
+    const newest = await this.firstTime({ to }, "desc"); // by the server's clock: the browser's may be wrong
+    const oldest = from ? Date.parse(from) : await this.firstTime(this.view, "asc");
+    this.until = (newest ?? 0) + 1;
+    const end = to ? Date.parse(to) : Math.max(this.until, from || !newest ? Date.now() : 0);
+    this.scale = new Scale(Math.max(from ? oldest : Math.min(oldest ?? end, end - SHORTEST_MS), 0), end);
+    this.arrived(this.early.splice(0));
+  }
+
+  /** The time of a view's first message in an order; null if it has none. */
+  async firstTime(view, order) {
+    for (let after = ""; after !== null;) {
+      const { messages, next } = await this.get(urlOf("messages", view, { order, after, limit: 1 }));
+      if (messages.length) return Date.parse(messages[0].time);
+      after = next;
+    }
+    return null;
+  }
+
+  /** Replace the stored counts from a time on. The first count is shown as it grows, later ones when complete. */
+  async count(from) {
+    const { scale, until } = this;
+    const steps = new Map([...this.stored].filter(([begin]) => begin < scale.beginOf(from)));
+    const asked = { step: scale.step, tz: scale.tz, by: "@level", from: from && iso(from), to: iso(until) };
+    for (let after = ""; after !== null && from < until;) {
+      const { counts, next } = await this.get(urlOf("counts", this.view, { ...asked, after }));
+      for (const { time, messages, by = {} } of counts) {
+        const begin = scale.beginOf(Date.parse(time));
+        for (const [level, number] of Object.entries(by)) add(steps, begin, level, number);
+        add(steps, begin, NO_LEVEL, Object.values(by).reduce((rest, number) => rest - number, messages));
+      }
+      if (!this.done || !next) this.stored = steps;
+      this.progress = next ? (Date.parse(timeOf(next)) - from) / (until - from) : 1;
+      this.changed();
+      after = next;
+    }
+  }
+
+  get(url) {
+    return jsonOf(url, { signal: this.stopped.signal });
   }
 }

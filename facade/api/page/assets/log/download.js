@@ -1,12 +1,15 @@
-// Downloads what is found: as lines of JSON, or as a table.
+// Downloads the messages of a view as NDJSON or CSV.
+import { useRef, useState } from "preact/hooks";
 import { ask, decoded } from "./access.js";
+import { html } from "./elements.js";
 import { number } from "./format.js";
-import { parameters } from "./search.js";
+import { urlOf } from "./search.js";
 
 const PART_BYTES = 4e6; // that are kept in memory; the browser keeps the rest where it wants
-const TOLD = 1000; // messages between two calls of `told`
+const COLUMNS = 1000; // fields with a column of their own; some spreadsheets open only 1,024 columns
+const OVERFLOW = "other fields"; // the column that has the rest, as JSON
 const FORMULA = /^[=+\-@\t\r＝＋－＠]/; // a spreadsheet would run it; the last four are the wide forms of the first
-const NUMBER = /^[-+]?\d+(\.\d+)?$/;
+const NUMBER = /^[-+]?\d+(\.\d+)?(e[-+]?\d+)?$/;
 
 /** Collects text as a Blob. */
 class Collected {
@@ -47,37 +50,50 @@ async function* linesOf(stream) {
 
 /** A cell of a table (RFC 4180) that no spreadsheet runs as a formula. */
 function cell(value) {
-  const text = value === undefined ? "" : String(value);
+  const text = String(value ?? "").replaceAll("\0", "\\x00"); // many programs stop reading at a NUL
   const safe = FORMULA.test(text) && !NUMBER.test(text) ? `'${text}` : text;
   return /[",;\r\n\t]/.test(safe) || safe !== text ? `"${safe.replaceAll('"', '""')}"` : safe;
 }
 
+/** A heading for each field that differs from all others in any letter case: a field `time` becomes `fields.time`. */
+function headingsOf(names) {
+  const key = (name) => name.trim().toLowerCase().replace(/^'/, "");
+  const taken = new Set(["", "time", "msg", "id", "node", OVERFLOW]);
+  return names.map((name) => {
+    while (taken.has(key(name))) name = `fields.${name}`;
+    taken.add(key(name));
+    return name;
+  });
+}
+
 async function asTable(blob, names) {
-  const table = new Collected();
-  table.add(`\ufeff${["time", "msg", ...names, "id", "node"].map(cell).join()}\r\n`); // the mark tells spreadsheets that it is UTF-8
+  const [table, columns, hasOverflow] = [new Collected(), names.slice(0, COLUMNS), names.length > COLUMNS];
+  const addRow = (cells, overflow) => table.add(`${(hasOverflow ? [...cells, overflow] : cells).map(cell).join()}\r\n`);
+  table.add("\ufeff"); // tells spreadsheets that this is UTF-8
+  addRow(["time", "msg", ...headingsOf(columns), "id", "node"], OVERFLOW);
   for await (const lines of linesOf(blob.stream())) {
     for (const { time, msg, fields = {}, id, node } of lines.map(decoded)) {
-      table.add(`${[time, msg, ...names.map((name) => fields[name]), id, node].map(cell).join()}\r\n`);
+      const values = new Map(Object.entries(fields)); // an object would also have `constructor`
+      const cells = columns.map((name) => values.get(name));
+      for (const name of columns) values.delete(name);
+      addRow([time, msg, ...cells, id, node], values.size ? JSON.stringify(Object.fromEntries(values)) : "");
     }
   }
   return table.blob("text/csv");
 }
 
-/** Save what a view finds. `keep` is false for messages that the page leaves out, or null; `told` gets the progress. */
-export async function download({ search, from, to }, keep, kind, signal, told) {
-  const query = new URLSearchParams([...parameters(search), ["order", "asc"], ...(from ? [["from", from]] : []), ...(to ? [["to", to]] : [])]);
-  const answer = await ask(`v1/messages?${query}`, { headers: { Accept: "application/x-ndjson" }, signal });
+/** Save the messages of a view; `onProgress` gets a text to show. */
+async function download(view, kind, signal, onProgress) {
+  const answer = await ask(urlOf("messages", view), { headers: { Accept: "application/x-ndjson" }, signal });
   const [found, names] = [new Collected(), new Set()];
   let count = 0;
   for await (const lines of linesOf(answer.body)) {
     for (const line of lines) {
-      const message = keep || kind === "csv" ? decoded(line) : null;
-      if (keep && !keep(message)) continue;
-      for (const name of Object.keys(message?.fields || {})) names.add(name);
+      if (kind === "csv") for (const name of Object.keys(JSON.parse(line).fields ?? {})) names.add(name);
       found.add(`${line}\n`);
-      count += 1;
-      if (count % TOLD === 0) told(`${number(count)} messages …`);
     }
+    count += lines.length;
+    onProgress(`${number(count)} messages …`);
   }
   const lines = found.blob("application/x-ndjson");
   const link = document.createElement("a");
@@ -85,5 +101,26 @@ export async function download({ search, from, to }, keep, kind, signal, told) {
   link.download = `messages-${new Date().toISOString().slice(0, 19).replaceAll(":", "")}.${kind}`;
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), 60000); // some browsers read it only after a while
-  told(`${number(count)} messages saved`);
+  onProgress(`${number(count)} messages saved`);
+}
+
+export function Downloads({ view }) {
+  const [status, setStatus] = useState("");
+  const running = useRef(null);
+  async function save(kind) {
+    running.current = new AbortController();
+    setStatus("0 messages …");
+    try {
+      await download(view, kind, running.current.signal, setStatus);
+    } catch (error) {
+      setStatus(running.current.signal.aborted ? "" : `not saved: ${error.message}`);
+    }
+    running.current = null;
+  }
+  return html`<div class="downloads" role="group" aria-label="Download what is found">
+    <span role="status">${status}</span>
+    ${running.current
+      ? html`<button type="button" onClick=${() => running.current.abort()}>Cancel</button>`
+      : ["ndjson", "csv"].map((kind) => html`<button key=${kind} type="button" aria-label=${`Download ${kind.toUpperCase()}`} onClick=${() => save(kind)}>↓ ${kind.toUpperCase()}</button>`)}
+  </div>`;
 }

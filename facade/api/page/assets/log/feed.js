@@ -1,45 +1,60 @@
 // Reads the messages of a view: the newest ones, older ones as the list asks for them, and new ones as they arrive.
+import { useLayoutEffect, useRef } from "preact/hooks";
 import { decoded, follow, isFinal, isLocked, jsonOf } from "./access.js";
-import { timeOf } from "./format.js";
-import { kindOf, levelOf } from "./levels.js";
+import { useRedraw } from "./elements.js";
 import { Pages } from "./pages.js";
-import { keeps, parameters } from "./search.js";
+import { urlOf } from "./search.js";
 
+const ANNOTATED = { with: "level,matches" };
 const FIRST = 100; // messages of the first request, which are shown soonest
 const PAGE = 1000; // of all others
 const NEIGHBOURS = 20; // newer messages above a linked one
-const ENOUGH = 100; // messages that are left when the page itself leaves some out, before the next ones are shown
-const SEARCH_MS = 3000; // after which what was found until then is shown
 const TIRED_MS = 30000; // of a search that finds nothing; then the user has to ask for more
 const RETRY_MS = 2000; // after the stream ended, or messages could not be read
 const FLUSH_MS = 200; // from a new message until it is shown, so that a burst is drawn at once
 const WAITING = 6000; // new messages that are kept until they are shown; after more, the newest ones are read again
 const LIVE = 5000; // messages in the list while new ones come in at its top
 
+/** The next higher UUID. */
+function successor(id) {
+  const digits = (BigInt(`0x${id.replaceAll("-", "")}`) + 1n).toString(16).padStart(32, "0");
+  return digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+}
+
+/** The feed of a view, which is replaced when the view changes. */
+export function useFeed(view, onArrived) {
+  const changed = useRedraw();
+  const latest = useRef(null);
+  if (latest.current?.view !== view) latest.current = new Feed(view, { changed, onArrived, pages: latest.current?.pages });
+  const feed = latest.current;
+  useLayoutEffect(() => { // at once: the first message is what the user waits for
+    feed.start();
+    return () => feed.stop();
+  }, [feed]);
+  return feed;
+}
+
 /**
- * view: `search` is that of the search box, `levels` the kinds that are shown (all if there are none), `from` and `to`
+ * view: `search` is the query, `levels` those that are shown (all if there are none), `from` and `to`
  * bounds in RFC 3339 ("" for none). With `id`, the messages around that one.
  * changed: called after each change of the attributes.
- * counts: those of the bars, once there are some.
- * onArrived: called with messages that are new, also those of other levels.
+ * onArrived: called with new messages.
  * pages: those of the view before, which are shown until the first answer.
  *
  * older, newer: parameters of the next request in that direction; null at the end.
  * waiting: number of new messages that are not shown, because the user reads.
  */
-export class Feed {
+class Feed {
   constructor(view, { changed, onArrived, pages = new Pages() }) {
     this.view = view;
     this.changed = changed;
     this.onArrived = onArrived;
     this.pages = pages;
-    this.counts = null;
     this.older = null;
     this.newer = null;
     this.live = !view.id && !view.to;
     this.position = ""; // from which the stream continues
     this.truncated = false; // retention has overtaken the position
-    this.replacing = false; // the list is being read again
     this.connected = false;
     this.connections = 0; // so far
     this.paused = false; // by the user
@@ -47,17 +62,14 @@ export class Feed {
     this.loading = false;
     this.loaded = false;
     this.error = "";
+    this.errorPosition = undefined; // in the query
+    this.hint = ""; // why nothing matches
     this.locked = false;
     this.arrived = []; // not shown yet
     this.waiting = 0;
     this.missed = false; // some of those that wait are not kept
     this.idle = 0; // since when a search has found nothing
     this.stopped = new AbortController();
-    const left = keeps(view.search);
-    const shown = view.levels.length ? (message) => view.levels.includes(kindOf(levelOf(message))) : null;
-    this.isPartly = Boolean(left); // the facade finds more than is shown
-    this.isFound = left || (() => true);
-    this.keep = left || shown ? (message) => (!left || left(message)) && (!shown || shown(message)) : null;
   }
 
   start() {
@@ -73,9 +85,8 @@ export class Feed {
     this.position = await jsonOf(this.urlAt("now"), { signal: this.stopped.signal }).then(({ next }) => next, () => "");
   }
 
-  /** With `since`, the earlier name of `position`: during an upgrade, an older facade may answer. */
   urlAt(position) {
-    return `v1/messages?${new URLSearchParams([...parameters(this.view.search), ["since", position]])}`;
+    return urlOf("messages", this.view, { ...ANNOTATED, position, from: "" }); // a stream has no time range
   }
 
   stop() {
@@ -93,6 +104,7 @@ export class Feed {
     } catch (error) {
       if (this.stopped.signal.aborted) return;
       this.error = error.message;
+      this.errorPosition = error.position;
       this.locked = isLocked(error);
       if (!this.loaded) this.pages = new Pages();
       if (!this.loaded && !isFinal(error)) {
@@ -104,46 +116,27 @@ export class Feed {
     this.changed();
   }
 
-  page(params) {
-    const { from, to } = this.view;
-    const all = { ...(from && { from }), ...(to && { to }), ...params };
-    const query = new URLSearchParams([...parameters(this.view.search), ...Object.entries(all)]);
-    return jsonOf(`v1/messages?${query}`, { signal: this.stopped.signal }, decoded);
-  }
-
-  /** Messages in an order, and the cursor to go on from. What the page leaves out is replaced by further requests. */
-  async read({ limit = PAGE, ...params }) {
-    if (!this.keep) return this.page({ limit, ...params });
-    const [found, ends] = [[], Date.now() + SEARCH_MS];
-    for (let next = params.after; ;) {
-      const page = await this.page({ ...params, ...this.gap(params.order, next), limit: PAGE, ...(next && { after: next }) });
-      found.push(...page.messages.filter(this.keep));
-      next = page.next;
-      if (!next || found.length >= Math.min(limit, ENOUGH) || Date.now() > ends) return { messages: found, next };
-    }
-  }
-
-  /** The bound that leaves out a time in which no message has the levels that are shown, as the bars know. */
-  gap(order, after) {
-    if (!after || order === "asc" || this.counts?.search !== this.view.search || !this.view.levels.length) return {};
-    const before = Date.parse(timeOf(after)) + 1;
-    const to = this.counts.lastWith(this.view.levels, before);
-    return to < before ? { to: new Date(to).toISOString() } : {};
+  async page(params) {
+    const page = await jsonOf(urlOf("messages", this.view, { ...ANNOTATED, limit: PAGE, ...params }), { signal: this.stopped.signal }, decoded);
+    this.hint = page.hint ?? "";
+    return page;
   }
 
   /** Replace the list with the newest messages. */
   async newest() {
-    const { messages, next } = await this.read({ order: "desc", limit: FIRST });
+    const { messages, next } = await this.page({ order: "desc", limit: FIRST });
     this.pages = new Pages(messages);
     this.older = next && { after: next };
     this.loaded = true;
   }
 
   async around(id) {
-    const side = (order, limit) => this.page({ order, after: id, limit });
-    const message = jsonOf(`v1/messages/${encodeURIComponent(id)}`, { signal: this.stopped.signal }, decoded);
-    const [found, older, newer] = await Promise.all([message, message.then(() => side("desc", FIRST)), message.then(() => side("asc", NEIGHBOURS))]);
-    this.pages = new Pages([...newer.messages.reverse(), found, ...older.messages]);
+    const message = await jsonOf(`v1/messages/${encodeURIComponent(id)}`, { signal: this.stopped.signal }, decoded);
+    const [older, newer] = await Promise.all([
+      this.page({ order: "desc", after: successor(message.id), limit: FIRST }), // includes the message, with its level
+      this.page({ order: "asc", after: message.id, limit: NEIGHBOURS }),
+    ]);
+    this.pages = new Pages([...newer.messages.reverse(), ...older.messages]);
     this.older = older.next && { after: older.next };
     this.newer = newer.next && { after: newer.next };
     this.loaded = true;
@@ -151,17 +144,18 @@ export class Feed {
 
   /** Load the next messages in a direction, "older" or "newer"; `asked` is true if the user asked for them. */
   async more(direction, asked) {
-    if (!this[direction] || this.loading || (this.isTired && !asked)) return;
+    if (!this[direction] || this.loading || ((this.isTired || this.error) && !asked)) return;
     if (asked) this.idle = 0;
     const [next, pages] = [this[direction], this.pages];
     await this.load(async () => {
-      const page = await this.read({ order: direction === "older" ? "desc" : "asc", ...next });
+      const page = await this.page({ order: direction === "older" ? "desc" : "asc", ...next });
       if (this.pages !== pages || this[direction] !== next) return; // they were replaced meanwhile
       if (direction === "older") pages.append(page.messages);
       else pages.insert(page.messages);
       this[direction] = page.next && { after: page.next };
       this.idle = page.messages.length ? 0 : this.idle || Date.now();
     });
+    this.flush(); // what arrived meanwhile had to wait for the new cursor
   }
 
   get isTired() {
@@ -190,11 +184,11 @@ export class Feed {
     const bounds = { order: "desc", from: last.time, to: new Date(Date.parse(first.time) + 1).toISOString() };
     const found = [];
     for (let next; next !== null;) {
-      const part = await this.page({ ...bounds, limit: PAGE, ...(next && { after: next }) });
+      const part = await this.page({ ...bounds, after: next });
       found.push(...part.messages.filter(({ id }) => id <= first.id && id >= last.id));
       next = part.next;
     }
-    this.pages.fill(page, this.keep ? found.filter(this.keep) : found);
+    this.pages.fill(page, found);
   }
 
   /** Follow the log from the position until the feed is stopped. */
@@ -233,13 +227,13 @@ export class Feed {
     if (this.stopped.signal.aborted) return;
     this.position = next || this.position;
     this.truncated ||= Boolean(truncated);
-    const found = messages.filter((message) => this.isFound(message) && this.pages.indexOf(message.id) < 0);
-    if (!found.length && !truncated) return;
-    this.onArrived(found);
+    const inRange = messages.filter(({ time }) => time >= this.view.from);
+    if (!inRange.length && !truncated) return;
+    this.onArrived(inRange);
     this.flushing ??= setTimeout(() => this.flush(), FLUSH_MS);
-    const shown = this.keep ? found.filter(this.keep) : found;
-    this.arrived.push(...shown);
-    this.waiting += shown.length;
+    const unknown = inRange.filter(({ id }) => this.pages.indexOf(id) < 0);
+    this.arrived.push(...unknown);
+    this.waiting += unknown.length;
     if (this.arrived.length > WAITING) {
       this.arrived = [];
       this.missed = true;
@@ -250,12 +244,12 @@ export class Feed {
   flush() {
     clearTimeout(this.flushing);
     this.flushing = undefined;
-    if ((this.waiting || this.missed) && !this.paused && !this.held && !this.replacing) {
+    if ((this.waiting || this.missed) && !this.paused && !this.held && !this.loading) {
       if (this.missed) {
         this.replace();
       } else {
-        const oldest = this.older && this.pages.oldest; // what is older still, such as an import, comes with its page
-        this.pages.insert(oldest ? this.arrived.filter(({ id }) => id > oldest.id) : this.arrived);
+        const cursor = this.older?.after ?? ""; // what is older still, such as an import, comes with its page
+        this.pages.insert(this.arrived.filter(({ id }) => id >= cursor));
         if (this.pages.shorten(LIVE)) this.older = { after: this.pages.oldest.id };
       }
       this.arrived = [];
@@ -266,10 +260,9 @@ export class Feed {
 
   /** Read the list again, because more has arrived than was kept. */
   async replace() {
-    [this.replacing, this.missed] = [true, false];
+    this.missed = false;
     const before = this.pages;
     await this.load(() => this.newest());
-    this.replacing = false;
     this.missed ||= this.pages === before;
     if (!this.stopped.signal.aborted) this.flushing ??= setTimeout(() => this.flush(), this.error ? RETRY_MS : FLUSH_MS);
   }

@@ -1,12 +1,14 @@
 // The keys of the log.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { html } from "./elements.js";
+import { Dialog, html } from "./elements.js";
 
 const OFF_KEY = "threefold-keys-off"; // in the local storage
 const KEYS = [
   ["/", "search"],
+  ["Tab", "in the search: accept a suggestion"],
   ["j, k", "next line, line before; in the list also the arrow keys"],
   ["Enter, Space", "on a line: open or close it"],
+  ["c", "show the context of the line"],
   ["Escape", "close the line, or leave the search"],
   ["p", "pause, or show new messages"],
   ["?", "show these keys"],
@@ -14,17 +16,18 @@ const KEYS = [
 
 /** True if the key belongs to the element in which it was pressed. */
 function isTaken({ key, target, ctrlKey, metaKey, altKey }) {
-  if (ctrlKey || metaKey || altKey || target.closest("input, textarea, select, dialog")) return true;
+  if (ctrlKey || metaKey || altKey || target.closest("input, textarea, select")) return true;
   return (key === " " || key === "Enter") && Boolean(target.closest("button, a"));
 }
 
-/** Call the action of each key that is pressed outside of inputs; `actions` is by key. */
-export function useKeys(actions) {
+/** Call the action of each key that is pressed outside of inputs; in a dialog, only if the element `owner` is in it. */
+export function useKeys(actions, owner) {
   const latest = useRef(actions);
   latest.current = actions;
   useLayoutEffect(() => { // at once, so that no key is lost after the first drawing
     function press(event) {
       const action = latest.current[event.key];
+      if (document.querySelector("dialog[open]") !== (owner?.current.closest("dialog") ?? null)) return;
       if (!action || isTaken(event) || (event.key.length === 1 && localStorage.getItem(OFF_KEY))) return;
       if (action(event) !== false) event.preventDefault();
     }
@@ -41,10 +44,8 @@ export function Help({ dialog }) {
     else localStorage.setItem(OFF_KEY, "1");
     setOff(!event.target.checked);
   }
-  return html`<dialog ref=${dialog} aria-label="Keys">
-    <h2>Keys</h2>
+  return html`<${Dialog} dialog=${dialog} title="Keys">
     <dl>${KEYS.map(([key, what]) => html`<div key=${key}><dt><kbd>${key}</kbd></dt><dd>${what}</dd></div>`)}</dl>
     <label class="check"><input type="checkbox" checked=${!off} onChange=${turn} /> Keys of one character work</label>
-    <button type="button" onClick=${() => dialog.current.close()}>Close</button>
-  </dialog>`;
+  <//>`;
 }

@@ -4,7 +4,6 @@ import { html } from "./elements.js";
 import { dayOf, moment, timeOf } from "./format.js";
 import { useKeys } from "./keys.js";
 import { Line } from "./line.js";
-import { textOf } from "./search.js";
 
 const BEYOND = 12; // rows above and below what is seen
 const NEAR = 40; // rows before the end, where older messages are loaded
@@ -31,7 +30,7 @@ class Layout {
 function End({ feed, onAnyTime }) {
   const { search, levels, from } = feed.view;
   const isSearch = search || levels.length > 0;
-  if (feed.error) return html`<p class="wrong">${feed.error}</p>`;
+  if (feed.error) return html`<p class="wrong">${feed.error} ${feed.older && html`<button type="button" onClick=${() => feed.more("older", true)}>Try again</button>`}</p>`;
   if (feed.older && feed.isTired) {
     return html`<p>Nothing found back to ${moment(timeOf(feed.older.after))}. <button type="button" onClick=${() => feed.more("older", true)}>Search older messages</button></p>`;
   }
@@ -40,11 +39,11 @@ function End({ feed, onAnyTime }) {
   }
   const what = feed.pages.count ? "No older message" : "No message";
   if (from) return html`<p>${what} ${isSearch ? "found " : ""}since ${moment(from)}. <button type="button" onClick=${onAnyTime}>${isSearch ? "Search" : "Show"} any time</button></p>`;
-  return html`<p>${isSearch ? `${what} found.` : "Here the log begins."}</p>`;
+  return html`<p>${isSearch ? `${what} found.` : "This is the start of the log."}</p>`;
 }
 
-/** `top` is a reference through which the caller scrolls to the newest message. */
-export function List({ feed, top, onNarrow, onAnyTime }) {
+/** `top` is a reference through which the caller scrolls to the newest message. Nothing moves while it `isCovered`. */
+export function List({ feed, top = {}, isCovered, onNarrow, onContext, onAnyTime }) {
   const box = useRef(null);
   const [seen, setSeen] = useState({ top: 0, height: 800, row: 26 });
   const [open, setOpen] = useState("");
@@ -77,9 +76,10 @@ export function List({ feed, top, onNarrow, onAnyTime }) {
       extra.current = higher;
       draw({});
     }
-    if (focus.current && document.getElementById(`m-${current}`)) {
+    const line = focus.current && box.current.querySelector(`[data-id="${current}"]`);
+    if (line) {
       focus.current = false;
-      document.getElementById(`m-${current}`).focus({ preventScroll: true });
+      line.focus({ preventScroll: true });
     }
   });
   useLayoutEffect(() => {
@@ -88,7 +88,7 @@ export function List({ feed, top, onNarrow, onAnyTime }) {
     const row = pages.between(first, first + 2).find((one) => one?.time);
     anchor.current = row ? { pages, id: row.id, at: pages.indexOf(row.id) } : null;
   });
-  useLayoutEffect(() => feed.hold(Boolean(open) || seen.top > READING * seen.row)); // at once: the next key depends on it
+  useLayoutEffect(() => feed.hold(isCovered || Boolean(open) || seen.top > READING * seen.row)); // at once: the next key depends on it
   useEffect(() => {
     if (end + NEAR >= pages.size) feed.more("older");
     feed.see(first);
@@ -99,8 +99,8 @@ export function List({ feed, top, onNarrow, onAnyTime }) {
     extra.current = 0;
     box.current.scrollTop = 0;
     if (!feed.view.id) return;
-    const id = feed.view.id.toLowerCase();
-    setOpen(id);
+    const { id } = feed.view;
+    if (onContext) setOpen(id); // but not in a context, where the neighbours need the room
     setCurrent(id);
     box.current.scrollTop = Math.max(pages.indexOf(id) * seen.row - box.current.clientHeight / 3, 0);
   }, [feed, feed.loaded]);
@@ -130,10 +130,14 @@ export function List({ feed, top, onNarrow, onAnyTime }) {
     setOpen(open === id ? "" : id);
   }
   const inList = ({ target }) => box.current.contains(target);
-  const onLine = ({ target }) => target.matches(".what") && toggle(target.id.slice(2));
+  const onLine = ({ target }) => target.matches(".what") && toggle(target.dataset.id);
   useKeys({
     j: () => move(1),
     k: () => move(-1),
+    c: () => {
+      const message = rows.find((row) => row?.id === current);
+      if (message) onContext?.(message);
+    },
     ArrowDown: (event) => inList(event) && move(1),
     ArrowUp: (event) => inList(event) && move(-1),
     Enter: (event) => (event.target.matches(".what") ? onLine(event) : false),
@@ -143,21 +147,26 @@ export function List({ feed, top, onNarrow, onAnyTime }) {
       focus.current = true;
       setOpen("");
     },
-  });
+  }, box);
 
   const tabbed = rows.some((row) => row?.id === current) ? current : rows.find((row) => row?.time)?.id; // Tab goes there
   const day = pages.between(first, first + 1)[0];
-  const found = textOf(feed.view.search);
-  return html`<div class="list" ref=${box} onScroll=${measure} aria-busy=${feed.loading}>
+  return html`<div class="list ${feed.loaded ? "" : "stale"}" ref=${box} onScroll=${measure} aria-busy=${feed.loading}>
     <p class="day">${day ? day.day || dayOf(day.time) : " "}</p>
-    ${feed.newer && html`<button type="button" class="newer" onClick=${() => feed.more("newer", true)}>Newer messages</button>`}
+    ${feed.view.id && html`<p class="newer">
+      ${feed.newer ? html`<button type="button" onClick=${() => feed.more("newer", true)}>Newer messages</button>` : feed.loaded && "No newer message."}
+    </p>`}
     <ol aria-label="Messages, the newest first" style=${{ paddingTop: `${layout.top(begin)}px`, paddingBottom: `${layout.top(pages.size) - layout.top(end)}px` }}>
       ${rows.map((row, at) => {
         if (!row) return html`<li key=${begin + at} class="row">…</li>`;
         if (row.day) return html`<li key=${row.id} class="row heading">${row.day}</li>`;
-        return html`<${Line} key=${row.id} message=${row} open=${row.id === open} current=${row.id === tabbed} found=${found} onToggle=${toggle} onNarrow=${onNarrow} />`;
+        return html`<${Line} key=${row.id} message=${row} open=${row.id === open} current=${row.id === tabbed} target=${row.id === feed.view.id}
+          onToggle=${toggle} onNarrow=${onNarrow} onContext=${onContext} />`;
       })}
     </ol>
-    <div class="end" role="status"><${End} feed=${feed} onAnyTime=${onAnyTime} /></div>
+    <div class="end" role="status">
+      <${End} feed=${feed} onAnyTime=${onAnyTime} />
+      ${feed.hint && !pages.count && html`<p class="notice hint">${feed.hint}</p>`}
+    </div>
   </div>`;
 }

@@ -1,51 +1,42 @@
-// The language of the search box: text, terms such as level=error or host="web 1", and -term for what is left out.
+// Writes queries and the URLs that carry them. Only the server parses and evaluates a query.
+import { NO_LEVEL } from "./levels.js";
 
-const TERM = /(-?)(?:("(?:[^"\\]|\\.)*"|[^\s"=]+)=)?("(?:[^"\\]|\\.)*"|\S+)/g;
+const VALUE_CHARACTERS = 500; // a longer value is searched for by its start
+const TOKEN = /(?:"(?:[^"\\]|\\.)*"|\S)+/g;
+const ESCAPES = { '"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
-function unquoted(text) {
-  return /^".*"$/s.test(text) && text.length > 1 ? text.slice(1, -1).replace(/\\(.)/gs, "$1") : text;
+/** The URL of a request about the messages of a view. The list, bars, fields and downloads all use it. */
+export function urlOf(resource, { search, levels = [], from, to }, more = {}) {
+  const anyLevel = levels.map((level) => (level === NO_LEVEL ? "-level=*" : `level=${level}`)).join(" OR ");
+  const parameters = [["q", search], ["q", anyLevel], ...Object.entries({ from, to, ...more })];
+  return `v1/${resource}?${new URLSearchParams(parameters.filter(([, value]) => value))}`;
 }
 
-function quoted(text) {
-  return /^[^\s"=\\-][^\s"=\\]*$/.test(text) ? text : `"${text.replace(/["\\]/g, "\\$&")}"`;
+export function quoted(text) {
+  const escape = (character) => ESCAPES[character] ?? `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  return `"${text.replace(/["\\\p{Cc}\u202a-\u202e]/gu, escape)}"`;
 }
 
-/** The terms of a search, each with `out` (it is left out), `name` (undefined for text) and `value`; quotes are literal. */
-function termsOf(search) {
-  return [...search.matchAll(TERM)].map(([, minus, name, value]) => ({
-    out: minus === "-",
-    name: name === undefined ? undefined : unquoted(name),
-    value: unquoted(value),
-  }));
+/** The name of a stored field in a query. Without quotes, `level` is the normalised level and `msg` the text. */
+export function nameTerm(name) {
+  return /^[A-Za-z_][\w.]*$/.test(name) && !/^(level|msg|and|or|not)$/i.test(name) ? name : quoted(name);
 }
 
-function written(terms) {
-  return terms.map(({ out, name, value }) => `${out ? "-" : ""}${name === undefined ? "" : `${quoted(name)}=`}${quoted(value)}`).join(" ");
+/** A value in a query; `truncated` says that only its start is known. */
+export function valueTerm({ value, truncated }) {
+  const characters = [...String(value)];
+  const text = characters.slice(0, VALUE_CHARACTERS).join("");
+  if (truncated || characters.length > VALUE_CHARACTERS) return `${quoted(text)}*`;
+  return /^[\w.:/@-]+$/.test(text) && !/^(AND|OR|NOT)$/.test(text) ? text : quoted(text);
 }
 
-/** The text that must be in a message, "" for any. */
-export function textOf(search) {
-  return termsOf(search).filter(({ out, name }) => !out && name === undefined).map(({ value }) => value).join(" ");
-}
-
-/** What the facade searches for; a field that is given twice stays so, and the facade refuses it. */
-export function parameters(search) {
-  const text = textOf(search);
-  const fields = termsOf(search).filter(({ out, name }) => !out && name !== undefined).map(({ name, value }) => [`field.${name}`, value]);
-  return [...(text ? [["contains", text]] : []), ...fields];
-}
-
-/** A function that is false for messages that the search leaves out, which the facade cannot; null if it leaves out none. */
-export function keeps(search) {
-  const terms = termsOf(search).filter(({ out }) => out).map((term) => ({ ...term, value: term.value.toLowerCase() }));
-  if (!terms.length) return null;
-  const has = ({ name, value }, { msg, fields }) =>
-    name === undefined ? msg.toLowerCase().includes(value) : fields?.[name] !== undefined && String(fields[name]).toLowerCase() === value;
-  return (message) => !terms.some((term) => has(term, message));
-}
-
-/** The search with a field's value that must be there, or is left out; it replaces what contradicts it. */
-export function narrowed(search, name, value, out) {
-  const same = (term) => term.name === name && (term.value === value || (!term.out && !out));
-  return written([...termsOf(search).filter((term) => !same(term)), { out, name, value: String(value) }]);
+/** The query that also requires, or excludes, the value of a field. The opposite term is dropped where that is safe. */
+export function narrowed(search, field, exclude) {
+  const term = `${nameTerm(field.name)}=${valueTerm(field)}`;
+  const added = exclude ? `-${term}` : term;
+  const syntax = search.replace(/"(?:[^"\\]|\\.)*"/g, '""');
+  if (/\bOR\b/.test(syntax.replace(/^\([^()]*\)/, ""))) return `(${search}) ${added}`;
+  if (/\b(AND|NOT)\b|[()]/.test(syntax)) return `${search} ${added}`;
+  const others = (search.match(TOKEN) || []).filter((token) => token !== term && token !== `-${term}`);
+  return [...others, added].join(" ");
 }

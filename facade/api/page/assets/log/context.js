@@ -1,0 +1,26 @@
+// The messages around one message. They are in a dialog, so the search behind it keeps its place.
+import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { html } from "./elements.js";
+import { useFeed } from "./feed.js";
+import { visible } from "./format.js";
+import { fieldsOf } from "./line.js";
+import { List } from "./list.js";
+import { narrowed } from "./search.js";
+
+export function Context({ message, onNarrow, onClose }) {
+  const dialog = useRef(null);
+  const [search, setSearch] = useState("");
+  const feed = useFeed(useMemo(() => ({ id: message.id, search, levels: [] }), [message, search]));
+  useLayoutEffect(() => dialog.current.showModal(), []);
+  return html`<dialog ref=${dialog} class="context" aria-label="Context" onClose=${onClose}>
+    <div class="title">
+      <h2>Context</h2>
+      <select aria-label="Messages to show" onChange=${(event) => setSearch(event.target.value)}>
+        <option value="">All messages</option>
+        ${fieldsOf(message).map((field) => html`<option key=${field.name} value=${narrowed("", field)}>Same ${visible(field.name)}</option>`)}
+      </select>
+      <button type="button" autofocus onClick=${() => dialog.current.close()}>Close</button>
+    </div>
+    <${List} feed=${feed} onNarrow=${onNarrow} />
+  </dialog>`;
+}

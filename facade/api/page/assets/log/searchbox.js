@@ -1,0 +1,107 @@
+// The search box with its suggestions, the summary of the query syntax, and syntax errors.
+import { useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
+import { Completer } from "./completion.js";
+import { html } from "./elements.js";
+import { number } from "./format.js";
+
+const TYPING_MS = 120; // pause after which suggestions are requested
+const SYNTAX = [
+  ["disk full", "both words, in the text or in a field"],
+  ['"disk full"', "this phrase"],
+  ["-cron", "without this word; also NOT cron"],
+  ["(a OR b) c", "alternatives and groups"],
+  ['host="web 1"', "the whole value of a field; != excludes it"],
+  ["host=web-*", "a wildcard; host=* if the field exists"],
+  ["status>=500", "numbers; also >, < and <="],
+  ["path~^/api", "a regular expression; msg~ for the text"],
+  ["level>=warn", "trace, debug, info, warn, error or fatal"],
+];
+
+/** The suggestions for the text before the caret; none while they are being requested. */
+function useSuggestions(view, before) {
+  const completer = useMemo(() => new Completer(view), [view]);
+  const [answer, setAnswer] = useState({});
+  useEffect(() => {
+    const stopped = new AbortController();
+    const request = () => completer.suggest(before, stopped.signal).then(
+      (suggestions) => !stopped.signal.aborted && setAnswer({ before, suggestions }),
+      () => {}, // the search itself reports what is wrong
+    );
+    const timer = setTimeout(request, TYPING_MS);
+    return () => {
+      clearTimeout(timer);
+      stopped.abort();
+    };
+  }, [completer, before]);
+  return answer.before === before ? answer.suggestions : [];
+}
+
+/** `input` is a reference to the input element, and `position` that of a syntax error. */
+export function SearchBox({ view, position, input, onSearch, onHelp }) {
+  const [before, setBefore] = useState("");
+  const [chosen, setChosen] = useState(-1);
+  const suggestions = useSuggestions(view, before);
+  function suggestFor(text) {
+    setBefore(text);
+    setChosen(-1);
+  }
+  const close = () => suggestFor("");
+  useLayoutEffect(() => {
+    input.current.value = view.search;
+    close();
+  }, [view.search]);
+  function edited() {
+    const { value, selectionEnd } = input.current;
+    suggestFor(/^[^\s)]/.test(value.slice(selectionEnd)) ? "" : value.slice(0, selectionEnd));
+    if (!value && view.search) onSearch("");
+  }
+  function accept({ text, typed }) {
+    input.current.setRangeText(text, before.length - typed.length, before.length, "end");
+    edited();
+  }
+  function press(event) {
+    const { key } = event;
+    const count = suggestions.length;
+    if (event.isComposing) return;
+    if (["ArrowLeft", "ArrowRight", "Home", "End"].includes(key)) close();
+    if (key === "Escape" && !count) input.current.blur();
+    else if (!count) return;
+    else if (key === "Escape") close();
+    else if (key === "ArrowDown") setChosen((chosen + 1) % count);
+    else if (key === "ArrowUp") setChosen((chosen > 0 ? chosen : count) - 1);
+    else if ((key === "Tab" && !event.shiftKey) || (key === "Enter" && chosen >= 0)) accept(suggestions[Math.max(chosen, 0)]);
+    else return;
+    event.preventDefault();
+  }
+  function submit(event) {
+    event.preventDefault();
+    close();
+    onSearch(input.current.value.trim());
+  }
+  return html`<form role="search" onSubmit=${submit}>
+    <input ref=${input} type="search" aria-label="Search" placeholder="timeout level>=warn -host=web-1" aria-keyshortcuts="/"
+      aria-invalid=${position !== undefined} aria-autocomplete="list" aria-controls="suggestions" aria-activedescendant=${chosen < 0 ? undefined : `suggestion-${chosen}`}
+      autocomplete="off" autocapitalize="off" spellcheck=${false} onInput=${edited} onKeyDown=${press} onClick=${close} onBlur=${close} />
+    <button type="button" aria-label="Query syntax" title="Query syntax" onClick=${onHelp}>?</button>
+    <button class="primary">Search</button>
+    <ul id="suggestions" role="listbox" aria-label="Suggestions" hidden=${!suggestions.length} onMouseDown=${(event) => event.preventDefault()}>
+      ${suggestions.map((suggestion, at) => html`<li key=${suggestion.text} id="suggestion-${at}" role="option" aria-selected=${at === chosen} onClick=${() => accept(suggestion)}>
+        <bdi>${suggestion.text}</bdi> <span>${suggestion.messages && number(suggestion.messages)}</span>
+      </li>`)}
+    </ul>
+  </form>`;
+}
+
+export function Syntax() {
+  return html`<dl class="syntax">${SYNTAX.map(([example, meaning]) => html`<div key=${example}><dt><code>${example}</code></dt><dd>${meaning}</dd></div>`)}</dl>`;
+}
+
+/** The server's message, and the query with a mark at `position`, which counts code points. */
+export function QueryError({ search, message, position }) {
+  const characters = [...search];
+  return html`<section class="empty problem">
+    <p class="wrong" role="alert">${message}</p>
+    <pre>${characters.slice(0, position).join("")}<mark>${characters[position] ?? " "}</mark>${characters.slice(position + 1).join("")}</pre>
+    <${Syntax} />
+  </section>`;
+}

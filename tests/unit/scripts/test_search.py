@@ -1,0 +1,65 @@
+"""Tests of searches that take several requests, and of generated keys."""
+
+import json
+import subprocess
+import sys
+import zlib
+from datetime import UTC, datetime
+
+import pytest
+
+from common import ids
+from scripts.client import Client
+from scripts.client.keys import new_key
+from scripts.launcher.processes import ROOT
+from tests.support.servers import respond
+
+REACHED = datetime(2026, 1, 2, tzinfo=UTC)
+CURSOR = ids.first_id(int(REACHED.timestamp()) * 1_000)
+
+
+def answering(*documents):
+    """A WSGI application that responds with each document in turn."""
+    bodies = (json.dumps(document).encode() for document in documents)
+    return lambda _environ, start_response: respond(start_response, "200 OK", next(bodies))
+
+
+def test_a_long_search_reports_its_progress(serve):
+    """The hint of an empty last page does not apply if an earlier page had a match."""
+    message, progress = {"id": CURSOR, "time": REACHED.isoformat(), "msg": "hit"}, []
+    pages = [{"messages": messages, "next": CURSOR} for messages in ([], [message])]
+    with Client(serve(answering(*pages, {"messages": [], "next": None, "hint": "quote it"}))) as client:
+        results = client.read("hit", on_progress=lambda *reported: progress.append(reported))
+
+        assert (["hit"], "") == ([found.text for found in results], results.hint)
+    assert [(0, REACHED), (1, REACHED)] == progress
+
+
+@pytest.mark.parametrize("was_cut", [False, True])
+def test_the_parts_of_a_long_count_are_added_up(serve, was_cut):
+    """The sum is approximate if a part has left out values."""
+    step, progress = {"time": REACHED.isoformat(), "messages": 9}, []
+    first = {"step": "1d", "counts": [step | {"by": {"a": 5, "b": 3}, "more_values": was_cut}], "next": CURSOR}
+    second = {"step": "1d", "counts": [step | {"by": {"b": 8, "c": 1}}], "next": None}
+    with Client(serve(answering(first, second))) as client:
+        [total] = client.count(by="host", top=2, on_progress=lambda *reported: progress.append(reported)).steps
+
+    assert (18, [("b", 11), ("a", 5)], True) == (total.messages, list(total.by.items()), total.more_values)
+    assert (was_cut, [(9, REACHED)]) == (total.approximate, progress)
+
+
+def test_keys_are_distinct_and_compress():
+    """A UUID takes at least 16 bytes."""
+    keys = [new_key() for _ in range(5_000)]
+
+    assert len(keys) == len(set(keys))
+    assert len(zlib.compress("".join(keys).encode())) < 4 * len(keys)
+
+
+def test_a_forked_process_has_other_keys():
+    """Otherwise its messages would be taken for retries of its parent's."""
+    program = (
+        "import os; from scripts.client.keys import *; new_key(); os.fork(); os.write(1, f'{new_key()} '.encode())"
+    )
+
+    assert 2 == len(set(subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, timeout=60).split()))
