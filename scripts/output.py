@@ -279,4 +279,4 @@ class _ElapsedColumn(ProgressColumn):
 
 def _bar(*columns: ProgressColumn, console: Console | None) -> Progress:
     text = TextColumn("{task.description}", markup=False)
-    return Progress(text, *columns, console=console or Console(stderr=True), transient=True)
+    return Progress(text, *columns, console=console or Console(stderr=True), transient=True, redirect_stdout=False)
