@@ -2,7 +2,7 @@
 
 import json
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
@@ -14,7 +14,14 @@ BATCH_MESSAGES, BATCH_BYTES = 1_000, 1_048_576  # of one request: what a facade 
 Value = str | int | float | bool
 
 _SCALARS = frozenset({str, int, float, bool})
-_encode_scalars = json.JSONEncoder(allow_nan=False, check_circular=False, separators=(",", ":")).encode
+_ENCODER = json.JSONEncoder(allow_nan=False, check_circular=False, separators=(",", ":"))
+_encode: Callable[[object], bytes]
+try:  # optional, and several times as fast
+    from msgspec.json import encode as _encode
+except ImportError:
+
+    def _encode(value: object, /) -> bytes:
+        return _ENCODER.encode(value).encode()
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,10 +74,12 @@ class Sent:
 def message_line(key: str, text: str, fields: Mapping[str, Value] | None = None) -> bytes:
     """A message with its idempotency key as a line of JSON. Only unusual fields are converted one by one."""
     fields = fields or {}
-    if _SCALARS.issuperset(map(type, fields.values())):
+    if type(text) is str and _SCALARS.issuperset(map(type, fields.values())):
         try:
-            return _encode_scalars({"msg": text, "key": key, "fields": fields}).encode() + b"\n"
-        except (ValueError, TypeError):  # such as NaN, or a mapping that is no dict
+            line = _encode({"msg": text, "key": key, "fields": fields})
+            if b'":null' not in line:  # which is how msgspec writes NaN
+                return line + b"\n"
+        except (ValueError, TypeError, OverflowError):  # such as a lone surrogate, or a mapping that is no dict
             pass
     values = {name: field_value(value) for name, value in fields.items() if value is not None}
     return encoded({"msg": text, "key": key, "fields": values})

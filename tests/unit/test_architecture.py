@@ -89,10 +89,10 @@ def test_facade_nodes_and_registry_know_only_common():
 
 
 def test_the_python_client_needs_urllib3_alone():
-    """Programs that have nothing else of this project use it."""
+    """Programs that have nothing else of this project use it. msgspec is optional."""
     found = {name.partition(".")[0] for file, name in imports() if file.startswith(CLIENT)}
 
-    assert {"urllib3"} == found - sys.stdlib_module_names
+    assert {"urllib3", "msgspec"} == found - sys.stdlib_module_names
 
 
 def test_what_decides_has_neither_io_nor_clock_nor_chance():

@@ -1,4 +1,4 @@
-"""Tests of searches that take several requests, and of generated keys."""
+"""Tests of searches that take several requests, and of the keys and lines that the client generates."""
 
 import json
 import subprocess
@@ -63,3 +63,17 @@ def test_a_forked_process_has_other_keys():
     )
 
     assert 2 == len(set(subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, timeout=60).split()))
+
+
+@pytest.mark.parametrize("prelude", ["", "import sys; sys.modules['msgspec'] = None"])
+def test_lines_are_the_same_with_and_without_msgspec(prelude):
+    """Also for values that one of the encoders refuses or changes."""
+    program = f"""{prelude}
+from scripts.client.messages import message_line
+for value in (1.0, 2**70, float("nan"), chr(0xD800), None, [1]):
+    print(message_line("key", "text", dict(a=value)).decode(), end="")"""
+    lines = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, timeout=60).splitlines()
+
+    assert [1.0, 2**70, "nan", "\ud800", "absent", "[1]"] == [
+        json.loads(line)["fields"].get("a", "absent") for line in lines
+    ]
