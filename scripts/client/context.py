@@ -6,6 +6,7 @@ Each message is yielded once. Those that do not match get `"context": true`, and
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from operator import itemgetter
 from typing import Any
 
 from .search import PAGE_MESSAGES, Parameters
@@ -44,7 +45,7 @@ def stored_context(
 def arriving_context(
     page_since: Callable[[str, Parameters], Json], position: str, search: Parameters, lines: int
 ) -> Iterator[Json]:
-    """Yield the matches that arrive after a position, each between its neighbours in the order of arrival."""
+    """Yield the matches that arrive after a position, each between the messages that arrived around it."""
 
     def arriving() -> Iterator[tuple[Json, bool]]:
         read_to = searched_to = position
@@ -56,7 +57,7 @@ def arriving_context(
                 found = page_since(searched_to, {**search, "limit": str(PAGE_MESSAGES)})
                 matches |= {match["id"]: match for match in found["messages"]}
                 searched_to, has_more = found["next"], found["more"]
-            for message in page["messages"]:
+            for message in sorted(page["messages"], key=itemgetter("id")):  # a batch may arrive through several nodes
                 match = matches.pop(message["id"], None)
                 yield match or message, match is not None
 

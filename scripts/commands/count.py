@@ -12,6 +12,7 @@ import click
 from rich.bar import Bar
 from rich.table import Column, Table
 
+from common.zones import zone_of
 from scripts import output
 from scripts.client import Counts, Fields, Step
 from scripts.client.search import Parameters
@@ -41,7 +42,7 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, *
     if terminal.form != "table":
         output.listing(document, "counts", terminal.form)
     elif given["by"] or given["of"] or given["step"] != WHOLE_RANGE:
-        _print_steps(counts.steps, given["by"], _zone(tz))
+        _print_steps(counts.steps, given["by"], zone_of(tz))
     else:
         click.echo(counts.messages)
     notify("hint", counts.hint)
@@ -79,7 +80,7 @@ def fields(terminal: Terminal, /, search: Parameters, top: int, **given: str | N
         notify("note", f"approximate: these are the most frequent fields of the newest {summary.messages:,} matches")
 
 
-def _print_steps(steps: Sequence[Step], by: str, zone: tzinfo | None) -> None:
+def _print_steps(steps: Sequence[Step], by: str, zone: tzinfo) -> None:
     """Print a row for each step and group; on a terminal, with a bar."""
     labels = [*(["time"] if any(step.time for step in steps) else []), *([_cell(by)] if by else [])]
     statistics = list(dict.fromkeys(name for step in steps for name in step.stats if name != "count"))
@@ -129,7 +130,3 @@ def _local_zone() -> str:
         return ZoneInfo(name).key
     except (KeyError, ValueError, OSError):
         return datetime.now().astimezone().isoformat()[-6:]
-
-
-def _zone(name: str) -> tzinfo | None:
-    return datetime.strptime(name, "%z").tzinfo if name.startswith(("+", "-")) else ZoneInfo(name)
