@@ -21,13 +21,24 @@ from scripts.api import own_errors
 from scripts.client import Client
 from scripts.client.client import TRUNCATED
 from scripts.commands.count import count, fields
-from scripts.commands.read import erase, get, read, tail
+from scripts.commands.read import FOLLOW_S, erase, get, read, tail
 from scripts.commands.search import query
 from scripts.commands.send import Duration, bench, send
-from scripts.commands.status import DEGRADED, status, top
-from scripts.commands.terminal import NAME, Terminal
+from scripts.commands.status import DEGRADED, REFRESH_S, status, top
+from scripts.commands.terminal import NAME, Terminal, form_option
 
-__all__ = ["DEGRADED", "Duration", "Terminal", "configured_url", "main", "query", "run"]
+__all__ = [
+    "DEGRADED",
+    "FOLLOW_S",
+    "REFRESH_S",
+    "Duration",
+    "Terminal",
+    "configured_url",
+    "form_option",
+    "main",
+    "query",
+    "run",
+]
 
 SHELLS = ("bash", "zsh", "fish")
 

@@ -9,11 +9,25 @@ const COMPARISON = /^("(?:[^"\\]|\\.)*"|[^"=!<>~]+)(!=|[<>]=?|=)(.*)$/;
 
 const unquoted = (text) => (text.startsWith('"') ? text.replace(/\\(["\\])|"/g, "$1") : text);
 
-/** Completes queries for a time range. A suggestion has a `text` to replace what was `typed`, and a count of `messages`. */
+const knownNames = new Set(["level"]);
+
+/** Note the names in a response of /v1/fields, so that they are suggested without waiting for a scan. */
+export function rememberNames({ fields }) {
+  for (const { name } of fields) knownNames.add(name);
+}
+
+/** The names that start with a text, then those with a part that does: `pod` suggests `kubernetes.pod`. */
+function namesWith(start) {
+  const words = (text) => ` ${text.toLowerCase().replace(/[._/-]/g, " ")}`;
+  const place = (name) => words(name).indexOf(words(start));
+  return [...knownNames].filter((name) => place(name) >= 0).sort((one, other) => place(one) - place(other));
+}
+
+/** Completes queries for a time range. A suggestion has a `text` to replace what was `typed`. */
 export class Completer {
   constructor({ from, to }) {
     this.range = { from, to };
-    this.fields = null; // a promise, since the names are requested only once
+    this.request = null; // for the names, which is sent only once
   }
 
   async suggest(query, signal) {
@@ -23,29 +37,24 @@ export class Completer {
     const [, name, operator, value] = term.match(COMPARISON) ?? [];
     const suggestions = await (name ? this.values(name, operator, unquoted(value), signal) : this.names(unquoted(term)));
     const typed = value ?? term;
-    return suggestions.filter(({ text }) => text !== `${typed} `).slice(0, SUGGESTIONS).map((one) => ({ ...one, typed }));
+    return suggestions.filter((text) => text !== `${typed} `).slice(0, SUGGESTIONS).map((text) => ({ text, typed }));
   }
 
-  /** Names that start with a text, then those with a part that does: `pod` suggests `kubernetes.pod`. */
   async names(start) {
-    this.fields ??= jsonOf(urlOf("fields", this.range, { top: 1 })).catch(() => {
-      this.fields = null;
-      return { fields: [] };
+    this.request ??= jsonOf(urlOf("fields", this.range, { top: 1 })).then(rememberNames, () => {
+      this.request = null;
     });
-    const stored = (await this.fields).fields.filter(({ name }) => name !== "level");
-    const all = [{ name: "level", text: "level=" }, ...stored.map((field) => ({ ...field, text: `${nameTerm(field.name)}=` }))];
-    const words = (text) => ` ${text.toLowerCase().replace(/[._/-]/g, " ")}`;
-    const place = ({ name }) => words(name).indexOf(words(start));
-    return [...all.filter((field) => place(field) === 0), ...all.filter((field) => place(field) > 0)];
+    if (!namesWith(start).length) await this.request;
+    return namesWith(start).map((name) => `${name === "level" ? name : nameTerm(name)}=`);
   }
 
   async values(name, operator, start, signal) {
     if (name === "level") {
-      return LEVELS.filter((level) => level !== NO_LEVEL && level.startsWith(start.toLowerCase())).map((level) => ({ text: `${level} ` }));
+      return LEVELS.filter((level) => level !== NO_LEVEL && level.startsWith(start.toLowerCase())).map((level) => `${level} `);
     }
     if (name === "msg" || /[<>]/.test(operator)) return [];
     const search = start && `${quoted(unquoted(name))}=${quoted(start)}*`;
     const { fields } = await jsonOf(urlOf("fields", { ...this.range, search }, { name: unquoted(name), top: SUGGESTIONS }), { signal });
-    return (fields[0]?.values ?? []).map((top) => ({ text: `${valueTerm(top)} `, messages: top.messages }));
+    return (fields[0]?.values ?? []).map((top) => `${valueTerm(top)} `);
   }
 }

@@ -1,6 +1,7 @@
 // The field list: the fields of a view's messages, each with its most frequent values.
 import { useEffect, useState } from "preact/hooks";
 import { jsonOf } from "./access.js";
+import { rememberNames } from "./completion.js";
 import { html } from "./elements.js";
 import { number, visible } from "./format.js";
 import { urlOf } from "./search.js";
@@ -27,6 +28,7 @@ function useFields(counts) {
         const response = await request.catch((error) => ({ fields: [], error: error.message }));
         if (stopped.signal.aborted) return;
         if (response.error) total = null;
+        rememberNames(response);
         setSummary({ ...response, view: counts.view });
       }
       timer = setTimeout(refresh, Math.max(REFRESH_MS, REST * (performance.now() - began)));

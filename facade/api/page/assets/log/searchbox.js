@@ -2,7 +2,6 @@
 import { useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { Completer } from "./completion.js";
 import { html } from "./elements.js";
-import { number } from "./format.js";
 
 const TYPING_MS = 120; // pause after which suggestions are requested
 const SYNTAX = [
@@ -79,14 +78,14 @@ export function SearchBox({ view, position, input, onSearch, onHelp }) {
     onSearch(input.current.value.trim());
   }
   return html`<form role="search" onSubmit=${submit}>
-    <input ref=${input} type="search" aria-label="Search" placeholder="timeout level>=warn -host=web-1" aria-keyshortcuts="/"
+    <input ref=${input} type="search" aria-label="Search" placeholder="e.g. timeout level>=warn" aria-keyshortcuts="/"
       aria-invalid=${position !== undefined} aria-autocomplete="list" aria-controls="suggestions" aria-activedescendant=${chosen < 0 ? undefined : `suggestion-${chosen}`}
       autocomplete="off" autocapitalize="off" spellcheck=${false} onInput=${edited} onKeyDown=${press} onClick=${close} onBlur=${close} />
     <button type="button" aria-label="Query syntax" title="Query syntax" onClick=${onHelp}>?</button>
     <button class="primary">Search</button>
     <ul id="suggestions" role="listbox" aria-label="Suggestions" hidden=${!suggestions.length} onMouseDown=${(event) => event.preventDefault()}>
       ${suggestions.map((suggestion, at) => html`<li key=${suggestion.text} id="suggestion-${at}" role="option" aria-selected=${at === chosen} onClick=${() => accept(suggestion)}>
-        <bdi>${suggestion.text}</bdi> <span>${suggestion.messages && number(suggestion.messages)}</span>
+        <bdi>${suggestion.text}</bdi>
       </li>`)}
     </ul>
   </form>`;
