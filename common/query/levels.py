@@ -57,6 +57,8 @@ _IN_TEXT = re.compile(
     """,
     re.VERBOSE,
 )
+# An RE2 pattern that finds at least the same texts, so that scans can rule out most others without Python.
+MAY_NAME_LEVEL = rf"^[IWEF]\d|\x1b|DBG|INF|WRN|FTL|(?i:{_WORDS}|err|crit|alert|emerg|level|lvl|severity)"
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 

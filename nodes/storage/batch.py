@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.content import Message
-from common.query.levels import LEVELS, level_fields, level_of
+from common.query.levels import LEVELS, MAY_NAME_LEVEL, level_fields, level_of
 from nodes.storage.members import Members, split
 
 _LEVELS = pa.array(LEVELS)
@@ -55,11 +55,13 @@ class Batch(ABC):
 
         found = pa.nulls(len(self), pa.int32())
         for name, _ in level_fields(tuple(name for name in self.names() if level_fields((name,)))):
-            if (values := self.field(name)) is not None:
+            if (column := self.field(name)) is not None:
+                values = column.dictionary_encode()
                 of_values = numbers(level_of("", {name: value}) for value in values.dictionary.to_pylist())
                 found = pc.coalesce(found, of_values.take(values.indices))
         if found.null_count:
-            texts = self.texts().filter(found.is_null()).dictionary_encode()
+            texts = self.texts().filter(found.is_null())
+            texts = pc.if_else(pc.match_substring_regex(texts, MAY_NAME_LEVEL), texts, "").dictionary_encode()
             of_texts = numbers(level_of(text, {}) for text in texts.dictionary.to_pylist())
             found = pc.replace_with_mask(found, found.is_null(), of_texts.take(texts.indices))
         return pa.DictionaryArray.from_arrays(found, _LEVELS)
@@ -69,7 +71,7 @@ class Batch(ABC):
         return [*self.columns, *self.overflow().names.dictionary.to_pylist()]
 
     def field(self, name: str) -> pa.Array | None:
-        """The values of a field as a dictionary array of strings, null where it is absent; None if it is unknown."""
+        """The values of a field as plain or dictionary-encoded strings, null where it is absent; None if unknown."""
         members = self.overflow()
         if (index := members.names.dictionary.index(name).as_py()) < 0:
             return None
@@ -77,6 +79,10 @@ class Batch(ABC):
         used = members.values.indices.filter(is_named).dictionary_encode()
         indices = pc.scatter(used.indices, members.rows.filter(is_named), max_index=len(self) - 1)
         return pa.DictionaryArray.from_arrays(indices, members.values.dictionary.take(used.dictionary))
+
+    def vocabulary(self, name: str) -> pa.Array | None:
+        """A short array with at least all values of one of the `columns`; None if there is none."""
+        raise KeyError(name)
 
     def is_text(self, name: str) -> pa.Array:
         """Whether the value of one of the `columns` is a JSON string."""
@@ -93,10 +99,10 @@ class JsonBatch(Batch):
     """
 
     def __init__(
-        self, length: int, strings: Callable[[str], Sequence[str]], messages: Callable[[Sequence[int]], list[Message]]
+        self, length: int, strings: Callable[[str], pa.Array], messages: Callable[[Sequence[int]], list[Message]]
     ) -> None:
         self._length, self._messages = length, messages
-        self._array = array = cache(lambda name: pa.array(strings(name), pa.string()))
+        self._array = array = cache(strings)
         self._members = cache(lambda: split(array("fields"))[0])
 
     def __len__(self) -> int:
@@ -125,6 +131,6 @@ class MessageBatch(JsonBatch):
     def __init__(self, messages: Sequence[Message]) -> None:
         super().__init__(
             len(messages),
-            lambda name: [getattr(message, name) for message in messages],
+            lambda name: pa.array([getattr(message, name) for message in messages], pa.string()),
             lambda rows: [messages[row] for row in rows],
         )

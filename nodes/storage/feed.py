@@ -11,15 +11,17 @@ the cut-offs that were ahead of it when the position was made.
 """
 
 import heapq
+import itertools
 import math
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from common.batches import batched
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, ReadSince
 from common.protocol.position import BEGINNING, GAPS, NOW, Position, birth
-from common.protocol.search import matcher
+from common.protocol.search import Search
 from nodes.storage import cutoffs, rows
 from nodes.storage.log import READ_AHEAD, Log
 from nodes.storage.values import Stored
@@ -27,6 +29,9 @@ from nodes.storage.values import Stored
 MERGED = 6  # limit on the origins of one page, because its positions name them
 COMPARED = 256  # limit on the origins, the oldest first, among which those of a page are chosen
 SCANNED = 2 * PAGE_MESSAGES  # limit on the records that one page looks at
+SCANNED_COST = 50 * SCANNED  # and on their number times the cost of the search
+
+_Arrival = tuple[int, bool, int, int, Stored]  # see `_records`
 
 
 class FeedPage(NamedTuple):
@@ -70,17 +75,17 @@ def _page(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence
         position = Position.of(got, stored, recent=position.named, active=[*origins, *live])
 
     entries, positions, used_bytes = list[Message](), list[str](), 0
-    matches = matcher(wanted.search).matches if wanted.search else None
     ahead = READ_AHEAD if wanted.search else min(wanted.limit + 1, READ_AHEAD)
     merged = heapq.merge(*(_records(log, origin, got.get(origin, 0), stored[origin], ahead) for origin in origins))
-    for scanned, (arrival, is_alias, origin, sequence, holder) in enumerate(merged):
-        if len(entries) == wanted.limit or used_bytes >= PAGE_BYTES or scanned == SCANNED or arrival > last_arrival:
+    tested, most = _tested(log, merged, wanted.search)
+    for scanned, ((arrival, is_alias, origin, sequence, holder), is_match) in enumerate(tested):
+        if len(entries) == wanted.limit or used_bytes >= PAGE_BYTES or scanned == most or arrival > last_arrival:
             break
         is_repeat = is_alias and holder.record.sequence <= got.get(holder.origin, 0)
         got[origin] = position.named[origin] = sequence
         message = log.message(holder)
         used_bytes += content_bytes(message)
-        if not is_repeat and (matches is None or matches(message)):
+        if is_match and not is_repeat:
             entries.append(message)
             if wanted.each:
                 positions.append(text())
@@ -91,7 +96,25 @@ def _page(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence
     return FeedPage(entries, positions, text(), any(got.get(one, 0) < stored[one] for one in lacking), truncated)
 
 
-def _records(log: Log, origin: int, after: int, upto: int, ahead: int) -> Iterator[tuple[int, bool, int, int, Stored]]:
+def _tested(log: Log, records: Iterator[_Arrival], search: Search) -> tuple[Iterator[tuple[_Arrival, bool]], int]:
+    """Each record with whether a search finds it, and how many of them one page has time for."""
+    if not search:
+        return ((record, True) for record in records), SCANNED
+    from nodes.storage.batch import MessageBatch  # noqa: PLC0415 (imports pyarrow)
+    from nodes.storage.scan import filters  # noqa: PLC0415
+
+    def test(part: Sequence[_Arrival]) -> Iterator[tuple[_Arrival, bool]]:
+        batch = MessageBatch([log.message(record[-1]) for record in part])
+        return zip(part, filters.matching(batch, search).to_pylist(), strict=True)
+
+    most = min(SCANNED, 1 + SCANNED_COST // filters.cost(search))
+    parts = batched(
+        records, lambda record: content_bytes(record[-1].record), max_bytes=PAGE_BYTES, max_items=most // 4 + 1
+    )
+    return itertools.chain.from_iterable(map(test, parts)), most
+
+
+def _records(log: Log, origin: int, after: int, upto: int, ahead: int) -> Iterator[_Arrival]:
     """For each record: the arrival of its message, whether it is an alias, its origin and sequence, and the message."""
     for record, holder in rows.of_origin(log, origin, after, upto, read_ahead=ahead):
         yield holder.arrival, record is not holder.record, origin, record.sequence, holder

@@ -6,14 +6,16 @@ end where a row group ends, which saves reading ids.
 
 import itertools
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import cache
 from typing import NamedTuple
 
-import msgspec
+import pyarrow as pa
 
 from common import ids
 from common.protocol.content import Message
 from nodes.storage.batch import Batch, JsonBatch
+from nodes.storage.database import UnusableError
 from nodes.storage.log import Log, descending_id, merge
 from nodes.storage.segments.catalog import Segment
 
@@ -25,8 +27,9 @@ GROWTH = 4
 _EXTENT = """SELECT count(*), total(size), min(id), max(id) FROM (
     SELECT id, length(CAST(msg AS BLOB)) + length(CAST(fields AS BLOB)) AS size FROM messages
     WHERE id > ? AND id < ? ORDER BY id {} LIMIT ?)"""
-# One JSON array instead of many rows: Python would take the interpreter lock again for each row.
-_COLUMN = "SELECT json_group_array({0}) FROM (SELECT {0} FROM messages WHERE id > ? AND id < ? ORDER BY id)"
+# One value instead of many rows: Python would take the interpreter lock again for each row. UTF-8 has no byte ff.
+_COLUMN = """SELECT CAST(coalesce(group_concat({0}, x'ff'), '') AS BLOB)
+    FROM (SELECT {0} FROM messages WHERE id > ? AND id < ? ORDER BY id)"""
 
 
 class ScanWindow(NamedTuple):
@@ -104,11 +107,16 @@ def _end_of_groups(log: Log, after: str, before: str, limit: float, newest_first
 
 def _batches(log: Log, after: str, before: str) -> Iterator[Batch]:
     @cache
-    def strings(name: str) -> list[str]:
-        return list(msgspec.json.decode(log.sql.execute(_COLUMN.format(name), (after, before)).fetchone()[0]))
+    def strings(name: str) -> pa.Array:
+        (joined,) = log.sql.execute(_COLUMN.format(name), (after, before)).fetchone()
+        values = pa.array(joined.split(b"\xff"), pa.binary())
+        if len(values) == count:
+            with suppress(pa.ArrowInvalid):
+                return values.cast(pa.string())
+        raise UnusableError(f"the column {name} of a message is not UTF-8")
 
     def messages(rows: Sequence[int]) -> list[Message]:
-        wanted = [strings("id")[row] for row in rows]
+        wanted = strings("id").take(pa.array(rows, pa.int64())).to_pylist()
         found = log.get(wanted)
         return [log.message(found[message_id]) for message_id in wanted]
 

@@ -7,10 +7,9 @@ from common.query.summaries import BUCKET_RATIO, EXACT_NUMBERS, VALUE_CHARACTERS
 
 
 def first_of(columns: list[pa.Array]) -> pa.Array:
-    """The first value that each message has in some dictionary arrays."""
-    if len(columns) == 1:
-        return columns[0]
-    return pc.coalesce(*(column.dictionary_decode() for column in columns)).dictionary_encode()
+    """The first value that each message has in some columns, as a dictionary array."""
+    first = columns[0] if len(columns) == 1 else pc.coalesce(*(column.cast(pa.string()) for column in columns))
+    return first.dictionary_encode()
 
 
 def groups(column: pa.Array, *, keeps_empty: bool = False) -> pa.Array:

@@ -19,13 +19,13 @@ from nodes.storage.scan import aggregates, filters, strings
 from nodes.storage.values import ABOVE_ALL
 
 POINT_BYTES = 12  # of one point of a distribution in a reply
-GROUPING_COST = 4  # of values and numbers, in the unit of `filters.cost`
+STATISTICS_COST = 6  # in the unit of `filters.cost`
 
 
 def scan(log: Log, request: Count, is_late: Callable[[], bool]) -> tuple[dict[int, SentSummary], str | None]:
     """The summary of each step that has matches, by its start, and the cursor from which to continue."""
     steps, cursor = _Steps(request.top), None
-    cost = filters.cost(request.search) + GROUPING_COST * (bool(request.by) + bool(request.of))
+    cost = filters.cost(request.search) + len(request.by) + STATISTICS_COST * bool(request.of)
     for window in log.windows(request.after, request.before or ABOVE_ALL, cost=cost):
         for begin_ms, part in _by_step(_selected(window.batches, request), request):
             if begin_ms != steps.begin_ms:

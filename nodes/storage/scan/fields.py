@@ -35,7 +35,9 @@ def scan(log: Log, request: Survey, is_late: Callable[[], bool]) -> Surveyed:
                 for column in filters.columns_named(batch, name) if request.name else [batch.field(name)]:
                     if column is not None and len(values := column.filter(mask).drop_null()):
                         fields[name].messages += len(values)
-                        aggregates.add_values(fields[name].values, aggregates.groups(values, keeps_empty=True))
+                        aggregates.add_values(
+                            fields[name].values, aggregates.groups(values.dictionary_encode(), keeps_empty=True)
+                        )
         cursor = window.end
         if is_late():
             break

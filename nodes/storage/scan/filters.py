@@ -1,9 +1,8 @@
 """Evaluates an expression tree on a batch.
 
-Fields are dictionary-encoded, so a term tests each distinct value once, and the rows look up the result.
+Most fields are dictionary-encoded, so a term tests each distinct value once, and the rows look up the result.
 """
 
-import functools
 from collections.abc import Iterable, Iterator
 
 import pyarrow as pa
@@ -16,6 +15,9 @@ from common.query.text import composed
 from common.query.tree import Builtin
 from nodes.storage.batch import Batch
 from nodes.storage.scan import strings
+
+SLICE_BYTES = 500_000  # of strings that are tested at once: they stay in the processor's cache
+FEW_VALUES = 4  # comparing each row with so many matching values is faster than a lookup
 
 _RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.greater_equal}
 
@@ -47,7 +49,7 @@ def _evaluate(batch: Batch, condition: tree.Condition) -> pa.Array:
         case tree.Not(operand):
             return pc.invert(_evaluate(batch, operand))
         case tree.Or(operands):
-            return _any_of(batch, (_evaluate(batch, operand) for operand in operands))
+            return _any_of(len(batch), (_evaluate(batch, operand) for operand in operands))
         case tree.And(operands):
             mask = _constant(len(batch), value=True)
             for operand in operands:
@@ -56,53 +58,61 @@ def _evaluate(batch: Batch, condition: tree.Condition) -> pa.Array:
                     break
             return mask
         case _:
-            return _any_of(batch, _test_subject(batch, condition))
+            return _any_of(len(batch), _test_subject(batch, condition))
 
 
 def _test_subject(batch: Batch, term: tree.Term) -> Iterator[pa.Array]:
     """The results of a term for the columns that its subject stands for."""
     if isinstance(term.subject, str):
-        yield from (_test_encoded(term, column) for column in columns_named(batch, term.subject))
+        yield from (_test_column(term, column) for column in columns_named(batch, term.subject))
     elif term.subject is Builtin.LEVEL:
-        yield _test_encoded(term, batch.levels())
+        yield _test_column(term, batch.levels())
     else:
-        yield _test(term, batch.texts())
+        yield _test_column(term, batch.texts())
     if term.subject is Builtin.ANY_TEXT:
         for name in batch.columns:
-            if (mask := _test_encoded(term, batch.field(name))).true_count:
+            if (vocabulary := batch.vocabulary(name)) and not _test(term, vocabulary).true_count:
+                continue
+            if (mask := _test_column(term, batch.field(name))).true_count:
                 yield pc.and_(mask, batch.is_text(name))
         members = batch.overflow()
-        if (mask := _test_encoded(term, members.values)).true_count:
+        if (mask := _test_column(term, members.values)).true_count:
             yield pc.is_in(pa.arange(0, len(batch)), members.rows.filter(pc.and_(mask, members.is_text)))
 
 
-def _test_encoded(term: tree.Term, column: pa.Array) -> pa.Array:
-    if len(column.dictionary) > len(column):  # a small slice of a row group
-        return _test(term, column.dictionary_decode())
-    results = _test(term, column.dictionary)
-    return results.take(column.indices) if results.true_count else _constant(len(column), value=False)
+def _test_column(term: tree.Term, column: pa.Array) -> pa.Array:
+    if not len(column):
+        return _constant(0, value=False)
+    if not isinstance(column, pa.DictionaryArray):
+        rows = max(1, len(column) * SLICE_BYTES // column.nbytes)
+        return pa.concat_arrays([_test(term, column.slice(start, rows)) for start in range(0, len(column), rows)])
+    if len(column.dictionary) > len(column):  # a small part of a row group
+        return _test_column(term, column.dictionary_decode())
+    results, indices = _test_column(term, column.dictionary), column.indices
+    if results.true_count > FEW_VALUES:
+        return results.take(indices)
+    accepted = pc.indices_nonzero(results).cast(indices.type) if results.true_count else ()
+    return _any_of(len(column), (pc.equal(indices, index) for index in accepted))
 
 
 def _test(term: tree.Term, values: pa.Array) -> pa.Array:
     """`term.accepts` for each of some strings; null counts as false."""
     match term:
-        case tree.Contains(text=text):
-            return _contains(strings.folded(values), text) if text else values.is_valid()
+        case tree.Contains(text=text) | tree.Equals(text=text) if strings.lacks(values, text):
+            results = _constant(len(values), value=False)
+        case tree.Contains(text=""):
+            results = values.is_valid()
+        case tree.Contains(text=text):  # a regular expression is twice as fast as match_substring
+            results = pc.match_substring_regex(strings.folded(values), re2.escape(text))
         case tree.Equals(text=text):
-            return pc.equal(strings.folded(values), text)
+            results = pc.equal(strings.folded(values), text)
         case tree.Wildcard():
-            return pc.match_substring_regex(strings.folded(values), term.expression)
+            results = pc.match_substring_regex(strings.folded(values), term.expression)
         case tree.Regex():
-            return pc.match_substring_regex(strings.composed(values), term.expression)
+            results = pc.match_substring_regex(strings.composed(values), term.expression)
         case tree.Compare():
-            return _compare(term, values)
-    raise NotImplementedError(type(term))
-
-
-def _contains(values: pa.Array, text: str) -> pa.Array:
-    if text.encode() not in strings.concatenated(values):
-        return _constant(len(values), value=False)
-    return pc.match_substring_regex(values, re2.escape(text))  # twice as fast as match_substring
+            results = _compare(term, values)
+    return results
 
 
 def _compare(term: tree.Compare, values: pa.Array) -> pa.Array:
@@ -115,15 +125,18 @@ def _compare(term: tree.Compare, values: pa.Array) -> pa.Array:
     return pc.replace_with_mask(results, is_tie, exact)
 
 
-def _any_of(batch: Batch, masks: Iterable[pa.Array]) -> pa.Array:
-    union = _constant(len(batch), value=False)
+def _any_of(length: int, masks: Iterable[pa.Array]) -> pa.Array:
+    """The union of some masks, with false for null."""
+    union = _constant(length, value=False)
     for mask in masks:
-        union = pc.or_(union, pc.and_kleene(mask, mask.is_valid()) if mask.null_count else mask)
-        if union.true_count == len(batch):
-            break
+        if mask.true_count:
+            known = pc.and_kleene(mask, mask.is_valid()) if mask.null_count else mask
+            union = pc.or_(union, known) if union.true_count else known
+            if union.true_count == length:
+                break
     return union
 
 
-@functools.lru_cache(maxsize=16)
 def _constant(length: int, *, value: bool) -> pa.Array:
-    return pa.repeat(value, length)
+    bits = (b"\xff" if value else b"\0") * (length // 8 + 1)
+    return pa.Array.from_buffers(pa.bool_(), length, [None, pa.py_buffer(bits)])

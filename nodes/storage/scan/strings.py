@@ -13,13 +13,13 @@ _CASED = range(0x80, 0x10000)  # beyond this, case folding equals lower case
 
 def composed(values: pa.Array) -> pa.Array:
     """The values in normalisation form C."""
-    return values if concatenated(values).isascii() else pc.utf8_normalize(values, "NFC")
+    return values if _is_ascii(values) else pc.utf8_normalize(values, "NFC")
 
 
 def folded(values: pa.Array) -> pa.Array:
     """The form in which values are compared."""
     lowered = pc.ascii_lower(values)
-    if concatenated(lowered).isascii():
+    if _is_ascii(lowered):
         return lowered
     is_unicode = pc.invert(pc.string_is_ascii(lowered)).fill_null(fill_value=False)
     texts = _fold_special(pc.utf8_lower(lowered.filter(is_unicode)))
@@ -33,13 +33,21 @@ def numbers(values: pa.Array) -> pa.Array:
     return pc.if_else(is_number, values, pa.scalar(None, pa.string())).cast(pa.float64())
 
 
-def concatenated(values: pa.Array) -> bytes:
-    """All values without separators. One test of these bytes is many times faster than a test of each value."""
-    if not len(values):
-        return b""
+def lacks(values: pa.Array, text: str) -> bool:
+    """True if a quick check shows that no value contains a folded text."""
+    lowered = pc.ascii_lower(_joined(values))[0].as_buffer().to_pybytes()
+    return lowered.isascii() and text.encode() not in lowered
+
+
+def _is_ascii(values: pa.Array) -> bool:
+    return bool(_joined(values)[0].as_buffer().to_pybytes().isascii())
+
+
+def _joined(values: pa.Array) -> pa.Array:
+    """A view of some values, at least one, as a single string. Testing that is many times faster than testing each."""
     _, offsets, data = values.buffers()
-    bounds = memoryview(offsets)[: 4 * (values.offset + len(values) + 1)].cast("i")
-    return bytes(memoryview(data or b"")[bounds[values.offset] : bounds[-1]])
+    bounds = b"".join(offsets.slice(4 * index, 4) for index in (values.offset, values.offset + len(values)))
+    return pa.StringArray.from_buffers(1, pa.py_buffer(bounds), data)
 
 
 def _fold_special(lowered: pa.Array) -> pa.Array:

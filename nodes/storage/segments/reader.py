@@ -25,6 +25,7 @@ from nodes.storage.values import Stored, checksum_of
 
 STEP = 128  # values that an iterator converts to Python objects at once
 CHUNK_METADATA_BYTES = 1_000  # memory for the metadata of one column in one row group
+VOCABULARY_BYTES = 65_536  # limit on the distinct values of a column that stay cached
 OBJECT_BYTES = 600  # memory for a decoded record or a cached array, besides its content
 
 _FOOTER = msgspec.json.Decoder(Footer)
@@ -149,6 +150,15 @@ class Reader:
         groups = range(len(self.footer.first_ids)) if groups is None else groups
         chunks = self._read(groups, [name]).column(0)
         return chunks.chunk(0) if chunks.num_chunks == 1 else chunks.combine_chunks()
+
+    def vocabulary(self, name: str) -> pa.Array | None:
+        """The distinct values of a column, with those of hidden rows; None if they are too many to keep in memory."""
+
+        def read() -> pa.Array:
+            values = self.column(name).dictionary
+            return values if values.nbytes <= VOCABULARY_BYTES else pa.nulls(0)
+
+        return self._cached(("vocabulary", name), read) or None if name in self.footer.dictionaries else None
 
     def mask(self) -> pa.Array:
         """Whether each row is visible."""
@@ -291,7 +301,10 @@ class _SegmentBatch(Batch):
         return self._column("level")
 
     def field(self, name: str) -> pa.Array | None:
-        return self._column(FIELD + name).dictionary_encode() if name in self.columns else super().field(name)
+        return self._column(FIELD + name) if name in self.columns else super().field(name)
+
+    def vocabulary(self, name: str) -> pa.Array | None:
+        return self._reader.vocabulary(FIELD + name)
 
     def is_text(self, name: str) -> pa.Array:
         layout, code = self._column("layout"), 2 * self._reader.footer.fields.index(name) + 1

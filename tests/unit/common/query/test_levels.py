@@ -2,7 +2,14 @@
 
 import pytest
 
+from common.protocol.content import Message, canonical
 from common.query.levels import level_of
+from nodes.storage.batch import MessageBatch
+
+
+def in_a_scan(text, fields):
+    """The level by which nodes filter and count."""
+    return MessageBatch([Message("", text, canonical(fields))]).levels()[0].as_py() or ""
 
 
 @pytest.mark.parametrize(
@@ -25,7 +32,7 @@ from common.query.levels import level_of
 )
 def test_a_field_takes_precedence_over_the_text(fields, level):
     """Unless its value is no level."""
-    assert level == level_of("DEBUG text", fields)
+    assert level == level_of("DEBUG text", fields) == in_a_scan("DEBUG text", fields)
 
 
 @pytest.mark.parametrize(
@@ -46,4 +53,4 @@ def test_a_field_takes_precedence_over_the_text(fields, level):
 )
 def test_only_an_unmistakable_word_near_the_start_counts(text, level):
     """The first one wins."""
-    assert level == level_of(text, {})
+    assert level == level_of(text, {}) == in_a_scan(text, {})
