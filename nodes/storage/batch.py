@@ -84,6 +84,10 @@ class Batch(ABC):
         """A short array with at least all values of one of the `columns`; None if there is none."""
         raise KeyError(name)
 
+    def may_have(self, name: str, value: str) -> bool:
+        """False if it is known without reading one of the `columns` that it lacks a folded value."""
+        raise NotImplementedError
+
     def is_text(self, name: str) -> pa.Array:
         """Whether the value of one of the `columns` is a JSON string."""
         raise KeyError(name)

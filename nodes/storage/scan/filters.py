@@ -57,6 +57,10 @@ def _evaluate(batch: Batch, condition: tree.Condition) -> pa.Array:
                 if not mask.true_count:  # the other operands need not read their columns
                     break
             return mask
+        case tree.Equals(str(name), text) if (
+            name.isascii() and name in batch.columns and not batch.may_have(name, text)
+        ):
+            return _constant(len(batch), value=False)
         case _:
             return _any_of(len(batch), _test_subject(batch, condition))
 

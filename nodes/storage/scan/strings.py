@@ -1,6 +1,7 @@
 """The conversions of `common.query.text`, for whole Arrow arrays of strings."""
 
 import functools
+import struct
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -29,6 +30,8 @@ def folded(values: pa.Array) -> pa.Array:
 
 def numbers(values: pa.Array) -> pa.Array:
     """The numbers that the values spell, as floats; null for other values."""
+    if not pc.ascii_is_decimal(values).false_count:  # saves compiling the pattern
+        return values.cast(pa.float64())
     is_number = pc.match_substring_regex(values, f"^{NUMBER}$")
     return pc.if_else(is_number, values, pa.scalar(None, pa.string())).cast(pa.float64())
 
@@ -46,8 +49,9 @@ def _is_ascii(values: pa.Array) -> bool:
 def _joined(values: pa.Array) -> pa.Array:
     """A view of some values, at least one, as a single string. Testing that is many times faster than testing each."""
     _, offsets, data = values.buffers()
-    bounds = b"".join(offsets.slice(4 * index, 4) for index in (values.offset, values.offset + len(values)))
-    return pa.StringArray.from_buffers(1, pa.py_buffer(bounds), data)
+    start, end = (struct.unpack_from("i", offsets, 4 * (values.offset + row))[0] for row in (0, len(values)))
+    # Some kernels assume that the first offset is 0.
+    return pa.StringArray.from_buffers(1, pa.py_buffer(struct.pack("2i", 0, end - start)), data.slice(start))
 
 
 def _fold_special(lowered: pa.Array) -> pa.Array:

@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 from nodes.storage import members
 from nodes.storage.members import Members
 
+HASHES = "hashes."  # prefix of the index of a field whose values are mostly distinct, such as trace ids
 FIELD = "field."  # begins the name of a field's column
 FIELD_COLUMNS = 100  # limit on those columns; below OVERFLOW
 OVERFLOW = 127  # the column number of a field that is in the column `overflow`
@@ -62,7 +63,7 @@ def footer_bytes(file: pa.NativeFile) -> bytes:
 
 
 def hashes(texts: Iterable[str]) -> pa.Array:
-    """The hashes of ids or keys, for the columns `id_hashes` and `key_hashes`."""
+    """The hashes of ids, keys or folded values, for the columns that index them."""
     return pa.array(list(map(zlib.crc32, map(str.encode, texts))), pa.uint32())
 
 

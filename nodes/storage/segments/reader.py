@@ -19,7 +19,7 @@ from nodes.storage.batch import Batch
 from nodes.storage.members import Members
 from nodes.storage.segments import columns
 from nodes.storage.segments.catalog import Segment
-from nodes.storage.segments.columns import FIELD, FOOTER_KEY, UNCHANGED, Footer
+from nodes.storage.segments.columns import FIELD, FOOTER_KEY, HASHES, UNCHANGED, Footer
 from nodes.storage.segments.store import Segments
 from nodes.storage.values import Stored, checksum_of
 
@@ -93,12 +93,7 @@ class Reader:
 
     def find(self, name: str, wanted: "Probe") -> list[tuple[str, int]]:
         """Those wanted values that the column "id" or "key" has, each with its row."""
-
-        def load() -> tuple[pa.Array, int]:
-            hashes = self.column(f"{name}_hashes").drop_null()
-            return hashes, hashes.nbytes + OBJECT_BYTES
-
-        known = self._segments.hashes.get((self.segment.name, name), load)
+        known = self._hashes(f"{name}_hashes")
         nearest = known.take(pc.search_sorted(known[:-1], wanted.hashes))
         if not (is_likely := pc.equal(nearest, wanted.hashes)).true_count:
             return []
@@ -112,6 +107,12 @@ class Reader:
             rows = pc.indices_nonzero(pc.is_in(values, likely))
             found += zip(values.take(rows).to_pylist(), (base + row for row in rows.to_pylist()), strict=True)
         return [(value, row) for value, row in found if self._visible[row]]
+
+    def may_have(self, name: str, value: str) -> bool:
+        """False if the index of a field shows that no row has a folded value."""
+        if HASHES + name not in self._metadata.leaves:
+            return True
+        return bool(pc.equal(self._hashes(HASHES + name), columns.hashes([value])[0]).true_count)
 
     # Reading rows
 
@@ -219,6 +220,13 @@ class Reader:
         taken = pa.concat_batches(parts) if len(parts) > 1 else parts[0]
         return taken if ordered == rows else taken.take(pc.index_in(pa.array(rows), pa.array(ordered)))
 
+    def _hashes(self, name: str) -> pa.Array:
+        def load() -> tuple[pa.Array, int]:
+            hashes = self.column(name).drop_null()
+            return hashes, hashes.nbytes + OBJECT_BYTES
+
+        return self._segments.hashes.get((self.segment.name, name), load)
+
     def _ids(self, group: int) -> pa.Array:
         return self._cached(("id", group), lambda: self.column("id", [group]))
 
@@ -305,6 +313,9 @@ class _SegmentBatch(Batch):
 
     def vocabulary(self, name: str) -> pa.Array | None:
         return self._reader.vocabulary(FIELD + name)
+
+    def may_have(self, name: str, value: str) -> bool:
+        return self._reader.may_have(name, value)
 
     def is_text(self, name: str) -> pa.Array:
         layout, code = self._column("layout"), 2 * self._reader.footer.fields.index(name) + 1

@@ -12,21 +12,23 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from common.protocol.content import Message
+from common.query.text import folded
 from nodes.storage import members
 from nodes.storage.batch import Batch
 from nodes.storage.members import Members
 from nodes.storage.segments import columns
 from nodes.storage.segments.catalog import Segment, Span, name_of
-from nodes.storage.segments.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, RECORDS, UNCHANGED, Footer
+from nodes.storage.segments.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, HASHES, RECORDS, UNCHANGED, Footer
 
 GROUP_BYTES = 3_000_000  # limit on the texts and fields of a row group, which a read of one message decodes
 RARE = 200  # a field gets no column if fewer than one in so many messages have it
 SPAN_GAP = 10_000  # sequence numbers further apart begin a new span, so that a repair fetches little in vain
+INDEXED = 4  # limit on the fields with an index, which takes about 3 bytes for each value
 ZSTD_LEVEL = 3
 
 _ENCODINGS = {
     **dict.fromkeys(("id", "key"), "DELTA_BYTE_ARRAY"),
-    **dict.fromkeys(("time", "sequence", "arrival", "arrived_ms", "id_hashes", "key_hashes"), "DELTA_BINARY_PACKED"),
+    **dict.fromkeys(("time", "sequence", "arrival", "arrived_ms"), "DELTA_BINARY_PACKED"),
 }
 
 
@@ -45,7 +47,9 @@ class _Group(Batch):
     def __init__(self, records: pa.RecordBatch) -> None:
         self.records = records
         self._members, self._inexact = members.split(records["fields"])
-        self.hashes = {name: columns.hashes(records[name].drop_null().to_pylist()) for name in ("id", "key")}
+        self.hashes = {
+            f"{name}_hashes": columns.hashes(records[name].drop_null().to_pylist()) for name in ("id", "key")
+        }
 
     def __len__(self) -> int:
         return len(self.records)
@@ -61,6 +65,10 @@ class _Group(Batch):
 
     def messages(self, rows: Sequence[int]) -> list[Message]:
         return [Message(*(self.records[name][row].as_py() for name in ("id", "msg", "fields"))) for row in rows]
+
+    def index(self, name: str) -> None:
+        values = self.field(name)
+        self.hashes[HASHES + name] = columns.hashes(map(folded, values.dictionary.to_pylist()) if values else ())
 
     def encode(self, names: Sequence[str], hashes: pa.RecordBatch) -> pa.RecordBatch:
         return pa.record_batch(
@@ -100,6 +108,12 @@ def encode(parts: Iterable[pa.RecordBatch], group_rows: int, rest: Callable[[], 
         last_ids=[group.ids()[-1].as_py() for group in groups],
         row_bytes=[group.records.nbytes // len(group) for group in groups],
     )
+    if len(groups) > 1:  # else the values are read as quickly as an index
+        distinct = [name for name in names if FIELD + name not in footer.dictionaries]
+        ids_first = sorted(distinct, key=lambda name: not name.lower().endswith("id"))
+        for group, name in itertools.product(groups, ids_first[:INDEXED]):
+            rest()
+            group.index(name)
     data = _write(groups, footer, rest)
     first_arrival, last_arrival = pc.min_max(records["arrival"]).as_py().values()
     first_key, last_key = pc.min_max(records["key"]).as_py().values()
@@ -124,7 +138,7 @@ def encode(parts: Iterable[pa.RecordBatch], group_rows: int, rest: Callable[[], 
 
 
 def _write(groups: Sequence[_Group], footer: Footer, rest: Callable[[], None]) -> bytes:
-    hashes = pa.record_batch({f"{name}_hashes": _sorted_hashes(groups, name) for name in ("id", "key")})
+    hashes = pa.record_batch({name: _sorted_hashes(groups, name) for name in groups[0].hashes})
     encoded = (
         group.encode(footer.fields, hashes.slice(start, len(group)))
         for group, start in zip(groups, footer.starts, strict=False)
@@ -136,7 +150,7 @@ def _write(groups: Sequence[_Group], footer: Footer, rest: Callable[[], None]) -
         compression="zstd",
         compression_level=ZSTD_LEVEL,
         use_dictionary=[*footer.dictionaries, "origin", "term", "overflow.list.element.name"],
-        column_encoding=_ENCODINGS,
+        column_encoding=_ENCODINGS | dict.fromkeys(hashes.column_names, "DELTA_BINARY_PACKED"),
         write_statistics=["time", "id", "level", "origin", "sequence"],  # no text or field is copied into the footer
         write_page_checksum=True,
         store_schema=False,

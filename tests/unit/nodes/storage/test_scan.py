@@ -1,0 +1,55 @@
+"""Tests of the shortcuts in nodes.storage.scan; tests/unit/facade/api/read checks its results as clients see them."""
+
+import asyncio
+from contextlib import closing
+
+import pyarrow as pa
+from pyarrow import parquet
+
+from common import ids
+from common.protocol.content import Message, canonical
+from common.protocol.search import Search
+from common.query.parser import parse
+from common.query.text import folded
+from nodes.storage.batch import MessageBatch
+from nodes.storage.scan import filters, strings
+from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.values import Sizes
+from tests.support.nodes.journals import range_of
+
+
+def test_arrow_folds_every_letter_as_python_does():
+    """Queries are folded by one, and stored texts by the other."""
+    letters = [letter for letter in map(chr, range(0x1F000)) if letter.upper() != letter.lower()]
+    letters += ["I\u0307", "İ\u0307", "E\u0301", "\u1112\u1161\u11ab"]
+
+    assert list(map(folded, letters)) == strings.folded(pa.array(letters)).to_pylist()
+
+
+def test_a_word_is_found_in_every_slice_of_a_large_column():
+    """Also at its very end, but not across two texts."""
+    batch = MessageBatch([Message("", f"{'x' * (filters.SLICE_BYTES // 4)} END{row}") for row in range(10)])
+    for row in range(10):
+        assert [other == row for other in range(10)] == filters.matching(batch, Search(f"end{row}")).to_pylist()
+    assert not filters.matching(batch, Search("end0x")).true_count
+
+
+def test_every_value_of_an_indexed_field_is_found(tmp_path):
+    """In any case, and also by a pattern that is costly enough to split row groups."""
+    values = [*(f"Trace-{number}" for number in range(12)), "Straße", 1.0, 2**70, True]
+    messages = [Message(ids.new_id(), "text", canonical({"trace_id": value})) for value in values]
+
+    async def found(query):
+        return [entry.id for entry in (await journal.read("", 100, wanted=Search.of(parse(query)))).entries]
+
+    async def check():
+        await journal.commit([range_of(messages)], None)
+        await journal.sealer.seal_all()
+        for message, value in zip(messages, values, strict=True):
+            assert [message.id] == await found(f"trace_id={str(value).upper()}")
+        assert [message.id for message in messages] == await found(r"trace_id!=other msg~\pL")
+
+    with closing(SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1", sizes=Sizes(group_rows=4))) as journal:
+        journal.sealing, journal.scan_s = True, float("inf")
+        asyncio.run(check())
+    assert "hashes.trace_id" in parquet.ParquetFile(next(tmp_path.rglob("*.parquet"))).schema.names
