@@ -68,9 +68,14 @@ def before_call(_context, case, _kwargs):
         if isinstance(message, dict) and "key" in message:
             message["key"] = uuid.uuid4().hex
     if (case.headers or {}).get("Idempotency-Key"):
-        if isinstance(case.body, dict):
-            case.body.pop("key", None)
-        if isinstance(case.body, list) or case.media_type == "application/x-ndjson":
-            del case.headers["Idempotency-Key"]
-        else:
-            case.headers["Idempotency-Key"] = uuid.uuid4().hex
+        _keep_header_key_valid(case)
+
+
+def _keep_header_key_valid(case):
+    """A batch takes no Idempotency-Key header, and a single message takes a new key, in the header alone."""
+    if isinstance(case.body, dict):
+        case.body.pop("key", None)
+    if isinstance(case.body, list) or case.media_type == "application/x-ndjson":
+        del case.headers["Idempotency-Key"]
+    else:
+        case.headers["Idempotency-Key"] = uuid.uuid4().hex
