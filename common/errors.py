@@ -15,6 +15,7 @@ ThreefoldError
 ├── StoreError                  the local store failed, or did not finish in time
 │   └── UnusableError           the file of a journal cannot be trusted any more (nodes.storage.database)
 ├── RequestError                the client's request is wrong; it must be changed before it is sent again
+│   ├── QueryError              a search query is not understood
 │   ├── MediaTypeError          the type, charset or coding of the body is not supported
 │   ├── UnauthenticatedError    the bearer token is missing or unknown
 │   ├── ForbiddenError          the token does not permit the operation

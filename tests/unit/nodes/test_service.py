@@ -239,7 +239,11 @@ async def test_a_repeated_key_is_acknowledged_with_the_first_message():
         assert (first,) == late.stored_as
 
 
-@pytest.mark.parametrize("fields", ["{bad", "[]", '{"a": "b"}', '{"a":{}}', '{"a":null}', f'{{"a":"{"é" * 9_000}"}}'])
+@pytest.mark.parametrize(
+    "fields",
+    ["{bad", "[]", '{"a": "b"}', '{"a":{}}', '{"a":null}', f'{{"a":"{"é" * 33_000}"}}'],
+    ids=lambda text: text[:12],
+)
 async def test_fields_that_are_not_compact_json_are_refused(fields):
     """Every node searches them and passes them on as they are."""
     async with on() as one:
