@@ -182,6 +182,26 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = 10.0
 
 
+class Archive(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """History in object storage, for a log that is larger than a disk."""
+
+    url: Annotated[
+        str,
+        Meta(
+            pattern="^(s3://[A-Za-z0-9._-]+(/[^?#]*)?|file:///.+)?$",
+            title="a bucket with a prefix, or a shared folder",
+            examples=["s3://logs/production or file:///mnt/archive"],
+            description="`s3://BUCKET/PREFIX`, with the usual AWS_* variables, or `file:///FOLDER`; empty: no archive",
+        ),
+    ] = ""
+    local_gb: Annotated[
+        float, Meta(ge=0, le=1_000_000, description="GB of segments that each node keeps on its disk, the newest ones")
+    ] = 20.0
+    interval_minutes: Annotated[
+        float, Meta(gt=0, le=10_080, description="minutes between uploads while too few messages arrive for a segment")
+    ] = 60.0
+
+
 class Metrics(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename="kebab"):
     """The addresses at which logging nodes serve metrics for Prometheus; a facade serves its own at `/metrics`."""
 
@@ -259,6 +279,7 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     registry: Registry = Registry()
     facade: Facade = Facade()
     storage: Storage = Storage()
+    archive: Archive = Archive()
     metrics: Metrics = Metrics()
     logs: Logs = Logs()
     limits: Limits = Limits()

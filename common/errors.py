@@ -13,6 +13,7 @@ ThreefoldError
 │       ├── DisconnectedError   the connection broke before the reply
 │       └── FailedError         the peer failed while it handled the request
 ├── StoreError                  the local store failed, or did not finish in time
+│   ├── NotFetchedError         a read needs the bucket, in a thread that must not wait (nodes.storage.segments.remote)
 │   └── UnusableError           the file of a journal cannot be trusted any more (nodes.storage.database)
 ├── RequestError                the client's request is wrong; it must be changed before it is sent again
 │   ├── QueryError              a search query is not understood

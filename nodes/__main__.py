@@ -21,7 +21,7 @@ from common.protocol.messages import Ping, State
 from common.registry_client import Registration
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
-from nodes import forecast, retention
+from nodes import archiving, forecast, retention
 from nodes.hazelcast.client import MapClient
 from nodes.hazelcast.feeder import Budget, Source
 from nodes.hazelcast.map import MessageMap, feeder_of, quiet_abandoned_calls
@@ -173,6 +173,7 @@ async def _serve(
     loop, stop, storage, path = asyncio.get_running_loop(), asyncio.Event(), settings.storage, options.journal
     metrics, configured = NodeMetrics(), settings.service_ips.logging_service
     async with contextlib.AsyncExitStack() as stack:
+        bucket = await archiving.bucket_of(settings.archive)
         opening = partial(
             SqliteJournal,
             path,
@@ -181,6 +182,7 @@ async def _serve(
             on_commit=metrics.committed,
             retention=Retention(storage.retention_days, storage.retention_gb),
             sizes=Sizes(segment_rows=storage.segment_records),
+            remote=bucket,
         )
         journal = await asyncio.to_thread(opening)
         stack.push_async_callback(asyncio.to_thread, journal.close)
@@ -232,6 +234,7 @@ async def _serve(
             retention.run(journal, replicator, transport, peers),
             retention.scrub(journal, replicator),
             retention.check(journal),
+            *([archiving.run(settings.archive, bucket, journal, replicator, node)] if bucket else []),
         )
         background = [mapping, behind, *broken, *process.in_background(*works)]
         try:

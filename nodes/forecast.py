@@ -35,6 +35,8 @@ async def _full_s(journal: SqliteJournal, size: Size, now_ms: int) -> int:
     day_bytes = messages * message_bytes * DAY_MS / max(now_ms - from_hour * HOUR_MS, HOUR_MS)
     days, gb = journal.retention
     largest = min(days * day_bytes if days else float("inf"), gb * GB if gb else float("inf"))
+    if size.archived_messages:
+        largest = min(largest, journal.local_bytes)
     if largest - size.bytes <= size.free_bytes or not day_bytes:
         return -1
     return int(size.free_bytes / day_bytes * DAY_MS / 1_000)
@@ -42,6 +44,8 @@ async def _full_s(journal: SqliteJournal, size: Size, now_ms: int) -> int:
 
 def _message_bytes(size: Size, *, sealing: bool) -> float:
     """The space that an average message will take for good; 0 if that is not known yet."""
+    if size.archived_bytes >= FORECAST_SEALED_BYTES and size.archived_messages:
+        return size.archived_bytes / size.archived_messages
     if sealing and size.sealed_bytes >= FORECAST_SEALED_BYTES and size.sealed_messages:
         return size.sealed_bytes / size.sealed_messages
     row_bytes, rows = size.bytes - size.sealed_bytes, size.messages - size.sealed_messages

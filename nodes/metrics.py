@@ -223,6 +223,13 @@ class _State(Collector):
             "Records that it accepted and another replica has not confirmed",
             found.unconfirmed,
         )
+        if archive := found.archive:
+            yield GaugeMetricFamily("threefold_archive_messages", "Messages in the archive", archive.messages)
+            yield GaugeMetricFamily("threefold_archive_bytes", "Size of the archive", archive.size_bytes)
+            yield GaugeMetricFamily("threefold_archive_lag_seconds", "Time since it had all messages", archive.lag_s)
+            yield GaugeMetricFamily("threefold_archive_failing", "1 while it cannot be used", bool(archive.problem))
+            yield CounterMetricFamily("threefold_archive_requests", "Requests to the bucket", archive.requests)
+            yield CounterMetricFamily("threefold_archive_received_bytes", "Bytes fetched", archive.received_bytes)
         if found.engine == "hazelcast":
             yield GaugeMetricFamily("threefold_map_entries", "Messages in the map; -1: not known", found.entries)
             yield GaugeMetricFamily("threefold_hazelcast_members", "Members that it sees", len(found.members))

@@ -4,14 +4,15 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Any, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import structlog
 from msgspec import structs
 
 from common import ids
 from common.errors import InvalidMessageError, RefusedError, StoreError
-from common.protocol.admin import HEALTH, Compact, Inspect, Report, report
+from common.protocol.admin import HEALTH, Compact, Compacted, Inspect, Report, report
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message, Vector, VectorEntry, check_fields, has_large_fields
 from common.protocol.messages import (
@@ -57,6 +58,9 @@ from nodes.replication.runtime import Part, Replicator
 from nodes.replication.sealing import SealingGate
 from nodes.replication.transfer import CHUNK_S, TAKE_S, SnapshotSource
 from nodes.storage.sqlite import SqliteJournal
+
+if TYPE_CHECKING:
+    from nodes.storage.archive.archiver import Archiver
 
 log = structlog.get_logger()
 STEP_S = 0.9  # limit of one request; below the facade's attempt timeout (1 s), so that the reply says what was slow
@@ -171,6 +175,7 @@ class LoggingNode:
         self._served = self._failed = self._serving = 0
         self.reads = {"map": 0, "disk": 0}
         self._map: MessageMap | None = None
+        self._archiver: Archiver | None = None
         self._own_member = ""
         self._answers: dict[type[Request], tuple[Callable[[Any], Awaitable[Reply]], float | None]] = {
             Append: (self._append, STEP_S),
@@ -189,11 +194,15 @@ class LoggingNode:
             FetchRecords: (anti_entropy.repair.answer, FETCH_S),
         }
         if gate:
-            self._answers[Compact] = (gate.compact, None)
+            self._answers[Compact] = (partial(self._compact, gate), None)
 
     def offer_snapshots(self, source: SnapshotSource) -> None:
         """Let joiners copy the files of this node."""
         self._answers |= {TakeSnapshot: (source.take, TAKE_S), ReadSnapshot: (source.read, CHUNK_S)}
+
+    def use_archive(self, archiver: "Archiver") -> None:
+        """Report the state of the archive, and let a compaction upload."""
+        self._archiver = archiver
 
     def use_map(self, message_map: MessageMap, *, own_member: str) -> None:
         """Use the Hazelcast map for posts and reads; `own_member` (host:port) is this node's member."""
@@ -267,6 +276,7 @@ class LoggingNode:
         # The node that forwards the message of a key has compared its id with its clock; two clocks may disagree.
         if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
             return refusal
+        await self._prefetch(entries)
         is_upgrading = 0 < self._replicator.wire < CUTOFF_WIRE  # older replicas cannot store a time of arrival
         arrived_ms = 0 if is_upgrading else min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS)
         parts = await self._replicator.append_request(structs.replace(request, arrived_ms=arrived_ms))
@@ -283,6 +293,15 @@ class LoggingNode:
                 entries = tuple([entries[place] for place in places if entries[place].id == reply.stored_as[place]])
             await self._map.put_if_occasional(entries)
         return structs.replace(reply, took_ms=ms_since(began_s))
+
+    async def _prefetch(self, entries: Sequence[Message]) -> None:
+        """Raise RefusedError if ids lie in archived history that cannot be read: every node's commit would fail."""
+        if self._journal.segments.last_archived_id:
+            try:
+                await self._journal.prefetch([entry.id for entry in entries])
+            except StoreError as error:
+                reason = f"old ids cannot be checked for duplicates: {error}"
+                raise RefusedError(self._address, reason, Code.STARTING) from error
 
     def _log_stored(self, request: Append, reply: Appended) -> None:
         """Log each message; for several without request contexts, such as an import, log only their number."""
@@ -416,6 +435,13 @@ class LoggingNode:
         reply, vector = await self._consistent(request.session, poll)
         return structs.replace(reply, vector=vector)
 
+    async def _compact(self, gate: SealingGate, request: Compact) -> Compacted:
+        compacted = await gate.compact(request)
+        if not self._archiver:
+            return compacted
+        await self._archiver.flush()
+        return structs.replace(await gate.compact(request), before_bytes=compacted.before_bytes)
+
     # Status
 
     async def _ping(self, request: Ping) -> Status:
@@ -455,6 +481,7 @@ class LoggingNode:
             sealing=self._gate.state if self._gate else None,
             sealing_reason=(self._gate.reason or self._journal.sealer.error)[:REASON_CHARACTERS] if self._gate else "",
             inherited=self._journal.inherited,
+            archive=self._archiver.report(size) if self._archiver else None,
             synced_ms=size.flushed_ms,
             term=core.in_sync.term,
             in_sync=tuple(one.address for one in core.in_sync.listed) if state is State.READY else (),

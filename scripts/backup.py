@@ -43,6 +43,8 @@ def main(folder: Path, node: int | None, path: Path) -> None:
             click.echo(f"warning: {warning}", err=True)
         segments = f"{copied:,} of {len(manifest.segments):,} segments were new"
         click.echo(f"backed up {manifest.messages:,} messages from {journal} to {folder}; {segments}")
+        if manifest.archived:
+            click.echo(f"{manifest.archived:,} of them are only referred to: their texts are in the archive")
         return
     raise FatalError(failures[0])
 

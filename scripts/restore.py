@@ -1,12 +1,13 @@
-"""`threefold restore FOLDER`: makes the journal of a logging node on this machine from a backup."""
+"""`threefold restore SOURCE`: makes the journal of a logging node on this machine from a backup or an archive."""
 
+import asyncio
 import sqlite3
 from contextlib import closing
 from pathlib import Path
 
 import click
 
-from common import process
+from common import config, ids, process
 from common.config import config_option, expanded
 from common.errors import FatalError, StoreError
 from nodes.storage import backup
@@ -14,28 +15,52 @@ from scripts.cluster import Cluster
 
 
 @click.command()
-@click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+@click.argument("source")
 @click.option("--node", default=1, show_default=True, help="Number of the logging node that gets the backup.")
 @config_option
-def main(folder: Path, node: int, path: Path) -> None:
-    """Restore the backup in FOLDER at a stopped, wiped logging node on this machine.
+def main(source: str, node: int, path: Path) -> None:
+    """Restore SOURCE at a stopped, wiped logging node on this machine.
 
-    The other nodes copy it when they start. Messages that they still have are kept.
+    SOURCE is the folder of a backup, or the URL of an archive, such as s3://logs/production. The other nodes copy the
+    restored journal when they start. Messages that they still have are kept.
     """
-    folder = expanded(folder)
     with closing(Cluster(path)) as cluster:
-        journal, name = cluster.journal(node).resolve(), cluster.settings.hazelcast.cluster_name
-    if not (folder / backup.DATABASE).is_file():
-        raise FatalError(f"{folder} has no {backup.DATABASE}: expected a folder made by `threefold backup FOLDER`")
+        journal, settings = cluster.journal(node).resolve(), cluster.settings
     try:
         if journal.exists() and backup.manifest_of(journal).vector:
             raise FatalError(f"{journal} has messages: stop the nodes, and remove them with `threefold cluster wipe`")
-        if (theirs := backup.manifest_of(folder / backup.DATABASE).cluster) != name:
-            raise FatalError(f"{folder} is a backup of cluster {theirs!r}, but hazelcast-cluster-name is {name!r}")
-        manifest = backup.restore(folder, journal)
+        if "://" in source:
+            _restore_archive(source, journal, settings)
+        else:
+            _restore_backup(expanded(source), journal, settings.hazelcast.cluster_name)
     except (StoreError, OSError, sqlite3.Error) as error:
-        raise FatalError(f"cannot restore {folder} to {journal}: {error}") from error
+        raise FatalError(f"cannot restore {source} to {journal}: {error}") from error
+
+
+def _restore_backup(folder: Path, journal: Path, name: str) -> None:
+    if not (folder / backup.DATABASE).is_file():
+        raise FatalError(f"{folder} has no {backup.DATABASE}: expected a folder made by `threefold backup FOLDER`")
+    if (theirs := backup.manifest_of(folder / backup.DATABASE).cluster) != name:
+        raise FatalError(f"{folder} is a backup of cluster {theirs!r}, but hazelcast-cluster-name is {name!r}")
+    manifest = backup.restore(folder, journal)
     click.echo(f"restored {manifest.messages:,} messages to {journal}; now start all nodes")
+    if manifest.archived:
+        click.echo(f"{manifest.archived:,} of them are in the archive, so [archive] url must stay as it was")
+
+
+def _restore_archive(url: str, journal: Path, settings: config.Config) -> None:
+    from nodes.storage.archive.bucket import Bucket  # noqa: PLC0415 (a backup needs neither obstore nor pyarrow)
+    from nodes.storage.archive.restore import restore  # noqa: PLC0415
+
+    url = config.check({"archive": {"url": url}}).archive.url
+    manifest, head = asyncio.run(restore(Bucket(url), settings.hazelcast.cluster_name, journal))
+    click.echo(f"restored {manifest.messages:,} messages to {journal}; now start all nodes")
+    if head.until_ms:
+        click.echo(f"the archive is complete up to {ids.text_of_ms(head.until_ms)}; later messages may be missing")
+    else:
+        click.echo("the archive never had the whole log: its first upload was not finished")
+    if settings.archive.url.rstrip("/") != url.rstrip("/"):
+        click.echo(f'warning: the messages stay in the archive, so set [archive] url = "{url}" on all hosts', err=True)
 
 
 if __name__ == "__main__":

@@ -66,6 +66,25 @@ class MapReport(Struct, frozen=True, kw_only=True):
     unverified_s: Annotated[float, Meta(ge=0)]
 
 
+class ArchiveReport(Struct, frozen=True, kw_only=True):
+    """What a logging node knows about the archive.
+
+    Attributes:
+        messages, size_bytes: what the archive has.
+        waiting, lag_s: the number of messages that it lacks, and the seconds since it last had all of them.
+        requests, received_bytes: what this process has asked of the bucket since its start.
+        problem: why it cannot be used, or is behind; empty if all is well.
+    """
+
+    messages: Count
+    size_bytes: Count
+    waiting: Count
+    lag_s: Annotated[float, Meta(ge=0)]
+    requests: Count
+    received_bytes: Count
+    problem: Reason
+
+
 class Report(WireReply, frozen=True, kw_only=True):
     """The status of a server; only logging nodes set the fields from `served` on.
 
@@ -90,10 +109,11 @@ class Report(WireReply, frozen=True, kw_only=True):
         damaged_segments: how many of them are damaged or missing.
         sealing, sealing_reason: whether it seals, and why it does not or why that fails.
         inherited: an earlier version made the log.
+        archive: set if it uses an archive.
     """
 
     ADDED = (
-        *("map", "key_bytes", "retention_bytes"),
+        *("map", "key_bytes", "retention_bytes", "archive"),
         *("segments", "sealed_messages", "sealed_bytes", "damaged_segments", "sealing", "sealing_reason", "inherited"),
     )
 
@@ -125,6 +145,7 @@ class Report(WireReply, frozen=True, kw_only=True):
     sealing: Sealing | None = None
     sealing_reason: Reason = ""
     inherited: bool = False
+    archive: ArchiveReport | None = None
 
 
 HEALTH = "health"  # a logging node answers a Lookup of this name with its Health

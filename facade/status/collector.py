@@ -25,6 +25,7 @@ from facade.scheduler import SingleFlight
 from facade.status.judgement import (
     DOWN,
     SAFE,
+    archive_warnings,
     changes,
     clock_warnings,
     disk_warnings,
@@ -203,6 +204,7 @@ class StatusCollector:
                 *disk_warnings(nodes),
                 *key_warnings(reports),
                 *sealing_warnings(reports),
+                *archive_warnings(reports),
                 *member_warnings(steady),
                 *feeder_warnings(nodes, steady),
                 *map_warnings(reports),

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import combinations
 
-from common.protocol.admin import Report, Sealing
+from common.protocol.admin import ArchiveReport, Report, Sealing
 from common.protocol.messages import State
 from facade.client.posts import CLOCKS_MS
 from facade.status.schema import ClusterStatus, MemberStatus, NodeStatus, StatusEvent
@@ -174,6 +174,18 @@ def sealing_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     for address, report in reports.items():
         if report.sealing in (Sealing.ON, Sealing.WAITING) and report.sealing_reason and report.state is State.READY:
             yield f"{address} cannot seal: {report.sealing_reason}"
+
+
+def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+    """Nodes that cannot use the archive: one sentence for each cause, with the largest lag."""
+    by_problem: dict[str, dict[str, ArchiveReport]] = {}
+    for address, report in reports.items():
+        if report.archive and report.archive.problem:
+            by_problem.setdefault(report.archive.problem, {})[address] = report.archive
+    for problem, archives in by_problem.items():
+        waiting, lag_s = max((archive.waiting, archive.lag_s) for archive in archives.values())
+        lag = f"it is {_duration(lag_s)} behind, and lacks {waiting:,} messages" if waiting else "it has all messages"
+        yield f"the archive fails at {words(sorted(archives))}: {problem}; {lag}"
 
 
 def _size(size_bytes: float) -> str:

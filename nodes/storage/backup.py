@@ -29,12 +29,16 @@ SUFFIXES = ("", "-wal", "-shm", ".lock", ".outdated", ".draft", ".segments", ".s
 
 
 class Manifest(NamedTuple):
-    """What a database holds: the name of its cluster, its version vector, its messages, and its segments by name."""
+    """What a database holds: the name of its cluster, its version vector, its messages, and its local segments by name.
+
+    Archived segments are not part of a snapshot: `archived` is the number of messages that need the bucket.
+    """
 
     cluster: str
     vector: dict[int, int]
     messages: int
     segments: list[str]
+    archived: int = 0
 
     def includes(self, other: "Manifest") -> bool:
         """True if this is a later state of the same log."""
@@ -189,7 +193,8 @@ def _manifest(connection: sqlite3.Connection) -> Manifest:
         raise StoreError(meta["damage"])
     vector = dict(connection.execute("SELECT incarnation, upto FROM incarnations WHERE upto"))
     segments = [segment.name for segment in catalog.listed(connection)]
-    return Manifest(meta.get("cluster", ""), vector, hours.message_count(connection), segments)
+    archived = catalog.totals(connection, catalog.ARCHIVED)[1] if integrity.columns(connection, "segments") else 0
+    return Manifest(meta.get("cluster", ""), vector, hours.message_count(connection), segments, archived)
 
 
 def _check(database: Path) -> None:

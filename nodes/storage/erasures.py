@@ -9,7 +9,7 @@ import sqlite3
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from common.ids import time_ms
+from common.ids import HIGHEST_MS, first_id, time_ms
 from common.protocol.content import canonical
 from common.protocol.replication import ERASURE, Record
 from common.protocol.search import fields_of
@@ -17,7 +17,7 @@ from nodes.storage import keys, rows
 from nodes.storage.contents import Change
 from nodes.storage.log import Log
 from nodes.storage.tables import ERASURE_FORMAT, IN_LIST, as_list, raise_format
-from nodes.storage.values import SAME_USE_MS, Claim, is_same_use, key_time_ms
+from nodes.storage.values import KEY_S, SAME_USE_MS, Claim, is_same_use, key_time_ms
 
 _TRACES = "SELECT key, made_ms, fingerprint FROM erased_keys WHERE "
 
@@ -82,6 +82,12 @@ def store(log: Log, change: Change, number: int, erasure: Record) -> None:
         rows.remove(log, change, [erasure.id])
 
 
+def among(connection: sqlite3.Connection, message_ids: Iterable[str]) -> set[str]:
+    """Those of some ids that were erased."""
+    query = f"SELECT id FROM (SELECT id FROM erasures UNION ALL SELECT id FROM erased_keys) WHERE id {IN_LIST}"  # noqa: S608
+    return {row[0] for row in connection.execute(query, (as_list(message_ids),))}
+
+
 def traced(log: Log, wanted: Iterable[str]) -> set[str]:
     """Those keys that an erased message had."""
     return {row[0] for row in log.sql.execute(f"{_TRACES} key {IN_LIST}", (as_list(wanted),))}
@@ -103,7 +109,8 @@ def _erase_by_key(log: Log, change: Change, message_id: str, trace: Trace) -> No
 
     The key stays taken, so that a retry stores nothing, but loses the hash from which a short text could be guessed.
     """
-    holders = log.with_keys([trace.key], trace.made_ms - SAME_USE_MS)
+    last_ms = trace.made_ms + 2_000 * KEY_S  # far beyond the key's lifetime; later segments need not be fetched
+    holders = log.with_keys([trace.key], trace.made_ms - SAME_USE_MS, first_id(min(last_ms, HIGHEST_MS)))
     log.unseal([record.id for record, *_ in holders if trace.matches(record)])
     groups = [group for group in keys.uses(log, trace.key, trace.made_ms) if trace.matches(group[0][1])]
     keys.claim(log, [(trace.key, Claim(message_id, "", 0, trace.made_ms))])

@@ -37,10 +37,13 @@ class Files:
         self._outdated = Path(f"{self.path}.outdated")
         stack.enter_context(exclusive(self.path))
         self.log = stack.enter_context(contextlib.closing(WriteAheadLog(self.path)))
-        self.writer, self.reader, self.scanner, self.sealer = (
-            stack.enter_context(contextlib.closing(Database(self.path))) for _ in range(4)
-        )
+        self._stack = stack
+        self.writer, self.reader, self.scanner, self.sealer = (self.connect() for _ in range(4))
         self.writer.connection.execute(f"PRAGMA cache_size = -{WRITER_CACHE_KB}")
+
+    def connect(self) -> Database:
+        """Open another connection, while the journal is being opened."""
+        return self._stack.enter_context(contextlib.closing(Database(self.path)))
 
     @contextlib.contextmanager
     def checker(self) -> Iterator[Database]:

@@ -22,7 +22,7 @@ STEP_S = 0.001  # duration of one step; it holds the interpreter lock, for which
 # The table `checksums` has the sum of the checksums of the rows of these tables. Damage in the first ones would remove
 # messages at other replicas, so they are checked before a node joins.
 REMOVING = ("erasures", "erased_keys", "cutoffs", "segments", "spans")
-SUMMED = (*REMOVING, "keys", "aliases", "twins", "segment_hours")
+SUMMED = (*REMOVING, "keys", "aliases", "twins", "segment_hours", "slots")
 
 _NEWEST = f"SELECT {RECORD}, crc, arrival FROM messages WHERE arrival < ? ORDER BY arrival DESC"  # noqa: S608
 _DEFINITIONS = "SELECT 'definition of ' || name, checksum(type, name, tbl_name, sql) FROM sqlite_master"

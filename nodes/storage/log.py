@@ -4,6 +4,7 @@ A message is either a row in SQLite or a visible row of one segment. Segments ov
 file is opened only when the read reaches its bound, and only the rows that are returned are decoded.
 """
 
+import bisect
 import heapq
 import itertools
 import sqlite3
@@ -18,7 +19,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Span
 from nodes.storage.segments.store import Segments
 from nodes.storage.tables import IN_LIST, RECORD, as_list, checked
-from nodes.storage.values import LOAD_BYTES, Stored, checksum
+from nodes.storage.values import ABOVE_ALL, LOAD_BYTES, Stored, checksum
 
 if TYPE_CHECKING:
     from nodes.storage.segments.reader import Reader
@@ -48,16 +49,25 @@ Entry = tuple[Any, Stored | Place]  # a message with the value by which it is or
 class Log:
     """The messages in one snapshot or transaction, which the caller provides.
 
-    Attributes:
-        sql: the connection, for the other tables.
+    Args:
+        sql: the connection, also for the other tables.
+        segments: the files.
+        may_wait: False in threads that other requests share: a read that needs the bucket raises NotFetchedError.
 
     Raises:
-        StoreError: a read needs a segment that is missing or damaged.
+        StoreError: a read needs a segment that is missing or damaged, or the bucket, which has failed.
     """
 
-    def __init__(self, sql: sqlite3.Connection, segments: Segments) -> None:
-        self.sql, self.segments = sql, segments
+    def __init__(self, sql: sqlite3.Connection, segments: Segments, *, may_wait: bool = True) -> None:
+        self.sql, self.segments, self._may_wait = sql, segments, may_wait
         self._origins: dict[int, tuple[int, str]] = {}
+        self._scope = "1"
+
+    def without_archive(self) -> "Log":
+        """The same log, in which lookups by id or origin and removals leave out archived segments."""
+        local = Log(self.sql, self.segments)
+        local._scope = catalog.LOCAL
+        return local
 
     # Lookups
 
@@ -69,17 +79,22 @@ class Log:
 
     def sealed(self, message_ids: Collection[str]) -> dict[str, Place]:
         """The places of those messages that are sealed."""
-        if not message_ids or (first := min(message_ids)) > self.segments.last_id:
+        if not message_ids or min(message_ids) > self.segments.last_id:
             return {}
-        segments = catalog.select(self.sql, "last_id >= ? AND first_id <= ?", first, max(message_ids))
-        return dict(self.find(segments, "id", message_ids))
+        ordered = sorted(message_ids)
+        near = catalog.select(self.sql, f"last_id >= ? AND first_id <= ? AND {self._scope}", ordered[0], ordered[-1])
+        segments = (one for one in near if ordered[bisect.bisect_left(ordered, one.first_id)] <= one.last_id)
+        return dict(self.find(segments, "id", ordered))
 
-    def with_keys(self, keys: Collection[str], since_ms: int) -> list[Stored]:
-        """The messages with these idempotency keys, by arrival. Those from before `since_ms` may be left out."""
+    def with_keys(self, keys: Collection[str], since_ms: int, before: str = ABOVE_ALL) -> list[Stored]:
+        """The messages with these idempotency keys, by arrival.
+
+        Those whose keys arrived before `since_ms`, and those from the id `before` on, may be left out.
+        """
         found = list(self._rows(f"key {IN_LIST}", as_list(keys)))
         if keys and self.segments.last_id:
-            condition = "last_key_ms >= ? AND last_key >= ? AND first_key <= ?"
-            segments = catalog.select(self.sql, condition, since_ms, min(keys), max(keys))
+            condition = "last_key_ms >= ? AND last_key >= ? AND first_key <= ? AND +first_id < ?"
+            segments = catalog.select(self.sql, condition, since_ms, min(keys), max(keys), before)
             found += decoded(place for _, place in self.find(segments, "key", keys))
         return sorted(found, key=lambda stored: stored.arrival)
 
@@ -89,7 +104,7 @@ class Log:
             return []
         from nodes.storage.segments.reader import Probe  # noqa: PLC0415 (see `reader`)
 
-        probe, readers = Probe(list(values)), map(self.reader, segments)
+        probe, readers = Probe(list(values)), map(self.reader if column == "id" else self._unchecked_reader, segments)
         return [(value, Place(reader, row)) for reader in readers for value, row in reader.find(column, probe)]
 
     # Ordered reads
@@ -122,7 +137,7 @@ class Log:
         # sqlite3 caches one statement for each text, and several origins are read at once.
         condition = f"origin = ? AND sequence > ? AND sequence <= ? ORDER BY sequence -- {origin % 8}"
         rows = self._rows(condition, self.number(origin) or None, after, upto)
-        segments = catalog.of_origin(self.sql, Span(origin, after, upto)) if self.segments.last_id else ()
+        segments = catalog.of_origin(self.sql, Span(origin, after, upto), self._scope) if self.segments.last_id else ()
         sources = [
             (first, self._places(segment, lambda reader: reader.by_number(origin, after, upto)))
             for first, segment in segments
@@ -196,10 +211,14 @@ class Log:
         return catalog.select(self.sql, f"last_id > ? AND first_id < ? AND messages ORDER BY {order}", after, before)
 
     def reader(self, segment: Segment) -> "Reader":
-        """The reader of a segment."""
+        """The reader of a segment. Without a source it fails whatever is cached, so that all nodes behave alike."""
+        self.segments.require_source(segment)
+        return self._unchecked_reader(segment)
+
+    def _unchecked_reader(self, segment: Segment) -> "Reader":
         from nodes.storage.segments.reader import Reader  # noqa: PLC0415 (pyarrow takes 0.3 s and 50 MB)
 
-        return Reader(self.segments, segment)
+        return Reader(self.segments, segment, may_wait=self._may_wait)
 
     def _origin(self, origin: int) -> tuple[int, str]:
         if origin not in self._origins:

@@ -51,6 +51,7 @@ def open_tables(
     """
     name = _identify(connection, files.path, cluster_name, address)
     segments = Segments(files.folder, catalog.listed(connection))
+    segments.last_id, segments.last_archived_id = catalog.last_ids(connection)
     if left:
         migrations.adopt(Log(connection, segments), left)
         set_meta(connection, {INHERITED: "1"})

@@ -3,12 +3,13 @@
 import itertools
 from collections.abc import Callable, Collection, Iterable, Sequence
 
+from common.errors import StoreError
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, Read, Survey, Surveyed
 from common.protocol.replication import HourDigest
 from nodes.storage.hours import last_id_of
 from nodes.storage.log import Log
-from nodes.storage.tables import IN_LIST, as_list
+from nodes.storage.tables import ARCHIVED_ARRIVAL, IN_LIST, as_list, meta
 from nodes.storage.values import ABOVE_ALL, Matches, Stored, hour_of
 
 _SHARE = "SELECT messages, digest FROM segment_hours WHERE segment = ? AND hour = ?"
@@ -38,6 +39,8 @@ def survey(log: Log, request: Survey, is_late: Callable[[], bool]) -> Surveyed:
 
 def arrivals(log: Log, after: int, upto: int) -> tuple[list[Message], int]:
     """The first messages with an arrival number in (after, upto], and the number up to which these are all."""
+    if log.segments.last_archived_id and after < int(meta(log.sql).get(ARCHIVED_ARRIVAL, 0)):
+        raise StoreError(f"messages that arrived after number {after} are archived, and have lost their numbers")
     messages, last = _fill(log, log.arrivals(after, upto), PAGE_MESSAGES)
     return messages, last.arrival if last else upto
 
@@ -70,10 +73,14 @@ def newest_bound(log: Log, count: int) -> str:
 
 def lacking(log: Log, entries: Sequence[Message]) -> list[Message]:
     """Those messages that are neither stored nor merged into others."""
-    unknown = {entry.id for entry in entries}
-    unknown -= {message_id for (message_id,) in log.sql.execute(_KNOWN, (as_list(unknown),))}
-    unknown -= log.sealed(unknown).keys()
-    return [entry for entry in entries if entry.id in unknown]
+    missing = unknown(log, [entry.id for entry in entries])
+    return [entry for entry in entries if entry.id in missing]
+
+
+def unknown(log: Log, message_ids: Collection[str]) -> set[str]:
+    """Those ids whose messages are neither stored nor merged into others."""
+    missing = set(message_ids) - {message_id for (message_id,) in log.sql.execute(_KNOWN, (as_list(message_ids),))}
+    return missing - log.sealed(missing).keys()
 
 
 def hours(log: Log, from_hour: int, until: str) -> dict[int, HourDigest]:

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 import sqlite3
 import sys
 import time
@@ -40,6 +41,7 @@ from nodes.storage.migrations import left_by_embedded
 from nodes.storage.opening import ADVICE, INHERITED, open_tables, remember_damage
 from nodes.storage.ranges import is_short, load, store
 from nodes.storage.segments import catalog
+from nodes.storage.segments.remote import NotFetchedError, Remote
 from nodes.storage.segments.sealer import Sealer
 from nodes.storage.values import (
     ABOVE_ALL,
@@ -82,6 +84,7 @@ class SqliteJournal:
         short_s: the longest transaction, in seconds, after which `commit_now` commits in the thread of the event loop.
         retention: what the journal keeps.
         sizes: of its segments.
+        remote: the bucket of the archive, if there is one.
         files: opens the files.
 
     Attributes:
@@ -94,6 +97,7 @@ class SqliteJournal:
         why: the reason for `broken`, "" before.
         scan_s: seconds after which a scan returns what it has, with a cursor.
         key_bytes: the estimated size of the idempotency keys after the last `forget_keys`.
+        local_bytes: the size to which an archiver limits the segment files.
         needs_scrub: the files may still hold removed messages, or the space that they took.
         on_removed: called after a commit, in the thread that committed, with the ids of the messages that left the log
             by erasure, retention, or the loss of their key. It may name ids that were never stored here.
@@ -115,6 +119,7 @@ class SqliteJournal:
         short_s: float = SHORT_S,
         retention: Retention = KEEP_ALL,
         sizes: Sizes = DEFAULT_SIZES,
+        remote: Remote | None = None,
         files: Callable[[Path, contextlib.ExitStack], Files] = Files,
     ) -> None:
         self._path = path
@@ -122,10 +127,11 @@ class SqliteJournal:
         self._on_commit = on_commit
         self._draw = draw
         self._clock, self._short_s = clock, short_s
-        self.retention = retention
+        self.cluster_name, self.retention, self.sizes = cluster_name, retention, sizes
         self.sealing = False
         self.scan_s = SCAN_S
         self.key_bytes = 0
+        self.local_bytes = math.inf
         self._flushed_ms = 0
         self._checks_structure = False
         self._commit_s = float("inf")  # duration of the last transaction; infinite if it failed
@@ -136,11 +142,15 @@ class SqliteJournal:
         try:
             with contextlib.ExitStack() as stack, suspecting_damage():
                 self._open(files(path, stack), cluster_name)
+                self.segments.remote = remote
+                # Reads that wait for the bucket have threads of their own, so that they hold up no other work.
+                self._fetcher, self._archiver = (self._files.connect() if remote else self._scanner for _ in range(2))
                 self._stack = stack.pop_all()
         except (OSError, sqlite3.Error, UnusableError) as error:
             advice = f"; {ADVICE}" if is_damage(error) else ""
             raise FatalError(f"cannot use {path} as a journal: {reason_of(error)}{advice}") from error
-        self.sealer = Sealer(self, sizes, self._files.sleep)
+        self.sleep = self._files.sleep
+        self.sealer = Sealer(self, sizes, self.sleep)
 
     def _open(self, files: Files, cluster_name: str) -> None:
         self._files, self._path, self._wal = files, files.path, files.log
@@ -225,6 +235,11 @@ class SqliteJournal:
             if in_sync:
                 self._files.mark_current()
 
+    async def prefetch(self, message_ids: Collection[str]) -> None:
+        """Fetch what a commit of these ids needs from the archive, so that it does not wait for the bucket."""
+        if archived := [message_id for message_id in message_ids if message_id <= self.segments.last_archived_id]:
+            await self._read(self._reader, lambda log: log.get(archived))
+
     async def new_incarnation(self) -> int:
         """Draw an incarnation, store and return it."""
         work = partial(tables.new_incarnation, address=self._address, draw=self._draw)
@@ -279,6 +294,7 @@ class SqliteJournal:
                 return [erasures.repeated(log.sql, message_id)]
             return erasures.plan(log, message_id)
 
+        await self.prefetch([message_id])
         return await self.in_writer(plan)  # in this thread, the cache agrees with the tables
 
     @property
@@ -381,9 +397,20 @@ class SqliteJournal:
         """The size of the journal."""
 
         def measure(log: Log) -> Size:
-            sealed = catalog.totals(log.sql)
-            size_bytes, free_bytes = self._files.size_bytes() + sealed[-1], self._files.free_bytes()
-            return Size(hours.message_count(log.sql), size_bytes, self._flushed_ms, free_bytes, *sealed)
+            segments, sealed, sealed_bytes = catalog.totals(log.sql, catalog.LOCAL)
+            objects, archived, archived_bytes = catalog.totals(log.sql, catalog.ARCHIVED)
+            sealed_bytes += self.segments.history_bytes
+            return Size(
+                messages=hours.message_count(log.sql),
+                bytes=self._files.size_bytes() + sealed_bytes,
+                flushed_ms=self._flushed_ms,
+                free_bytes=self._files.free_bytes(),
+                segments=segments + objects,
+                sealed_messages=sealed + archived,
+                sealed_bytes=sealed_bytes,
+                archived_messages=archived,
+                archived_bytes=archived_bytes,
+            )
 
         return await self._read(self._reader, measure)
 
@@ -412,7 +439,7 @@ class SqliteJournal:
         """Finish the work that was started, and close the file."""
         self._stack.close()
 
-    # For the sealer
+    # For the sealer and the archiver
 
     @property
     def has_sealed(self) -> bool:
@@ -422,6 +449,10 @@ class SqliteJournal:
     async def in_background(self, work: Callable[[Log], T]) -> T:
         """Run `work` on a snapshot, in a thread for which no request waits."""
         return await self._read(self._files.sealer, work)
+
+    async def in_archiver(self, work: Callable[[Log], T]) -> T:
+        """Run `work` on a snapshot, in a thread that may wait long for the bucket."""
+        return await self._read(self._archiver, work)
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Run `work` in that thread, without a snapshot."""
@@ -443,13 +474,16 @@ class SqliteJournal:
         return await self._read(self._scanner, lambda log: scan(log, request, lambda: time.monotonic() >= ends_s))
 
     async def _read(self, database: Database, work: Callable[[Log], T]) -> T:
-        """Run `work` in a thread, on one snapshot of rows and segments."""
+        """Run `work` in a thread, on one snapshot of rows and segments; again in another one if it needs the bucket."""
 
-        def read(connection: sqlite3.Connection) -> T:
+        def read(connection: sqlite3.Connection, *, may_wait: bool) -> T:
             with self.segments.pinned(), snapshot(connection):
-                return work(Log(connection, self.segments))
+                return work(Log(connection, self.segments, may_wait=may_wait))
 
-        return await self._run(database, read)
+        try:
+            return await self._run(database, partial(read, may_wait=database not in (self._reader, self._scanner)))
+        except NotFetchedError:
+            return await self._run(self._fetcher, partial(read, may_wait=True))
 
     async def _write(self, work: Callable[[sqlite3.Connection], T]) -> T:
         """Run `work` in the writer's thread, then start a checkpoint if one is due."""

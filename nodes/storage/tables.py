@@ -74,6 +74,10 @@ SCHEMA = (
     """CREATE TABLE IF NOT EXISTS segment_hours (segment TEXT, hour INTEGER, messages INTEGER, digest INTEGER,
         PRIMARY KEY (segment, hour)) WITHOUT ROWID""",
     "CREATE INDEX IF NOT EXISTS segment_hours_by_hour ON segment_hours (hour)",
+    # See nodes.storage.archive.slots. `name` is the object in the last manifest, and `listed` the one in `segments`.
+    """CREATE TABLE IF NOT EXISTS slots (number INTEGER PRIMARY KEY, name TEXT NOT NULL, pending BLOB,
+        listed TEXT NOT NULL DEFAULT '', kept BLOB, moving INTEGER NOT NULL DEFAULT 0)""",
+    "CREATE INDEX IF NOT EXISTS pending_slots ON slots (number) WHERE pending IS NOT NULL",
     # No query needs these two. They are second copies, by which SQLite's integrity check finds damage.
     "CREATE INDEX IF NOT EXISTS meta_copy ON meta (value)",
     "CREATE INDEX IF NOT EXISTS addresses_copy ON incarnations (address)",
@@ -81,6 +85,7 @@ SCHEMA = (
 # Columns of SCHEMA that journals of earlier versions lack: table, name and type.
 ADDED_COLUMNS = (("messages", "arrived_ms", "INTEGER NOT NULL DEFAULT 0"), ("incarnations", "guard", "INTEGER"))
 
+ARCHIVED_ARRIVAL = "archived_arrival"  # in `meta`: the highest arrival number of a message that moved to the archive
 RECORD = ", ".join(Record._fields)  # columns in the order of the members of Record
 IN_LIST = "IN (SELECT value FROM json_each(?))"  # for any number of values; see `as_list`
 

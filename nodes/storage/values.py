@@ -12,6 +12,7 @@ from common.protocol.replication import InSyncSet, Record
 from common.protocol.search import fields_of
 
 ABOVE_ALL = "g"  # greater than every id, because ids are hexadecimal
+BEFORE_ARRIVALS = -(2**63)  # less than every arrival number; messages that come from the archive have negative ones
 KEY_S = 86_400  # lifetime of an idempotency key: a day, as long as clients are likely to retry
 # Two messages with one key are one only if they arrived within this time, whenever a journal receives them. It is a
 # little less than the lifetime, because the clocks of facades differ.
@@ -59,6 +60,7 @@ class Size(NamedTuple):
         flushed_ms: the time of its last flush (ms since 1970; 0: none by this process).
         free_bytes: the free space of the disk; -1 if unknown.
         segments, sealed_messages, sealed_bytes: the number of segments, and their part of `messages` and `bytes`.
+        archived_messages, archived_bytes: the sealed messages that are in the bucket, and the size of its objects.
     """
 
     messages: int
@@ -68,6 +70,8 @@ class Size(NamedTuple):
     segments: int = 0
     sealed_messages: int = 0
     sealed_bytes: int = 0
+    archived_messages: int = 0
+    archived_bytes: int = 0
 
 
 class Sizes(NamedTuple):

@@ -12,6 +12,10 @@ from typing import NamedTuple
 from nodes.storage.hours import Sums
 from nodes.storage.tables import SEGMENT_FORMAT, raise_format
 
+HISTORY = "history"  # the folder of archived segments in the bucket and on the disk; their names begin with it
+KEYS = ".keys"  # added to the name of an archived segment for the file with only its idempotency keys
+LOCAL, ARCHIVED = "name < 'a'", "name > 'a'"  # SQL conditions; the names of local segments begin with a digit
+
 
 class Segment(NamedTuple):
     """A row of the table `segments`. All bounds are inclusive, and include hidden rows.
@@ -44,6 +48,11 @@ class Segment(NamedTuple):
     mask: bytes = b""
     urgent: bool = False
 
+    @property
+    def is_archived(self) -> bool:
+        """True if the file is in the bucket; the disk may have a copy."""
+        return self.name.startswith(HISTORY)
+
     def visible(self) -> bytes:
         """One byte for each row: 1 if it is visible, else 0."""
         return zlib.decompress(self.mask) if self.mask else b"\1" * self.length
@@ -64,18 +73,23 @@ _ADD_HOUR = """INSERT INTO segment_hours VALUES (?, ?, ?, ?) ON CONFLICT (segmen
 
 def name_of(first_arrival: int, data: bytes) -> str:
     """The name of a segment's file. It includes a hash of the content."""
-    return f"{first_arrival:012}-{hashlib.sha256(data).hexdigest()[:16]}.parquet"
+    return f"{max(first_arrival, 0):012}-{hash_of(data)}.parquet"
+
+
+def hash_of(data: bytes) -> str:
+    """The hash of a file, as its name has it."""
+    return hashlib.sha256(data).hexdigest()[:16]
 
 
 def is_intact(name: str, data: bytes) -> bool:
     """True if a file has the content that its name promises."""
-    return name.partition("-")[2] == name_of(0, data).partition("-")[2]
+    return name.partition("-")[2] == f"{hash_of(data)}.parquet"
 
 
 def listed(connection: sqlite3.Connection) -> list[Segment]:
-    """All segments in the order of their arrival; none in the journal of an earlier version."""
+    """The local segments in the order of their arrival; none in the journal of an earlier version."""
     has_table = connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'segments'").fetchone()
-    return list(select(connection, "1 ORDER BY last_arrival")) if has_table else []
+    return list(select(connection, f"{LOCAL} ORDER BY +last_arrival")) if has_table else []
 
 
 def select(connection: sqlite3.Connection, condition: str, *values: object) -> Iterator[Segment]:
@@ -88,10 +102,10 @@ def find(connection: sqlite3.Connection, name: str) -> Segment | None:
     return next(select(connection, "name = ?", name), None)
 
 
-def of_origin(connection: sqlite3.Connection, span: Span) -> Iterator[tuple[int, Segment]]:
+def of_origin(connection: sqlite3.Connection, span: Span, scope: str = "1") -> Iterator[tuple[int, Segment]]:
     """The segments with records in a span, each with a lower bound of its sequence numbers, in that order."""
     query = f"""SELECT min(after), {_COLUMNS} FROM spans CROSS JOIN segments ON name = segment
-        WHERE origin = ? AND upto > ? AND after < ? GROUP BY name ORDER BY 1"""  # noqa: S608
+        WHERE origin = ? AND upto > ? AND after < ? AND {scope} GROUP BY name ORDER BY 1"""  # noqa: S608
     return ((row[0] + 1, Segment._make(row[1:])) for row in connection.execute(query, span))
 
 
@@ -102,12 +116,18 @@ def spans(connection: sqlite3.Connection, name: str) -> list[Span]:
     ]
 
 
-def totals(connection: sqlite3.Connection) -> tuple[int, int, int]:
-    """The number of segments, of their visible messages, and of their bytes."""
-    count, messages, size = connection.execute(
-        "SELECT count(*), sum(messages), sum(size_bytes) FROM segments"
-    ).fetchone()
+def totals(connection: sqlite3.Connection, scope: str) -> tuple[int, int, int]:
+    """The number of LOCAL or ARCHIVED segments, of their visible messages, and of their bytes."""
+    query = f"SELECT count(*), sum(messages), sum(size_bytes) FROM segments WHERE {scope}"  # noqa: S608
+    count, messages, size = connection.execute(query).fetchone()
     return count, messages or 0, size or 0
+
+
+def last_ids(connection: sqlite3.Connection) -> tuple[str, str]:
+    """The highest id in any segment, and in an archived one; "" if there is none."""
+    query = f"SELECT coalesce(max(last_id), ''), coalesce(max(last_id) FILTER (WHERE {ARCHIVED}), '') FROM segments"  # noqa: S608
+    sealed, archived = connection.execute(query).fetchone()
+    return sealed, archived
 
 
 def add(connection: sqlite3.Connection, segment: Segment, covered: Iterable[Span]) -> None:

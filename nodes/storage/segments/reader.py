@@ -18,8 +18,9 @@ from common.protocol.replication import Record
 from nodes.storage.batch import Batch
 from nodes.storage.members import Members
 from nodes.storage.segments import columns
-from nodes.storage.segments.catalog import Segment
+from nodes.storage.segments.catalog import KEYS, Segment
 from nodes.storage.segments.columns import FIELD, FOOTER_KEY, HASHES, UNCHANGED, Footer
+from nodes.storage.segments.remote import Part
 from nodes.storage.segments.store import Segments
 from nodes.storage.values import Stored, checksum_of
 
@@ -27,6 +28,7 @@ STEP = 128  # values that an iterator converts to Python objects at once
 CHUNK_METADATA_BYTES = 1_000  # memory for the metadata of one column in one row group
 VOCABULARY_BYTES = 65_536  # limit on the distinct values of a column that stay cached
 OBJECT_BYTES = 600  # memory for a decoded record or a cached array, besides its content
+TAIL_BYTES = 32_768  # fetched from the end of an archived file, in the hope that this is its whole footer
 
 _FOOTER = msgspec.json.Decoder(Footer)
 
@@ -38,12 +40,15 @@ class _Metadata(NamedTuple):
 
 
 class Reader:
-    """A segment as one snapshot lists it. Every method raises StoreError if the file is damaged."""
+    """A segment as one snapshot lists it. Every method raises StoreError if the file is damaged.
 
-    def __init__(self, segments: Segments, segment: Segment) -> None:
+    Of an archived segment without a copy, it fetches only the column chunks that it needs; see `Segments.fetch`.
+    """
+
+    def __init__(self, segments: Segments, segment: Segment, *, may_wait: bool = True) -> None:
         if reason := segments.damaged.get(segment.name):
             raise segments.report(segment.name, reason)
-        self._segments, self.segment = segments, segment
+        self._segments, self.segment, self._may_wait = segments, segment, may_wait
 
     # Finding visible rows
 
@@ -102,7 +107,7 @@ class Reader:
             groups = {bisect.bisect_left(self.footer.last_ids[:-1], message_id) for message_id in likely.to_pylist()}
             parts = [(self.footer.starts[group], self._ids(group)) for group in sorted(groups)]
         else:
-            parts = [(0, self._cached(name, lambda: self.column(name)))]
+            parts = [(0, self._cached(name, self._keys))]
         for base, values in parts:
             rows = pc.indices_nonzero(pc.is_in(values, likely))
             found += zip(values.take(rows).to_pylist(), (base + row for row in rows.to_pylist()), strict=True)
@@ -125,6 +130,17 @@ class Reader:
             return stored, records.nbytes + OBJECT_BYTES * len(rows)
 
         return self._segments.decoded.get((self.segment.name, tuple(rows)), load)
+
+    def identities(self, rows: Sequence[int]) -> list[tuple[str, int, int]]:
+        """The id, origin and sequence number of some rows, also of hidden ones."""
+        return list(_tuples(self._take(rows).select(["id", "origin", "sequence"])))
+
+    def key_file(self) -> bytes:
+        """A Parquet file with only the column `key`, which stands in for an archived segment in lookups of keys."""
+        sink = pa.BufferOutputStream()
+        options = {"use_dictionary": False, "column_encoding": "DELTA_BYTE_ARRAY", "write_statistics": False}
+        pq.write_table(pa.table({"key": self._keys()}), sink, compression="zstd", write_page_checksum=True, **options)
+        return bytes(sink.getvalue())
 
     def checksums(self, after: str, before: str) -> Iterator[tuple[int, int]]:
         """The number of messages between two exclusive ids and the sum of their checksums, for each row group."""
@@ -191,7 +207,7 @@ class Reader:
     @cached_property
     def _metadata(self) -> _Metadata:
         def load() -> tuple[_Metadata, int]:
-            with self._open() as file:
+            with self._open(self._footer_parts) as file:
                 data = columns.footer_bytes(file)
             if zlib.crc32(data) != self.segment.footer_crc:
                 raise self._segments.report(self.segment.name, "the checksum of its footer is wrong")
@@ -222,10 +238,30 @@ class Reader:
 
     def _hashes(self, name: str) -> pa.Array:
         def load() -> tuple[pa.Array, int]:
-            hashes = self.column(name).drop_null()
+            if name == "key_hashes" and self._has_key_file():
+                hashes = columns.hashes(self._keys().drop_null().to_pylist()).sort()
+            else:
+                hashes = self.column(name).drop_null()
             return hashes, hashes.nbytes + OBJECT_BYTES
 
         return self._segments.hashes.get((self.segment.name, name), load)
+
+    def _has_key_file(self) -> bool:
+        return self.segment.is_archived and self._segments.has_copy(self.segment.name + KEYS)
+
+    def _keys(self) -> pa.Array:
+        if not self._has_key_file():
+            return self.column("key")
+        try:
+            with pq.ParquetFile(
+                self._segments.folder.source(self.segment.name + KEYS), page_checksum_verification=True
+            ) as file:
+                keys = file.read(use_threads=False).column(0).combine_chunks()
+        except (OSError, pa.ArrowException) as error:
+            raise self._segments.report(self.segment.name + KEYS, error) from error
+        if len(keys) != self.segment.length:
+            raise self._segments.report(self.segment.name + KEYS, "a page header is damaged")
+        return keys
 
     def _ids(self, group: int) -> pa.Array:
         return self._cached(("id", group), lambda: self.column("id", [group]))
@@ -256,23 +292,44 @@ class Reader:
     def _read(self, groups: Sequence[int], names: Sequence[str]) -> pa.Table:
         metadata, footer, leaves = self._metadata
         dictionaries = [leaves[name][0] for name in names if name in footer.dictionaries]
-        with self._open() as file:
+        numbers = [number for name in names for number in leaves[name]]
+        with self._open(lambda: [_chunk_of(metadata, group, number) for group in groups for number in numbers]) as file:
             parquet = pq.ParquetReader()
             parquet.open(file, metadata=metadata, read_dictionary=dictionaries, page_checksum_verification=True)
-            numbers = [number for name in names for number in leaves[name]]
             table = parquet.read_row_groups(groups, column_indices=numbers, use_threads=False)
         if len(table) != sum(footer.starts[group + 1] - footer.starts[group] for group in groups):
             raise self._segments.report(self.segment.name, "a page header is damaged")  # it has no checksum
         return table
 
     @contextlib.contextmanager
-    def _open(self) -> Iterator[pa.NativeFile]:
+    def _open(self, needed: Callable[[], Sequence[Part]]) -> Iterator[pa.NativeFile]:
         try:
-            source = self._segments.folder.source(self.segment.name)
-            with pa.BufferReader(source) if isinstance(source, bytes) else pa.OSFile(str(source)) as file:
+            with self._file(needed) as file:
                 yield file
         except (OSError, pa.ArrowException) as error:
             raise self._segments.report(self.segment.name, error) from error
+
+    def _file(self, needed: Callable[[], Sequence[Part]]) -> pa.NativeFile:
+        """The file on the disk, or else one in memory that has only the needed parts of the bucket's object."""
+        try:
+            source = self._segments.folder.source(self.segment.name)
+            return pa.BufferReader(source) if isinstance(source, bytes) else pa.OSFile(str(source))
+        except FileNotFoundError:
+            if not self.segment.is_archived:
+                raise
+        parts, sparse = needed(), bytearray(self.segment.size_bytes)
+        for (start, end), data in zip(parts, self._fetch(parts), strict=True):
+            sparse[start:end] = data
+        return pa.BufferReader(pa.py_buffer(sparse))
+
+    def _footer_parts(self) -> list[Part]:
+        size = self.segment.size_bytes
+        tail = (max(size - TAIL_BYTES, 0), size)
+        start = max(size - 8 - int.from_bytes(self._fetch([tail])[0][-8:-4], "little"), 0)
+        return [tail] if start >= tail[0] else [(start, tail[0]), tail]
+
+    def _fetch(self, parts: Sequence[Part]) -> list[bytes]:
+        return self._segments.fetch(self.segment, parts, may_wait=self._may_wait)
 
 
 class Probe:
@@ -345,6 +402,12 @@ class _SegmentBatch(Batch):
             array = self._reader.column(name, groups).slice(skipped, len(self._rows))
             self._arrays[name] = array if self._mask is None else array.filter(self._mask)
         return self._arrays[name]
+
+
+def _chunk_of(metadata: pq.FileMetaData, group: int, column: int) -> Part:
+    chunk = metadata.row_group(group).column(column)
+    start = chunk.dictionary_page_offset if chunk.has_dictionary_page else chunk.data_page_offset
+    return start, start + chunk.total_compressed_size
 
 
 def _tuples(batch: pa.RecordBatch) -> Iterator[Any]:

@@ -153,12 +153,24 @@ class Sealer:
     async def rewrite(self, waste: float = 0) -> bool:
         """Rewrite the segments with erased rows, or with more than a share of expired ones; False if there are none."""
         async with self._job:
-            condition = "urgent OR length - messages > length * ? ORDER BY messages > 0, urgent DESC"
+            condition = (
+                f"{catalog.LOCAL} AND (urgent OR length - messages > length * ?) ORDER BY messages > 0, urgent DESC"
+            )
             due = await self._journal.in_background(lambda log: list(catalog.select(log.sql, condition, waste)))
             due = [segment for segment in due if not segment.messages or segment.name not in self._segments.damaged]
             for segment in due:
                 await self._replace([await self._find(segment.name)])  # more may have been hidden meanwhile
             return bool(due)
+
+    def paused(self) -> asyncio.Lock:
+        """A lock during which no job runs."""
+        return self._job
+
+    async def drop_empty(self) -> None:
+        """Delete the segments that have no message left."""
+        async with self._job:
+            await self._replace([segment for segment in await self._listed() if not segment.messages])
+        self._has_freed = True
 
     async def spans(self, name: str) -> list[Span]:
         """The ranges of records from which a segment can be rebuilt."""
@@ -180,9 +192,10 @@ class Sealer:
     async def verify(self, *, share: float = 1.0) -> None:
         """Compare each file with its hash, in a `share` of the time; `Segments.damaged` has the result."""
         clock = asyncio.get_running_loop().time
-        for segment in await self._listed():
+        copies = [f"{catalog.HISTORY}/{name}" for name in await self._journal.in_thread(self._segments.history.sizes)]
+        for name in [*(segment.name for segment in await self._listed()), *copies]:
             began_s = clock()
-            await self._journal.in_background(partial(_verify, name=segment.name))
+            await self._journal.in_background(partial(_verify, name=name))
             await asyncio.sleep(min(clock() - began_s, 0.1) * (1 / share - 1))  # a longer time was spent in the queue
 
     async def _is_due(self, paused_s: float, waited_s: float) -> bool:

@@ -21,7 +21,7 @@ from nodes.storage.segments import catalog, writer
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.writer import Encoded
 from nodes.storage.tables import as_list
-from nodes.storage.values import Range, Sizes, checksum, checksum_of
+from nodes.storage.values import BEFORE_ARRIVALS, Range, Sizes, checksum, checksum_of
 
 STEP_BYTES = 1_000_000  # limit on the texts and fields that one transaction deletes
 
@@ -59,7 +59,7 @@ class Move(NamedTuple):
 
 def read_rows(log: Log, sizes: Sizes, rest: Callable[[], None]) -> tuple[list[pa.RecordBatch], list[Move]]:
     """The oldest rows that fill a segment. Raises UnusableError if one is damaged."""
-    parts, moves, after, total, total_bytes, limit = [], [], 0, 0, 0, sizes.step_rows
+    parts, moves, after, total, total_bytes, limit = [], [], BEFORE_ARRIVALS, 0, 0, sizes.step_rows
     while total < sizes.segment_rows and total_bytes < sizes.segment_bytes:
         count, size, upto = log.sql.execute(_EXTENT, (after, min(limit, sizes.segment_rows - total))).fetchone()
         if not count:
@@ -85,12 +85,9 @@ def read_rows(log: Log, sizes: Sizes, rest: Callable[[], None]) -> tuple[list[pa
 
 def write(log: Log, parts: list[pa.RecordBatch], sizes: Sizes, rest: Callable[[], None]) -> Encoded:
     """Encode records and store the file durably. `parts` is emptied, to free its memory early."""
-    try:
-        encoded = writer.encode((parts.pop(0) for _ in range(len(parts))), sizes.group_rows, rest)
-    finally:
-        pa.default_memory_pool().release_unused()
+    encoded = writer.encode_all(parts, sizes.group_rows, rest)
     log.segments.folder.write(encoded.segment.name, encoded.data)
-    log.segments.last_id = max(log.segments.last_id, encoded.segment.last_id)
+    log.segments.note(encoded.segment)
     return encoded
 
 

@@ -3,15 +3,17 @@
 import contextlib
 import errno
 import threading
+import time
 from collections import OrderedDict
-from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
 from typing import Any, TypeVar, cast
 
 import structlog
 
 from common.errors import StoreError
-from nodes.storage.segments.catalog import Segment, is_intact
+from nodes.storage.segments.catalog import HISTORY, Segment, is_intact
 from nodes.storage.segments.folder import Folder
+from nodes.storage.segments.remote import NotFetchedError, Part, Remote, fetch
 
 log = structlog.get_logger()
 
@@ -19,6 +21,9 @@ log = structlog.get_logger()
 FOOTER_BYTES = 40_000_000  # about 10 million messages
 DECODED_BYTES = 32_000_000  # a whole segment: a read by position may need all of its row groups for each page
 HASH_BYTES = 48_000_000  # 12 million ids and keys
+FETCHED_BYTES = 48_000_000  # of column chunks from the bucket
+PART_BYTES = 300  # memory for one of them, besides its content
+LOST_S = 60.0
 
 _SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # these say nothing about the file
 
@@ -33,6 +38,11 @@ class Cache:
         self._values: OrderedDict[Hashable, tuple[Any, int]] = OrderedDict()
         self._lock = threading.Lock()
 
+    def peek(self, key: Hashable) -> Any:
+        """The value of a key; None if it is not cached."""
+        with self._lock:
+            return self._values.get(key, (None,))[0]
+
     def get(self, key: Hashable, load: Callable[[], tuple[T, int]]) -> T:
         """The value of a key; `load` returns a missing one with its size in bytes."""
         with self._lock:
@@ -40,33 +50,49 @@ class Cache:
                 self._values.move_to_end(key)
                 return cast("T", self._values[key][0])
         value, size = load()
+        self.put(key, value, size)
+        return value
+
+    def put(self, key: Hashable, value: object, size: int) -> None:
+        """Add a value with its size in bytes, unless the key has one."""
         with self._lock:
             if key not in self._values:
                 self._values[key] = value, size
                 self._free_bytes -= size
             while self._free_bytes < 0:
                 self._free_bytes += self._values.popitem(last=False)[1][1]
-        return value
 
 
 class Segments:
     """The segment files of a journal.
 
     Attributes:
-        damaged: why each missing or damaged file cannot be read, by name. The dict is replaced, never changed.
-        last_id: no sealed id is higher; "" if there are no segments.
+        history, history_bytes: the copies of archived segments, and their size when they were last trimmed.
+        remote: the bucket, if there is one.
+        damaged: why each missing or damaged local segment cannot be read, by name. The dict is replaced, never changed.
+        last_id, last_archived_id: no sealed id, and no archived one, is higher; "" if there are no such segments.
     """
 
     def __init__(self, folder: Folder, listed: Collection[Segment] = ()) -> None:
-        self.folder = folder
+        self.folder, self.history = folder, Folder(folder.path / HISTORY)
+        self.remote: Remote | None = None
+        self._lost = "", 0.0
         self.damaged: dict[str, str] = {}
         self.last_id = max((segment.last_id for segment in listed), default="")
+        self.last_archived_id, self.history_bytes = "", 0
+        self._fetched = Cache(FETCHED_BYTES)
         self.footers, self.decoded, self.hashes = Cache(FOOTER_BYTES), Cache(DECODED_BYTES), Cache(HASH_BYTES)
         self._pins: set[object] = set()
         self._garbage: dict[str, set[object]] = {}  # the pins that may still need each unlisted file
         self._lock = threading.Lock()
         # If only an old SQLite file was restored, these have the data of the missing ones. They stay until the repair.
         self._unlisted_at_start = self._find_missing(listed) - {segment.name for segment in listed}
+
+    def note(self, segment: Segment) -> None:
+        """Note a segment before it is listed."""
+        self.last_id = max(self.last_id, segment.last_id)
+        if segment.is_archived:
+            self.last_archived_id = max(self.last_archived_id, segment.last_id)
 
     @contextlib.contextmanager
     def pinned(self) -> Iterator[None]:
@@ -101,6 +127,8 @@ class Segments:
 
     def verify(self, name: str) -> None:
         """Compare a whole file with its hash, and note the result in `damaged`."""
+        if name.startswith(HISTORY) and not self.has_copy(name):
+            return
         try:
             if is_intact(name, self.folder.read(name)):
                 self.clear_damage([name])
@@ -113,6 +141,8 @@ class Segments:
         """Note that a file cannot be read, and return the error for its reader."""
         reason = "it is missing" if isinstance(cause, FileNotFoundError) else str(cause).strip()
         is_shortage = isinstance(cause, MemoryError) or getattr(cause, "errno", 0) in _SHORTAGES
+        if name.startswith(HISTORY) and not is_shortage:
+            return self._report_archived(name, reason)
         with self._lock:
             if name not in self.damaged and not is_shortage:
                 log.error("a segment is damaged", path=str(self.folder.path / name), reason=reason)
@@ -123,3 +153,60 @@ class Segments:
         """Note that files were repaired or are no longer needed."""
         with self._lock:
             self.damaged = {name: reason for name, reason in self.damaged.items() if name not in names}
+
+    # Archived segments
+
+    @property
+    def lost(self) -> str:
+        """Why an archived segment could not be read although the bucket answered, for LOST_S after that; else ""."""
+        reason, until_s = self._lost
+        return reason if time.monotonic() < until_s else ""
+
+    def has_copy(self, name: str) -> bool:
+        """True if the disk has an archived segment, or the file with its keys."""
+        return (self.folder.path / name).exists()
+
+    def write_copy(self, name: str, data: bytes) -> None:
+        """Store such a file; raises OSError."""
+        self.folder.path.mkdir(mode=0o700, exist_ok=True)
+        self.history.write(name.removeprefix(f"{HISTORY}/"), data)
+
+    def remove_copy(self, name: str) -> None:
+        """Delete such a file; raises OSError. Reads that have opened it go on."""
+        self.folder.remove(name)
+
+    def require_source(self, segment: Segment) -> None:
+        """Raise StoreError at once if a segment is only in the bucket, and that has failed."""
+        if segment.is_archived and (not self.remote or self.remote.failure) and not self.has_copy(segment.name):
+            cause = self.remote.failure if self.remote else "[archive] url is not set at this node"
+            raise StoreError(f"this needs archived messages, but {cause}")
+
+    def fetch(self, segment: Segment, parts: Sequence[Part], *, may_wait: bool) -> list[bytes]:
+        """Parts of an archived segment, from the cache or the bucket.
+
+        Raises:
+            NotFetchedError: one is not cached, and the caller may not wait.
+            StoreError: the bucket has failed, or lacks the segment.
+        """
+        found = {part: self._fetched.peek((segment.name, part)) for part in parts}
+        if missing := [part for part, data in found.items() if data is None]:
+            self.require_source(segment)
+            if not may_wait:
+                raise NotFetchedError(segment.name)
+            if not (fetched := self.remote and fetch(self.remote, segment.name, missing)):
+                raise self.report(segment.name, "it is missing")
+            found |= fetched
+            for part, data in fetched.items():
+                self._fetched.put((segment.name, part), data, len(data) + PART_BYTES)
+        return [found[part] for part in parts]
+
+    def _report_archived(self, name: str, reason: str) -> StoreError:
+        """Drop a damaged copy, so that the next read uses the bucket. Without a copy, the object itself is damaged."""
+        log.error("an archived segment cannot be read", name=name, reason=reason, is_copy=self.has_copy(name))
+        sentence = f"the archived segment {name} cannot be read: {reason}"
+        if self.has_copy(name):
+            with contextlib.suppress(OSError):
+                self.remove_copy(name)
+        else:
+            self._fetched, self._lost = Cache(FETCHED_BYTES), (sentence, time.monotonic() + LOST_S)
+        return StoreError(sentence)

@@ -87,6 +87,14 @@ def records_of(lists: Iterable[Sequence[Any]]) -> pa.RecordBatch:
     return pa.record_batch(list(map(pa.array, lists, RECORDS.types)), schema=RECORDS)
 
 
+def encode_all(parts: list[pa.RecordBatch], group_rows: int, rest: Callable[[], None]) -> Encoded:
+    """Like `encode`, but frees memory early: `parts` is emptied."""
+    try:
+        return encode((parts.pop(0) for _ in range(len(parts))), group_rows, rest)
+    finally:
+        pa.default_memory_pool().release_unused()
+
+
 def encode(parts: Iterable[pa.RecordBatch], group_rows: int, rest: Callable[[], None]) -> Encoded:
     """Encode RECORDS, at least one, with distinct ids and in any order; `rest` is called between steps."""
     records = pa.concat_batches(list(parts))

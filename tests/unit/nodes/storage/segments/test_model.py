@@ -28,6 +28,8 @@ NAMES = ["level", "Level", "id", "msg", "time", "overflow", "a", "a.b", "", "n\0
 class Model:
     """A journal, and the list of (origin, record) that it should have, in the order of their arrival."""
 
+    comparable = list  # makes two reads by position comparable
+
     def __init__(self, seed, sizes):
         self.rng, self.sizes, self.tables = random.Random(seed), sizes, MemoryTables()
         self.records, self.claims, self.gone = [], {}, []
@@ -100,6 +102,7 @@ class Model:
     async def compare(self):
         arrived = list(dict.fromkeys(Message(r.id, r.msg, r.fields) for _, r in self.records))
         await self.compare_lookups(sorted(arrived))
+        await self.compare_arrivals(arrived)
         await self.compare_sequences(arrived)
         bounds = sorted(record.id for record in self.some(2))
         for (after, before), reverse in itertools.product(
@@ -124,9 +127,11 @@ class Model:
             crcs[hour_of(message.id)] += checksum(message)
         assert {hour: (hour, counts[hour], crcs[hour]) for hour in counts} == await journal.hours(0, until)
 
+    async def compare_arrivals(self, arrived):
+        assert arrived == (await self.journal.arrivals(0, self.journal.last_arrival()))[0]
+
     async def compare_sequences(self, arrived):
         journal, vector = self.journal, self.tables.vector
-        assert arrived == (await journal.arrivals(0, journal.last_arrival()))[0]
         for origin in vector.keys() & ORIGINS:
             after = self.rng.randint(0, vector[origin] // 2)
             loaded = await journal.load(origin, after, vector[origin])
@@ -136,7 +141,7 @@ class Model:
         while more:
             page = await journal.since(ReadSince(position=position, limit=self.rng.randint(1, 60)), vector, [])
             read, position, more = read + page.entries, page.next, page.more
-        assert arrived == read
+        assert self.comparable(arrived) == self.comparable(read)
 
     async def pages(self, after, before, reverse):
         read, cursor = [], ""

@@ -1,0 +1,47 @@
+"""Connects a logging node with its archive. obstore and pyarrow are imported only if one is configured."""
+
+import asyncio
+import importlib
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from common.config import Archive
+from common.protocol.messages import State
+from nodes.replication.runtime import Replicator
+from nodes.retention import GB
+from nodes.service import LoggingNode
+from nodes.storage.sqlite import SqliteJournal
+
+if TYPE_CHECKING:
+    from nodes.storage.archive.bucket import Bucket
+
+
+async def bucket_of(settings: Archive) -> "Bucket | None":
+    """The bucket of the configured archive, if there is one. This sends no request."""
+    if not settings.url:
+        return None
+    await asyncio.to_thread(importlib.import_module, "nodes.storage.archive.archiver")
+    from nodes.storage.archive.bucket import Bucket  # noqa: PLC0415
+
+    return Bucket(settings.url.rstrip("/"))
+
+
+async def run(
+    settings: Archive, bucket: "Bucket", journal: SqliteJournal, replicator: Replicator, node: LoggingNode
+) -> None:
+    """Keep the node in step with the archive until cancelled. The first listed node uploads."""
+    from nodes.storage.archive.archiver import ArchiveLimits, Archiver  # noqa: PLC0415
+
+    def is_first() -> bool:
+        first = min((member.address for member in replicator.core.in_sync.listed), default="")
+        return node.state() is State.READY and first == replicator.core.replica.own
+
+    async def leads(vector: Mapping[int, int]) -> bool:
+        if is_first():
+            await replicator.may_be_shown(dict(vector))
+        return is_first()
+
+    limits = ArchiveLimits(local_bytes=int(settings.local_gb * GB), interval_s=60 * settings.interval_minutes)
+    archiver = Archiver(journal, bucket, limits, leads)
+    node.use_archive(archiver)
+    await archiver.run()

@@ -1,0 +1,1 @@
+"""History in object storage; nodes/storage/DESIGN.md explains the protocol."""

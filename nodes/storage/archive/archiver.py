@@ -1,0 +1,283 @@
+"""Keeps a node in step with the archive: reads manifests, adopts their objects, and uploads if this node leads."""
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import NamedTuple
+
+import structlog
+
+from common import ids
+from common.errors import StoreError
+from common.protocol.admin import ArchiveReport
+from common.protocol.messages import REASON_CHARACTERS
+from nodes.storage.archive import copies, manifest, slots, uploads
+from nodes.storage.archive.bucket import Bucket
+from nodes.storage.archive.manifest import ArchiveManifest, Head, Slot
+from nodes.storage.archive.slots import PendingSlot
+from nodes.storage.archive.uploader import Uploader
+from nodes.storage.log import Log
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Segment
+from nodes.storage.segments.pace import Pace
+from nodes.storage.segments.steps import STEP_BYTES
+from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.values import Size, Stored
+
+logger = structlog.get_logger()
+
+POLL_S = 3.0  # pause between two rounds without work; each costs two requests
+GRACE_S = 30.0  # for which a replaced object stays in the bucket: many rounds, so that nodes have its successor
+SETTLE_S = 3.0  # minimum age of records that move into the archive, so that the feeder of the map has read them
+BEHIND_S = 30.0  # for which the archive may have records that this node lacks, before that is a problem
+LATE_S = 300.0  # by which an upload may be overdue, before that is a problem
+SAMPLES = 2_400  # version vectors that are remembered, one each round: two hours
+
+_BACKLOG = f"""SELECT total(content_bytes * messages / length), total(size_bytes * messages / length), total(messages)
+    FROM segments WHERE {catalog.LOCAL}"""  # noqa: S608 (a constant)
+
+
+class ArchiveLimits(NamedTuple):
+    """How much a node keeps on its disk, and times in seconds; see the constants of this module.
+
+    Attributes:
+        local_bytes: limit on the segment files of a node.
+        interval_s: between two uploads while too few messages arrive to fill a segment.
+    """
+
+    local_bytes: int
+    interval_s: float
+    grace_s: float = GRACE_S
+    settle_s: float = SETTLE_S
+
+
+class _Sample(NamedTuple):
+    """The version vector of the journal at a moment, by the monotonic clock and in milliseconds since 1970."""
+
+    taken_s: float
+    taken_ms: int
+    vector: dict[int, int]
+
+
+class Archiver:
+    """Runs the archive's jobs of one node, one at a time.
+
+    Args:
+        journal: the journal of this node, which was opened with `bucket`.
+        bucket, limits: the archive.
+        leads: takes a version vector; returns whether this node is the uploader, once those records are confirmed.
+        clock, now_ms: return seconds from any start, and milliseconds since 1970.
+    """
+
+    def __init__(
+        self,
+        journal: SqliteJournal,
+        bucket: Bucket,
+        limits: ArchiveLimits,
+        leads: Callable[[Mapping[int, int]], Awaitable[bool]],
+        *,
+        clock: Callable[[], float] = time.monotonic,
+        now_ms: Callable[[], int] = ids.now_ms,
+    ) -> None:
+        self._journal, self._bucket, self._limits, self._leads = journal, bucket, limits, leads
+        self._clock, self._now_ms = clock, now_ms
+        journal.local_bytes = limits.local_bytes
+        self._uploader = Uploader(journal, bucket, limits.grace_s, clock)
+        self._rest = Pace(journal.last_arrival, journal.sleep).rest
+        self._round = asyncio.Lock()
+        self._samples: deque[_Sample] = deque(maxlen=SAMPLES)
+        self._is_probed = False
+        self._waiting_s: dict[str, float] = {}  # since when each listed object is known to be replaced
+        self._covered_s = clock()  # when the journal last had all records of the archive
+        self._current_ms = now_ms()  # when the archive last had all messages of the journal
+        self._error = ""
+
+    async def run(self) -> None:
+        """Work until cancelled."""
+        while True:
+            try:
+                is_busy = await self.step()
+            except StoreError:
+                is_busy = False
+            await asyncio.sleep(0 if is_busy else POLL_S)
+
+    async def flush(self) -> None:
+        """Archive the present messages now if this node leads, adopt all uploads, and trim; raises StoreError."""
+        sample = await self._sample()
+        while await self.step(flushed=sample.vector):
+            pass
+
+    async def step(self, *, flushed: Mapping[int, int] | None = None) -> bool:
+        """Do one round of work; True if there may be more at once. Raises StoreError."""
+        async with self._round:
+            try:
+                is_busy = await self._work(flushed)
+            except StoreError as error:
+                if str(error) != self._error:
+                    logger.warning("the archive cannot be used", reason=str(error))
+                self._error = str(error)
+                raise
+            self._error = ""
+            return is_busy
+
+    def report(self, size: Size) -> ArchiveReport:
+        """The state of the archive as this node knows it, given the size of its journal."""
+        waiting = size.messages - size.archived_messages
+        lag_s = max(self._now_ms() - self._current_ms, 0) / 1_000 if waiting else 0.0
+        return ArchiveReport(
+            messages=size.archived_messages,
+            size_bytes=size.archived_bytes,
+            waiting=waiting,
+            lag_s=lag_s,
+            requests=self._bucket.requests,
+            received_bytes=self._bucket.received_bytes,
+            problem=self._problem(lag_s)[:REASON_CHARACTERS],
+        )
+
+    def _problem(self, lag_s: float) -> str:
+        if problem := self._error or self._bucket.failure or self._journal.segments.lost:
+            return problem
+        if self._clock() - self._covered_s > BEHIND_S:
+            return (
+                f"{self._bucket.url} has records that this node lacks; if no node has them, "
+                "run `threefold restore` with this URL, or use another prefix"
+            )
+        if lag_s > self._limits.interval_s + LATE_S:
+            return "the first listed node does not upload" if self._journal.sealing else "this node does not seal"
+        return ""
+
+    async def _work(self, flushed: Mapping[int, int] | None) -> bool:
+        sample = await self._sample()
+        head = await self._read_manifests()
+        if not self._is_probed:
+            await asyncio.to_thread(self._bucket.probe)
+            self._is_probed = True
+        self._bucket.failure = ""
+        self._current_ms = max(self._current_ms, self._time_of(head.vector))
+        is_covered = slots.covers(sample.vector, head.vector)
+        self._covered_s = self._clock() if is_covered else self._covered_s
+        settled = self._settled() if flushed is None else flushed
+        # A flush adopts whatever has arrived, but uploads only up to its start, so that it ends under load.
+        is_in_step = await self._follow(settled if flushed is None else sample.vector)
+        is_trimmed = await self._trim()
+        if not await self._leads(sample.vector):
+            self._uploader.step_down()
+        elif is_covered and is_in_step and self._journal.sealing:
+            if await self._uploader.remove(head) or await self._uploader.sweep(head):
+                return True
+            is_due = flushed is not None or await self._is_due(head)
+            if is_due and await self._uploader.upload(head, settled, self._time_of):
+                return True
+        return not is_trimmed
+
+    # Time
+
+    async def _sample(self) -> _Sample:
+        taken_s, taken_ms = self._clock(), self._now_ms()
+        sample = _Sample(taken_s, taken_ms, await self._journal.in_archiver(lambda log: slots.vector(log.sql)))
+        if self._samples and sample.vector == self._samples[-1].vector:  # keep its age, and note that it still holds
+            sample = self._samples.pop()._replace(taken_ms=taken_ms)
+        self._samples.append(sample)
+        return sample
+
+    def _settled(self) -> dict[int, int]:
+        """The records that have been here for `settle_s`."""
+        until_s = self._clock() - self._limits.settle_s
+        return next((sample.vector for sample in reversed(self._samples) if sample.taken_s <= until_s), {})
+
+    def _time_of(self, vector: Mapping[int, int]) -> int:
+        """The last time at which a vector covered that of the journal; 0 if it is unknown."""
+        return next((sample.taken_ms for sample in reversed(self._samples) if slots.covers(vector, sample.vector)), 0)
+
+    async def _is_due(self, head: Head) -> bool:
+        """True if the segments outside the archive would fill an object or half of the disk, or have waited long."""
+        content, size, messages = await self._journal.in_archiver(lambda log: log.sql.execute(_BACKLOG).fetchone())
+        sizes, limits = self._journal.sizes, self._limits
+        is_full = messages >= sizes.segment_rows or content >= sizes.segment_bytes or 2 * size > limits.local_bytes
+        return bool(is_full or abs(self._now_ms() - head.uploaded_ms) >= 1_000 * limits.interval_s)
+
+    # From the manifests to the catalog
+
+    async def _read_manifests(self) -> Head:
+        """Store the new manifests, after checking that the bucket still has the last known one."""
+
+        async def read(number: int) -> ArchiveManifest | None:
+            return await asyncio.to_thread(manifest.read, self._bucket, self._journal.cluster_name, number)
+
+        head = await self._journal.in_archiver(lambda log: slots.head(log.sql))
+        if head.number and not ((known := await read(head.number)) and known.head == head):
+            if not await self._journal.in_transaction(lambda log: slots.forget(log.sql)):
+                self._bucket.failure = f"{self._bucket.url} is not the archive that has this node's history"
+                raise StoreError(f"{self._bucket.failure}: its manifest {head.number} is missing or differs")
+            head = Head()
+        while new := await read(head.number + 1):
+            self._uploader.replaced(await self._journal.in_transaction(partial(slots.note, manifest=new)))
+            head = new.head
+        return head
+
+    async def _follow(self, vector: Mapping[int, int]) -> bool:
+        """Make the catalog agree with the manifests as far as the records up to a vector allow; True if it does."""
+        number, is_in_step = 0, True
+        while pending := await self._journal.in_archiver(partial(slots.next_pending, after=number)):
+            slot, number = pending.slot, pending.slot.number
+            is_settled = await self._replace(pending) if pending.listed not in ("", slot.name) else True
+            if is_settled and slot.segment and (pending.is_moving or not pending.listed):
+                has_all = all(vector.get(span.origin, 0) >= span.upto for span in slot.spans)
+                if is_settled := has_all and self._journal.sealing:
+                    await self._adopt(slot, slot.segment, is_listed=bool(pending.listed))
+            if is_settled:
+                await self._journal.in_transaction(partial(slots.settle, slot=slot))
+            is_in_step &= is_settled
+        return is_in_step
+
+    async def _adopt(self, slot: Slot, segment: Segment, *, is_listed: bool) -> None:
+        """Move this node's copies of the messages of a slot into its object."""
+        journal = self._journal
+        await self._download(segment.name)
+        async with journal.sealer.paused():  # it would rewrite the segments that are being emptied
+            if not is_listed:
+                await journal.in_transaction(partial(slots.list_hidden, slot=slot, segment=segment))
+            row_bytes = await journal.in_archiver(lambda log: max(log.reader(segment).footer.row_bytes))
+            step = max(1, min(journal.sizes.step_rows, STEP_BYTES // row_bytes))
+            for start in range(0, segment.length, step):
+                rows = range(start, min(start + step, segment.length))
+                archived = await journal.in_archiver(partial(self._read_rows, segment=segment, rows=rows))
+                await journal.in_transaction(partial(slots.move, name=segment.name, rows=rows, archived=archived))
+        await journal.sealer.drop_empty()
+        await self._trim()
+
+    def _read_rows(self, log: Log, segment: Segment, rows: range) -> list[Stored]:
+        """Some archived messages. It also decodes this node's copies, so that the transaction finds them cached."""
+        self._rest()
+        archived = log.reader(segment).stored(rows)
+        log.without_archive().get([stored.record.id for stored in archived])
+        return archived
+
+    async def _replace(self, pending: PendingSlot) -> bool:
+        """List the new object of a slot; False while this node waits for the erasures or cut-offs behind it."""
+        journal, (slot, listed, _) = self._journal, pending
+        _, lacking = await journal.in_archiver(partial(slots.visible_in, listed=listed, slot=slot))
+        # It cannot apply them once the old object is deleted, and may never get them if their node is lost.
+        may_wait = self._clock() - self._waiting_s.setdefault(listed, self._clock()) < self._limits.grace_s
+        if lacking and may_wait and await asyncio.to_thread(self._bucket.size, listed) is not None:
+            return False
+        self._waiting_s.pop(listed, None)
+        checksums: list[tuple[str, int]] | None = [] if lacking else None
+        if segment := slot.segment:
+            if journal.segments.has_copy(listed):
+                await self._download(segment.name)
+            if lacking:
+                checksums = await journal.in_archiver(lambda log: uploads.checksums(log.reader(segment)))
+        await journal.in_transaction(partial(slots.replace, listed=listed, slot=slot, checksums=checksums))
+        return True
+
+    async def _download(self, name: str) -> None:
+        if not self._journal.segments.has_copy(name):
+            data = await asyncio.to_thread(manifest.download, self._bucket, name)
+            await self._journal.in_archiver(partial(copies.keep, name=name, data=data))
+
+    async def _trim(self) -> bool:
+        trim = partial(copies.trim, bucket=self._bucket, limit_bytes=self._limits.local_bytes)
+        return await self._journal.in_archiver(trim)

@@ -1,0 +1,60 @@
+"""Decides which archived segments a node keeps on its disk. A node deletes only what a manifest lists."""
+
+import contextlib
+
+from common.errors import StoreError
+from nodes.storage import keys
+from nodes.storage.archive.bucket import Bucket
+from nodes.storage.log import Log
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import HISTORY, KEYS
+from nodes.storage.tables import IN_LIST, as_list
+
+KEY_FILES = 8  # that one call of `trim` fetches, so that a new node is not busy with them for long
+
+_COPIES = f"SELECT name, size_bytes FROM segments WHERE name {IN_LIST} ORDER BY last_id"  # noqa: S608 (a constant)
+
+
+def trim(log: Log, bucket: Bucket, limit_bytes: int) -> bool:
+    """Delete the oldest copies while all segment files exceed a size; False if there is more to do.
+
+    The keys of a segment stay on the disk for as long as they count, so that keyed posts do not need the bucket.
+
+    Raises:
+        StoreError: the bucket lacks a segment, or cannot be asked.
+    """
+    segments = log.segments
+    files = {f"{HISTORY}/{name}": size for name, size in segments.history.sizes().items()}
+    keyed = catalog.select(log.sql, f"{catalog.ARCHIVED} AND keyed AND last_key_ms >= ?", keys.horizon_ms(log.sql))
+    with_keys = {segment.name: segment for segment in keyed}
+    copies = dict(log.sql.execute(_COPIES, (as_list(files),)))
+    excess = sum(files.values()) + sum(segments.folder.sizes().values()) - limit_bytes
+
+    def remove(name: str) -> int:
+        segments.remove_copy(name)
+        return files.pop(name)
+
+    def save_keys(name: str) -> int:
+        segments.write_copy(name + KEYS, data := log.reader(with_keys[name]).key_file())
+        return files.setdefault(name + KEYS, len(data))
+
+    excess -= sum(map(remove, files.keys() - copies.keys() - {name + KEYS for name in with_keys}))
+    for name, size_bytes in copies.items():
+        if excess <= 0:
+            break
+        if bucket.size(name) != size_bytes:
+            raise StoreError(f"{bucket.url}/{name} is missing or truncated; this node keeps its copy")
+        if name in with_keys and name + KEYS not in files:
+            excess += save_keys(name)
+        excess -= remove(name)
+    lacking = [name for name in with_keys if name not in files and name + KEYS not in files]
+    for name in lacking[-KEY_FILES:]:
+        save_keys(name)
+    segments.history_bytes = sum(files.values())
+    return len(lacking) <= KEY_FILES
+
+
+def keep(log: Log, name: str, data: bytes) -> None:
+    """Store a copy of an archived segment. A full disk is no reason to stop, because adopting frees space."""
+    with contextlib.suppress(OSError):
+        log.segments.write_copy(name, data)

@@ -1,0 +1,154 @@
+"""The manifests of an archive: numbered objects, each with the changes since the one before. None is ever deleted."""
+
+import gzip
+import secrets
+import zlib
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+import msgspec
+
+from common.errors import StoreError
+from common.protocol.replication import Record
+from nodes.storage.archive.bucket import LONG_S, Bucket
+from nodes.storage.hours import Sums
+from nodes.storage.segments.catalog import HISTORY, Segment, Span, hash_of, is_intact
+
+FORMAT = 1
+
+
+class Slot(msgspec.Struct, frozen=True):
+    """One upload. Its object is replaced when messages are removed from it.
+
+    Attributes:
+        number: of the manifest that added it.
+        segment: the catalog entry of its object; None when no message is left.
+        kept: for each row of the first object, a byte that is 1 if this object still has the row; compressed.
+    """
+
+    number: int
+    segment: Segment | None
+    spans: list[Span] = []
+    hours: list[Sums] = []
+    kept: bytes = b""
+
+    @property
+    def name(self) -> str:
+        """The name of its object, or ""."""
+        return self.segment.name if self.segment else ""
+
+
+class Head(msgspec.Struct, frozen=True):
+    """The state of an archive after one manifest.
+
+    Attributes:
+        number: of that manifest; 0 in an empty archive.
+        token: random, so that two archives never have the same head.
+        vector: the archive has the messages of these records, and of no others.
+        removals: it has the erasures and cut-offs up to this vector.
+        until_ms: it has every message that its uploader had at this time.
+        uploaded_ms: when the last slot was added.
+    """
+
+    number: int = 0
+    token: str = ""
+    vector: dict[int, int] = {}
+    removals: dict[int, int] = {}
+    until_ms: int = 0
+    uploaded_ms: int = 0
+
+
+class ArchiveManifest(msgspec.Struct, frozen=True, kw_only=True):
+    """The content of `manifest/NUMBER.json.gz`.
+
+    Attributes:
+        slots: those that it adds or changes.
+        removals: the erasures and cut-offs that earlier manifests lack.
+        twins: ids that were merged into another message with the same key, each with the id of that message.
+    """
+
+    format: int = FORMAT
+    cluster: str
+    head: Head
+    slots: list[Slot] = []
+    removals: list[Record] = []
+    twins: dict[str, str] = {}
+
+
+class Upload(NamedTuple):
+    """A new object, and the slot that lists it."""
+
+    slot: Slot
+    data: bytes
+
+
+def object_name(manifest: int, data: bytes) -> str:
+    """A unique name for a segment that only the manifest with this number may add. It ends like a local one."""
+    return f"{HISTORY}/{manifest:012}_{secrets.token_hex(4)}-{hash_of(data)}.parquet"
+
+
+def manifest_of_object(name: str) -> int | None:
+    """The number of the manifest for which an object was uploaded; None for a foreign object."""
+    digits, separator, _ = name.removeprefix(f"{HISTORY}/").partition("_")
+    return int(digits) if separator and digits.isdecimal() and len(digits) == len(f"{0:012}") else None
+
+
+def merged(first: Mapping[int, int], second: Mapping[int, int]) -> dict[int, int]:
+    """The smallest version vector that covers two others."""
+    return {origin: max(first.get(origin, 0), second.get(origin, 0)) for origin in {*first, *second}}
+
+
+def commit(bucket: Bucket, manifest: ArchiveManifest) -> bool:
+    """Create a manifest; False if one with its number exists."""
+    number, token = manifest.head.number, manifest.head.token
+    data = gzip.compress(msgspec.json.encode(manifest))
+    return bucket.create(_name(number), data, draft=f"{HISTORY}/{number:012}_{token}.partial")
+
+
+def read(bucket: Bucket, cluster: str, number: int) -> ArchiveManifest | None:
+    """A manifest; None if it does not exist.
+
+    Raises:
+        StoreError: it cannot be read, or belongs to another cluster.
+    """
+    if (data := bucket.get(_name(number))) is None:
+        return None
+    try:
+        text = gzip.decompress(data)
+        if (found := msgspec.json.decode(text, type=_Version).format) != FORMAT:
+            raise StoreError(f"{bucket.url} has format {found}, which needs a later version of Threefold")
+        manifest = msgspec.json.decode(text, type=ArchiveManifest)
+    except (OSError, EOFError, zlib.error, msgspec.DecodeError) as error:
+        raise StoreError(f"{bucket.url}/{_name(number)} is damaged: {error}") from error
+    if manifest.cluster != cluster:
+        raise StoreError(f"{bucket.url} belongs to cluster {manifest.cluster!r}, not {cluster!r}: use another prefix")
+    return manifest
+
+
+def read_all(bucket: Bucket, cluster: str) -> Iterator[ArchiveManifest]:
+    """All manifests in their order; raises StoreError if one is missing."""
+    for number in range(1, max(map(_number, bucket.names("manifest")), default=0) + 1):
+        if not (manifest := read(bucket, cluster, number)):
+            raise StoreError(f"{bucket.url}/{_name(number)} is missing")
+        yield manifest
+
+
+def download(bucket: Bucket, name: str) -> bytes:
+    """A whole segment; raises StoreError if it is missing or damaged."""
+    data = bucket.get(name, timeout_s=LONG_S)
+    if data is None or not is_intact(name, data):
+        raise StoreError(f"{bucket.url}/{name} is {'missing' if data is None else 'damaged'}")
+    return data
+
+
+class _Version(msgspec.Struct):
+    format: int
+
+
+def _name(number: int) -> str:
+    return f"manifest/{number:012}.json.gz"
+
+
+def _number(name: str) -> int:
+    digits = name.removeprefix("manifest/").removesuffix(".json.gz")
+    return int(digits) if digits.isdecimal() else 0

@@ -1,0 +1,94 @@
+"""Journals with archivers, which share a folder as their bucket."""
+
+import pyarrow.parquet as pq
+
+from common.errors import StoreError
+from nodes.storage import backup
+from nodes.storage.archive.archiver import ArchiveLimits, Archiver
+from nodes.storage.archive.bucket import Bucket
+from nodes.storage.files import segments_of
+from nodes.storage.sqlite import SqliteJournal
+from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY
+
+GRACE_S = 30
+
+
+class FaultyBucket(Bucket):
+    """A bucket that fails from a chosen request on, and calls `before_create` with the name of each new object."""
+
+    def __init__(self, url):
+        super().__init__(url)
+        self.requests_left, self.before_create = float("inf"), lambda _name: None
+        for name in ("get", "get_ranges", "size", "names", "create", "delete"):
+            setattr(self, name, self._guarded(name, getattr(self, name)))
+
+    def _guarded(self, name, method):
+        def call(*arguments, **options):
+            self.requests_left -= 1
+            if self.requests_left < 0:
+                self.failure = "the bucket is away"
+                raise StoreError(self.failure)
+            if name == "create":
+                self.before_create(arguments[0])
+            return method(*arguments, **options)
+
+        return call
+
+
+class Node:
+    """The journal and the archiver of a node; `now_s` is its monotonic clock."""
+
+    def __init__(self, folder, name, *, leads=False, local_bytes=0, cluster="test", sizes=TINY, now_s=BEGIN_S):
+        self.path, self.folder, self.leads, self.now_s = folder / name / "journal.sqlite", folder, leads, 0.0
+        self._options = cluster, sizes, now_s, ArchiveLimits(local_bytes, interval_s=3_600, grace_s=GRACE_S, settle_s=0)
+        self.journal = None
+        self.open()
+
+    def open(self):
+        """Start, or start again."""
+        cluster, sizes, now_s, limits = self._options
+        self.close()
+        self.bucket = FaultyBucket(f"file://{self.folder}/bucket")
+        self.journal = SqliteJournal(self.path, cluster, "a:1", sizes=sizes, remote=self.bucket, clock=lambda: now_s)
+        self.journal.sealing = True
+
+        async def leads(_vector):
+            return self.leads
+
+        self.archiver = Archiver(self.journal, self.bucket, limits, leads, clock=lambda: self.now_s)
+
+    def close(self):
+        if self.journal:
+            self.journal.close()
+
+    @property
+    def vector(self):
+        return backup.manifest_of(self.path).vector
+
+    async def settle(self):
+        """Archive everything, and let the grace period pass."""
+        await self.archiver.flush()
+        self.now_s += GRACE_S
+        await self.archiver.flush()
+
+    async def report(self):
+        return self.archiver.report(await self.journal.size())
+
+    async def catch_up(self, source):
+        """Commit the records of another node, as replication does."""
+        for origin, upto in source.vector.items():
+            while (after := self.vector.get(origin, 0)) < upto:
+                await self.journal.commit([await source.journal.load(origin, after, upto)], None)
+
+    def local_bytes(self):
+        return sum(file.stat().st_size for file in segments_of(self.path).rglob("*.parquet*"))
+
+
+def objects(folder):
+    """The files of all segments in the bucket."""
+    return sorted((folder / "bucket" / "history").glob("*"))
+
+
+def archived_ids(folder):
+    """The ids in all of them."""
+    return sorted(value for file in objects(folder) for value in pq.ParquetFile(file).read(["id"])["id"].to_pylist())

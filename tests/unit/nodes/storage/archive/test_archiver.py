@@ -1,0 +1,421 @@
+"""Nodes move their history into a bucket: readers see no difference, whatever fails."""
+
+import asyncio
+import gzip
+import itertools
+import random
+import shutil
+import threading
+
+import pytest
+
+from common import ids
+from common.errors import StoreError
+from common.protocol.content import Message, canonical
+from common.protocol.messages import Count
+from nodes.storage import backup
+from nodes.storage.archive import manifest
+from nodes.storage.archive.archiver import BEHIND_S
+from nodes.storage.archive.bucket import Bucket
+from nodes.storage.archive.restore import restore
+from nodes.storage.files import segments_of
+from nodes.storage.values import Sizes
+from tests.support.nodes.journals import expire, range_of
+from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects
+from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages, sealing
+
+ENTRIES = messages(50)
+IDS = [message.id for message in ENTRIES]
+
+
+async def filled(node, entries=ENTRIES, **options):
+    """An uploader and another node with the same messages, which the second has sealed."""
+    first, second = node("first", leads=True, **options), node("second", **options)
+    await first.journal.commit([range_of(entries)], None)
+    await second.catch_up(first)
+    await second.journal.sealer.seal_all()
+    return first, second
+
+
+async def archived(node, **options):
+    """The same, after both have moved all messages into the archive."""
+    both = await filled(node, **options)
+    for one in both:
+        await one.archiver.flush()
+    return both
+
+
+async def restored(node, tmp_path):
+    """A node whose journal was made from the bucket alone, and the head of the archive."""
+    _, head = await restore(Bucket(f"file://{tmp_path}/bucket"), "test", tmp_path / "restored" / "journal.sqlite")
+    return node("restored", leads=True), head
+
+
+async def test_messages_are_uploaded_once_and_leave_both_disks(node, tmp_path):
+    """The nodes had them in rows and in segments."""
+    for one in await archived(node):
+        assert ENTRIES == await everything(one.journal)
+        assert (0, 50, 0) == (one.local_bytes(), (report := await one.report()).messages, report.waiting)
+        await one.journal.check()
+    assert IDS == archived_ids(tmp_path)
+
+
+async def test_a_node_keeps_the_newest_segments_that_fit(node, tmp_path):
+    """They are read while the bucket is away; a read of older ones fails, and is never short."""
+    first, _ = await archived(node, local_bytes=8_000)
+    assert 0 < first.local_bytes() <= 8_000 < sum(file.stat().st_size for file in objects(tmp_path))
+    assert ENTRIES == await everything(first.journal)
+    first.bucket.requests_left = 0
+    with pytest.raises(StoreError):
+        await first.archiver.step()
+    await first.journal.commit([range_of(messages(51)[50:], after=50)], None)
+
+    assert 5 == len((await first.journal.read("", 5, newest_first=True)).entries)
+    for read in (everything(first.journal), first.journal.prefetch(IDS[:1]), first.journal.plan_cutoffs(IDS[3])):
+        with pytest.raises(StoreError, match="needs archived messages, but the bucket is away"):
+            await read
+    assert ("the bucket is away", 1) == ((report := await first.report()).problem, report.waiting)
+    first.bucket.requests_left = float("inf")
+    await first.archiver.step()
+    assert ("", messages(51)) == ((await first.report()).problem, await everything(first.journal))
+
+
+async def test_a_read_that_waits_for_the_bucket_holds_up_no_other(node):
+    """It has a thread of its own."""
+    first, _ = await archived(node)
+    await first.journal.commit([range_of(recent := messages(51)[50:], after=50)], None)
+    first.open()
+    waits, may_go_on, get_ranges = threading.Event(), threading.Event(), first.bucket.get_ranges
+    first.bucket.get_ranges = lambda *arguments: waits.set() or (may_go_on.wait(60) and get_ranges(*arguments))
+    old = asyncio.create_task(first.journal.get(IDS[:1]))
+    await asyncio.to_thread(waits.wait, 60)
+
+    assert [recent[0].id] == [message.id for message in (await first.journal.read(IDS[-1], 10)).entries]
+    assert not old.done()
+    may_go_on.set()
+    assert IDS[:1] == [message.id for message in await old]
+
+
+async def test_a_count_fetches_only_its_columns(node, tmp_path):
+    """The texts stay in the bucket, and a repeated count fetches nothing."""
+    draw = random.Random(0).randbytes
+    entries = [one._replace(msg=draw(2_000).hex(), fields=canonical({"a": 1})) for one in messages(200)]
+    first, _ = await archived(node, entries=entries, sizes=Sizes(segment_rows=200, group_rows=100))
+    first.open()
+    first.journal.scan_s = 600
+    request = Count(after="", step_ms=86_400_000, by=("a",))
+
+    assert [200] == [step.messages for step in (await first.journal.count(request)).steps]
+    assert 0 < (fetched := first.bucket.received_bytes) < objects(tmp_path)[0].stat().st_size / 4
+    await first.journal.count(request)
+    assert fetched == first.bucket.received_bytes
+
+
+async def test_erasure_and_retention_reach_the_bucket_and_all_disks(node, tmp_path):
+    """Replaced objects stay for the grace period."""
+    first, second = await archived(node, local_bytes=10**9)
+    await erase(first.journal, [ENTRIES[30], ENTRIES[45]])
+    await expire(first.journal, IDS[24])
+    await first.archiver.flush()
+    assert IDS[30] in archived_ids(tmp_path)
+    await second.archiver.flush()
+    assert ENTRIES == await everything(second.journal)  # until it has the records
+    await second.catch_up(first)
+    await first.settle()
+    await second.settle()
+
+    left = [message for message in ENTRIES[25:] if message not in (ENTRIES[30], ENTRIES[45])]
+    assert [message.id for message in left] == archived_ids(tmp_path)
+    for one in (first, second):
+        assert left == await everything(one.journal)
+        assert [file.name for file in objects(tmp_path)] == sorted(
+            file.name for file in segments_of(one.path).rglob("*.*")
+        )
+
+
+async def test_a_node_that_was_away_needs_no_deleted_object(node):
+    """It follows the manifests first, and can then apply the records that it has missed."""
+    first, second = await archived(node)
+    await expire(first.journal, IDS[24])
+    for message in (ENTRIES[30], ENTRIES[31]):
+        await erase(first.journal, [message])
+        await first.settle()
+    second.open()
+    with pytest.raises(StoreError, match="is missing"):
+        await everything(second.journal)
+    assert "is missing" in (await second.report()).problem
+    await second.archiver.flush()
+    await second.catch_up(first)
+
+    assert [*ENTRIES[25:30], *ENTRIES[32:]] == await everything(second.journal)
+    await second.journal.check()
+
+
+async def test_a_message_that_nodes_hold_under_different_records_is_archived_once(node, tmp_path):
+    """A retry at another node stores an alias, and nodes differ in which record that is."""
+    first, second = node("first", leads=True), node("second")
+    await first.journal.commit([range_of(ENTRIES[:5], origin=11)], None)
+    await second.journal.commit([range_of(ENTRIES[:5], origin=12)], None)
+    await first.catch_up(second)
+    await second.catch_up(first)
+    await first.archiver.flush()
+    second.leads = True
+    await second.archiver.flush()
+
+    assert IDS[:5] == archived_ids(tmp_path)
+    assert ENTRIES[:5] == await everything(second.journal)
+    for origin in (11, 12):
+        assert range_of(ENTRIES[:5], origin=origin) == await second.journal.load(origin, 0, 5)
+
+
+async def test_of_two_uploaders_one_wins_and_no_orphan_stays(node, tmp_path):
+    """The other side of the split keeps its messages until it has those of the winner."""
+    first, second = node("first", leads=True), node("second", leads=True)
+    await first.journal.commit([range_of(ENTRIES[:10], origin=11)], None)
+    await second.journal.commit([range_of(ENTRIES[10:20], origin=12)], None)
+    loop = asyncio.get_running_loop()
+
+    def let_the_other_win(name):
+        if name.startswith("manifest"):
+            second.bucket.before_create = lambda _name: None
+            asyncio.run_coroutine_threadsafe(first.archiver.flush(), loop).result()
+
+    second.bucket.before_create = let_the_other_win
+    await second.archiver.flush()
+    second.now_s += BEHIND_S + 1
+    await second.archiver.flush()
+    assert (IDS[:20], ENTRIES[10:20]) == (archived_ids(tmp_path), await everything(second.journal))
+    assert "has records that this node lacks" in (await second.report()).problem
+
+    await first.catch_up(second)
+    await second.catch_up(first)
+    first.leads = False
+    await second.settle()
+    await first.settle()
+    assert IDS[:20] == archived_ids(tmp_path)
+    assert ENTRIES[:20] == await everything(first.journal) == await everything(second.journal)
+
+
+async def test_a_paused_uploader_cannot_list_an_object_that_was_swept(node, tmp_path):
+    """The sweeper takes the number of its manifest first."""
+    first, second = await archived(node)
+    await first.journal.commit([range_of(messages(55)[50:], after=50)], None)
+    loop, second.leads = asyncio.get_running_loop(), True
+
+    def pause(name):
+        if name.startswith("manifest"):
+            first.bucket.before_create = lambda _name: None
+            asyncio.run_coroutine_threadsafe(second.settle(), loop).result()
+            assert IDS == archived_ids(tmp_path)
+
+    first.bucket.before_create = pause
+    await first.archiver.flush()
+
+    assert messages(55) == await everything(first.journal)
+    assert [message.id for message in messages(55)] == archived_ids(tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cut", ["request", "transaction"])
+async def test_an_uploader_may_die_at_any_step(node, tmp_path, cut):
+    """Of uploading, adopting, rewriting and sweeping: nothing is lost or doubled, and no orphan stays."""
+    entries = ENTRIES[:25]
+    for steps in itertools.count():
+        first, second = await filled(node, entries)
+        in_transaction, left = first.journal.in_transaction, itertools.count(steps, -1)
+
+        async def failing(work, in_transaction=in_transaction, left=left):
+            if next(left) <= 0:
+                raise StoreError("the process has died")
+            return await in_transaction(work)
+
+        if cut == "request":
+            first.bucket.requests_left = steps
+        else:
+            first.journal.in_transaction = failing
+        is_erased = has_died = False
+        try:
+            await first.archiver.flush()
+            await erase(first.journal, entries[3:4])
+            is_erased = True
+            await first.settle()
+        except StoreError:
+            has_died = True
+        first.open()
+        expected = [message for message in entries if not (is_erased and message is entries[3])]
+        assert expected == await everything(first.journal)
+        await second.catch_up(first)
+        first.leads, second.leads = False, True
+        for one in (second, first):
+            await one.settle()
+            assert (expected, 0) == (await everything(one.journal), one.local_bytes())
+            await one.journal.check()
+            one.close()
+        assert [message.id for message in expected] == archived_ids(tmp_path)
+        if not has_died:
+            break
+        for folder in tmp_path.iterdir():
+            shutil.rmtree(folder)
+    assert steps > 10
+
+
+async def test_keys_of_archived_messages_are_found_without_the_bucket(node):
+    """Only a retry needs its message."""
+    first = node("first", leads=True)
+    for number, message in enumerate(ENTRIES[:3]):
+        await first.journal.commit([range_of([message], after=number, key=f"key-{2 * number}")], None)
+    await first.archiver.flush()
+    first.open()
+    first.bucket.requests_left, first.bucket.failure = 0, "the bucket is away"
+
+    assert {} == await first.journal.find_keys(["key-1"])
+    await first.journal.commit([range_of(ENTRIES[3:4], after=3, key="key-1")], None)
+    with pytest.raises(StoreError, match="away"):
+        await first.journal.find_keys(["key-2"])
+    first.open()
+    (key_file,) = segments_of(first.path).rglob("*.keys")
+    key_file.write_bytes(b"damaged")
+    with pytest.raises(StoreError, match="cannot be read"):
+        await first.journal.find_keys(["key-2"])
+    await first.archiver.step()
+    assert (IDS[1], True) == ((await first.journal.find_key("key-2")).message_id, key_file.exists())
+    await first.journal.forget_keys(BEGIN_S + 3 * 86_400)
+    await first.archiver.step()
+    assert not key_file.exists()
+
+
+async def test_damage_is_never_served(node, tmp_path):
+    """A damaged copy is dropped; a node keeps its copy of a missing object, and says so."""
+    first, second = await archived(node, local_bytes=10**9)
+    copy = min(segments_of(first.path).rglob("*.parquet"))
+    copy.write_bytes(b"p" + copy.read_bytes()[1:])
+    await first.journal.check()
+    assert (False, ENTRIES) == (copy.exists(), await everything(first.journal))
+
+    objects(tmp_path)[0].unlink()
+    second.close()
+    second = node("second")
+    with pytest.raises(StoreError, match="keeps its copy"):
+        await second.archiver.step()
+    assert ENTRIES == await everything(second.journal)
+
+
+async def test_a_restore_has_what_was_archived_and_not_what_was_removed(node, tmp_path):
+    """Also if the objects were not rewritten yet. The restored node goes on with the archive."""
+    first, _ = await archived(node)
+    await erase(first.journal, [ENTRIES[30]])
+    await expire(first.journal, IDS[1])
+    await first.journal.commit([range_of(messages(52)[50:], after=50)], None)
+    await first.archiver.step()
+    began_ms = ids.now_ms()
+    await first.archiver.flush()
+    await first.journal.commit([range_of(messages(53)[52:], after=52)], None)
+    third, head = await restored(node, tmp_path)
+
+    expected = [message for message in messages(52)[2:] if message != ENTRIES[30]]
+    assert (expected, 0) == (await everything(third.journal), third.local_bytes())
+    assert began_ms <= head.until_ms <= ids.now_ms()
+    await third.journal.check()
+    await third.journal.commit(
+        [range_of([ENTRIES[30], ENTRIES[31], new := Message(ids.new_id(), "new")], origin=5)], None
+    )
+    await third.settle()
+    assert [*expected, new] == await everything(third.journal)
+    assert 0 == (await third.report()).waiting
+
+
+async def test_a_restore_shows_a_message_once_that_the_archive_has_twice(node, tmp_path):
+    """One was merged with a twin after its upload, and another one got a key."""
+    first = node("first", leads=True)
+    await first.journal.commit([range_of(ENTRIES[1:2], key="k"), range_of(ENTRIES[2:3], origin=12)], None)
+    await first.archiver.flush()
+    twin = ENTRIES[1]._replace(id=IDS[0])
+    await first.journal.commit([range_of([twin], origin=13, key="k"), range_of(ENTRIES[2:3], origin=14, key="l")], None)
+    await first.journal.sealer.seal_all()
+    await first.settle()
+    third, _ = await restored(node, tmp_path)
+
+    assert [*IDS[:3], IDS[2]] == archived_ids(tmp_path)
+    assert [twin, ENTRIES[2]] == await everything(first.journal) == await everything(third.journal)
+    await third.journal.check()
+
+
+@pytest.mark.parametrize(
+    ("pattern", "content", "reason"),
+    [
+        ("manifest/*1.json.gz", None, "1.json.gz is missing"),
+        ("manifest/*1.json.gz", b"x", "is damaged"),
+        ("manifest/*1.json.gz", gzip.compress(b'{"format":2}'), "needs a later version"),
+        ("history/*2_*", None, "parquet is missing"),
+        ("manifest/*", None, "has no manifest"),
+    ],
+)
+async def test_an_incomplete_archive_is_not_restored(node, tmp_path, pattern, content, reason):
+    """A shorter log would look like a success."""
+    await archived(node, entries=ENTRIES[:25])
+    for file in (tmp_path / "bucket").glob(pattern):
+        file.write_bytes(content) if content else file.unlink()
+
+    with pytest.raises(StoreError, match=reason):
+        await restored(node, tmp_path)
+    assert [] == list((tmp_path / "restored").iterdir())
+
+
+async def test_a_foreign_or_replaced_archive_is_refused(node, tmp_path):
+    """Nothing is written to it. A node that has moved nothing yet may be given another one."""
+    first, second = await filled(node, ENTRIES[:5])
+    await first.archiver.flush()
+    with pytest.raises(StoreError, match="belongs to cluster 'test', not 'other'"):
+        await node("other", cluster="other", leads=True).archiver.flush()
+    namesake = node("namesake", leads=True)
+    await namesake.journal.commit([range_of(ENTRIES[5:9], origin=99)], None)
+    await namesake.settle()
+    assert IDS[:5] == archived_ids(tmp_path)
+
+    shutil.rmtree(tmp_path / "bucket" / "manifest")
+    shutil.rmtree(tmp_path / "bucket" / "history")
+    await namesake.archiver.flush()
+    assert IDS[5:9] == archived_ids(tmp_path)
+    with pytest.raises(StoreError, match="is not the archive that has this node's history"):
+        await first.archiver.flush()
+    assert ENTRIES[:5] == await everything(second.journal)
+
+
+async def test_a_snapshot_has_no_history_and_needs_the_bucket(node, tmp_path):
+    """So a joiner downloads none. Without [archive], reads fail instead of being short."""
+    first, _ = await archived(node, local_bytes=10**9)
+    made, copied = backup.back_up(first.path, tmp_path / "backup")
+    assert (50, 50, 0) == (made.messages, made.archived, copied)
+    backup.restore(tmp_path / "backup", tmp_path / "third" / "journal.sqlite")
+    with sealing(tmp_path / "third" / "journal.sqlite") as journal, pytest.raises(StoreError, match="url is not set"):
+        await everything(journal)
+    third = node("third", local_bytes=10**9)
+    await third.archiver.flush()
+
+    assert (0, ENTRIES) == (third.local_bytes(), await everything(third.journal))
+
+
+async def test_uploads_wait_for_a_full_segment_or_the_interval(node, tmp_path):
+    """So a quiet log makes few objects. Followers by arrival are told that numbers are gone."""
+    first = node("first", leads=True, local_bytes=10**9)
+    for after, upto, count in ((0, 1, 1), (1, 15, 1), (15, 25, 2)):
+        await first.journal.commit([range_of(ENTRIES[after:upto], after=after)], None)
+        await first.journal.sealer.seal_all()
+        while await first.archiver.step():
+            first.now_s += GRACE_S
+        assert count == len(objects(tmp_path))
+
+    assert IDS[21:25] == [message.id for message in (await first.journal.arrivals(21, 25))[0]]
+    with pytest.raises(StoreError, match="archived"):
+        await first.journal.arrivals(20, 25)
+
+
+def test_a_store_that_overwrites_is_refused(tmp_path):
+    """Two uploaders would both win. A folder whose parent is missing may be a disk that is not mounted."""
+    bucket = Bucket(f"file://{tmp_path}")
+    bucket.probe()
+    bucket.create = lambda *_, **__: True
+    with pytest.raises(StoreError, match="ignores conditional puts"):
+        bucket.probe()
+    with pytest.raises(StoreError, match="No such file"):
+        manifest.read(Bucket(f"file://{tmp_path}/unmounted/archive"), "test", 1)

@@ -1,0 +1,69 @@
+"""A seeded property test: with an archive, each kind of read at two nodes still equals that of a plain list."""
+
+import random
+
+import pytest
+
+from nodes.storage.archive.bucket import Bucket
+from nodes.storage.archive.restore import restore
+from nodes.storage.values import Sizes
+from tests.unit.nodes.storage.archive.nodes import archived_ids
+from tests.unit.nodes.storage.segments.journals import everything
+from tests.unit.nodes.storage.segments.test_model import NOW_MS, Model
+
+SIZES = Sizes(segment_rows=40, group_rows=9, step_rows=7)
+
+
+class ArchivedModel(Model):
+    """The model's journal and a peer, which is often behind. They take turns as the uploader."""
+
+    comparable = sorted  # the records of several origins are read in the order in which they reached the uploader
+
+    def __init__(self, seed, node):
+        options = {"sizes": SIZES, "now_s": NOW_MS / 1_000, "local_bytes": random.Random(seed).choice([0, 30_000])}
+        self.node, self.peer = node("own", leads=True, **options), node("peer", **options)
+        super().__init__(seed, SIZES)
+
+    def open(self):
+        self.node.open()
+        self.tables, self.journal = self.node, self.node.journal
+
+    async def archive(self):
+        await self.node.settle()
+
+    async def peer_archives(self):
+        await self.peer.archiver.flush()
+        await self.peer.catch_up(self.node)
+        await self.peer.journal.sealer.seal()
+        await self.peer.settle()
+        await self.node.archiver.flush()
+
+    async def change_uploader(self):
+        self.node.leads, self.peer.leads = self.peer.leads, self.node.leads
+
+    async def compare_arrivals(self, arrived):
+        """Archived messages have no arrival numbers."""
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 5))])
+async def test_every_read_equals_that_of_a_list(seed, node, tmp_path):
+    """In the end the bucket has exactly these messages, and a restore has them, too."""
+    model = ArchivedModel(seed, node)
+    names = ["append", "back_date"] * 2 + ["seal", "repeat", "erase", "expire", "merge", "restart"]
+    names += ["archive", "peer_archives", "change_uploader"]
+    for _ in range(4):
+        for name in model.rng.sample(names, len(names)):
+            await getattr(model, name)()
+        await model.compare()
+    model.node.now_s += 3_600
+    model.peer.now_s += 3_600
+    for _ in range(2):
+        await model.peer_archives()
+        await model.archive()
+    await restore(Bucket(f"file://{tmp_path}/bucket"), "test", tmp_path / "restored" / "journal.sqlite")
+
+    expected = await everything(model.journal)
+    assert [message.id for message in expected] == archived_ids(tmp_path)
+    for other in (model.peer, node("restored")):
+        assert expected == await everything(other.journal)
+        await other.journal.check()
