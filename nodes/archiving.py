@@ -1,6 +1,7 @@
 """Connects a logging node with its archive. obstore and pyarrow are imported only if one is configured."""
 
 import asyncio
+import contextlib
 import importlib
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
@@ -14,6 +15,8 @@ from nodes.storage.sqlite import SqliteJournal
 
 if TYPE_CHECKING:
     from nodes.storage.archive.bucket import Bucket
+
+CONFIRM_S = 10.0  # wait for the peers to confirm the records that are to be uploaded
 
 
 async def bucket_of(settings: Archive) -> "Bucket | None":
@@ -38,8 +41,10 @@ async def run(
 
     async def leads(vector: Mapping[int, int]) -> bool:
         if is_first():
-            await replicator.may_be_shown(dict(vector))
-        return is_first()
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(replicator.may_be_shown(dict(vector)), CONFIRM_S)
+                return is_first()
+        return False
 
     limits = ArchiveLimits(local_bytes=int(settings.local_gb * GB), interval_s=60 * settings.interval_minutes)
     archiver = Archiver(journal, bucket, limits, leads)

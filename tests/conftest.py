@@ -25,6 +25,7 @@ MEASURED = (
     "tests/cluster/interface/test_applications.py",
     "tests/cluster/interface/test_python.py",
     "tests/cluster/interface/test_servers.py",
+    "tests/cluster/log/test_archive.py",
     "tests/cluster/log/test_erasure.py",
     "tests/cluster/log/test_positions.py",
     "tests/cluster/log/test_sealed.py",

@@ -1,6 +1,8 @@
 """Keeps a node in step with the archive: reads manifests, adopts their objects, and uploads if this node leads."""
 
 import asyncio
+import contextlib
+import itertools
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
@@ -29,6 +31,7 @@ from nodes.storage.values import Size, Stored
 logger = structlog.get_logger()
 
 POLL_S = 3.0  # pause between two rounds without work; each costs two requests
+ERASURE_S = 0.25  # interval in which that pause looks for new erasures, which end it
 GRACE_S = 30.0  # for which a replaced object stays in the bucket: many rounds, so that nodes have its successor
 SETTLE_S = 3.0  # minimum age of records that move into the archive, so that the feeder of the map has read them
 BEHIND_S = 30.0  # for which the archive may have records that this node lacks, before that is a problem
@@ -88,6 +91,7 @@ class Archiver:
         self._rest = Pace(journal.last_arrival, journal.sleep).rest
         self._round = asyncio.Lock()
         self._samples: deque[_Sample] = deque(maxlen=SAMPLES)
+        self._turns = itertools.count()
         self._is_probed = False
         self._waiting_s: dict[str, float] = {}  # since when each listed object is known to be replaced
         self._covered_s = clock()  # when the journal last had all records of the archive
@@ -97,11 +101,12 @@ class Archiver:
     async def run(self) -> None:
         """Work until cancelled."""
         while True:
-            try:
+            erased, is_busy = len(self._journal.erased), False
+            with contextlib.suppress(StoreError):
                 is_busy = await self.step()
-            except StoreError:
-                is_busy = False
-            await asyncio.sleep(0 if is_busy else POLL_S)
+            ends_s = self._clock() + (0 if is_busy else POLL_S)
+            while self._clock() < ends_s and erased == len(self._journal.erased):
+                await asyncio.sleep(ERASURE_S)
 
     async def flush(self) -> None:
         """Archive the present messages now if this node leads, adopt all uploads, and trim; raises StoreError."""
@@ -164,12 +169,15 @@ class Archiver:
         is_trimmed = await self._trim()
         if not await self._leads(sample.vector):
             self._uploader.step_down()
-        elif is_covered and is_in_step and self._journal.sealing:
-            if await self._uploader.remove(head) or await self._uploader.sweep(head):
-                return True
-            is_due = flushed is not None or await self._is_due(head)
-            if is_due and await self._uploader.upload(head, settled, self._time_of):
-                return True
+        elif is_covered and self._journal.sealing:
+            jobs = [partial(self._uploader.publish, head)]
+            if is_in_step:
+                jobs += [partial(self._uploader.rewrite, head), partial(self._uploader.sweep, head)]
+                if flushed is not None or await self._is_due(head):
+                    jobs.append(partial(self._uploader.upload, head, settled, self._time_of))
+            for _ in jobs:  # in turn, so that a stream of erasures does not hold up the uploads
+                if await jobs[next(self._turns) % len(jobs)]():
+                    return True
         return not is_trimmed
 
     # Time

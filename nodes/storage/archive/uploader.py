@@ -62,8 +62,15 @@ class Uploader:
             await self._commit(replace(head, vector=archived, until_ms=until_ms, uploaded_ms=uploaded_ms), upload)
         return bool(upload)
 
-    async def remove(self, head: Head) -> bool:
-        """Take erased and expired messages out of one object, or else publish new erasures; False if neither is due."""
+    async def publish(self, head: Head) -> bool:
+        """Add new erasures to the archive, so that a restore applies them; False if there are none."""
+        if head.number and await self._journal.in_archiver(lambda log: uploads.has_erasures(log.sql, head.removals)):
+            await self._commit(head, None)
+            return True
+        return False
+
+    async def rewrite(self, head: Head) -> bool:
+        """Take erased and expired messages out of one object; False if none is due."""
         is_purge = self._clock() - self._purged_s >= EXPIRED_S
         condition = f"{catalog.ARCHIVED} AND (urgent OR length - messages > length * ?) ORDER BY urgent DESC, first_id"
         erased = len(self._journal.erased)
@@ -79,9 +86,6 @@ class Uploader:
                     return True
                 self._examined[segment.name] = segment.messages, erased
         self._purged_s = self._clock() if is_purge else self._purged_s
-        if head.number and await self._journal.in_archiver(lambda log: uploads.has_erasures(log.sql, head.removals)):
-            await self._commit(head, None)
-            return True
         return False
 
     async def sweep(self, head: Head) -> bool:

@@ -39,7 +39,7 @@ def is_missing(requirement):
         with socket.socket(socket.AF_INET6) as probe:
             return probe.connect_ex(("::1", 9)) == errno.EADDRNOTAVAIL
     if shutil.which(requirement) is None:
-        return not (requirement.startswith("shippers/") and (SHIPPERS.parent / requirement).exists())
+        return not ("/" in requirement and (ROOT / "build" / requirement).exists())
     tried = TRIED.get(requirement)
     return tried is not None and subprocess.run(tried, check=False, capture_output=True).returncode != 0
 

@@ -4,6 +4,7 @@ import pyarrow.parquet as pq
 
 from common.errors import StoreError
 from nodes.storage import backup
+from nodes.storage.archive import slots
 from nodes.storage.archive.archiver import ArchiveLimits, Archiver
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.files import segments_of
@@ -70,6 +71,9 @@ class Node:
         await self.archiver.flush()
         self.now_s += GRACE_S
         await self.archiver.flush()
+
+    async def head(self):
+        return await self.journal.in_archiver(lambda log: slots.head(log.sql))
 
     async def report(self):
         return self.archiver.report(await self.journal.size())

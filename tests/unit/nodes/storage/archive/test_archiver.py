@@ -18,6 +18,7 @@ from nodes.storage.archive import manifest
 from nodes.storage.archive.archiver import BEHIND_S
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.restore import restore
+from nodes.storage.archive.uploader import Uploader
 from nodes.storage.files import segments_of
 from nodes.storage.values import Sizes
 from tests.support.nodes.journals import expire, range_of
@@ -306,13 +307,14 @@ async def test_a_restore_has_what_was_archived_and_not_what_was_removed(node, tm
     await erase(first.journal, [ENTRIES[30]])
     await expire(first.journal, IDS[1])
     await first.journal.commit([range_of(messages(52)[50:], after=50)], None)
-    await first.archiver.step()
     began_ms = ids.now_ms()
     await first.archiver.flush()
+    await erase(first.journal, [ENTRIES[32]])
     await first.journal.commit([range_of(messages(53)[52:], after=52)], None)
+    await Uploader(first.journal, first.bucket, GRACE_S, float).publish(await first.head())
     third, head = await restored(node, tmp_path)
 
-    expected = [message for message in messages(52)[2:] if message != ENTRIES[30]]
+    expected = [message for message in messages(52)[2:] if message not in (ENTRIES[30], ENTRIES[32])]
     assert (expected, 0) == (await everything(third.journal), third.local_bytes())
     assert began_ms <= head.until_ms <= ids.now_ms()
     await third.journal.check()
