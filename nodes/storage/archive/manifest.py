@@ -75,7 +75,7 @@ class ArchiveManifest(msgspec.Struct, frozen=True, kw_only=True):
     twins: dict[str, str] = {}
 
 
-class Upload(NamedTuple):
+class NewObject(NamedTuple):
     """A new object, and the slot that lists it."""
 
     slot: Slot

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from nodes.storage.archive import manifest, slots, uploads
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.archive.manifest import ArchiveManifest, Head, Slot, Upload
+from nodes.storage.archive.manifest import ArchiveManifest, Head, NewObject, Slot
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY
 from nodes.storage.segments.pace import Pace
@@ -99,11 +99,12 @@ class Uploader:
             return False
         known = await self._journal.in_archiver(lambda log: slots.names(log.sql))
         for name in due:
-            if name not in known:
-                if (manifest.manifest_of_object(name) or 0) > head.number:
-                    # Its uploader may only be paused. Once that number is taken, no manifest can list the object.
-                    await self._commit(head, None)
-                    return True
+            number = manifest.manifest_of_object(name) or 0
+            if name not in known and number == head.number + 1:
+                # Its uploader may only be paused. Once that number is taken, no manifest can list the object.
+                await self._commit(head, None)
+                return True
+            if name not in known and number <= head.number:
                 await asyncio.to_thread(self._bucket.delete, name)
                 logger.debug("an archived object was deleted", name=name)
             del self._garbage[name]
@@ -113,7 +114,7 @@ class Uploader:
         """Note that another node uploads. Whichever node takes over lists the bucket to find the garbage."""
         self._garbage, self._listed_s = {}, -math.inf
 
-    async def _commit(self, head: Head, change: Upload | Slot | None) -> None:
+    async def _commit(self, head: Head, change: NewObject | Slot | None) -> None:
         """Create the manifest after `head`. If another node was faster, the caller reads that node's manifest next."""
         vector, removals, twins = await self._journal.in_archiver(
             lambda log: (
@@ -130,12 +131,12 @@ class Uploader:
                 token=secrets.token_hex(8),
                 removals=manifest.merged(head.removals, vector),
             ),
-            slots=[change.slot if isinstance(change, Upload) else change] if change else [],
+            slots=[change.slot if isinstance(change, NewObject) else change] if change else [],
             removals=removals,
             twins=dict(twins.items() - self._sent_twins.items()),
         )
         listed_s, self._listed_s = self._listed_s, -math.inf  # unless it succeeds, it may leave an object behind
-        if isinstance(change, Upload):
+        if isinstance(change, NewObject):
             await asyncio.to_thread(self._bucket.create, change.slot.name, change.data)
             await asyncio.to_thread(manifest.download, self._bucket, change.slot.name)
         if await asyncio.to_thread(manifest.commit, self._bucket, new):

@@ -13,7 +13,7 @@ from common.protocol.content import content_bytes
 from common.protocol.replication import Record
 from nodes.storage import cutoffs, erasures, hours, reads
 from nodes.storage.archive import slots
-from nodes.storage.archive.manifest import Slot, Upload, object_name
+from nodes.storage.archive.manifest import NewObject, Slot, object_name
 from nodes.storage.log import Log
 from nodes.storage.segments import writer
 from nodes.storage.segments.catalog import Segment
@@ -31,7 +31,7 @@ _NEWER = (
 
 def oldest(
     log: Log, number: int, vector: Mapping[int, int], sizes: Sizes, rest: Callable[[], None]
-) -> tuple[Upload | None, dict[int, int]]:
+) -> tuple[NewObject | None, dict[int, int]]:
     """Encode the oldest messages up to a vector that are not archived, as the slot of the manifest with this number.
 
     Returns: the object, if there are any such messages, and the vector up to which it has all of them.
@@ -60,7 +60,9 @@ def oldest(
     return _encode(Slot(number, None, kept=zlib.compress(b"\1" * count)), number, parts, sizes, rest), reached
 
 
-def rewritten(log: Log, number: int, segment: Segment, sizes: Sizes, rest: Callable[[], None]) -> Upload | Slot | None:
+def rewritten(
+    log: Log, number: int, segment: Segment, sizes: Sizes, rest: Callable[[], None]
+) -> NewObject | Slot | None:
     """An archived segment without its erased and expired messages; a bare slot if none is left, None if none goes.
 
     A row that is hidden for another reason stays, because other nodes may have no other copy of its message.
@@ -132,7 +134,7 @@ def _checksums(records: pa.RecordBatch) -> Iterator[tuple[str, int]]:
     return zip(message_ids, map(checksum_of, message_ids, texts, fields), strict=True)
 
 
-def _encode(slot: Slot, number: int, parts: list[pa.RecordBatch], sizes: Sizes, rest: Callable[[], None]) -> Upload:
+def _encode(slot: Slot, number: int, parts: list[pa.RecordBatch], sizes: Sizes, rest: Callable[[], None]) -> NewObject:
     by_hour: dict[int, hours.Sums] = {}
     for part in parts:
         for hour, messages, digest in hours.sums_of(_checksums(part)):
@@ -141,4 +143,4 @@ def _encode(slot: Slot, number: int, parts: list[pa.RecordBatch], sizes: Sizes, 
         rest()
     encoded = writer.encode_all(parts, sizes.group_rows, rest)
     segment = encoded.segment._replace(name=object_name(number, encoded.data))
-    return Upload(replace(slot, segment=segment, spans=encoded.spans, hours=list(by_hour.values())), encoded.data)
+    return NewObject(replace(slot, segment=segment, spans=encoded.spans, hours=list(by_hour.values())), encoded.data)

@@ -13,6 +13,8 @@ from common.protocol.content import Message
 from common.protocol.replication import InSyncSet, Member
 from nodes import retention
 from nodes.storage import integrity
+from nodes.storage.archive import slots
+from nodes.storage.archive.manifest import ArchiveManifest, Head, Slot
 from nodes.storage.sqlite import SqliteJournal
 from tests.support.nodes.journals import commit_own, execute, expire, numbered_entries, opened, range_of
 
@@ -38,6 +40,8 @@ def intact(tmp_path_factory):
             await journal.sealer.seal()
             recent = [Message(ids.id_at(MADE_S * 10**9, n), f"{n} needle") for n in (5, 6)]
             await journal.commit([range_of(recent[:1], after=3), range_of(recent[1:], origin=14, key="k")], None)
+            manifest = ArchiveManifest(cluster="test", head=Head(1), slots=[Slot(1, None)])
+            await journal.in_transaction(lambda log: slots.note(log, manifest))
 
     asyncio.run(fill())
     return path.read_bytes()
