@@ -233,6 +233,7 @@ async def _serve(
             anti_entropy.run(),
             retention.run(journal, replicator, transport, peers),
             retention.scrub(journal, replicator),
+            retention.follow_cutoffs(journal),
             retention.check(journal),
             *([archiving.run(settings.archive, bucket, journal, replicator, node)] if bucket else []),
         )

@@ -33,11 +33,14 @@ async def run(
     settings: Archive, bucket: "Bucket", journal: SqliteJournal, replicator: Replicator, node: LoggingNode
 ) -> None:
     """Keep the node in step with the archive until cancelled. The first listed node uploads."""
-    from nodes.storage.archive.archiver import ArchiveLimits, Archiver  # noqa: PLC0415
+    from nodes.storage.archive.archiver import ArchiveLimits, Archiver, ArchiveRole  # noqa: PLC0415
+
+    def is_in_sync() -> bool:
+        return node.state() is State.READY
 
     def is_first() -> bool:
         first = min((member.address for member in replicator.core.in_sync.listed), default="")
-        return node.state() is State.READY and first == replicator.core.replica.own
+        return is_in_sync() and first == replicator.core.replica.own
 
     async def leads(vector: Mapping[int, int]) -> bool:
         if is_first():
@@ -47,6 +50,6 @@ async def run(
         return False
 
     limits = ArchiveLimits(local_bytes=int(settings.local_gb * GB), interval_s=60 * settings.interval_minutes)
-    archiver = Archiver(journal, bucket, limits, leads)
+    archiver = Archiver(journal, bucket, limits, ArchiveRole(is_in_sync, leads))
     node.use_archive(archiver)
     await archiver.run()

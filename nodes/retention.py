@@ -83,9 +83,21 @@ async def expire(journal: SqliteJournal, replicator: Replicator, until: str, *, 
         await replicator.may_be_shown(dict(replicator.core.replica.pending))  # only confirmed records are removed
         if reason := (await replicator.append(cutoffs)).reason:
             raise StoreError(reason)
+        await journal.apply_cutoffs()
         last = cutoffs
     if last:
         log.info("expired", until=ids.time_text(last[0].id))
+
+
+async def follow_cutoffs(journal: SqliteJournal, *, pause_s: float = SCRUB_S) -> None:
+    """Apply the cut-offs of other nodes to a journal with an archive, until cancelled."""
+    while True:
+        await asyncio.sleep(pause_s)
+        try:
+            await journal.apply_cutoffs()
+        except StoreError as error:
+            log.warning("old messages could not be removed", reason=str(error))
+            await asyncio.sleep(EXPIRE_S / 6)
 
 
 async def scrub(journal: SqliteJournal, replicator: Replicator, *, pause_s: float = SCRUB_S) -> None:

@@ -59,6 +59,7 @@ def _restore_archive(url: str, journal: Path, settings: config.Config) -> None:
         click.echo(f"the archive is complete up to {ids.text_of_ms(head.until_ms)}; later messages may be missing")
     else:
         click.echo("the archive never had the whole log: its first upload was not finished")
+    click.echo("warning: the restored cluster will change this archive; for a drill, restore a copy of it", err=True)
     if settings.archive.url.rstrip("/") != url.rstrip("/"):
         click.echo(f'warning: the messages stay in the archive, so set [archive] url = "{url}" on all hosts', err=True)
 

@@ -70,14 +70,15 @@ class ArchiveReport(Struct, frozen=True, kw_only=True):
     """What a logging node knows about the archive.
 
     Attributes:
-        messages, size_bytes: what the archive has.
-        waiting, lag_s: the number of messages that it lacks, and the seconds since it last had all of them.
+        messages, size_bytes, copied_bytes: what the archive has, and how much of it is on the node's disk, too.
+        waiting, lag_s: the number of messages that it lacks, and the seconds since it had all messages and erasures.
         requests, received_bytes: what this process has asked of the bucket since its start.
         problem: why it cannot be used, or is behind; empty if all is well.
     """
 
     messages: Count
     size_bytes: Count
+    copied_bytes: Count
     waiting: Count
     lag_s: Annotated[float, Meta(ge=0)]
     requests: Count

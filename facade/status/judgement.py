@@ -184,7 +184,8 @@ def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
             by_problem.setdefault(report.archive.problem, {})[address] = report.archive
     for problem, archives in by_problem.items():
         waiting, lag_s = max((archive.waiting, archive.lag_s) for archive in archives.values())
-        lag = f"it is {_duration(lag_s)} behind, and lacks {waiting:,} messages" if waiting else "it has all messages"
+        lacks = f"{waiting:,} messages" if waiting else "erasures"
+        lag = f"it is {_duration(lag_s)} behind, and lacks {lacks}" if waiting or lag_s else "it has all messages"
         yield f"the archive fails at {words(sorted(archives))}: {problem}; {lag}"
 
 

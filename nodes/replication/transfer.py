@@ -126,8 +126,11 @@ async def wait_for_source(
         source = replica.source
         with contextlib.suppress(PeerError, StoreError):
             theirs = expected(source, await transport.call(source, Inspect(wire=WIRE), timeout_s=CHUNK_S), Report)
-            has_room = (await journal.size()).free_bytes > theirs.journal_bytes
-            pays = theirs.segments and REPLAY_COST * _lag(replica) > theirs.messages
+            copied_bytes, copied = theirs.journal_bytes, theirs.messages
+            if theirs.archive:  # a snapshot only refers to what is archived
+                copied_bytes, copied = copied_bytes - theirs.archive.copied_bytes, theirs.archive.waiting
+            has_room = (await journal.size()).free_bytes > copied_bytes
+            pays = theirs.segments and REPLAY_COST * _lag(replica) > copied
             if pays and has_room and not theirs.damaged_segments and gate.accepts_segments_of(theirs):
                 return source
         await asyncio.sleep(RECHECK_S)

@@ -77,7 +77,9 @@ def store(log: Log, change: Change, number: int, erasure: Record) -> None:
     change.announced.add(erasure.id)
     stored = rows.records_of(log, erasure.id)
     if keyed := next((record for _, record in [*stored, (0, erasure)] if record.key), None):
-        _erase_by_key(log, change, erasure.id, Trace.of(keyed))
+        # Archived copies of a stored message were merged into it on arrival, so the bucket need not be searched.
+        log.unseal([record.id for _, record in stored[:1]])
+        _erase_by_key(log, change, erasure.id, Trace.of(keyed), searched=log.without_archive() if stored else log)
     else:
         rows.remove(log, change, [erasure.id])
 
@@ -99,18 +101,18 @@ def absorbs(log: Log, change: Change, record: Record, *, is_erased: bool) -> boo
         return is_erased
     traces = map(Trace._make, log.sql.execute(f"{_TRACES} key = ?", (record.key,)).fetchall())
     if is_erased or any(trace.matches(record) for trace in traces):
-        _erase_by_key(log, change, record.id, Trace.of(record))
+        _erase_by_key(log, change, record.id, Trace.of(record), searched=log)
         return True
     return False
 
 
-def _erase_by_key(log: Log, change: Change, message_id: str, trace: Trace) -> None:
+def _erase_by_key(log: Log, change: Change, message_id: str, trace: Trace, *, searched: Log) -> None:
     """Remove all messages that match a trace, and remember their ids.
 
     The key stays taken, so that a retry stores nothing, but loses the hash from which a short text could be guessed.
     """
     last_ms = trace.made_ms + 2_000 * KEY_S  # far beyond the key's lifetime; later segments need not be fetched
-    holders = log.with_keys([trace.key], trace.made_ms - SAME_USE_MS, first_id(min(last_ms, HIGHEST_MS)))
+    holders = searched.with_keys([trace.key], trace.made_ms - SAME_USE_MS, first_id(min(last_ms, HIGHEST_MS)))
     log.unseal([record.id for record, *_ in holders if trace.matches(record)])
     groups = [group for group in keys.uses(log, trace.key, trace.made_ms) if trace.matches(group[0][1])]
     keys.claim(log, [(trace.key, Claim(message_id, "", 0, trace.made_ms))])

@@ -64,7 +64,7 @@ class Log:
         self._scope = "1"
 
     def without_archive(self) -> "Log":
-        """The same log, in which lookups by id or origin and removals leave out archived segments."""
+        """The same log, in which lookups and removals leave out archived segments."""
         local = Log(self.sql, self.segments)
         local._scope = catalog.LOCAL
         return local
@@ -94,6 +94,7 @@ class Log:
         found = list(self._rows(f"key {IN_LIST}", as_list(keys)))
         if keys and self.segments.last_id:
             condition = "last_key_ms >= ? AND last_key >= ? AND first_key <= ? AND +first_id < ?"
+            condition += f" AND {self._scope}"
             segments = catalog.select(self.sql, condition, since_ms, min(keys), max(keys), before)
             found += decoded(place for _, place in self.find(segments, "key", keys))
         return sorted(found, key=lambda stored: stored.arrival)
@@ -138,12 +139,14 @@ class Log:
         condition = f"origin = ? AND sequence > ? AND sequence <= ? ORDER BY sequence -- {origin % 8}"
         rows = self._rows(condition, self.number(origin) or None, after, upto)
         segments = catalog.of_origin(self.sql, Span(origin, after, upto), self._scope) if self.segments.last_id else ()
-        sources = [
-            (first, self._places(segment, lambda reader: reader.by_number(origin, after, upto)))
-            for first, segment in segments
-        ]
+        if not (first := next(iter(segments), None)):
+            return rows
+        sources = (
+            (bound, self._places(segment, lambda reader: reader.by_number(origin, after, upto)))
+            for bound, segment in itertools.chain([first], segments)
+        )
         entries = merge(((row.record.sequence, row) for row in rows), sources, int)
-        return decoded((message for _, message in entries), read_ahead) if sources else rows
+        return decoded((message for _, message in entries), read_ahead)
 
     def arrivals(self, after: int, upto: int) -> Iterator[Stored]:
         """The messages with arrival numbers in (after, upto], in their order."""

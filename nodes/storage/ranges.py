@@ -60,7 +60,7 @@ def store(
         new = _not_erased(log, cache, change, new)
         catalog.mark_urgent(log.sql, change.erased)
     keys.store(log, change, new, now_s, imply=imply)
-    if change.expired:
+    if change.expired and not log.segments.last_archived_id:  # see SqliteJournal.apply_cutoffs
         cutoffs.apply(log, change)
     return change
 

@@ -61,6 +61,7 @@ logger = structlog.get_logger()
 START_MESSAGES = 10_000  # newest messages that the opening reads, because a crash most likely damaged those,
 START_S = 0.05  # and its time for them in seconds
 START_BYTES = 2_000_000  # size up to which the opening also checks the structure of the file
+FETCHES = 100  # for one step of retention; then it waits in its transaction, because the cache may be too small
 SHORT_S = 0.002  # duration of the last transaction up to which the event loop's thread commits: it saves a hand-over
 
 T = TypeVar("T")
@@ -192,10 +193,24 @@ class SqliteJournal:
         """
         await self._write(lambda connection: self._store(connection, ranges, in_sync))
         try:
-            while self._contents.expiring:
+            while self._contents.expiring and not self.segments.last_archived_id:
                 await self._write(partial(self._change, work=self._expire))
         except StoreError as error:  # the ranges are stored, and the next commit continues
             logger.warning("old messages could not be removed", reason=str(error))
+
+    async def apply_cutoffs(self) -> None:
+        """Remove the messages of pending cut-offs. With an archive, commits leave that to this method.
+
+        It fetches between its transactions, so that a slow bucket holds up no commit.
+        """
+        fetches = 0
+        while self._contents.expiring:
+            try:
+                await self._write(partial(self._change, work=self._expire, may_wait=fetches >= FETCHES))
+                fetches = 0
+            except NotFetchedError as missing:
+                await asyncio.to_thread(missing.fetch)
+                fetches += 1
 
     def _expire(self, log: Log) -> Change:
         change = Change(self._contents.last_arrival, expiring=True, swept=self._contents.swept)
@@ -503,9 +518,9 @@ class SqliteJournal:
             logger.warning("the journal's log could not be copied into its file", reason=str(error))
             self._failure(error)
 
-    def _change(self, connection: sqlite3.Connection, work: Callable[[Log], Change]) -> None:
+    def _change(self, connection: sqlite3.Connection, work: Callable[[Log], Change], *, may_wait: bool = True) -> None:
         """Run a transaction, then update the cache."""
-        change = self._transact(connection, lambda _: work(Log(connection, self.segments)))
+        change = self._transact(connection, lambda _: work(Log(connection, self.segments, may_wait=may_wait)))
         self._contents.apply(change)
         if change.removed:
             self.needs_scrub = True

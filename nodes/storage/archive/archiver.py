@@ -34,8 +34,11 @@ POLL_S = 3.0  # pause between two rounds without work; each costs two requests
 ERASURE_S = 0.25  # interval in which that pause looks for new erasures, which end it
 GRACE_S = 30.0  # for which a replaced object stays in the bucket: many rounds, so that nodes have its successor
 SETTLE_S = 3.0  # minimum age of records that move into the archive, so that the feeder of the map has read them
-BEHIND_S = 30.0  # for which the archive may have records that this node lacks, before that is a problem
+BEHIND_S = (
+    30.0  # for which the archive and this node may lack records or erasures of each other, before that is a problem
+)
 LATE_S = 300.0  # by which an upload may be overdue, before that is a problem
+SMALL_BYTES = 100_000  # a smaller `local_bytes` does not make uploads more frequent
 SAMPLES = 2_400  # version vectors that are remembered, one each round: two hours
 
 _BACKLOG = f"""SELECT total(content_bytes * messages / length), total(size_bytes * messages / length), total(messages)
@@ -56,11 +59,28 @@ class ArchiveLimits(NamedTuple):
     settle_s: float = SETTLE_S
 
 
+class ArchiveRole(NamedTuple):
+    """The place of a node in its cluster.
+
+    Attributes:
+        is_in_sync: returns whether it has every acknowledged message.
+        leads: takes a version vector; returns whether the node is the uploader, once those records are confirmed.
+    """
+
+    is_in_sync: Callable[[], bool]
+    leads: Callable[[Mapping[int, int]], Awaitable[bool]]
+
+
 class _Sample(NamedTuple):
-    """The version vector of the journal at a moment, by the monotonic clock and in milliseconds since 1970."""
+    """The version vector of the journal at a moment.
+
+    Attributes:
+        taken_s: since when the journal has had it, by the monotonic clock.
+        complete_ms: the last time at which it covered the whole log, in ms since 1970; 0 if the node was not in sync.
+    """
 
     taken_s: float
-    taken_ms: int
+    complete_ms: int
     vector: dict[int, int]
 
 
@@ -70,7 +90,7 @@ class Archiver:
     Args:
         journal: the journal of this node, which was opened with `bucket`.
         bucket, limits: the archive.
-        leads: takes a version vector; returns whether this node is the uploader, once those records are confirmed.
+        role: the place of this node in its cluster.
         clock, now_ms: return seconds from any start, and milliseconds since 1970.
     """
 
@@ -79,12 +99,12 @@ class Archiver:
         journal: SqliteJournal,
         bucket: Bucket,
         limits: ArchiveLimits,
-        leads: Callable[[Mapping[int, int]], Awaitable[bool]],
+        role: ArchiveRole,
         *,
         clock: Callable[[], float] = time.monotonic,
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
-        self._journal, self._bucket, self._limits, self._leads = journal, bucket, limits, leads
+        self._journal, self._bucket, self._limits, self._role = journal, bucket, limits, role
         self._clock, self._now_ms = clock, now_ms
         journal.local_bytes = limits.local_bytes
         self._uploader = Uploader(journal, bucket, limits.grace_s, clock)
@@ -96,6 +116,10 @@ class Archiver:
         self._waiting_s: dict[str, float] = {}  # since when each listed object is known to be replaced
         self._covered_s = clock()  # when the journal last had all records of the archive
         self._current_ms = now_ms()  # when the archive last had all messages of the journal
+        self._unpublished_since_s: float | None = None
+        self._unexplained: dict[
+            int, int
+        ] = {}  # the records for which this node has dropped messages without having them
         self._error = ""
 
     async def run(self) -> None:
@@ -134,42 +158,53 @@ class Archiver:
         return ArchiveReport(
             messages=size.archived_messages,
             size_bytes=size.archived_bytes,
+            copied_bytes=self._journal.segments.history_bytes,
             waiting=waiting,
-            lag_s=lag_s,
+            lag_s=max(lag_s, self._unpublished_s()),
             requests=self._bucket.requests,
             received_bytes=self._bucket.received_bytes,
             problem=self._problem(lag_s)[:REASON_CHARACTERS],
         )
 
+    def _unpublished_s(self) -> float:
+        """For how long the journal has had erasures that the archive lacks."""
+        return 0.0 if self._unpublished_since_s is None else self._clock() - self._unpublished_since_s
+
     def _problem(self, lag_s: float) -> str:
         if problem := self._error or self._bucket.failure or self._journal.segments.lost:
             return problem
         if self._clock() - self._covered_s > BEHIND_S:
+            if self._unexplained:
+                return f"messages were removed from {self._bucket.url} without this node: does another cluster use it?"
             return (
                 f"{self._bucket.url} has records that this node lacks; if no node has them, "
                 "run `threefold restore` with this URL, or use another prefix"
             )
-        if lag_s > self._limits.interval_s + LATE_S:
+        if lag_s > self._limits.interval_s + LATE_S or self._unpublished_s() > BEHIND_S:
             return "the first listed node does not upload" if self._journal.sealing else "this node does not seal"
         return ""
 
     async def _work(self, flushed: Mapping[int, int] | None) -> bool:
         sample = await self._sample()
-        head = await self._read_manifests()
+        try:
+            head = await self._read_manifests()
+        finally:
+            await self._note_progress(sample)
+        self._bucket.failure = ""
+        settled = self._settled() if flushed is None else flushed
+        is_in_step, is_trimmed, failure = False, True, None
+        try:
+            # A flush adopts whatever has arrived, but uploads only up to its start, so that it ends under load.
+            is_in_step = await self._follow(head, settled if flushed is None else sample.vector)
+            is_trimmed = await self._trim()
+        except StoreError as error:  # one missing object must not keep erasures and new messages from the bucket
+            failure = error
         if not self._is_probed:
             await asyncio.to_thread(self._bucket.probe)
             self._is_probed = True
-        self._bucket.failure = ""
-        self._current_ms = max(self._current_ms, self._time_of(head.vector))
-        is_covered = slots.covers(sample.vector, head.vector)
-        self._covered_s = self._clock() if is_covered else self._covered_s
-        settled = self._settled() if flushed is None else flushed
-        # A flush adopts whatever has arrived, but uploads only up to its start, so that it ends under load.
-        is_in_step = await self._follow(settled if flushed is None else sample.vector)
-        is_trimmed = await self._trim()
-        if not await self._leads(sample.vector):
+        if not await self._role.leads(sample.vector):
             self._uploader.step_down()
-        elif is_covered and self._journal.sealing:
+        elif slots.covers(sample.vector, head.vector) and self._journal.sealing:
             jobs = [partial(self._uploader.publish, head)]
             if is_in_step:
                 jobs += [partial(self._uploader.rewrite, head), partial(self._uploader.sweep, head)]
@@ -178,17 +213,34 @@ class Archiver:
             for _ in jobs:  # in turn, so that a stream of erasures does not hold up the uploads
                 if await jobs[next(self._turns) % len(jobs)]():
                     return True
+        if failure:
+            raise failure
         return not is_trimmed
 
     # Time
 
     async def _sample(self) -> _Sample:
-        taken_s, taken_ms = self._clock(), self._now_ms()
-        sample = _Sample(taken_s, taken_ms, await self._journal.in_archiver(lambda log: slots.vector(log.sql)))
-        if self._samples and sample.vector == self._samples[-1].vector:  # keep its age, and note that it still holds
-            sample = self._samples.pop()._replace(taken_ms=taken_ms)
+        taken_s, taken_ms, was_in_sync = self._clock(), self._now_ms(), self._role.is_in_sync()
+        vector = await self._journal.in_archiver(lambda log: slots.vector(log.sql))
+        sample = _Sample(taken_s, taken_ms if was_in_sync and self._role.is_in_sync() else 0, vector)
+        if self._samples and vector == self._samples[-1].vector:  # keep its age, and note that it still holds
+            last = self._samples.pop()
+            sample = last._replace(complete_ms=max(sample.complete_ms, last.complete_ms))
         self._samples.append(sample)
         return sample
+
+    async def _note_progress(self, sample: _Sample) -> None:
+        """Compare the journal with the last known manifest, for the report."""
+        head = await self._journal.in_archiver(lambda log: slots.head(log.sql))
+        if not head.number or not await self._journal.in_archiver(partial(uploads.has_erasures, after=head.removals)):
+            self._unpublished_since_s = None
+        elif self._unpublished_since_s is None:
+            self._unpublished_since_s = self._clock()
+        self._current_ms = max(head.until_ms, self._time_of(head.vector)) or self._current_ms
+        if slots.covers(sample.vector, self._unexplained):
+            self._unexplained = {}
+        if slots.covers(sample.vector, head.vector) and not self._unexplained:
+            self._covered_s = self._clock()
 
     def _settled(self) -> dict[int, int]:
         """The records that have been here for `settle_s`."""
@@ -196,14 +248,19 @@ class Archiver:
         return next((sample.vector for sample in reversed(self._samples) if sample.taken_s <= until_s), {})
 
     def _time_of(self, vector: Mapping[int, int]) -> int:
-        """The last time at which a vector covered that of the journal; 0 if it is unknown."""
-        return next((sample.taken_ms for sample in reversed(self._samples) if slots.covers(vector, sample.vector)), 0)
+        """The last time at which a vector covered the whole log; 0 if it is unknown."""
+        complete = (sample for sample in reversed(self._samples) if sample.complete_ms)
+        return next((sample.complete_ms for sample in complete if slots.covers(vector, sample.vector)), 0)
 
     async def _is_due(self, head: Head) -> bool:
         """True if the segments outside the archive would fill an object or half of the disk, or have waited long."""
         content, size, messages = await self._journal.in_archiver(lambda log: log.sql.execute(_BACKLOG).fetchone())
         sizes, limits = self._journal.sizes, self._limits
-        is_full = messages >= sizes.segment_rows or content >= sizes.segment_bytes or 2 * size > limits.local_bytes
+        is_full = (
+            messages >= sizes.segment_rows
+            or content >= sizes.segment_bytes
+            or 2 * size > max(limits.local_bytes, SMALL_BYTES)
+        )
         return bool(is_full or abs(self._now_ms() - head.uploaded_ms) >= 1_000 * limits.interval_s)
 
     # From the manifests to the catalog
@@ -225,12 +282,12 @@ class Archiver:
             head = new.head
         return head
 
-    async def _follow(self, vector: Mapping[int, int]) -> bool:
+    async def _follow(self, head: Head, vector: Mapping[int, int]) -> bool:
         """Make the catalog agree with the manifests as far as the records up to a vector allow; True if it does."""
         number, is_in_step = 0, True
         while pending := await self._journal.in_archiver(partial(slots.next_pending, after=number)):
             slot, number = pending.slot, pending.slot.number
-            is_settled = await self._replace(pending) if pending.listed not in ("", slot.name) else True
+            is_settled = await self._replace(head, pending) if pending.listed not in ("", slot.name) else True
             if is_settled and slot.segment and (pending.is_moving or not pending.listed):
                 has_all = all(vector.get(span.origin, 0) >= span.upto for span in slot.spans)
                 if is_settled := has_all and self._journal.sealing:
@@ -263,7 +320,7 @@ class Archiver:
         log.without_archive().get([stored.record.id for stored in archived])
         return archived
 
-    async def _replace(self, pending: PendingSlot) -> bool:
+    async def _replace(self, head: Head, pending: PendingSlot) -> bool:
         """List the new object of a slot; False while this node waits for the erasures or cut-offs behind it."""
         journal, (slot, listed, _) = self._journal, pending
         _, lacking = await journal.in_archiver(partial(slots.visible_in, listed=listed, slot=slot))
@@ -279,6 +336,9 @@ class Archiver:
             if lacking:
                 checksums = await journal.in_archiver(lambda log: uploads.checksums(log.reader(segment)))
         await journal.in_transaction(partial(slots.replace, listed=listed, slot=slot, checksums=checksums))
+        if lacking:
+            logger.warning("the archive has removed messages before this node learned why", messages=lacking)
+            self._unexplained = head.removals
         return True
 
     async def _download(self, name: str) -> None:

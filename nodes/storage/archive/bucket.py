@@ -30,7 +30,7 @@ class Bucket:
         url: `s3://BUCKET/PREFIX`, with endpoint and credentials from the AWS_* variables, or `file:///FOLDER`.
 
     Attributes:
-        failure: why a request failed; reads that need the bucket fail at once until its user resets this to "".
+        failure: why a read failed; reads that need the bucket fail at once until its user resets this to "".
         requests, received_bytes: totals since the start.
     """
 
@@ -71,19 +71,18 @@ class Bucket:
 
     def create(self, name: str, data: bytes, *, draft: str = "") -> bool:
         """Store a new object durably; False if the name is taken. In a folder, a crash may leave the file `draft`."""
-        with self._request(LONG_S) as store:
+        with self._request(LONG_S, is_read=False) as store:
+            if self._folder:
+                return _create_file(self._folder / name, self._folder / (draft or f"{name}.partial"), data)
             try:
-                if self._folder:
-                    _create_file(self._folder / name, self._folder / (draft or f"{name}.partial"), data)
-                else:
-                    store.put(name, data, mode="create")
-            except (AlreadyExistsError, FileExistsError):
+                store.put(name, data, mode="create")
+            except AlreadyExistsError:
                 return False
         return True
 
     def delete(self, name: str) -> None:
         """Delete an object if it exists."""
-        with self._request(SHORT_S) as store, contextlib.suppress(FileNotFoundError):
+        with self._request(SHORT_S, is_read=False) as store, contextlib.suppress(FileNotFoundError):
             store.delete(name)
 
     def probe(self) -> None:
@@ -93,15 +92,16 @@ class Bucket:
             raise StoreError(f"{self.url} ignores conditional puts (If-None-Match), which the archive needs")
 
     @contextlib.contextmanager
-    def _request(self, timeout_s: float) -> Iterator[S3Store | LocalStore]:
+    def _request(self, timeout_s: float, *, is_read: bool = True) -> Iterator[S3Store | LocalStore]:
         self.requests += 1
         try:
             if timeout_s not in self._stores:
                 self._stores[timeout_s] = self._connect(timeout_s)
             yield self._stores[timeout_s]
         except (BaseError, OSError, ValueError) as error:
-            self.failure = f"{self.url} {_cause(error)}"
-            raise StoreError(self.failure) from error
+            reason = f"{self.url} {_cause(error)}"
+            self.failure = reason if is_read else self.failure
+            raise StoreError(reason) from error
 
     def _connect(self, timeout_s: float) -> S3Store | LocalStore:
         if self._folder:
@@ -116,8 +116,8 @@ class Bucket:
         )
 
 
-def _create_file(path: Path, draft: Path, data: bytes) -> None:
-    """Create a file atomically. obstore does not flush, and nodes delete their copies of what is archived."""
+def _create_file(path: Path, draft: Path, data: bytes) -> bool:
+    """Create a file atomically; False if it exists. obstore does not flush, and nodes delete what is archived."""
     for folder in (path.parent, draft.parent):
         folder.mkdir(mode=0o700, exist_ok=True)
     try:
@@ -126,10 +126,13 @@ def _create_file(path: Path, draft: Path, data: bytes) -> None:
             file.flush()
             os.fsync(file.fileno())
         os.link(draft, path)
+    except FileExistsError:
+        return False
     finally:
         draft.unlink(missing_ok=True)
     flush_folder(path.parent)
     flush_folder(path.parent.parent)
+    return True
 
 
 def _cause(error: Exception) -> str:

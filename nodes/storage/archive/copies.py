@@ -2,13 +2,18 @@
 
 import contextlib
 
+import structlog
+
 from common.errors import StoreError
 from nodes.storage import keys
 from nodes.storage.archive.bucket import Bucket
+from nodes.storage.archive.manifest import download
 from nodes.storage.log import Log
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, KEYS
 from nodes.storage.tables import IN_LIST, as_list
+
+logger = structlog.get_logger()
 
 KEY_FILES = 8  # that one call of `trim` fetches, so that a new node is not busy with them for long
 
@@ -21,7 +26,7 @@ def trim(log: Log, bucket: Bucket, limit_bytes: int) -> bool:
     The keys of a segment stay on the disk for as long as they count, so that keyed posts do not need the bucket.
 
     Raises:
-        StoreError: the bucket lacks a segment, or cannot be asked.
+        StoreError: the bucket cannot be used, or has a damaged object.
     """
     segments = log.segments
     files = {f"{HISTORY}/{name}": size for name, size in segments.history.sizes().items()}
@@ -43,15 +48,28 @@ def trim(log: Log, bucket: Bucket, limit_bytes: int) -> bool:
         if excess <= 0:
             break
         if bucket.size(name) != size_bytes:
-            raise StoreError(f"{bucket.url}/{name} is missing or truncated; this node keeps its copy")
+            _put_back(log, bucket, name)
         if name in with_keys and name + KEYS not in files:
             excess += save_keys(name)
         excess -= remove(name)
+    # A new node has no copies. With the newest one it can store late messages, and show some, without the bucket.
+    for newest in catalog.select(log.sql, "last_id = ? AND " + catalog.ARCHIVED, segments.last_archived_id):
+        if newest.name not in files and excess + newest.size_bytes <= 0:
+            segments.write_copy(newest.name, download(bucket, newest.name))
+            files[newest.name] = newest.size_bytes
     lacking = [name for name in with_keys if name not in files and name + KEYS not in files]
     for name in lacking[-KEY_FILES:]:
         save_keys(name)
     segments.history_bytes = sum(files.values())
     return len(lacking) <= KEY_FILES
+
+
+def _put_back(log: Log, bucket: Bucket, name: str) -> None:
+    """Upload the copy of an object that the bucket has lost."""
+    data = log.segments.folder.read(name)
+    if not (catalog.is_intact(name, data) and bucket.create(name, data)):
+        raise StoreError(f"{bucket.url}/{name} is damaged: delete it, and a node that has a copy puts it back")
+    logger.warning("an object was missing from the archive, and was uploaded again", name=name)
 
 
 def keep(log: Log, name: str, data: bytes) -> None:

@@ -7,15 +7,15 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
-from common import ids
 from common.batches import batched
 from common.errors import StoreError
 from common.protocol.content import content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
-from nodes.storage import backup, hours, tables
+from nodes.storage import backup, hours, rows
 from nodes.storage.archive import manifest, slots
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head, Slot
+from nodes.storage.contents import Change
 from nodes.storage.log import Log
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY
@@ -52,8 +52,7 @@ async def _fill(journal: SqliteJournal, bucket: Bucket) -> Head:
         records = tuple(record._replace(sequence=number) for number, record in enumerate(part, sequence + 1))
         await journal.commit([Range(origin, sequence, sequence + len(records), records)], None)
         sequence += len(records)
-    if await journal.in_writer(lambda log: log.sql.execute("SELECT 1 FROM cutoffs WHERE pending").fetchone()):
-        raise StoreError(bucket.failure or "the expired messages could not be removed")
+    await journal.apply_cutoffs()
     return head
 
 
@@ -70,8 +69,7 @@ def _list_all(log: Log, manifests: Sequence[ArchiveManifest], present: set[str])
 def _list(log: Log, slot: Slot) -> None:
     """List an object. A message that was uploaded twice, by nodes that held it under different records, counts once."""
     if segment := slot.segment:
-        after, before = ids.previous(segment.first_id), f"{segment.last_id}~"
-        if last_id := max((earlier.last_id for earlier in log.overlapping(after, before)), default=""):
+        if (last_id := log.segments.last_id) >= segment.first_id:
             overlap = log.reader(segment).by_id("", f"{last_id}~", newest_first=False)
             log.remove([message_id for message_id, _ in overlap])
         slots.list_object(log, slot, segment)
@@ -80,8 +78,8 @@ def _list(log: Log, slot: Slot) -> None:
 
 
 def _merge_twins(log: Log, twins: Mapping[str, str]) -> None:
-    """Hide the messages that were merged into others after their upload, and keep them from being imported again."""
-    shown = log.sealed(set(twins.values()))
-    merged = [twin for twin, message_id in twins.items() if message_id in shown and twin not in shown]
-    log.remove(merged)
-    tables.insert_many(log.sql, "INSERT OR IGNORE INTO superseded", [(twin,) for twin in merged])
+    """Merge the messages again that the cluster merged after their upload."""
+    for pair in twins.items():
+        first, second = (rows.records_of(log, message_id) for message_id in pair)
+        if first and second and first != second:
+            rows.replace(log, Change(0, expiring=False), [first[0][1].id, second[0][1].id], first + second)

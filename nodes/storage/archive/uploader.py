@@ -64,7 +64,7 @@ class Uploader:
 
     async def publish(self, head: Head) -> bool:
         """Add new erasures to the archive, so that a restore applies them; False if there are none."""
-        if head.number and await self._journal.in_archiver(lambda log: uploads.has_erasures(log.sql, head.removals)):
+        if head.number and await self._journal.in_archiver(partial(uploads.has_erasures, after=head.removals)):
             await self._commit(head, None)
             return True
         return False
@@ -129,7 +129,7 @@ class Uploader:
                 head,
                 number=head.number + 1,
                 token=secrets.token_hex(8),
-                removals=manifest.merged(head.removals, vector),
+                removals=vector,
             ),
             slots=[change.slot if isinstance(change, NewObject) else change] if change else [],
             removals=removals,

@@ -97,10 +97,10 @@ def removals(connection: sqlite3.Connection, after: Mapping[int, int], upto: Map
     return records
 
 
-def has_erasures(connection: sqlite3.Connection, after: Mapping[int, int]) -> bool:
+def has_erasures(log: Log, after: Mapping[int, int]) -> bool:
     """True if the journal has erasures that a vector does not cover."""
     query = f"SELECT 1 {_NEWER.format('erasures')}"
-    return any(connection.execute(query, bounds).fetchone() for bounds in _between(after, slots.vector(connection)))
+    return any(log.sql.execute(query, bounds).fetchone() for bounds in _between(after, slots.vector(log.sql)))
 
 
 def twins(connection: sqlite3.Connection) -> dict[str, str]:

@@ -104,9 +104,10 @@ def find(connection: sqlite3.Connection, name: str) -> Segment | None:
 
 def of_origin(connection: sqlite3.Connection, span: Span, scope: str = "1") -> Iterator[tuple[int, Segment]]:
     """The segments with records in a span, each with a lower bound of its sequence numbers, in that order."""
-    query = f"""SELECT min(after), {_COLUMNS} FROM spans CROSS JOIN segments ON name = segment
-        WHERE origin = ? AND upto > ? AND after < ? AND {scope} GROUP BY name ORDER BY 1"""  # noqa: S608
-    return ((row[0] + 1, Segment._make(row[1:])) for row in connection.execute(query, span))
+    query = f"""SELECT min(after), segment AS name FROM spans WHERE origin = ? AND upto > ? AND after < ? AND {scope}
+        GROUP BY segment ORDER BY 1"""  # noqa: S608
+    for after, name in connection.execute(query, span):  # lazily: a long log has many, and a page needs few
+        yield from ((after + 1, segment) for segment in select(connection, "name = ?", name))
 
 
 def spans(connection: sqlite3.Connection, name: str) -> list[Span]:

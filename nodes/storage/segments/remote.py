@@ -1,6 +1,6 @@
 """Reads parts of archived segments that are not on the disk."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from common.errors import StoreError
@@ -12,6 +12,10 @@ Part = tuple[int, int]  # the [start, end) of some bytes in a file
 
 class NotFetchedError(StoreError):
     """Raised when a read needs the bucket, in a thread that must not wait for it."""
+
+    def __init__(self, fetch: Callable[[], object]) -> None:
+        super().__init__("a part of the archive has not been fetched yet")
+        self.fetch = fetch  # blocks until the missing parts are cached
 
 
 class Remote(Protocol):

@@ -192,7 +192,7 @@ class Segments:
         if missing := [part for part, data in found.items() if data is None]:
             self.require_source(segment)
             if not may_wait:
-                raise NotFetchedError(segment.name)
+                raise NotFetchedError(lambda: self.fetch(segment, missing, may_wait=True))
             if not (fetched := self.remote and fetch(self.remote, segment.name, missing)):
                 raise self.report(segment.name, "it is missing")
             found |= fetched

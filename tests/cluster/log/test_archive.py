@@ -131,13 +131,13 @@ def test_every_read_of_a_log_of_ten_times_the_disk_equals_the_input(archived, ap
 
 
 def test_a_new_node_downloads_no_history(archived):
-    """It serves all of it nevertheless."""
+    """Only the newest object; it serves all of them nevertheless."""
     archived.kill([3])
     archived.wipe([3])
     archived.start([3], quiet)
 
     assert "copied the files of a peer" in (archived.folder / "logs" / "logging-3.log").read_text()
-    assert 0 == local_bytes(archived, 3)
+    assert len(list(segments_of(archived.journal(3)).rglob("*.parquet"))) <= 1
     assert 0 == differing(archived, set(TEXTS))
 
 

@@ -52,6 +52,7 @@ async def expire(journal, until, *, above_bytes=0):
     before = (await journal.size()).messages
     while cutoffs := await journal.plan_cutoffs(until, above_bytes=above_bytes):
         await commit_own(journal, cutoffs)
+        await journal.apply_cutoffs()
     return before - (await journal.size()).messages
 
 

@@ -5,7 +5,7 @@ import pyarrow.parquet as pq
 from common.errors import StoreError
 from nodes.storage import backup
 from nodes.storage.archive import slots
-from nodes.storage.archive.archiver import ArchiveLimits, Archiver
+from nodes.storage.archive.archiver import ArchiveLimits, Archiver, ArchiveRole
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.files import segments_of
 from nodes.storage.sqlite import SqliteJournal
@@ -42,7 +42,7 @@ class Node:
     def __init__(self, folder, name, *, leads=False, local_bytes=0, cluster="test", sizes=TINY, now_s=BEGIN_S):
         self.path, self.folder, self.leads, self.now_s = folder / name / "journal.sqlite", folder, leads, 0.0
         self._options = cluster, sizes, now_s, ArchiveLimits(local_bytes, interval_s=3_600, grace_s=GRACE_S, settle_s=0)
-        self.journal = None
+        self.journal, self.is_in_sync = None, True
         self.open()
 
     def open(self):
@@ -56,7 +56,8 @@ class Node:
         async def leads(_vector):
             return self.leads
 
-        self.archiver = Archiver(self.journal, self.bucket, limits, leads, clock=lambda: self.now_s)
+        role = ArchiveRole(lambda: self.is_in_sync, leads)
+        self.archiver = Archiver(self.journal, self.bucket, limits, role, clock=lambda: self.now_s)
 
     def close(self):
         if self.journal:
@@ -83,6 +84,7 @@ class Node:
         for origin, upto in source.vector.items():
             while (after := self.vector.get(origin, 0)) < upto:
                 await self.journal.commit([await source.journal.load(origin, after, upto)], None)
+        await self.journal.apply_cutoffs()
 
     def local_bytes(self):
         return sum(file.stat().st_size for file in segments_of(self.path).rglob("*.parquet*"))

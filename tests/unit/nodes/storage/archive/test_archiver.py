@@ -21,7 +21,7 @@ from nodes.storage.archive.restore import restore
 from nodes.storage.archive.uploader import Uploader
 from nodes.storage.files import segments_of
 from nodes.storage.values import Sizes
-from tests.support.nodes.journals import expire, range_of
+from tests.support.nodes.journals import commit_own, expire, range_of
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages, sealing
 
@@ -50,6 +50,13 @@ async def restored(node, tmp_path):
     """A node whose journal was made from the bucket alone, and the head of the archive."""
     _, head = await restore(Bucket(f"file://{tmp_path}/bucket"), "test", tmp_path / "restored" / "journal.sqlite")
     return node("restored", leads=True), head
+
+
+def stall(bucket):
+    """Make fetches wait; returns the event that one does, and the event that lets them go on."""
+    waits, may_go_on, get_ranges = threading.Event(), threading.Event(), bucket.get_ranges
+    bucket.get_ranges = lambda *arguments: waits.set() or (may_go_on.wait(60) and get_ranges(*arguments))
+    return waits, may_go_on
 
 
 async def test_messages_are_uploaded_once_and_leave_both_disks(node, tmp_path):
@@ -86,8 +93,7 @@ async def test_a_read_that_waits_for_the_bucket_holds_up_no_other(node):
     first, _ = await archived(node)
     await first.journal.commit([range_of(recent := messages(51)[50:], after=50)], None)
     first.open()
-    waits, may_go_on, get_ranges = threading.Event(), threading.Event(), first.bucket.get_ranges
-    first.bucket.get_ranges = lambda *arguments: waits.set() or (may_go_on.wait(60) and get_ranges(*arguments))
+    waits, may_go_on = stall(first.bucket)
     old = asyncio.create_task(first.journal.get(IDS[:1]))
     await asyncio.to_thread(waits.wait, 60)
 
@@ -286,7 +292,7 @@ async def test_keys_of_archived_messages_are_found_without_the_bucket(node):
 
 
 async def test_damage_is_never_served(node, tmp_path):
-    """A damaged copy is dropped; a node keeps its copy of a missing object, and says so."""
+    """A damaged copy is dropped. A node keeps its copy of a damaged object, and puts a missing one back."""
     first, second = await archived(node, local_bytes=10**9)
     copy = min(segments_of(first.path).rglob("*.parquet"))
     copy.write_bytes(b"p" + copy.read_bytes()[1:])
@@ -294,11 +300,91 @@ async def test_damage_is_never_served(node, tmp_path):
     assert (False, ENTRIES) == (copy.exists(), await everything(first.journal))
 
     objects(tmp_path)[0].unlink()
+    objects(tmp_path)[0].write_bytes(b"cut")
     second.close()
-    second = node("second")
-    with pytest.raises(StoreError, match="keeps its copy"):
-        await second.archiver.step()
-    assert ENTRIES == await everything(second.journal)
+    second = node("second", leads=True)
+    await second.journal.commit([range_of(messages(51)[50:], after=50)], None)
+    with pytest.raises(StoreError, match="is damaged: delete it"):
+        await second.archiver.flush()
+    assert (0, messages(51)) == ((await second.report()).waiting, await everything(second.journal))
+    objects(tmp_path)[1].unlink()
+    await second.archiver.flush()
+    assert (0, [*IDS, messages(51)[50].id]) == (second.local_bytes(), archived_ids(tmp_path))
+
+
+async def test_retention_holds_up_no_commit_while_it_waits_for_the_bucket(node):
+    """A cut-off is stored at once, and applied when its messages are fetched."""
+    first, second = await archived(node)
+    cutoffs = await commit_own(first.journal, await first.journal.plan_cutoffs(IDS[4]))
+    waits, may_go_on = stall(second.bucket)
+    await second.journal.commit([cutoffs], None)
+    applying = asyncio.create_task(second.journal.apply_cutoffs())
+    await asyncio.to_thread(waits.wait, 60)
+    await second.journal.commit([range_of(messages(51)[50:], after=50)], None)
+
+    assert not applying.done()
+    may_go_on.set()
+    await applying
+    assert messages(51)[5:] == await everything(second.journal)
+
+
+async def test_the_erasure_of_a_keyed_message_reads_only_its_own_object(node):
+    """Also when its key has expired, so that no node has the keys of its neighbours."""
+    first = node("first", leads=True)
+    for number, key in enumerate(["key", "a", "z", "b", "y"]):  # objects whose keys lie on both sides of the first
+        await first.journal.commit([range_of([ENTRIES[number]], after=number, key=key)], None)
+        if number % 2 == 0:
+            await first.archiver.flush()
+    await first.journal.forget_keys(BEGIN_S + 3 * 86_400)
+    await first.archiver.flush()
+    first.open()
+    fetched, get_ranges = set(), first.bucket.get_ranges
+    first.bucket.get_ranges = lambda name, ranges: fetched.add(name) or get_ranges(name, ranges)
+    await erase(first.journal, ENTRIES[:1])
+
+    assert (1, ENTRIES[1:5]) == (len(fetched), await everything(first.journal))
+
+
+async def test_a_bucket_that_refuses_writes_is_still_read(node, tmp_path):
+    """As with a full quota. The report has the cause, and says that an erasure is not in the archive."""
+    first, _ = await archived(node)
+    await erase(first.journal, ENTRIES[:1])
+    (tmp_path / "bucket" / "history" / "probe").touch()
+    first.open()
+    first.bucket.probe = lambda: first.bucket.create("history/probe/no folder", b"")
+    with pytest.raises(StoreError, match="cannot be used"):
+        await first.archiver.step()
+    first.now_s += 7
+
+    assert (0, 7) == ((report := await first.report()).waiting, report.lag_s)
+    assert ENTRIES[1:] == await everything(first.journal)
+
+
+async def test_the_time_of_completeness_ignores_a_node_that_was_behind(node):
+    """Its old vector says nothing about the log."""
+    first = node("first")
+    first.is_in_sync = False
+    await first.archiver.step()
+    await first.journal.commit([range_of(ENTRIES)], None)
+    first.is_in_sync = first.leads = True
+    await first.archiver.step()
+    await first.archiver.step()
+    assert (True, 0) == ((head := await first.head()).number > 0, head.until_ms)
+    await first.archiver.flush()
+    assert (await first.head()).until_ms
+
+
+async def test_removals_by_another_cluster_are_reported(node, tmp_path):
+    """Such as one that was restored for a drill."""
+    first, _ = await archived(node)
+    drill, _ = await restored(node, tmp_path)
+    await erase(drill.journal, ENTRIES[:1])
+    await drill.settle()
+    await first.archiver.flush()
+    first.now_s += BEHIND_S + 1
+    await first.archiver.flush()
+
+    assert "does another cluster use it?" in (await first.report()).problem
 
 
 async def test_a_restore_has_what_was_archived_and_not_what_was_removed(node, tmp_path):
@@ -340,6 +426,9 @@ async def test_a_restore_shows_a_message_once_that_the_archive_has_twice(node, t
     assert [*IDS[:3], IDS[2]] == archived_ids(tmp_path)
     assert [twin, ENTRIES[2]] == await everything(first.journal) == await everything(third.journal)
     await third.journal.check()
+    await erase(third.journal, [ENTRIES[1]])
+    await third.settle()
+    assert {IDS[2]} == set(archived_ids(tmp_path))
 
 
 @pytest.mark.parametrize(
@@ -384,7 +473,7 @@ async def test_a_foreign_or_replaced_archive_is_refused(node, tmp_path):
 
 
 async def test_a_snapshot_has_no_history_and_needs_the_bucket(node, tmp_path):
-    """So a joiner downloads none. Without [archive], reads fail instead of being short."""
+    """A joiner downloads only the newest object. Without [archive], reads fail instead of being short."""
     first, _ = await archived(node, local_bytes=10**9)
     made, copied = backup.back_up(first.path, tmp_path / "backup")
     assert (50, 50, 0) == (made.messages, made.archived, copied)
@@ -394,7 +483,7 @@ async def test_a_snapshot_has_no_history_and_needs_the_bucket(node, tmp_path):
     third = node("third", local_bytes=10**9)
     await third.archiver.flush()
 
-    assert (0, ENTRIES) == (third.local_bytes(), await everything(third.journal))
+    assert (objects(tmp_path)[-1].stat().st_size, ENTRIES) == (third.local_bytes(), await everything(third.journal))
 
 
 async def test_uploads_wait_for_a_full_segment_or_the_interval(node, tmp_path):
