@@ -251,12 +251,22 @@ class Security(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = ""
 
 
+class Serve(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """`threefold serve` writes this table for the processes that it starts; leave it out of your own file."""
+
+    host: Annotated[
+        str,
+        Meta(description="host:port of this host; the addresses of the others are in hosts.json of its data folder"),
+    ] = ""
+
+
 class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The content of config.toml; what a file lacks has its default."""
 
     service_ips: ServiceIps = ServiceIps()
     hazelcast: Hazelcast = Hazelcast()
     registry: Registry = Registry()
+    serve: Serve = Serve()
     facade: Facade = Facade()
     storage: Storage = Storage()
     metrics: Metrics = Metrics()
@@ -284,6 +294,13 @@ def load(path: Path = PACKAGED, environ: Mapping[str, str] = NO_ENVIRONMENT) -> 
         return check(tables)
     except ConfigError as error:
         raise ConfigError(f"{', '.join([str(file), *(one.variable for one in found)])}: {error}") from error
+
+
+def is_set(path: Path, environ: Mapping[str, str], table: str, key: str) -> bool:
+    """True if the file or the environment sets a key, even to its default; raises ConfigError as `load` does."""
+    in_file = tables_in(readable(path, environ)).get(table)
+    in_environ = any((one.table, one.key) == (table, key) for one in overrides(environ))
+    return in_environ or (isinstance(in_file, dict) and key in in_file)
 
 
 def check(tables: Mapping[str, object]) -> Config:

@@ -82,6 +82,12 @@ class Keyring:
         self._keys, self._names = keys, {key: name for name, key in keys.items()}
 
 
+def z85(data: bytes) -> str:
+    """The Z85 text of some bytes, whose number is a multiple of four."""
+    words = (int.from_bytes(data[at : at + 4]) for at in range(0, len(data), 4))
+    return "".join(_Z85[word // 85**power % 85] for word in words for power in (4, 3, 2, 1, 0))
+
+
 def _files(folder: Path) -> list[Path]:
     return sorted(file for file in folder.iterdir() if file.suffix == PUBLIC)[:MAX_KEYS]
 

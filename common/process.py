@@ -84,18 +84,25 @@ def entry(name: str, main: Callable[P, None], *, serves: bool = False, umask: in
 
 
 def _with_early_config(arguments: list[str]) -> list[str]:
-    """The arguments of a command line without `--config PATH`, which counts for every command, wherever it stands."""
+    """The arguments of a command line without `--config PATH`, which applies to every command, in any position."""
+    path, rest = take_option("--config", arguments)
+    if path is not None:
+        os.environ[CONFIG_FILE] = path
+    return rest
+
+
+def take_option(name: str, arguments: list[str]) -> tuple[str | None, list[str]]:
+    """The value of an option in any position of a command line, None without one, and the other arguments."""
     ends = arguments.index("--") if "--" in arguments else len(arguments)
-    place = next((at for at, one in enumerate(arguments[:ends]) if one.partition("=")[0] == "--config"), ends)
+    place = next((at for at, one in enumerate(arguments[:ends]) if one.partition("=")[0] == name), ends)
     if place == ends:
-        return arguments
-    _, equals, path = arguments[place].partition("=")
+        return None, arguments
+    _, equals, value = arguments[place].partition("=")
     if not equals:
         if place + 1 == ends:
-            return arguments  # click says that it needs a value
-        path = arguments[place + 1]
-    os.environ[CONFIG_FILE] = path
-    return [*arguments[:place], *arguments[place + (1 if equals else 2) :]]
+            return None, arguments  # click reports the missing value
+        value = arguments[place + 1]
+    return value, [*arguments[:place], *arguments[place + (1 if equals else 2) :]]
 
 
 def _run_to_its_last_output(main: Callable[[], None]) -> None:

@@ -60,6 +60,10 @@ class RegistryLookup:
         self._registries = tuple(registries)
         self._last: dict[str, tuple[str, ...]] = {}
 
+    def use_registries(self, registries: Sequence[str]) -> None:
+        """Ask these registries from now on."""
+        self._registries = tuple(registries)
+
     def registries(self, name: str, suspects: Container[str] = ()) -> list[str]:
         """The registries to ask for a name.
 
@@ -116,6 +120,10 @@ class Registration:
         self._address = address
         self._timer: asyncio.TimerHandle | None = None
         self._sending: list[asyncio.Task[None]] = []
+
+    def use_registries(self, registries: Sequence[str]) -> None:
+        """Register at these registries from the next renewal on."""
+        self._registries = tuple(registries)
 
     def renew(self) -> None:
         """Renew the lease at each registry now, and again every RENEWAL_S."""
@@ -181,6 +189,10 @@ class InSyncRegistries:
         self._answered_s: dict[str, float] = {}  # when each registry answered last
         self._failing: set[str] = set()  # registries that did not answer the last request
 
+    def use_registries(self, addresses: Sequence[str]) -> None:
+        """Ask these registries from the next request on."""
+        self._addresses = tuple(addresses)
+
     @property
     def renewed_s(self) -> float:
         """When the last renewal that a registry may have received was sent, in event loop time."""
@@ -199,7 +211,7 @@ class InSyncRegistries:
             if reply is not None and reply.standing is Standing.STARTING:
                 starting = starting or reply  # a starting registry decides nothing: ask the next one
             elif reply is not None:
-                # Who has been silent for a lease lists nobody that it listed before, and starts anew when it resumes.
+                # A registry that was silent for a lease lists none of its old members, and restarts if it resumes.
                 since_s = asyncio.get_running_loop().time() - LEASE_S
                 others = [
                     other

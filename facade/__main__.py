@@ -14,6 +14,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 
 from common import config, hostport, keyring, process
 from common.config import config_option
+from common.roster import RosterFile
 from facade import workers as worker_processes
 from facade.assembly import Assembly
 from facade.auth.tokens import Tokens
@@ -37,13 +38,14 @@ def main(port: int | None, workers: int | None, path: Path) -> None:
     host, configured = hostport.split(settings.facade.address)
     own = hostport.join(host, port or configured)
     tokens = Tokens(path.parent / settings.security.tokens) if settings.security.tokens else None
-    keys = process.keyring_of(settings, path.parent, own)
+    keys = process.keyring_of(settings, path.parent, settings.serve.host or own)
+    hosts = RosterFile.of(settings, path.parent)
     warnings = hostport.facade_warnings(own, tokens=tokens is not None)
     listening = worker_processes.listen(host, port or configured)
     log.info("listening", address=own)
     for warning in warnings:
         log.warning(warning)
-    work = partial(_serve, settings, listening, own, tokens=tokens, keys=keys, warnings=warnings)
+    work = partial(_serve, settings, listening, own, tokens=tokens, keys=keys, warnings=warnings, hosts=hosts)
     count = workers or settings.facade.workers
     if count == 1:
         work()
@@ -59,13 +61,14 @@ def _serve(
     tokens: Tokens | None,
     keys: keyring.Keyring | None,
     warnings: Sequence[str],
+    hosts: RosterFile | None,
 ) -> None:
     """Serve requests at `own` (host:port) until SIGTERM or SIGINT."""
     scheduler = Scheduler()
     stop = scheduler.event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop.set())  # uvloop's own handlers miss a signal before the loop runs
-    facade = Assembly(scheduler, settings, stop, own=own, tokens=tokens, keys=keys, warnings=warnings)
+    facade = Assembly(scheduler, settings, stop, own=own, tokens=tokens, keys=keys, warnings=warnings, hosts=hosts)
     requests = settings.facade.threads + settings.facade.streams
     serving = HttpServer(scheduler, facade.app, listening, requests=requests, limits=settings.limits)
     facade.metrics.add(partial(_load, serving))

@@ -7,6 +7,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from common import config, hostport, keyring
 from common.registry_client import Registration
+from common.roster import FOLLOW_S, Roster, RosterFile
 from common.rpc.client import PooledTransport, WaitingTransport
 from facade.api.documents import client_limits, facade_documents
 from facade.api.ingest.maker import MessageMaker
@@ -34,6 +35,7 @@ class Assembly:
         own: host:port at which it listens; None if a WSGI server decides that.
         tokens, keys: the credentials of clients and of processes; None: no authentication.
         warnings: about unprotected interfaces of this facade.
+        hosts: the roster, if `threefold serve` has started this facade.
 
     Attributes:
         app: the WSGI application, which must be called in a greenlet of the scheduler.
@@ -51,6 +53,7 @@ class Assembly:
         tokens: Tokens | None,
         keys: keyring.Keyring | None,
         warnings: Sequence[str],
+        hosts: RosterFile | None = None,
     ) -> None:
         policy = RetryPolicy(settings.facade.attempt_timeout_s, settings.facade.deadline_s)
         pools = PooledTransport(keys, scheduler.loop, in_flight=IN_FLIGHT)
@@ -64,7 +67,10 @@ class Assembly:
         )
         self.subscriptions = subscriptions = Subscriptions(client, max_store_ms=int(2_000 * policy.deadline_s))
         streams = StreamSemaphore(settings.facade.streams)
-        collector = StatusCollector(client, own=own or "", warnings=warnings)
+        name = hosts.roster.own if hosts else own or ""  # under which the registries list this facade
+        collector = StatusCollector(
+            client, own=name, warnings=warnings, is_single_host=lambda: bool(hosts and len(hosts.roster.hosts) == 1)
+        )
         self.metrics = metrics = FacadeMetrics(collector)
         documents = facade_documents(client, collector, client_limits(settings), draining=stop.is_set)
         self.app = create_app(
@@ -82,8 +88,16 @@ class Assembly:
         scheduler.repeat(PROBE_INTERVAL_S, client.probe_session, stop)
         scheduler.repeat(LATE_S, client.look_again, stop)
         scheduler.repeat(INTERVAL_S, collector.status, stop)
-        if own and hostport.split(own)[0] not in hostport.EVERYWHERE:  # else it has no address to register
-            registration = Registration(scheduler.loop, pools, client.registries, name="facade", address=own)
+        if name and hostport.split(name)[0] not in hostport.EVERYWHERE:  # else it has no address to register
+            registration = Registration(scheduler.loop, pools, client.registries, name="facade", address=name)
+
+            def use_roster(roster: Roster) -> None:
+                client.use_roster(roster)
+                registration.use_registries(roster.registries)
+
+            if hosts:
+                use_roster(hosts.roster)
+                scheduler.repeat(FOLLOW_S, partial(hosts.refresh, use_roster), stop)
             registration.renew()
             stop.then(registration.deregister)
 

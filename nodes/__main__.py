@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -19,13 +19,14 @@ from common.errors import FailedError, FatalError
 from common.protocol.codec import OTHER_VERSION
 from common.protocol.messages import Ping, State
 from common.registry_client import Registration
+from common.roster import Roster, RosterFile
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
 from nodes import forecast, retention
 from nodes.hazelcast.client import MapClient
 from nodes.hazelcast.feeder import Budget, Source
 from nodes.hazelcast.map import MessageMap, feeder_of, quiet_abandoned_calls
-from nodes.hazelcast.member import find_cluster, keep_running, running_member
+from nodes.hazelcast.member import HazelcastCluster, cluster_of, find_cluster, keep_running, running_member
 from nodes.messages import MessagesNode
 from nodes.metrics import NodeMetrics
 from nodes.replication import transfer
@@ -60,13 +61,13 @@ def main() -> None:
 @_host
 @config_option
 def run_messages(port: int, host: str, path: Path) -> None:
-    """Tell how many messages there are."""
+    """Run a messages node, which reports the number of messages."""
     settings = config.load(path, os.environ)
     address = _reachable(host, port)
     keys = process.keyring_of(settings, path.parent, address)
     for warning in hostport.server_warnings(address, keys=keys is not None):
         log.warning(warning)
-    uvloop.run(_run_messages(address, settings.registry.addresses, keys))
+    uvloop.run(_run_messages(address, settings.registry.addresses, keys, RosterFile.of(settings, path.parent)))
 
 
 class Options(NamedTuple):
@@ -78,6 +79,7 @@ class Options(NamedTuple):
     member: str | None  # of its Hazelcast member, if that is not in the configuration
     metrics: str | None  # where Prometheus scrapes its metrics
     keys: keyring.Keyring | None  # None if the processes talk in clear
+    hosts: RosterFile | None = None  # set if `threefold serve` has started the node
 
     @property
     def journal(self) -> Path:
@@ -89,11 +91,11 @@ class Options(NamedTuple):
 @_port
 @_host
 @config_option
-@click.option("--engine", "name", type=click.Choice(["hazelcast", "embedded"]), help="Instead of [storage] engine.")
-@click.option("--member", help="host:port of the member that a node starts which is not in config.toml.")
-@click.option("--metrics", help="host:port at which Prometheus finds its metrics, instead of that in [metrics].")
+@click.option("--engine", "name", type=click.Choice(["hazelcast", "embedded"]), help="Overrides [storage] engine.")
+@click.option("--member", help="host:port of its Hazelcast member, for a node that is not in config.toml.")
+@click.option("--metrics", help="host:port at which it serves Prometheus metrics; overrides [metrics].")
 def run_logging(*, port: int, host: str, path: Path, name: str | None, member: str | None, metrics: str | None) -> None:
-    """Store and read messages, with a Hazelcast member of its own."""
+    """Run a logging node, which stores and reads messages, and its Hazelcast member."""
     settings, address = config.load(path, os.environ), _reachable(host, port)
     keys = process.keyring_of(settings, path.parent, address)
     for warning in hostport.server_warnings(address, keys=keys is not None):
@@ -105,6 +107,7 @@ def run_logging(*, port: int, host: str, path: Path, name: str | None, member: s
         member=member,
         metrics=metrics or config.metrics_of(settings, address),
         keys=keys,
+        hosts=RosterFile.of(settings, path.parent),
     )
     uvloop.run(_run_logging(settings, options))
 
@@ -122,15 +125,26 @@ def _reachable(host: str, port: int) -> str:
     return hostport.join(host, port)
 
 
-async def _run_messages(address: str, registries: Sequence[str], keys: keyring.Keyring | None) -> None:
+async def _run_messages(
+    address: str, registries: Sequence[str], keys: keyring.Keyring | None, hosts: RosterFile | None
+) -> None:
     stopping, stop = process.stop_on_signal(), asyncio.Event()
     transport = PipelinedTransport(keys)
-    serving = asyncio.create_task(Server(address, MessagesNode(transport, registries).handle, keys).serve(stop))
+    node = MessagesNode(transport, registries)
+    serving = asyncio.create_task(Server(address, node.handle, keys).serve(stop))
     registration = Registration(
         asyncio.get_running_loop(), transport, registries, name="messages-service", address=address
     )
+
+    def use_roster(roster: Roster) -> None:
+        node.use_registries(roster.registries)
+        registration.use_registries(roster.registries)
+
+    following = process.in_background(hosts.follow(use_roster)) if hosts else []
     registration.renew()
     await asyncio.wait({asyncio.create_task(stopping.wait()), serving}, return_when=asyncio.FIRST_COMPLETED)
+    for task in following:
+        task.cancel()
     if answers := registration.deregister():
         await asyncio.wait(answers)
     stop.set()
@@ -146,7 +160,8 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
     """
     asyncio.get_running_loop().set_exception_handler(quiet_abandoned_calls)
     stopping = asyncio.create_task(process.stop_on_signal().wait())
-    peers = [address for address in settings.service_ips.logging_service if address != options.address]
+    nodes = options.hosts.roster.nodes if options.hosts else settings.service_ips.logging_service
+    peers = [address for address in nodes if address != options.address]
     await _refuse_early_conversion(options.journal, peers, options.keys)
     has_copied = False
     while not stopping.done() and (source := await _serve(settings, options, peers, stopping, has_copied=has_copied)):
@@ -167,7 +182,7 @@ async def _download(options: Options, source: str, stopping: "asyncio.Task[Any]"
 
 
 async def _serve(
-    settings: config.Config, options: Options, peers: Sequence[str], stopping: "asyncio.Task[Any]", *, has_copied: bool
+    settings: config.Config, options: Options, peers: list[str], stopping: "asyncio.Task[Any]", *, has_copied: bool
 ) -> str | None:
     """Serve until the process is stopped, or until it should copy the files of a peer, whose address is returned."""
     loop, stop, storage, path = asyncio.get_running_loop(), asyncio.Event(), settings.storage, options.journal
@@ -186,9 +201,12 @@ async def _serve(
         stack.push_async_callback(asyncio.to_thread, journal.close)
         transport = PipelinedTransport(options.keys)
         stack.callback(transport.close)
-        limits = Settings(assemble_s=storage.assemble_s, min_in_sync=storage.min_in_sync)
+        newcomer = bool(options.hosts and options.hosts.roster.has_joined)
+        limits = Settings(assemble_s=storage.assemble_s, min_in_sync=storage.min_in_sync, newcomer=newcomer)
         core = Core(options.address, journal.opened, configured, limits, now_s=loop.time())
         replicator = Replicator(core, journal, transport, settings.registry.addresses)
+        if options.hosts:
+            stack.enter_context(_following(options.hosts, options.address, replicator, peers))
         anti_entropy = AntiEntropy(replicator, journal, transport)
         gate = SealingGate(replicator, journal, transport, storage.seal)
         node = LoggingNode(
@@ -253,6 +271,22 @@ async def _serve(
             await listening
 
 
+@contextlib.contextmanager
+def _following(hosts: RosterFile, own: str, replicator: Replicator, peers: list[str]) -> Iterator[None]:
+    """Keep the replicator and the list `peers` up to date with the hosts, while the block runs."""
+
+    def use_roster(roster: Roster) -> None:
+        replicator.use_roster(roster)
+        peers[:] = [node for node in roster.nodes if node != own]
+
+    use_roster(hosts.roster)  # before the replicator's first step
+    (task,) = process.in_background(hosts.follow(use_roster))
+    try:
+        yield
+    finally:
+        task.cancel()
+
+
 async def _refuse_early_conversion(path: Path, peers: Sequence[str], keys: keyring.Keyring | None) -> None:
     """Raise FatalError if the journal would be converted while peers run that this version cannot join."""
     if not must_be_converted(path):
@@ -291,13 +325,19 @@ async def _run_map(
         await asyncio.Future()
     if not journal.opened.vector:  # a copy of a peer's files would have to wait until the member has stopped again
         await asyncio.sleep(EMPTY_S)
-    cluster = await find_cluster(
-        transport, settings.registry.addresses, options.address, launch=settings.hazelcast.launch, member=options.member
-    )
+    hosts, launch = options.hosts, settings.hazelcast.launch
+    if hosts and launch:
+        cluster = cluster_of(hosts.roster, settings.hazelcast.cluster_name)
+    else:
+        registries = settings.registry.addresses
+        cluster = await find_cluster(transport, registries, options.address, launch=launch, member=options.member)
+
+    def current() -> HazelcastCluster:
+        return cluster_of(hosts.roster, cluster.cluster_name) if hosts and launch else cluster
 
     def is_feeder(visible: Collection[str]) -> bool:
         listed = [replica.address for replica in replicator.core.in_sync.listed]
-        return node.state() is State.READY and feeder_of(cluster, listed, visible) == options.address
+        return node.state() is State.READY and feeder_of(current(), listed, visible) == options.address
 
     client = MapClient(cluster.cluster_name, sorted(cluster.members, key=lambda member: member != cluster.own))
     message_map = MessageMap(
@@ -317,12 +357,11 @@ async def _run_map(
         start = partial(
             running_member,
             address=cluster.own,
-            members=cluster.members,
             cluster_name=cluster.cluster_name,
             heap_mb=settings.hazelcast.heap_mb,
             log_path=log_path,
         )
-        works.append(keep_running(start))
+        works.append(keep_running(lambda: start(members=current().members)))
     tasks = process.in_background(*works)
     try:
         await asyncio.Future()

@@ -1,4 +1,4 @@
-"""The messages node: tells about the log, which it reads as any other client of the logging nodes."""
+"""The messages node: reports the number of messages, which it reads from the logging nodes like any other client."""
 
 import random
 from collections.abc import Callable, Sequence
@@ -47,6 +47,10 @@ class MessagesNode:
         self._network = network
         self._registries = registries
         self._now_ms = now_ms
+
+    def use_registries(self, registries: Sequence[str]) -> None:
+        """Ask these registries from now on."""
+        self._registries = registries
 
     async def handle(self, request: Request) -> Reply:
         """Answer one request.

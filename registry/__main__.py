@@ -1,7 +1,9 @@
 """`python -m registry`: runs a registry."""
 
 import asyncio
+import contextlib
 import os
+from functools import partial
 from pathlib import Path
 
 import click
@@ -11,8 +13,11 @@ import uvloop
 from common import config, hostport, keyring, process
 from common.config import config_option
 from common.errors import FatalError
+from common.roster import RosterFile, write_roster
+from common.rpc.client import PipelinedTransport
 from common.rpc.server import Server
 from registry.directory import Directory, parse_service_ips
+from registry.gossip import Gossip
 
 log = structlog.get_logger()
 
@@ -37,17 +42,28 @@ def main(port: int | None, host: str | None, service_ips: str | None, path: Path
         raise FatalError(
             f"{address} cannot have a key: with keys, a registry must listen at the address that clients use"
         )
-    uvloop.run(_serve(address, settings, process.keyring_of(settings, path.parent, address)))
+    uvloop.run(_serve(address, settings, path.parent))
 
 
-async def _serve(address: str, settings: config.Config, keys: keyring.Keyring | None) -> None:
+async def _serve(address: str, settings: config.Config, folder: Path) -> None:
+    keys = process.keyring_of(settings, folder, address)
     directory = Directory.from_config(settings, is_known=keys.has_key_of if keys else lambda _address: True)
-    server = Server(address, directory.handle, keys)
-    for warning in hostport.server_warnings(address, keys=keys is not None):
-        log.warning(warning)
-    observing = asyncio.create_task(_observe(directory))
-    await server.serve(process.stop_on_signal())
-    observing.cancel()
+    gossip: Gossip | None = None
+    with contextlib.ExitStack() as stack:
+        if hosts := RosterFile.of(settings, folder):
+            # With the operator's key, because a host that has not heard of this one does not know this registry's key.
+            transport = PipelinedTransport(process.keyring_of(settings, folder, keyring.OPERATOR))
+            stack.callback(transport.close)
+            store = partial(write_roster, hosts.folder)
+            gossip = Gossip(hosts.roster, settings.hazelcast.cluster_name, directory, transport, store)
+        server = Server(address, (gossip or directory).handle, keys)
+        for warning in hostport.server_warnings(address, keys=keys is not None):
+            log.warning(warning)
+        tasks = process.in_background(_observe(directory), *([gossip.run()] if gossip else []))
+        await server.serve(process.stop_on_signal())
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
 
 
 async def _observe(directory: Directory) -> None:

@@ -28,6 +28,7 @@ from common.protocol.messages import (
     Status,
 )
 from common.protocol.replication import Admit, Bootstrap, Fence, Renew
+from common.roster import Roster
 from registry.in_sync import FIRST_RENEWALS_S, InSyncDirectory, ReplicaLease
 
 SERVICES = tuple(ServiceIps.__struct_encode_fields__)
@@ -52,6 +53,7 @@ class Directory:
         services: the configured addresses by service. Except for logging nodes, each starts with a lease of
             FIRST_LEASE_S, which its node must renew.
         settings: the values of other names.
+        launches_members: each logging node starts its own Hazelcast member.
         is_known: True for the address of a known node; other addresses are not listed.
         clock: the current time in seconds, from any start.
         draw: returns a random number, never 0, that identifies one start of a registry.
@@ -62,6 +64,7 @@ class Directory:
         services: Mapping[str, tuple[str, ...]],
         settings: Mapping[str, tuple[str, ...]],
         *,
+        launches_members: bool = True,
         is_known: Callable[[str], bool] = lambda _address: True,
         clock: Callable[[], float] = time.monotonic,
         draw: Callable[[], int] = lambda: secrets.randbits(62) | 1,
@@ -70,6 +73,8 @@ class Directory:
         self._clock = clock
         self._configured = dict(services)
         self._settings = dict(settings)
+        self._launches_members = launches_members
+        self._removed: set[str] = set()  # the logging nodes of removed hosts
         self.replicas = InSyncDirectory(clock, draw, is_known=is_known)
         now = clock()
         self._leases = {
@@ -92,8 +97,17 @@ class Directory:
                 "hazelcast-clients": config.hazelcast.clients,
                 "configured-logging-service": config.service_ips.logging_service,
             },
+            launches_members=config.hazelcast.launch,
             is_known=is_known,
         )
+
+    def use_roster(self, roster: Roster) -> None:
+        """Replace the configured addresses by those of the hosts of `threefold serve`."""
+        self._configured |= {LOGGING: roster.nodes, "messages-service": tuple(host.messages for host in roster.hosts)}
+        self._settings["configured-logging-service"] = roster.nodes
+        if self._launches_members:
+            self._settings["hazelcast-clients"] = tuple(host.member for host in roster.hosts)
+        self._removed = {host.node for host in roster.removed}
 
     async def handle(self, request: Request) -> Reply:
         """Answer a request; raises InvalidMessageError if a registry does not handle it."""
@@ -148,7 +162,8 @@ class Directory:
         for address in dict.fromkeys([*configured, *leases]):
             lease = leases.get(address)
             alive = lease is not None and lease.ends_s > now
-            if alive or is_logging or address in configured:
+            is_retired = address in self._removed and address not in listed
+            if (alive or is_logging or address in configured) and not is_retired:
                 yield admin.LeaseInfo(
                     name,
                     address,

@@ -16,7 +16,8 @@ from click.shell_completion import get_completion_class
 
 from common import VERSION, config, files, hostport, process
 from common.config import expanded
-from scripts import output
+from common.errors import FatalError
+from scripts import output, served
 from scripts.api import own_errors
 from scripts.client import Client
 from scripts.client.client import TRUNCATED
@@ -41,6 +42,10 @@ __all__ = [
 ]
 
 SHELLS = ("bash", "zsh", "fish")
+CLIENT_COMMANDS = (send, read, tail, count, fields, get, erase, status, top, bench)
+WITH_ENGINE = ("cluster", "demo", "serve")  # the commands that have `--engine`
+# The commands that act on a host of `threefold serve` if one runs, or if `--data` names its folder.
+ON_SERVED_HOST = ("backup", "cluster", "export", "import", "restore")
 
 
 class LazyCommand(click.Command):
@@ -61,16 +66,44 @@ class LazyCommand(click.Command):
     ) -> click.Context:
         """The context of the imported command, which then runs instead of this one."""
         command: click.Command = importlib.import_module(self.module).main
+        options = parent.params if parent else {}
+        if engine := options.get("engine"):
+            args = ["--engine", engine, *args]
+        if self.name == "serve" and options.get("data"):
+            args = ["--data", str(options["data"]), *args]
+        if self.name in ON_SERVED_HOST:
+            _select_host(options.get("data"), may_be_new=self.name == "restore")
         return command.make_context(info_name, args, parent, **extra)
 
 
-def configured_url() -> str:
-    """The URL of the facade that `cluster up` starts. Another program's config.toml in this folder is ignored."""
-    named = os.environ.get(config.CONFIG_FILE)
-    path = Path(named or config.default_path(os.environ))
-    if not named and path == Path(config.NAME) and _is_foreign(path):
+def configured_url(data: Path | None = None) -> str:
+    """The URL of the facade of `serve` or `cluster up`. Another program's config.toml in this folder is ignored."""
+    path = _config_path()
+    if not os.environ.get(config.CONFIG_FILE) and path == Path(config.NAME) and _is_foreign(path):
         path = config.state_folder(os.environ) / config.NAME
-    return hostport.local_url(config.load(path, os.environ).facade.address)
+    return hostport.local_url(config.load(_served_config(path, data), os.environ).facade.address)
+
+
+def _config_path() -> Path:
+    return expanded(os.environ.get(config.CONFIG_FILE) or config.default_path(os.environ))
+
+
+def _served_config(path: Path, data: Path | None) -> Path:
+    """The configuration of the `threefold serve` that has the folder `data`, or that runs with `path`; else `path`."""
+    if data is None:
+        return served.running_config(path, os.environ)
+    if not os.path.isfile(file := expanded(data) / served.CONFIG):  # noqa: PTH113 (False if it may not be read)
+        raise FatalError(f"cannot read {file}: --data must be the data folder of `threefold serve`, and readable")
+    return file
+
+
+def _select_host(data: Path | None, *, may_be_new: bool) -> None:
+    """Point the configuration of a command at a host of `threefold serve`; `may_be_new`: it need not have run yet."""
+    if data and may_be_new and not (expanded(data) / served.CONFIG).exists():
+        os.environ[config.variable_of("storage", "directory")] = str(expanded(data).resolve())
+    elif (path := _served_config(_config_path(), data)) != _config_path():
+        os.environ.pop(config.variable_of("storage", "directory"), None)  # `--data` may have overridden it
+        os.environ[config.CONFIG_FILE] = str(path)
 
 
 def _is_foreign(path: Path) -> bool:
@@ -82,7 +115,15 @@ def _is_foreign(path: Path) -> bool:
 
 
 class Program(click.Group):
-    """The program; an error of the client is one sentence."""
+    """The program: its options may also follow the command, and an error of the client is one sentence."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the options, after moving those that follow the command in front of it."""
+        moved = []
+        for name in ("--data", "--engine"):
+            value, args = process.take_option(name, args)
+            moved += [] if value is None else [f"{name}={value}"]
+        return super().parse_args(ctx, [*moved, *args])
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run a command."""
@@ -90,19 +131,35 @@ class Program(click.Group):
             return super().invoke(ctx)
 
 
+def _with_connection_options(command: click.Command) -> click.Command:
+    """Let a command that talks to a facade accept `--url`, `--ca-file` and `--token` after its name, too."""
+
+    def override(context: click.Context, option: click.Parameter, value: Any) -> None:
+        if value and option.name:
+            context.meta[f"{NAME}.{option.name}"] = value
+
+    for name in ("--url", "--ca-file", "--token"):
+        option = click.option(
+            name, multiple=name == "--url", callback=override, expose_value=False, help="See `threefold --help`."
+        )
+        option(command)
+    return command
+
+
 @click.group(
     NAME,
     Program,
     commands=[
-        *(send, read, tail, count, fields, get, erase, status, top, bench),
+        *map(_with_connection_options, CLIENT_COMMANDS),
         LazyCommand("backup", "scripts.backup", "Back up the log into a folder."),
-        LazyCommand("cluster", "scripts.cluster", "Run a cluster on this machine."),
+        LazyCommand("cluster", "scripts.cluster", "Run a whole cluster on this machine, or remove a host."),
         LazyCommand("config", "scripts.config", "Check and show the configuration."),
         LazyCommand("demo", "scripts.demo", "Kill two nodes of a temporary cluster, and lose nothing."),
         LazyCommand("export", "scripts.export", "Write every message to stdout."),
         LazyCommand("import", "scripts.import", "Store an export."),
-        LazyCommand("keys", "scripts.keys", "Make, list and remove the keys of processes."),
+        LazyCommand("keys", "scripts.keys", "Create and manage the keys of processes."),
         LazyCommand("restore", "scripts.restore", "Restore a backup at a stopped node."),
+        LazyCommand("serve", "scripts.serve", "Run this host of a cluster in the foreground."),
         LazyCommand("tokens", "scripts.tokens", "Add, list and remove the tokens of clients."),
     ],
 )
@@ -112,8 +169,8 @@ class Program(click.Group):
     "urls",
     multiple=True,
     envvar="FACADE_URL",
-    help="URL of a facade; of several, the last one is asked first. Default from the environment variable FACADE_URL, "
-    "else the facade of the configuration.",
+    help="URL of a facade; if repeated, the last one is tried first. Default: the environment variable FACADE_URL, "
+    "else the facade on this machine.",
 )
 @click.option(
     "--ca-file", type=click.Path(path_type=Path), help="Certificates (PEM) that an https URL is checked against."
@@ -128,24 +185,44 @@ class Program(click.Group):
     show_default=True,
     help="Output format.",
 )
+@click.option("--data", type=click.Path(path_type=Path), help="Data folder of `threefold serve` on this machine.")
+@click.option("--engine", type=click.Choice(["hazelcast", "embedded"]), help="Engine of `serve`, `cluster` and `demo`.")
 @click.pass_context
-def main(context: click.Context, urls: tuple[str, ...], ca_file: Path | None, token: str, form: output.Format) -> None:
+def main(
+    context: click.Context,
+    *,
+    urls: tuple[str, ...],
+    ca_file: Path | None,
+    token: str,
+    form: output.Format,
+    data: Path | None,
+    engine: str | None,
+) -> None:
     """Send, read and follow messages, and run a Threefold cluster.
 
-    Exit codes: 0 success, 1 failure, 2 wrong usage, 3 cluster degraded (`status`, `top`). The options are those of the
-    commands that talk to a facade.
+    Exit codes: 0 success, 1 failure, 2 wrong usage, 3 cluster degraded (`status`, `top`). Options may come before or
+    after the command.
     """
-    # An option counts more than the same one before it, which an alias may have.
+    name = context.invoked_subcommand
+    if engine and name not in WITH_ENGINE:
+        raise click.UsageError(f"--engine applies to {', '.join(WITH_ENGINE)}, not to {name}")
+    if data and name not in ("serve", *ON_SERVED_HOST, *(command.name for command in CLIENT_COMMANDS)):
+        raise click.UsageError(f"--data does not apply to {name}")
+    # A later option takes precedence over an earlier one, which may come from a shell alias.
     if context.get_parameter_source("urls") is ParameterSource.COMMANDLINE:
         urls = urls[::-1]
     if os.environ.get("NO_COLOR"):
         context.color = False
 
     def new_client(retry_s: float) -> Client:
+        later_urls = context.meta.get(f"{NAME}.url", ())[::-1]
+        is_option = context.get_parameter_source("urls") is ParameterSource.COMMANDLINE
+        all_urls = (*later_urls, *urls) if is_option else later_urls or urls
+        certificates = context.meta.get(f"{NAME}.ca_file", ca_file)
         return Client(
-            " ".join(urls) or configured_url(),
-            token,
-            ca_file=str(expanded(ca_file)) if ca_file else None,
+            " ".join(all_urls) or configured_url(data),
+            context.meta.get(f"{NAME}.token", token),
+            ca_file=str(expanded(certificates)) if certificates else None,
             retry_s=retry_s,
             proxy_loopback=False,
             on_truncated=lambda: click.echo(f"warning: {TRUNCATED}", err=True),

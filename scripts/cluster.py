@@ -7,9 +7,10 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from functools import partial
+from functools import partial, wraps
 from itertools import pairwise
 from pathlib import Path
+from typing import Any
 
 import click
 import psutil
@@ -21,6 +22,7 @@ from common.errors import DisconnectedError, FatalError, PeerError, TimedOutErro
 from common.protocol.admin import Compact, Compacted
 from common.protocol.messages import Ping, State, Status
 from common.protocol.replication import Verified, Verify
+from common.roster import RosterFile
 from common.rpc.client import SingleTransport, ask
 from facade.status.collector import StatusCollector
 from nodes.storage import backup
@@ -28,10 +30,12 @@ from nodes.storage.migrations import ADOPTED, EMBEDDED
 from scripts import output
 from scripts.export import connected
 from scripts.launcher import ports, processes
+from scripts.launcher.hosts import HostsClient
 from scripts.launcher.ping import ask_facade
 from scripts.prepare import prepare
 
 Progress = Callable[[str], None]
+ENGINES = ("hazelcast", "embedded")
 UP_S = 120.0  # timeout of a start; 5 s measured on 2 cores, 60 s beside several other clusters
 MEET_S = 45.0  # how long a launch waits for the Hazelcast members to form one cluster; it usually takes 5 s
 PING_S = 0.25  # timeout of a ping on this machine
@@ -80,7 +84,7 @@ class PartStatus:
 
 
 class Cluster:
-    """The processes of the cluster that config.toml describes.
+    """The processes of the cluster that config.toml describes; with the serve.toml of a host, those of that host.
 
     Args:
         path: the config.toml.
@@ -174,7 +178,7 @@ class Cluster:
         parts = self._logging(numbers) or [part for part in self.parts if part.name.startswith("logging-")]
         if running := [part.name for part in parts if self.process(part) or not ports.is_free(part.address)]:
             raise FatalError(f"{', '.join(running)} is running: stop it first")
-        names = sorted(_journal(part.address) for part in parts)
+        names = sorted(journal_name(part.address) for part in parts)
         if len(parts) == len(self.settings.service_ips.logging_service):
             names += [EMBEDDED, EMBEDDED + ADOPTED]  # else the next start would adopt an earlier version's messages
         return [path for name in names for path in backup.remove(self.folder / name)]
@@ -214,8 +218,16 @@ class Cluster:
         except PeerError:
             return False
 
+    def logging_nodes(self) -> tuple[str, ...]:
+        """The host:port of each logging node of the cluster, also of those on the other hosts of `threefold serve`."""
+        hosts = RosterFile.of(self.settings, self.path.parent)
+        return hosts.roster.nodes if hosts else self.settings.service_ips.logging_service
+
     def _answering_nodes(self) -> list[Part]:
-        nodes = [part for part in self.parts if part.name.startswith("logging-") and self._answers(part, BUSY_S)]
+        parts = [part for part in self.parts if part.name.startswith("logging-")]
+        if self.settings.serve.host:
+            parts = [Part("logging", address, ()) for address in self.logging_nodes()]
+        nodes = [part for part in parts if self._answers(part, BUSY_S)]
         if not nodes:
             raise FatalError("no logging node answers: start the cluster with `up` first")
         return nodes
@@ -268,7 +280,7 @@ class Cluster:
     def journal(self, number: int) -> Path:
         """The path of the journal of a logging node, 1 to N."""
         (part,) = self._logging([number])
-        return self.folder / _journal(part.address)
+        return self.folder / journal_name(part.address)
 
     def close(self) -> None:
         """Close the sockets of this object; the processes keep running."""
@@ -366,7 +378,8 @@ def _identity(arguments: tuple[str, ...]) -> tuple[str, ...]:
     return " ".join(arguments[:program]), host, port, options.get("--config", "")
 
 
-def _journal(address: str) -> str:
+def journal_name(address: str) -> str:
+    """The file name of the journal of the logging node at host:port."""
     return f"journal-{hostport.split(address)[1]}.sqlite"
 
 
@@ -381,23 +394,46 @@ def _at(address: str) -> tuple[str, ...]:
 _numbers = click.argument("numbers", type=int, nargs=-1, required=True)
 
 
+_engine = click.option("--engine", type=click.Choice(ENGINES), help="Overrides [storage] engine.")
+
+
+def _with_cluster(command: Callable[..., None]) -> Callable[..., None]:
+    """Pass the cluster to a subcommand, which accepts `--engine` like its group."""
+
+    @_engine
+    @wraps(command)
+    def run(engine: str | None, **arguments: Any) -> None:
+        with contextlib.closing(click.get_current_context().obj(engine)) as cluster:
+            command(cluster, **arguments)
+
+    return run
+
+
+def _refuse_served(cluster: Cluster) -> None:
+    """Raise FatalError if `threefold serve` is in charge of the processes."""
+    if cluster.settings.serve.host:
+        raise FatalError(
+            f"`threefold serve` starts and stops the processes of {cluster.folder}: stop it with Ctrl-C or SIGTERM"
+        )
+
+
 @click.group()
 @config_option
-@click.option("--engine", type=click.Choice(["hazelcast", "embedded"]), help="Overrides [storage] engine.")
+@_engine
 @click.pass_context
 def main(context: click.Context, path: Path, engine: str | None) -> None:
-    """Run a cluster on this machine: registry, messages node, logging nodes and facade."""
+    """Run a whole cluster on this machine, or maintain a cluster of `threefold serve`."""
     here = Path(config.NAME)
     if path == config.CHECKOUT and here.is_file() and not here.samefile(path):
         click.echo(f"note: this is the cluster of {path}; for the one in this folder, add --config {here}", err=True)
-    context.obj = Cluster(path, engine=engine)
-    context.call_on_close(context.obj.close)
+    context.obj = lambda later_engine: Cluster(path, engine=later_engine or engine)
 
 
 @main.command()
-@click.pass_obj
+@_with_cluster
 def up(cluster: Cluster) -> None:
     """Start all processes that are not running. Return when the cluster is ready."""
+    _refuse_served(cluster)
     began_s = time.monotonic()
     if any(part.member for part in cluster.parts):
         prepare(click.echo)
@@ -410,7 +446,7 @@ def up(cluster: Cluster) -> None:
 
 
 @main.command()
-@click.pass_obj
+@_with_cluster
 def status(cluster: Cluster) -> None:
     """Show all processes. Exit with 1 if one of them is not ready."""
     table = Table("process", "address", "pid", "state", "Hazelcast member", "members seen")
@@ -437,25 +473,27 @@ def _warnings(cluster: Cluster) -> list[str]:
 
 @main.command()
 @_numbers
-@click.pass_obj
+@_with_cluster
 def kill(cluster: Cluster, numbers: tuple[int, ...]) -> None:
     """Kill logging nodes NUMBERS and their members at once (SIGKILL)."""
+    _refuse_served(cluster)
     pids = cluster.kill(numbers)
     click.echo(f"killed logging node {', '.join(map(str, numbers))} (processes {', '.join(map(str, pids))})")
 
 
 @main.command()
 @_numbers
-@click.pass_obj
+@_with_cluster
 def start(cluster: Cluster, numbers: tuple[int, ...]) -> None:
     """Start logging nodes NUMBERS, and wait until they are ready."""
+    _refuse_served(cluster)
     cluster.start(numbers, click.echo)
 
 
 @main.command()
 @click.argument("numbers", type=int, nargs=-1)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-@click.pass_obj
+@_with_cluster
 def wipe(cluster: Cluster, numbers: tuple[int, ...], yes: bool) -> None:
     """Remove the journals of NUMBERS, or of all logging nodes. The nodes must be down."""
     whose = f"of logging node {', '.join(map(str, numbers))}" if numbers else "of this cluster"
@@ -466,7 +504,7 @@ def wipe(cluster: Cluster, numbers: tuple[int, ...], yes: bool) -> None:
 
 
 @main.command()
-@click.pass_obj
+@_with_cluster
 def verify(cluster: Cluster) -> None:
     """Compare and repair the journals of all nodes. Exit with 1 if they still differ."""
     table = Table("logging node", "messages", "digest", "repaired")
@@ -480,7 +518,7 @@ def verify(cluster: Cluster) -> None:
 
 
 @main.command()
-@click.pass_obj
+@_with_cluster
 def compact(cluster: Cluster) -> None:
     """Seal and merge the messages of all nodes now. Return when the space is free."""
     table = Table("logging node", "MB before", "MB now", "segments")
@@ -488,18 +526,39 @@ def compact(cluster: Cluster) -> None:
     for row in results:
         table.add_row(row.node, f"{row.before_bytes / 1e6:,.1f}", f"{row.journal_bytes / 1e6:,.1f}", str(row.segments))
     output.PlainConsole().print(table)
-    if silent := sorted(set(cluster.settings.service_ips.logging_service) - {row.node for row in results}):
+    if silent := sorted(set(cluster.logging_nodes()) - {row.node for row in results}):
         click.echo(f"warning: no answer, so not compacted: {', '.join(silent)}", err=True)
 
 
 @main.command()
-@click.pass_obj
+@_with_cluster
 def down(cluster: Cluster) -> None:
     """Stop all processes. Accepted requests are answered first."""
+    _refuse_served(cluster)
     cluster.down()
     if (cluster.path.parent / DEMO).exists():
         shutil.rmtree(cluster.path.parent)
     click.echo("the cluster is down")
+
+
+@main.command()
+@click.argument("address")
+@click.option("--force", is_flag=True, help="Remove it even if it is down or out of sync; what only it has is lost.")
+@_with_cluster
+def remove(cluster: Cluster, address: str, force: bool) -> None:
+    """Retire the host ADDRESS of `threefold serve`. Run this on any host of the cluster.
+
+    It refuses if that host may have the only copy of a message. The host stops by itself, and keeps its data folder.
+    """
+    if not (hosts := RosterFile.of(cluster.settings, cluster.path.parent)):
+        raise FatalError(
+            "found no running `threefold serve`: run this on a host of the cluster, with its --data or --config"
+        )
+    client = HostsClient(cluster.transport, cluster.settings.hazelcast.cluster_name)
+    host, roster = client.remove(hosts.roster, address, force=force, min_in_sync=cluster.settings.storage.min_in_sync)
+    if not client.wait_until_stopped(host):
+        raise FatalError(f"{host} is removed, but it has not stopped yet: see its log")
+    click.echo(f"removed {host}; remaining hosts: {', '.join(roster.active)}")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""`python -m scripts.keys make|list|remove`: manages the key pairs that authenticate processes (CURVE)."""
+"""`python -m scripts.keys init|make|list|remove`: manages the key pairs that authenticate processes (CURVE)."""
 
 import os
 from collections.abc import Iterable
@@ -8,22 +8,43 @@ import click
 from rich.table import Table
 
 from common import config, hostport, process
-from common.config import config_option
+from common.config import config_option, expanded
 from common.errors import FatalError
 from common.files import write_private
 from common.keyring import OPERATOR, PUBLIC, SECRET
 from common.rpc import sockets
-from scripts import output
+from facade.auth.tokens import Scope
+from scripts import output, tokens
+from scripts.launcher import secret as shared
 
 FOLDER = "keys"  # beside config.toml, unless [security] keys names another folder
 
 
 @click.group()
 def main() -> None:
-    """Make, list and remove keys. Running processes apply a change within a second.
+    """Create the secrets of `threefold serve`, or manage one key pair per process of a hand-configured cluster.
 
-    A NAME is the host:port at which a process listens, or `operator` for commands.
+    A NAME is the host:port at which a process listens, or `operator` for commands. Running processes apply a change of
+    a key pair within a second.
     """
+
+
+@main.command()
+@click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+def init(folder: Path) -> None:
+    """Create a cluster secret and an admin token in FOLDER, and print the token.
+
+    Copy FOLDER to each host, and start `threefold serve` there with `--secrets FOLDER`.
+    """
+    folder = expanded(folder)
+    if existing := [name for name in (shared.FILE, shared.TOKENS) if (folder / name).exists()]:
+        raise FatalError(f"{folder / existing[0]} already exists, and a cluster may depend on it: use another folder")
+    token = tokens.append(folder / shared.TOKENS, "admin", [Scope.ADMIN])
+    shared.write_secret(folder)
+    click.echo(token)
+    click.echo(
+        f"this admin token is shown only once; copy {folder} to each host, and add `--secrets {folder}`", err=True
+    )
 
 
 @main.command()
@@ -40,7 +61,7 @@ def make(names: tuple[str, ...], replace: bool, path: Path) -> None:
     for name in map(_checked, names or all_names(settings)):
         host = name.rpartition(":")[0]
         if host in hostport.EVERYWHERE and host != hostport.split(settings.facade.address)[0]:
-            raise FatalError(f"{name} names no single process: give the address at which others reach it")
+            raise FatalError(f"{name} names no single process: use the address at which others reach it")
         made = write_pair(folder, name, replace=replace)
         secret = SECRET if (folder / f"{name}{SECRET}").exists() else f"no {SECRET} (it belongs only on its own host)"
         click.echo(f"{'made' if made else 'kept'} {folder / name}{PUBLIC} and {secret}")

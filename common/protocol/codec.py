@@ -15,6 +15,7 @@ from msgspec.structs import force_setattr, replace
 from common.errors import InvalidMessageError
 from common.protocol.admin import Compact, Compacted, Inspect, Leases, ListLeases, Report
 from common.protocol.content import VECTOR_ENTRIES
+from common.protocol.hosts import HostsShared, ShareHosts
 from common.protocol.messages import (
     OLDEST_WIRE,
     REPLY_BYTES,
@@ -98,6 +99,7 @@ Request = (
     | TakeSnapshot
     | ReadSnapshot
     | FetchRecords
+    | ShareHosts
 )
 Reply = (
     Status
@@ -122,6 +124,7 @@ Reply = (
     | SnapshotTaken
     | Chunk
     | FetchedRecords
+    | HostsShared
     | Failure
 )
 

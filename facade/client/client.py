@@ -56,6 +56,7 @@ from common.protocol.messages import (
 from common.protocol.search import NO_SEARCH, Search
 from common.protocol.versions import negotiate, refuses_large_fields
 from common.registry_client import ANSWER_S, LookupOutcome, RegistryLookup
+from common.roster import Roster
 from common.rpc.client import Transport, ask
 from common.telemetry.metrics import Timing
 from facade.client.health import FailureDetector, NodeStatistics
@@ -246,10 +247,17 @@ class Client:
         self._shared_lookups: dict[str, SingleFlight[tuple[str, ...]]] = {}
         self._listed: dict[str, tuple[str, ...]] = {}  # the addresses of each service at its last lookup
         self._abandon = abandon
+        self._removed: set[str] = set()  # the addresses of removed hosts
         self._feed_reads = Semaphore(scheduler, FEED_READS)
         self._throttle = Throttle(scheduler, policy.deadline_s, clock)
         self.posts = Posts(scheduler, self._append, policy.deadline_s, clock, now_ms)
         self.append, self.append_all = self.posts.append, self.posts.append_all
+
+    def use_roster(self, roster: Roster) -> None:
+        """Ask the registries of these hosts from now on, and stop probing the hosts that were removed."""
+        self.registries = roster.registries
+        self._registry_lookup.use_registries(roster.registries)
+        self._removed = {address for host in roster.removed for address in host}
 
     def _append(self, request: Append, left_s: float, failures: list[PeerError], timing: Timing) -> Appended:
         """Send messages to any logging node within `left_s`; there is always time for one attempt. See `ask`."""
@@ -452,6 +460,9 @@ class Client:
     def probe_suspects(self) -> None:
         """Ping each suspected address once, and clear those that report to be ready."""
         for address in self.detector.suspects():
+            if address in self._removed:
+                self.detector.clear(address)
+                continue
             try:
                 status = ask(self.transport, address, Ping(), Status, timeout_s=PING_TIMEOUT_S)
             except PeerError:

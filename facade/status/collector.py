@@ -24,11 +24,13 @@ from facade.client.health import NodeCounts
 from facade.scheduler import SingleFlight
 from facade.status.judgement import (
     DOWN,
+    ONE_COPY,
     SAFE,
     changes,
     clock_warnings,
     disk_warnings,
     feeder_warnings,
+    is_one_copy,
     key_warnings,
     map_warnings,
     member_warnings,
@@ -115,6 +117,7 @@ class StatusCollector:
         client: has the registries, and knows what this facade observed of each node.
         own: host:port of this facade.
         warnings: about unprotected interfaces of this facade, which precede those about the cluster.
+        is_single_host: True while `threefold serve` runs the cluster on one host, whose one copy is intended.
         answer_s: timeout for all registries, then for all others.
         clock: seconds from any start.
         now_ms: milliseconds since 1970.
@@ -130,10 +133,12 @@ class StatusCollector:
         *,
         own: str = "",
         warnings: Sequence[str] = (),
+        is_single_host: Callable[[], bool] = lambda: False,
         answer_s: float = ANSWER_S,
         clock: Callable[[], float] = time.perf_counter,
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
+        self._is_single_host = is_single_host
         self._answer_s = answer_s
         self._clock = clock
         self._now_ms = now_ms
@@ -178,10 +183,12 @@ class StatusCollector:
         reports = {node.address: answers[node.address].reply for node in nodes if node.address in answers}
         engine = next((report.engine for report in reports.values() if report.engine), "")
         reason = next(why_not_safe(nodes, registry_answers=bool(leases)), "")
+        one_copy = self._is_single_host() and is_one_copy(nodes, registry_answers=bool(leases))
         steady = self._steady(reports)
         return ClusterStatus(
             safe=not reason,
-            reason=reason or SAFE,
+            one_copy=one_copy,
+            reason=ONE_COPY if one_copy else reason or SAFE,
             time=ids.text_of_ms(self._now_ms()),
             engine=engine,
             registries=[

@@ -10,6 +10,7 @@ from facade.status.schema import ClusterStatus, MemberStatus, NodeStatus, Status
 
 MAY_DIE = 2  # nodes that may die at once without loss
 SAFE = "any two nodes may die"
+ONE_COPY = "the cluster has one host, so every message is on one disk"
 DOWN = "down"  # the state of a node that does not answer
 CLOCKS_S = CLOCKS_MS / 1_000
 SOON_S = 30 * 86_400  # enough to order a disk
@@ -31,6 +32,17 @@ def why_not_safe(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iter
     the same in-sync set of the same term, with all nodes in it. Hazelcast members do not count, because the map is
     refilled from the journals.
     """
+    yield from _problems(nodes, registry_answers=registry_answers)
+    yield from _too_few(len(nodes))
+
+
+def is_one_copy(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> bool:
+    """True if there is exactly one logging node, and nothing is wrong with it."""
+    return len(nodes) == 1 and not any(_problems(nodes, registry_answers=registry_answers))
+
+
+def _problems(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iterator[str]:
+    """The reasons of `why_not_safe` other than the number of nodes."""
     if not registry_answers:
         yield "no registry answers"
     yield from _faults(nodes)
@@ -40,7 +52,6 @@ def why_not_safe(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iter
     named = {node.address for node in nodes}
     if strangers := sorted({address for node in nodes for address in node.in_sync} - named):
         yield f"{words(strangers)} {_be(strangers)} in the in-sync set, and no registry names the address"
-    yield from _too_few(len(nodes))
 
 
 def _faults(nodes: Sequence[NodeStatus]) -> Iterator[str]:

@@ -141,6 +141,10 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
         bool,
         Meta(description="Any two logging nodes may die without loss, because all are in sync with each other"),
     ]
+    one_copy: Annotated[
+        bool,
+        Meta(description="`threefold serve` runs the cluster on one host, which is healthy; `safe` is false then"),
+    ] = False
     reason: Annotated[str, Meta(description="Why the cluster is safe or not")]
     time: Annotated[str, Meta(description="When the status was collected (RFC 3339)")]
     engine: Annotated[str, Meta(description="`hazelcast`, or `embedded` without a Hazelcast map; empty if unknown")]

@@ -17,6 +17,7 @@ from common.hostport import split
 from common.process import dying_with_this
 from common.protocol.messages import Lookup, LookupResult
 from common.registry_client import ANSWER_S
+from common.roster import Roster, ports_of
 from common.rpc.client import Network, expected
 from nodes.hazelcast.java import JavaRuntime, environment, find
 
@@ -189,6 +190,12 @@ class HazelcastCluster(NamedTuple):
     members: tuple[str, ...]
     own: str | None  # the member that this node starts, if it starts one
     member_of: Mapping[str, str] = {}  # the member that each configured logging node starts
+
+
+def cluster_of(roster: Roster, cluster_name: str) -> HazelcastCluster:
+    """The cluster of the members that the hosts of `threefold serve` start."""
+    member_of = {host.node: host.member for host in roster.hosts}
+    return HazelcastCluster(cluster_name, tuple(member_of.values()), ports_of(roster.own).member, member_of)
 
 
 async def find_cluster(

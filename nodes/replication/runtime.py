@@ -20,6 +20,7 @@ from common.protocol.messages import BATCH_S, Append, Appended, Code, Failure, f
 from common.protocol.replication import Fence, InSyncSet, Record, Renew, Replicate, Standing
 from common.protocol.versions import for_version_5, older_form, refuses_version_6
 from common.registry_client import InSyncRegistries
+from common.roster import Roster
 from common.rpc.client import Network, decoded
 from common.rpc.server import DirectHandler
 from nodes.replication.core.claims import KeyedAppend
@@ -95,6 +96,11 @@ class Replicator:
         A replica may be listed a moment before that.
         """
         return self._registries.wire if self._knows_wire else 0
+
+    def use_roster(self, roster: Roster) -> None:
+        """Replace the configured nodes and registries. The in-sync set changes only by joining and fencing."""
+        self.core.membership.configured = roster.nodes
+        self._registries.use_registries(roster.registries)
 
     # Requests
 

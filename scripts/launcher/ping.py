@@ -12,25 +12,30 @@ from common.config import ADDRESS, config_option
 from common.errors import FatalError, PeerError
 from common.protocol.messages import Ping, State, Status
 from common.rpc.client import SingleTransport, ask
+from scripts import served
 
 ANSWER_S = 2.0  # timeout of the question; with 0.5 s for the start of Python, below the 5 s that the examples allow
 
 
 @click.command()
 @click.argument("address", required=False, envvar=ADDRESS)
-@click.option("--alive", is_flag=True, help="Any answer is enough, also that of a process which is not ready.")
+@click.option("--alive", is_flag=True, help="Accept any answer, even from a process that is not ready.")
 @config_option
 def main(address: str | None, alive: bool, path: Path) -> None:
     """Ask the process at ADDRESS (host:port) whether it is ready. Exit with 1 if it is not.
 
-    The default is in the environment variable THREEFOLD_ADDRESS, else the facade.
+    The default is in the environment variable THREEFOLD_ADDRESS, else the facade. Beside `threefold serve` it is the
+    facade and the logging node of this host.
 
     With `[security] keys` this uses the key of the process itself, so it must run beside it.
     """
+    path = served.running_config(path, os.environ)
     settings = config.load(path, os.environ)
-    if address in (None, settings.facade.address):
+    if address is None or address == settings.facade.address:
         ask_facade(settings.facade.address, "/livez" if alive else "/readyz")
-        return
+        if address or not settings.serve.host:
+            return
+        (address,) = settings.service_ips.logging_service
     if not hostport.ADDRESS.fullmatch(address):
         raise FatalError(f"{address[:80]} is not an address: use host:port")
     with closing(SingleTransport(process.keyring_of(settings, path.parent, address))) as transport:

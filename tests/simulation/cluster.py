@@ -3,7 +3,7 @@
 import asyncio
 import uuid
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 from msgspec import structs
@@ -206,6 +206,7 @@ class Node(Host):
         ahead_ms: how far its clock is ahead of the true time.
         seal: `[storage] seal` of its next process.
         refuses: tells which requests its next process does not understand; None: it understands all.
+        machine: its host in tests.simulation.hosts, whose roster it follows; None: all addresses are configured.
         core, journal: those of the process; None without one.
     """
 
@@ -215,7 +216,7 @@ class Node(Host):
         self.disk = Disk()
         self.ahead_ms = 0
         self.seal = simulation.seal
-        self.refuses = None
+        self.refuses = self.machine = None
         self.core = self.service = None
         self._stop = None
 
@@ -242,8 +243,11 @@ class Node(Host):
     async def _main(self, process):
         simulation, wire = self.simulation, Wire(self.network, process, self.address)
         journal = SimulatedJournal(self, process)
-        self.core = Core(self.address, journal.opened, list(simulation.nodes), self._settings, now_s=process.time())
+        settings = replace(self._settings, newcomer=bool(self.machine and self.machine.roster.has_joined))
+        self.core = Core(self.address, journal.opened, list(simulation.nodes), settings, now_s=process.time())
         replicator = Replicator(self.core, journal, wire, [one.address for one in simulation.registries])
+        if self.machine:
+            self.machine.follow(process, replicator.use_roster)
         anti_entropy = AntiEntropy(replicator, journal, wire, now_ms=self.now_ms)
         self.gate = SealingGate(replicator, journal, wire, self.seal)
         self.service = LoggingNode(
@@ -274,9 +278,9 @@ class Node(Host):
 
 
 class Registry(Host):
-    """A registry; it keeps nothing."""
+    """A registry. It keeps nothing, except the roster of its `machine` in tests.simulation.hosts."""
 
-    directory = None
+    directory = machine = None
 
     def kill(self):
         super().kill()
@@ -285,7 +289,8 @@ class Registry(Host):
     async def _main(self, process):
         draw = self.world.random.getrandbits
         self.directory = Directory({}, {}, clock=process.time, draw=lambda: draw(62) | 1)
-        self.network.listen(self.address, process, serving(process, self.directory.handle))
+        server = self.machine.start_gossip(process, self.directory) if self.machine else self.directory
+        self.network.listen(self.address, process, serving(process, server.handle))
         while True:
             await asyncio.sleep(0.25)
             self.directory.replicas.observe()
@@ -366,6 +371,10 @@ class Facade(Host):
         self._session = Session(clock=self.process.time)
         self._detector = FailureDetector()
         self.process.run(lambda: self.process.create_task(self._probe()))
+
+    def use_roster(self, roster):
+        """Ask the registries of these hosts from now on."""
+        self._lookup.use_registries(roster.registries)
 
     def begin(self, work, done):
         """Start a coroutine, and call `done` when it has ended."""

@@ -41,6 +41,7 @@ class Result:
         keys: the number of keys, and of those that were judged.
         cutoffs, erasures, merges, restores: how often each happened; a merge is a key that got two ids.
         segments: on all disks at the end.
+        joins, removals: of hosts; see tests.simulation.hosts.
     """
 
     seed: int
@@ -55,6 +56,8 @@ class Result:
     merges: int = 0
     restores: int = 0
     segments: int = 0
+    joins: int = 0
+    removals: int = 0
 
 
 class Run:

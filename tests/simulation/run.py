@@ -11,6 +11,7 @@ from functools import partial
 import click
 import structlog
 
+from tests.simulation import hosts as served
 from tests.simulation.faults import run
 
 AT_ONCE = 8  # seeds that a worker process gets at a time
@@ -26,17 +27,19 @@ def prepare():
 @click.option("--seeds", default=300, show_default=True, help="Number of runs.")
 @click.option("--first", default=0, show_default=True, help="The first seed; use --seeds 1 to replay one run.")
 @click.option("--light", is_flag=True, help="Three nodes and few plain posts: a quicker test of the storage.")
-def main(seeds, first, light):
+@click.option("--hosts", is_flag=True, help="Hosts of `threefold serve` join and are removed during the faults.")
+def main(seeds, first, light, hosts):
     """Run the simulator; exit with 1 if a promise was broken."""
     began_s = time.monotonic()
     with ProcessPoolExecutor(os.cpu_count(), initializer=prepare) as processes:
-        results = list(processes.map(partial(run, light=light), range(first, first + seeds), chunksize=AT_ONCE))
+        one_run = partial(served.run if hosts else run, light=light)
+        results = list(processes.map(one_run, range(first, first + seeds), chunksize=AT_ONCE))
     broken = [result for result in results if result.problems]
     for result in broken:
         click.echo(f"seed {result.seed}: {'; '.join(result.problems)}")
         click.echo(f"  after {'; '.join(result.faults)}")
     keys, judged = (sum(counts) for counts in zip(*(result.keys for result in results), strict=True))
-    kinds = ("cutoffs", "erasures", "merges", "restores", "segments")
+    kinds = ("joins", "removals") if hosts else ("cutoffs", "erasures", "merges", "restores", "segments")
     operations = ", ".join(f"{sum(getattr(result, kind) for result in results)} {kind}" for kind in kinds)
     click.echo(
         f"{len(broken)} of {seeds} runs broke a promise; {sum(result.acknowledged for result in results)} writes "

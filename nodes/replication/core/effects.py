@@ -41,6 +41,8 @@ class Settings:
         commit_records, commit_bytes: limits of one commit, so that none holds the disk for long.
         pending_bytes: bytes of texts and fields that wait for confirmations; above it, appends are refused.
         min_in_sync: nothing is accepted or acknowledged while fewer replicas are listed.
+        newcomer: this replica was added to a running cluster. While neither it nor a reachable replica has ever been in
+            a set, it waits for all configured replicas, however long that takes.
     """
 
     confirm_s: float = 0.25
@@ -67,6 +69,7 @@ class Settings:
     commit_bytes: int = 1_048_576
     pending_bytes: int = 67_108_864
     min_in_sync: int = 1
+    newcomer: bool = False
 
 
 @dataclass(frozen=True, slots=True)

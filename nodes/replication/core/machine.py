@@ -59,7 +59,6 @@ class Core:
         self.replica = Replica(own, opened, settings, now_s)
         self.records = Records(self.replica)
         self.membership = Membership(self.replica, self.records, configured)
-        self._configured = tuple(configured)
         self._claims = Claims(self.replica, self.records)
         self._committing: Commit | None = None
         self._commit_began_s = self._retry_write_s = self._retry_set_s = 0.0
@@ -91,7 +90,8 @@ class Core:
         """The addresses of the other nodes: the members first, then those that are configured or connected."""
         replica = self.replica
         connected = [peer.address for peer in replica.peers.values() if peer.connected and peer.incarnation]
-        addresses = dict.fromkeys([*(peer.address for peer in replica.members), *self._configured, *connected])
+        members = [peer.address for peer in replica.members]
+        addresses = dict.fromkeys([*members, *self.membership.configured, *connected])
         return [address for address in addresses if address != replica.own]
 
     def may_show(self, versions: Mapping[int, int]) -> bool:

@@ -36,13 +36,14 @@ class Membership:
         configured: host:port of every logging node in the configuration.
 
     Attributes:
+        configured: as the argument; `threefold serve` changes it while the replica runs.
         renewed_s: when the last renewal that a registry may have received was sent.
     """
 
     def __init__(self, replica: Replica, records: Records, configured: Sequence[str]) -> None:
         self.replica = replica
         self._records = records
-        self._configured = tuple(configured)
+        self.configured = tuple(configured)
         self._asked_s: dict[tuple[object, ...], float] = {}  # when each unanswered request to the registries was sent
         self.renewed_s = replica.now_s
         self._next_renewal_s = replica.now_s
@@ -434,13 +435,13 @@ class Membership:
         replica = self.replica
         members = replica.last.members if replica.last else ()
         if replica.last and not members:
-            members = tuple(Member(address, 1, since=1, listed=True) for address in self._configured)
+            members = tuple(Member(address, 1, since=1, listed=True) for address in self.configured)
         return InSyncSet(replica.in_sync.term, tuple(one for one in members if one.address != replica.own))
 
     def _expected(self) -> list[str]:
         """The addresses of replicas that may have records that this one lacks, when no replica is listed."""
         last = [one.address for one in self._others_of_last_set().members]
-        return [address for address in dict.fromkeys([*self._configured, *last]) if address != self.replica.own]
+        return [address for address in dict.fromkeys([*self.configured, *last]) if address != self.replica.own]
 
     def _found(self) -> None:
         """Found the next in-sync set with all others that have every record of any reachable replica, and may serve.
@@ -474,12 +475,18 @@ class Membership:
         missing = self._remembered(reachable) - {peer.address for peer in reachable}
         if missing and not gives_up:
             return
+        if missing and settings.newcomer and not self._knows_any_set(reachable):
+            return  # it would serve an empty log in place of the one that it came to copy
         if len(founders) < len(reachable) and replica.now_s - self._may_found_s < settings.gather_s:
             return
         if all(replica.own < peer.address for peer in founders):
             terms = [replica.term, *(peer.state.in_sync.term for peer in reachable if peer.state)]
             members = (replica.identity, *(peer.identity for peer in founders))
             self._ask(Bootstrap(node=replica.own, incarnation=replica.incarnation, term=max(terms), members=members))
+
+    def _knows_any_set(self, reachable: Sequence[Peer]) -> bool:
+        """True if this replica or a reachable one has ever been in an in-sync set."""
+        return self.replica.last is not None or any(peer.state and peer.state.in_sync.term for peer in reachable)
 
     def _of_other_versions(self) -> list[str]:
         """The peers that refuse messages of this version: they live, and may be in sync with each other."""
@@ -508,7 +515,7 @@ class Membership:
         forgotten = any(
             address not in sets or sets[address][0] < term for term, members in latest for address in members & present
         )
-        unknown = self._configured if forgotten or not sets else ()
+        unknown = self.configured if forgotten or not sets else ()
         return set(unknown).union(*(members for _, members in latest)) - {replica.own}
 
     # Registries

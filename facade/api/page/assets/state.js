@@ -37,6 +37,7 @@ export function judged({ view, error, locked }) {
   if (!view) return ["", "cluster", "Asking the cluster …"];
   const ready = view.logging_nodes.some((node) => node.state === "ready" && node.status !== "down");
   if (!ready) return ["bad", "down", `nothing can be stored or read: ${view.reason}`];
+  if (view.one_copy) return ["good", "one copy", view.reason];
   return view.safe ? ["good", "safe", view.reason] : ["warn", "unsafe", view.reason];
 }
 

@@ -1,0 +1,43 @@
+"""The messages with which the registries of `threefold serve` agree on the hosts of a cluster."""
+
+from typing import Annotated, NamedTuple
+
+from msgspec import Meta
+
+from common.hostport import Address
+from common.protocol.messages import Name, WireMessage, WireReply
+
+HOST_ENTRIES = 1_000  # limit on the entries of a roster, removed hosts included
+
+
+class HostEntry(NamedTuple):
+    """A host in a roster.
+
+    Attributes:
+        address: host:port, with the first of its ports.
+        since: 0 for the hosts that founded the cluster; for a later one, more than that of every host it knew of.
+        removed: it was retired. The entry stays, so that an outdated roster cannot bring the host back.
+    """
+
+    address: Address
+    since: Annotated[int, Meta(ge=0, lt=2**48)] = 0
+    removed: bool = False
+
+
+HostEntries = Annotated[tuple[HostEntry, ...], Meta(max_length=HOST_ENTRIES)]
+
+
+class ShareHosts(WireMessage, frozen=True, kw_only=True):
+    """Asks a registry to merge `hosts`, which may be empty, into its roster. Answered by HostsShared.
+
+    `cluster` is the name of the sender's cluster; a registry of another cluster refuses the request.
+    """
+
+    cluster: Name
+    hosts: HostEntries
+
+
+class HostsShared(WireReply, frozen=True, kw_only=True):
+    """The roster of a registry, as it is on its disk after the merge."""
+
+    hosts: HostEntries

@@ -1,0 +1,186 @@
+"""The hosts of a cluster that `threefold serve` runs: which there are, their order, their ports, and their file.
+
+A roster is a state-based CRDT: merging is commutative, associative and idempotent, so hosts that have seen the same
+changes have the same roster, without a leader or a majority. See nodes/replication/DESIGN.md, Changing the hosts.
+"""
+
+import asyncio
+import os
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple, Never
+
+import msgspec
+import structlog
+
+from common import hostport
+from common.config import Config
+from common.errors import FatalError
+from common.files import version_of, write_private
+from common.protocol.hosts import HOST_ENTRIES, HostEntries, HostEntry
+from common.protocol.replication import MEMBERS
+
+log = structlog.get_logger()
+
+FILE = "hosts.json"  # in the data folder
+FIRST_PORT = 5_000  # the default
+FOLLOW_S = 0.25  # interval at which a process checks the file for changes
+
+
+class HostPorts(NamedTuple):
+    """The host:port of each listener of a host."""
+
+    facade: str
+    messages: str
+    node: str
+    registry: str
+    metrics: str
+    member: str
+
+
+OFFSETS = (0, 1, 2, 5, 12, 701)  # of these listeners from the first port
+
+
+def ports_of(address: str) -> HostPorts:
+    """The listeners of the host whose first port is at host:port."""
+    host, port = hostport.split(address)
+    return HostPorts(*(hostport.join(host, port + offset) for offset in OFFSETS))
+
+
+@dataclass(frozen=True, slots=True)
+class Roster:
+    """The hosts of a cluster, as one of them knows them.
+
+    Attributes:
+        own: the address of that host.
+        entries: one for each address, in the order in which the registries are asked.
+    """
+
+    own: hostport.Address
+    entries: HostEntries = ()
+
+    @property
+    def active(self) -> tuple[str, ...]:
+        """The addresses of the hosts that are not removed, in order."""
+        return tuple(entry.address for entry in self.entries if not entry.removed)
+
+    @property
+    def is_removed(self) -> bool:
+        """True if this host was removed."""
+        return any(entry.removed and entry.address == self.own for entry in self.entries)
+
+    @property
+    def has_joined(self) -> bool:
+        """True if this host joined a running cluster; False if it was one of the founders."""
+        return any(entry.since and entry.address == self.own for entry in self.entries)
+
+    @property
+    def hosts(self) -> tuple[HostPorts, ...]:
+        """The hosts that the processes of this host use, in order. A removed host uses itself last, until it stops."""
+        return tuple(map(ports_of, (*self.active, self.own) if self.is_removed else self.active))
+
+    @property
+    def removed(self) -> tuple[HostPorts, ...]:
+        """The other hosts that were removed."""
+        return tuple(ports_of(entry.address) for entry in self.entries if entry.removed and entry.address != self.own)
+
+    @property
+    def registries(self) -> tuple[str, ...]:
+        """The host:port of each registry, in the order in which they are asked."""
+        return tuple(host.registry for host in self.hosts)
+
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        """The host:port of each logging node."""
+        return tuple(host.node for host in self.hosts)
+
+    def overlaps(self, entries: Iterable[HostEntry]) -> bool:
+        """True if the entries name a host of this roster; otherwise they describe another cluster."""
+        return not {entry.address for entry in self.entries}.isdisjoint(entry.address for entry in entries)
+
+    def merged(self, entries: Iterable[HostEntry]) -> "Roster":
+        """A copy with more entries. For one address the latest join wins, and then its removal.
+
+        Raises:
+            FatalError: the result would exceed the limits.
+        """
+        latest = {entry.address: entry for entry in sorted((*self.entries, *entries))}
+        roster = Roster(self.own, tuple(sorted(latest.values(), key=lambda entry: (entry.since, entry.address))))
+        if len(roster.entries) > HOST_ENTRIES or len(roster.active) > MEMBERS:
+            raise FatalError(f"a cluster has at most {MEMBERS} hosts, and {HOST_ENTRIES:,} with the removed ones")
+        return roster
+
+    def joined(self) -> "Roster":
+        """A copy with this host as the last one, unless it is active already."""
+        if self.own in self.active:
+            return self
+        return self.merged([HostEntry(self.own, max((entry.since + 1 for entry in self.entries), default=0))])
+
+    def without(self, address: str) -> "Roster":
+        """A copy in which a host is removed."""
+        return self.merged(entry._replace(removed=True) for entry in self.entries if entry.address == address)
+
+
+def read_roster(folder: Path) -> Roster:
+    """The roster in a data folder; raises FatalError if its file is missing or damaged."""
+    path = folder / FILE
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=Roster)
+    except OSError as error:
+        raise FatalError(f"cannot read the list of hosts {path}: {error.strerror}") from error
+    except msgspec.DecodeError as error:
+        raise FatalError(f"{path} is damaged ({error}): delete it, and start with --peers to fetch it again") from error
+
+
+def write_roster(folder: Path, roster: Roster) -> None:
+    """Replace the roster in a data folder atomically and durably; raises FatalError if that fails."""
+    write_private(folder / FILE, msgspec.json.encode(roster).decode() + "\n")
+    try:
+        descriptor = os.open(folder, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+    except OSError as error:
+        raise FatalError(f"cannot flush {folder}: {error.strerror}") from error
+
+
+class RosterFile:
+    """The roster as the processes of a host read it. Only the registry of the host writes it.
+
+    Attributes:
+        roster: the last valid content.
+
+    Raises:
+        FatalError: the file is missing or damaged.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self._version = version_of(folder / FILE)
+        self.roster = read_roster(folder)
+
+    @classmethod
+    def of(cls, settings: Config, config_folder: Path) -> "RosterFile | None":
+        """The file of a process that `threefold serve` has started; None if the configuration names all addresses."""
+        return cls(config_folder / settings.storage.directory) if settings.serve.host else None
+
+    def refresh(self, on_change: Callable[[Roster], object]) -> None:
+        """Read the file again if it has changed, and pass on the new roster."""
+        if (version := version_of(self.folder / FILE)) == self._version:
+            return
+        self._version = version
+        try:
+            self.roster = read_roster(self.folder)
+        except FatalError as error:
+            log.warning("keeping the last list of hosts", reason=str(error))
+        else:
+            on_change(self.roster)
+
+    async def follow(self, on_change: Callable[[Roster], object]) -> Never:
+        """Pass on the current roster, and then each new one, until cancelled."""
+        on_change(self.roster)
+        while True:
+            await asyncio.sleep(FOLLOW_S)
+            self.refresh(on_change)

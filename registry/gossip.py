@@ -1,0 +1,94 @@
+"""Spreads the roster of `threefold serve` between the registries of its hosts. Disk and network are injected."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Sequence
+from typing import Never
+
+import structlog
+
+from common.errors import FatalError, PeerError
+from common.protocol.codec import Reply, Request
+from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
+from common.protocol.messages import Code, failure
+from common.roster import Roster, ports_of
+from common.rpc.client import AsyncTransport, expected
+from registry.directory import Directory
+
+log = structlog.get_logger()
+
+GOSSIP_S = 1.0  # interval between two rounds; a change starts one at once
+SHARE_S = 1.0  # timeout of one exchange, which may include a flush
+
+
+class Gossip:
+    """Exchanges the roster with every other host, and keeps the directory of this registry up to date.
+
+    Args:
+        roster: the stored roster of this host.
+        cluster: the name of the cluster.
+        directory: answers all other requests.
+        transport: sends requests to the other registries.
+        store: writes a roster to the disk, or raises FatalError. A roster is used and passed on only after that.
+    """
+
+    def __init__(
+        self,
+        roster: Roster,
+        cluster: str,
+        directory: Directory,
+        transport: AsyncTransport,
+        store: Callable[[Roster], None],
+    ) -> None:
+        self.roster = roster
+        self._cluster = cluster
+        self._directory = directory
+        self._transport = transport
+        self._store = store
+        self._changed = asyncio.Event()
+        self._last_error = ""
+        directory.use_roster(roster)
+
+    async def handle(self, request: Request) -> Reply:
+        """Answer any request to this registry."""
+        if not isinstance(request, ShareHosts):
+            return await self._directory.handle(request)
+        if request.cluster != self._cluster:
+            return failure(Code.FORBIDDEN, f"it belongs to the cluster {self._cluster!r}, not {request.cluster!r}")
+        if request.hosts and not self.roster.overlaps(request.hosts):
+            return failure(Code.FORBIDDEN, "it belongs to another cluster, with other hosts")
+        if error := self._merge(request.hosts):
+            return failure(Code.FAILED, error)
+        return HostsShared(hosts=self.roster.entries)
+
+    async def run(self) -> Never:
+        """Exchange the roster until cancelled."""
+        while True:
+            self._changed.clear()
+            await asyncio.gather(*(self._share(host) for host in self.roster.active if host != self.roster.own))
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(GOSSIP_S):
+                    await self._changed.wait()
+
+    async def _share(self, host: str) -> None:
+        registry, request = ports_of(host).registry, ShareHosts(cluster=self._cluster, hosts=self.roster.entries)
+        with contextlib.suppress(PeerError):  # the status reports hosts that do not answer
+            reply = await self._transport.call(registry, request, timeout_s=SHARE_S)
+            self._merge(expected(registry, reply, HostsShared).hosts)
+
+    def _merge(self, entries: Sequence[HostEntry]) -> str:
+        """Merge entries into the roster, and store it; returns why that failed, or an empty string."""
+        try:
+            if (roster := self.roster.merged(entries)) == self.roster:
+                return ""
+            self._store(roster)
+        except FatalError as error:
+            if str(error) != self._last_error:
+                log.warning("the list of hosts cannot be updated", reason=str(error))
+            self._last_error = str(error)
+            return str(error)
+        log.info("the hosts have changed", hosts=roster.active)
+        self.roster, self._last_error = roster, ""
+        self._directory.use_roster(roster)
+        self._changed.set()
+        return ""

@@ -1,0 +1,71 @@
+"""The shared secret of a cluster, from which `threefold serve` derives the CURVE key of each process.
+
+Every host can compute the public key of any address, so a new host needs no change on the others.
+"""
+
+import contextlib
+import hmac
+import re
+import secrets
+import stat
+from collections.abc import Iterable
+from pathlib import Path
+
+from common.errors import FatalError
+from common.files import read_text, write_private
+from common.keyring import OPERATOR, PUBLIC, SECRET, z85
+from common.roster import ports_of
+from common.rpc.sockets import public_half
+
+FILE, TOKENS = "cluster.secret", "tokens.toml"  # in the folder of `--secrets`
+KEYS = "serve-keys"  # the derived keys, in the data folder
+SECRET_BYTES = 32
+
+
+def write_secret(folder: Path) -> None:
+    """Write a new secret; raises FatalError if that fails."""
+    write_private(folder / FILE, secrets.token_hex(SECRET_BYTES) + "\n")
+
+
+def read_secret(folder: Path) -> bytes:
+    """The secret in a folder; raises FatalError if it is missing or invalid, or every account may read it."""
+    path = folder / FILE
+    try:
+        mode, text = path.stat().st_mode, read_text(path).strip()
+    except (OSError, ValueError) as error:
+        reason = getattr(error, "strerror", str(error))
+        raise FatalError(f"cannot read {path}: {reason}; `threefold keys init {folder}` creates it") from error
+    if mode & stat.S_IRWXO:
+        raise FatalError(f"every account may read {path}: run `chmod 600 {path}`")
+    if not re.fullmatch(f"[0-9a-f]{{{2 * SECRET_BYTES}}}", text):
+        raise FatalError(
+            f"{path} is damaged: expected {2 * SECRET_BYTES} hexadecimal digits; copy it from another host"
+        )
+    return bytes.fromhex(text)
+
+
+def write_keys(folder: Path, secret: bytes, own: str, hosts: Iterable[str]) -> None:
+    """Make `folder` hold the keys of the host at `own`, the public keys of `hosts`, and no other keys.
+
+    Raises:
+        FatalError: a file cannot be written.
+    """
+    wanted = {}
+    for host in (own, *hosts):
+        ports = ports_of(host)
+        for name in (OPERATOR, ports.facade, ports.messages, ports.node, ports.registry):
+            key = z85(hmac.digest(secret, name.encode(), "sha256"))
+            wanted[name + PUBLIC] = public_half(key)
+            if host == own:
+                wanted[name + SECRET] = key
+    for name, key in wanted.items():
+        with contextlib.suppress(OSError, ValueError):
+            if read_text(folder / name).strip() == key:
+                continue
+        write_private(folder / name, key + "\n")
+    try:
+        for file in folder.iterdir():
+            if file.name not in wanted:
+                file.unlink()
+    except OSError as error:
+        raise FatalError(f"cannot remove the old key {error.filename}: {error.strerror}") from error

@@ -1,0 +1,91 @@
+"""Runs processes in the foreground, and restarts those that end. They write their logs to our standard error."""
+
+import subprocess
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+import structlog
+
+from common.errors import FatalError
+from common.process import dying_with_this
+from scripts.launcher.processes import END_S, ROOT
+
+log = structlog.get_logger()
+
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.25, 30.0  # before a restart; doubled each time
+STEADY_S = 60.0  # a process that ran for this long is restarted after the first pause again
+
+
+@dataclass(slots=True)
+class _Child:
+    """A supervised program. `since_s` is when its process started or, while it has none, when the next one is due."""
+
+    arguments: Sequence[str]
+    process: subprocess.Popen[bytes] | None = None
+    since_s: float = float("-inf")
+    pause_s: float = FIRST_PAUSE_S
+
+
+class Supervisor:
+    """Keeps some programs running. On Linux their processes die with this one.
+
+    Args:
+        programs: the command line after `python -m` by name, in the order of starting.
+        environ: their environment.
+    """
+
+    def __init__(self, programs: Mapping[str, Sequence[str]], environ: Mapping[str, str]) -> None:
+        self._children = {name: _Child(arguments) for name, arguments in programs.items()}
+        self._environ = dict(environ)
+
+    def check(self, *, is_starting: bool = False) -> None:
+        """Start the programs that are due, and schedule a restart of those that have ended; call this regularly.
+
+        Raises:
+            FatalError: a program has reported an error while `is_starting`. A restart would only repeat it.
+        """
+        now_s = time.monotonic()
+        for name, child in self._children.items():
+            if child.process is None:
+                if now_s >= child.since_s:
+                    self._start(name, child)
+            elif (status := child.process.poll()) is not None:
+                if is_starting and status > 0:
+                    raise FatalError(f"{name} could not start; its error is above")
+                self._schedule(name, child, f"exit status {status}" if status >= 0 else f"signal {-status}")
+
+    def stop(self, *names: str) -> None:
+        """Stop programs for good with SIGTERM, one after the other; by default all, the last one first."""
+        for name in names or tuple(reversed(self._children)):
+            if process := self._children.pop(name).process:
+                process.terminate()
+                try:
+                    process.wait(END_S)
+                except subprocess.TimeoutExpired:
+                    log.warning("a process did not stop in time, and is killed", process=name, seconds=END_S)
+                    process.kill()
+                    process.wait()
+
+    def _start(self, name: str, child: _Child) -> None:
+        child.since_s = time.monotonic()
+        try:
+            child.process = subprocess.Popen(
+                [sys.executable, "-E", "-m", *child.arguments],
+                cwd=ROOT,
+                env=self._environ,
+                stdin=subprocess.DEVNULL,
+                start_new_session=True,  # Ctrl-C signals only this process, which stops the others in order
+                preexec_fn=dying_with_this(),  # noqa: PLW1509 (it only makes system calls)
+            )
+        except OSError as error:
+            self._schedule(name, child, f"cannot start it: {error.strerror}")
+
+    def _schedule(self, name: str, child: _Child, reason: str) -> None:
+        now_s = time.monotonic()
+        if now_s - child.since_s > STEADY_S:
+            child.pause_s = FIRST_PAUSE_S
+        log.warning("a process ended and will be restarted", process=name, reason=reason, pause_s=child.pause_s)
+        child.process, child.since_s = None, now_s + child.pause_s
+        child.pause_s = min(2 * child.pause_s, LONGEST_PAUSE_S)

@@ -1,0 +1,307 @@
+"""`threefold serve`: runs the registry, messages node, logging node and facade of this host in the foreground."""
+
+import ipaddress
+import os
+import re
+import signal
+import socket
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+
+import click
+import msgspec
+import structlog
+
+from common import config, hostport, keyring, process
+from common.config import config_option, expanded
+from common.errors import FatalError
+from common.roster import FILE, FIRST_PORT, OFFSETS, Roster, RosterFile, ports_of, read_roster, write_roster
+from common.rpc.client import SingleTransport
+from facade.auth import tokens
+from scripts import served
+from scripts.cluster import ENGINES, FREED_S, Cluster, journal_name
+from scripts.launcher import ports, processes, secret
+from scripts.launcher.hosts import HostsClient
+from scripts.launcher.supervisor import Supervisor
+from scripts.prepare import prepare
+
+log = structlog.get_logger()
+
+LOOPBACK = "127.0.0.1"
+HIGHEST_FIRST_PORT = hostport.HIGHEST_PORT - max(OFFSETS)
+CHECK_S = 0.2  # interval at which the processes and the roster are checked
+HAND_OVER_S = 60.0  # how long a removed host waits until another one has all its messages
+KEYS_PAUSE_S = 2.0  # before keys that could not be written are tried again
+# Set by this command, from the roster.
+ADDRESS_KEYS = (("service_ips", "messages-service"), ("service_ips", "logging-service"), ("registry", "addresses"))
+
+_folder = click.Path(file_okay=False, path_type=Path)
+
+
+@click.command()
+@click.option(
+    "--host", help=f"IP address or name at which other hosts and clients reach this one. Default: {LOOPBACK}."
+)
+@click.option(
+    "--peers", default="", help="Comma-separated hosts: all hosts of a new cluster, or any running one to join."
+)
+@click.option(
+    "--port",
+    type=click.IntRange(1, HIGHEST_FIRST_PORT),
+    default=FIRST_PORT,
+    show_default=True,
+    help=f"HTTP port; the ports {', '.join(f'+{offset}' for offset in OFFSETS[1:])} from it are used, too.",
+)
+@click.option("--data", type=_folder, help="Data folder. Default: [storage] directory if it is set, else data/serve.")
+@click.option("--engine", type=click.Choice(ENGINES), help="Default: [storage] engine; embedded if there is no Java.")
+@click.option("--secrets", type=_folder, help="Folder made by `threefold keys init`: enables encryption and tokens.")
+@config_option
+def main(
+    *, host: str | None, peers: str, port: int, data: Path | None, engine: str | None, secrets: Path | None, path: Path
+) -> None:
+    """Run this host of a cluster in the foreground, until SIGTERM or Ctrl-C.
+
+    \b
+    threefold serve                                  one host, one copy
+    threefold serve --host A --peers A,B,C           on each of three new hosts
+    threefold serve --host D --peers A               add a host to a running cluster
+    """  # noqa: D301 (click keeps the lines after a backspace character)
+    own, others = _addresses(host, peers, port)
+    given = config.load(path, os.environ)
+    if given.serve.host:
+        raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
+    folder = (expanded(data) if data else served.default_folder(path, os.environ)).resolve()
+    secrets = expanded(secrets).resolve() if secrets else None
+    key = secret.read_secret(secrets) if secrets else None
+
+    for number in _stop_signals():  # no process runs yet
+        signal.signal(number, lambda *_: sys.exit(0))
+    with served.locked(folder):
+        stored = _stored_roster(folder, own)
+        settings = _settings(given, path, own, folder, engine=_engine(engine, given, path, own), secrets=secrets)
+        _check_listeners(settings)
+        _warn_if_open(settings)
+        if key:
+            secret.write_keys(folder / secret.KEYS, key, own, others)
+        with closing(SingleTransport(process.keyring_of(settings, folder, keyring.OPERATOR))) as transport:
+            roster = HostsClient(transport, settings.hazelcast.cluster_name).enter(own, others, stored)
+        write_roster(folder, roster)
+        environ = config.without_overrides(os.environ)
+        with closing(Cluster(served.write_config(folder, settings), environ=environ)) as cluster:
+            _run(cluster, Supervisor({part.name: part.arguments for part in cluster.parts}, environ), key)
+
+
+def _run(cluster: Cluster, supervisor: Supervisor, key: bytes | None) -> None:
+    """Keep the processes running until a signal arrives or this host is removed; then stop them in order."""
+    signals: list[int] = []
+    for number in _stop_signals():
+        signal.signal(number, lambda received, _: signals.append(received))
+    hosts, settings = RosterFile(cluster.folder), cluster.settings
+    keyed: Roster | None = None  # the roster whose keys are written
+    is_starting = True
+    log.info("starting", hosts=hosts.roster.active, engine=cluster.engine, data=str(cluster.folder))
+    try:
+        while not signals and not hosts.roster.is_removed:
+            if key and keyed != hosts.roster and _write_keys(cluster.folder, key, hosts.roster):
+                keyed = hosts.roster
+            supervisor.check(is_starting=is_starting)
+            if is_starting and all(status.ready for status in cluster.status()):
+                is_starting = False
+                log.info("ready", url=hostport.local_url(settings.facade.address), hosts=len(hosts.roster.active))
+            time.sleep(CHECK_S)
+            hosts.refresh(lambda _roster: None)
+        if not signals:
+            _hand_over(cluster, supervisor, hosts.roster, signals)
+    finally:
+        log.info("stopping")
+        supervisor.stop()
+
+
+def _write_keys(folder: Path, key: bytes, roster: Roster) -> bool:
+    """Derive the keys of all hosts; False if they cannot be written now, which must not stop a running host.
+
+    Removed hosts keep their keys, because they hand over their last messages after the removal.
+    """
+    try:
+        secret.write_keys(folder / secret.KEYS, key, roster.own, [entry.address for entry in roster.entries])
+    except FatalError as error:
+        log.warning("cannot store the keys of the other hosts", reason=str(error))
+        time.sleep(KEYS_PAUSE_S)
+        return False
+    return True
+
+
+def _hand_over(cluster: Cluster, supervisor: Supervisor, roster: Roster, signals: Sequence[int]) -> None:
+    """Stop accepting messages, and wait until a remaining host has all those of this removed one.
+
+    Raises:
+        FatalError: none has them after HAND_OVER_S, or a signal has arrived first.
+    """
+    log.info("this host was removed from the cluster, and hands over its messages")
+    supervisor.stop("facade")
+    client = HostsClient(cluster.transport, cluster.settings.hazelcast.cluster_name)
+    ends_s = time.monotonic() + HAND_OVER_S
+    while client.why_needed(roster.own, roster.active):
+        if signals or time.monotonic() > ends_s:
+            raise FatalError(
+                f"this host was removed, but no other host has confirmed its messages: keep {cluster.folder}. "
+                f"To hand them over, delete {FILE} there and join again with --peers"
+            )
+        supervisor.check()
+        time.sleep(CHECK_S)
+    log.info("the other hosts have all messages; the data folder can be deleted", data=str(cluster.folder))
+
+
+def _stop_signals() -> list[signal.Signals]:
+    """The signals that stop this command. SIGHUP is one of them unless it is ignored, as under `nohup`."""
+    hangup = [] if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN else [signal.SIGHUP]
+    return [signal.SIGTERM, signal.SIGINT, *hangup]
+
+
+def _addresses(host: str | None, peers: str, port: int) -> tuple[str, list[str]]:
+    """The host:port of this host and of its peers; raises click.UsageError if they cannot form a cluster."""
+    if peers and host is None:
+        raise click.UsageError("--peers needs the address of this host, as in --host 10.0.0.4 --peers 10.0.0.1")
+    own = _address("--host", LOOPBACK if host is None else host, port)
+    others = [*dict.fromkeys(_address("--peers", peer, port) for peer in peers.split(",") if peer.strip())]
+    if mixed := [peer for peer in others if hostport.is_loopback(peer) != hostport.is_loopback(own)]:
+        raise click.UsageError(f"{own} and {mixed[0]} cannot reach each other: only one of them is a loopback address")
+    return own, others
+
+
+def _address(option: str, text: str, port: int) -> str:
+    """The host:port in the value of an option, which may leave out the port, in the spelling that all hosts use."""
+    text = text.strip().lower()
+    host, port = hostport.split(text) if hostport.ADDRESS.fullmatch(text) else (text.strip("[]"), port)
+    is_name = hostport.is_name(host)
+    host = host if is_name else str(ipaddress.ip_address(host))
+    address = hostport.join(host, port)
+    is_valid = hostport.ADDRESS.fullmatch(address) and not (is_name and re.fullmatch(r"[\d.]+|.*:.*", host))
+    if not is_valid or port > HIGHEST_FIRST_PORT or len(ports_of(address).member) > hostport.ADDRESS_CHARACTERS:
+        raise click.UsageError(
+            f"{option} has {text[:80]!r}: expected an IP address or a name of up to 58 characters, "
+            "such as 10.0.0.1, logs1.example.org or 10.0.0.1:5000"
+        )
+    if host in hostport.EVERYWHERE:
+        raise click.UsageError(
+            f"{option} {host} is not an address that others can connect to: use one such as 10.0.0.1. "
+            "To accept HTTP on all interfaces, set THREEFOLD_FACADE__ADDRESS=0.0.0.0:5000"
+        )
+    return address
+
+
+def _stored_roster(folder: Path, own: str) -> Roster | None:
+    """The roster of an earlier start; raises FatalError if the data folder cannot be used by the host at `own`."""
+    journal = journal_name(ports_of(own).node)
+    if foreign := sorted(file.name for file in folder.glob("journal-*.sqlite") if file.name != journal):
+        raise FatalError(
+            f"{folder} has {foreign[0]}, which belongs to another --port or to `threefold cluster up`: "
+            "use that port, or another folder with --data"
+        )
+    if not (folder / FILE).exists():
+        return None
+    roster = read_roster(folder)
+    if roster.is_removed:
+        raise FatalError(
+            f"this host was removed from its cluster: to join again, delete {folder / FILE} and start with --peers"
+        )
+    if roster.own == own:
+        return roster
+    if roster.active == (roster.own,):  # a single host may change its address
+        return Roster(own).joined()
+    raise FatalError(f"{folder} belongs to the host {roster.own} of a cluster: start with --host {roster.own}")
+
+
+def _engine(chosen: str | None, settings: config.Config, path: Path, own: str) -> str:
+    """The engine of this host. Unless one is chosen, it is Hazelcast if a member can start here, else embedded.
+
+    Raises:
+        FatalError: Hazelcast was chosen, and no member can start.
+    """
+    is_chosen = chosen is not None or config.is_set(path, os.environ, "storage", "engine")
+    engine = chosen or settings.storage.engine
+    if engine == "embedded" or not settings.hazelcast.launch:
+        return engine
+    try:
+        _prepare_member(hostport.split(own)[0])
+    except FatalError as error:
+        if is_chosen:
+            raise
+        log.warning("running the embedded engine: everything works except the Hazelcast map", reason=str(error))
+        return "embedded"
+    return engine
+
+
+def _prepare_member(host: str) -> None:
+    """Raise FatalError unless a Hazelcast member can start at a host."""
+    if hostport.is_name(host):
+        raise FatalError(f"Hazelcast needs an IP address as --host, not {host}: use one, or `--engine embedded`")
+    prepare(log.info)
+
+
+def _settings(
+    given: config.Config, path: Path, own: str, folder: Path, *, engine: str, secrets: Path | None
+) -> config.Config:
+    """The configuration of the processes of this host: the user's settings, its own addresses, and absolute paths."""
+    listeners, tables, defaults = ports_of(own), msgspec.to_builtins(given), msgspec.to_builtins(config.Config())
+    for table, name in ADDRESS_KEYS:
+        if tables[table][name] != defaults[table][name]:
+            log.warning("a setting is ignored: --host, --port and --peers set the addresses", key=f"[{table}] {name}")
+    tables["serve"]["host"] = own
+    tables["service_ips"] = {"messages-service": [listeners.messages], "logging-service": [listeners.node]}
+    tables["registry"]["addresses"] = [listeners.registry]
+    tables["metrics"]["logging-service"] = [listeners.metrics]
+    tables["storage"] |= {"engine": engine, "directory": str(folder)}
+    if given.hazelcast.launch:
+        tables["hazelcast"]["hazelcast-clients"] = [listeners.member]
+    if not config.is_set(path, os.environ, "facade", "address"):
+        tables["facade"]["address"] = listeners.facade
+    security = {name: str((path.parent / file).resolve()) for name, file in tables["security"].items() if file}
+    if secrets:
+        security = {"tokens": str(secrets / secret.TOKENS), "keys": str(folder / secret.KEYS)}
+    if "tokens" in security:
+        tokens.read(Path(security["tokens"]))
+    return config.check({**tables, "security": security})
+
+
+def _has_member(settings: config.Config) -> bool:
+    return settings.storage.engine == "hazelcast" and settings.hazelcast.launch
+
+
+def _check_listeners(settings: config.Config) -> None:
+    """Raise FatalError if this host cannot listen at its addresses; it must not join a cluster then."""
+    own = ports_of(settings.serve.host)
+    member = [own.member] if _has_member(settings) else []
+    for address in (own.registry, own.messages, own.node, own.metrics, settings.facade.address, *member):
+        host = hostport.split(address)[0]
+        try:
+            with socket.socket(hostport.family(host)) as probe:
+                probe.bind((host, 0))
+        except OSError as error:
+            raise FatalError(f"cannot listen at {host}: {error.strerror}; use an address of this machine") from error
+        if not processes.wait_until(partial(ports.is_free, address), FREED_S):
+            raise FatalError(f"{address} {processes.owner(address)}: stop that process, or choose another --port")
+
+
+def _warn_if_open(settings: config.Config) -> None:
+    """Warn about listeners that other machines can reach without authentication."""
+    is_exposed = not hostport.is_loopback(settings.serve.host)
+    open_to_clients = not hostport.is_loopback(settings.facade.address) and not settings.security.tokens
+    if open_to_clients or (is_exposed and not settings.security.keys):
+        log.warning(
+            "this host listens beyond loopback without keys and tokens: anyone who can reach it can read and write",
+            advice="run `threefold keys init FOLDER`, copy the folder to each host, and add `--secrets FOLDER`",
+        )
+    if is_exposed and _has_member(settings):
+        log.warning(
+            "the Hazelcast port has no authentication: allow only the other hosts, or use `--engine embedded`",
+            address=ports_of(settings.serve.host).member,
+        )
+
+
+if __name__ == "__main__":
+    process.entry("serve", main)(**process.HELP)

@@ -1,0 +1,288 @@
+"""Hosts of `threefold serve` in the simulator: they join and are removed under load and under random faults.
+
+Rosters, gossip and the rule for removals are the product's. A change reaches a single host, and must spread from there.
+"""
+
+import asyncio
+from itertools import combinations
+
+from common.protocol.admin import Report
+from common.protocol.hosts import HostEntry, ShareHosts
+from common.protocol.messages import State
+from common.roster import FOLLOW_S, Roster, ports_of
+from nodes.replication.core.machine import DEFAULT
+from nodes.replication.core.state import Phase
+from registry.gossip import Gossip
+from scripts.launcher.hosts import why_needed_by
+from tests.simulation import faults
+from tests.simulation.cluster import Node, Registry
+from tests.simulation.faults import DOWN_S, HEAL_S, HUNG_S, QUIET_S, Result, Run
+from tests.simulation.world import Wire
+
+CLUSTER = "simulated"
+MACHINES = 6
+LOAD_S = 12.0  # of virtual time with load, changes and faults
+CHECK_S = 0.2  # between two looks of a supervisor at its roster
+
+
+class Machine:
+    """A host with a registry and a logging node, and the roster on its disk.
+
+    Attributes:
+        roster: None until it has joined.
+        is_retired: it has stopped for good after its removal.
+        registries: the order in which its node asks the registries.
+    """
+
+    def __init__(self, cluster, number):
+        self.cluster, self.address = cluster, f"10.0.0.{number}:5000"
+        self.registry = Registry(cluster.simulation, ports_of(self.address).registry)
+        self.node = Node(cluster.simulation, ports_of(self.address).node, DEFAULT)
+        self.registry.machine = self.node.machine = self
+        self.parts = (self.registry, self.node)
+        self.roster = self.gossip = self.registries = None
+        self.is_retired = False
+
+    @property
+    def answers(self):
+        """True if both of its processes run."""
+        return all(part.runs and not part.hung for part in self.parts)
+
+    def start(self):
+        """Start the processes that do not run."""
+        for part in self.parts:
+            if not part.runs and not self.is_retired:
+                part.start()
+
+    def kill(self):
+        for part in self.parts:
+            part.kill()
+
+    def start_gossip(self, process, directory):
+        """Called by its registry at each start."""
+        wire = Wire(self.registry.network, process, self.registry.address)
+        self.gossip = Gossip(self.roster, CLUSTER, directory, wire, lambda roster: setattr(self, "roster", roster))
+        self._gossiping = process.create_task(self.gossip.run())
+        return self.gossip
+
+    def follow(self, process, use_roster):
+        """Called by its node at each start, which then reads the roster as often as the product does."""
+
+        def read():
+            use_roster(self.roster)
+            self.registries = self.roster.registries
+            process.call_later(FOLLOW_S, read)
+
+        read()
+
+    def report(self):
+        """What its node answers to Inspect."""
+        core = self.node.core
+        state = State.READY if core.phase is Phase.READY else State.JOINING
+        in_sync = tuple(member.address for member in core.in_sync.listed)
+        return Report(service="logging-service", state=state, term=core.in_sync.term, in_sync=in_sync)
+
+
+class ServedRun(Run):
+    """A run whose cluster is founded by some machines; the others may join later.
+
+    Attributes:
+        machines: all of them, by their number from 1 on.
+        members: those that have joined and are not retired.
+        removed: the addresses whose removal a host has stored.
+        problems: disagreements about the order of the registries.
+    """
+
+    def __init__(self, seed, founders):
+        super().__init__(seed, nodes=0, registries=0)
+        self.machines = {number: Machine(self, number) for number in range(1, MACHINES + 1)}
+        self.members, self.removed, self.problems = [], set(), []
+        addresses = [self.machines[number].address for number in founders]
+        for number in founders:
+            machine = self.machines[number]
+            self.world.random.shuffle(addresses)  # each may name its peers in another order
+            self._add(machine, Roster(machine.address).merged(map(HostEntry, addresses)))
+        self._supervise()
+        assert self.simulation.becomes_safe(25.0), self.simulation.describe()
+
+    def _add(self, machine, roster):
+        machine.roster = roster
+        self.members.append(machine)
+        self.nodes[machine.node.address] = machine.node
+        self.registries.append(machine.registry)
+        self.simulation.hosts += machine.parts
+        machine.start()
+
+    def join(self, machine, peer):
+        """Start a new machine that has fetched the roster of a peer."""
+        self.fault(f"{machine.address} joins through {peer.address}")
+        self._add(machine, Roster(machine.address).merged(peer.roster.entries).joined())
+
+    def remove(self, machine, at, *, force=False):
+        """Run `cluster remove` at a machine, which alone is told; returns why it refuses."""
+        roster = at.roster.without(machine.address)
+        if reason := self._why_needed(machine, roster, at, force=force):
+            return reason
+        self.fault(f"{machine.address} is removed at {at.address}")
+        process, request = at.registry.process, ShareHosts(cluster=CLUSTER, hosts=roster.entries)
+
+        async def store():
+            await at.gossip.handle(request)
+            self.removed.add(machine.address)
+
+        process.run(lambda: asyncio.ensure_future(store(), loop=process))
+        return ""
+
+    def _why_needed(self, machine, roster, at, *, force=False):
+        reports = {
+            other.address: other.report()
+            for other in self.members
+            if other.address in (machine.address, *roster.active)
+            and other.answers
+            and other.node.core
+            and self.network.works(at.node.address, other.node.address)
+        }
+        return why_needed_by(reports, machine.address, force=force)
+
+    def retire(self, machine):
+        """Stop a machine for good, as SIGTERM does."""
+        machine.is_retired = True
+        machine.node.leave()
+        self.world.later(0.5, machine.kill)
+        self.members.remove(machine)
+        self.registries.remove(machine.registry)
+        del self.nodes[machine.node.address]
+
+    def _supervise(self):
+        """Stop removed machines that have handed over, let facades read their roster, and compare the rosters."""
+        for machine in tuple(self.members):
+            if machine.roster.is_removed and not self._why_needed(machine, machine.roster, machine):
+                self.retire(machine)
+        staying = [machine for machine in self.members if not machine.roster.is_removed]
+        for facade, machine in zip(self.simulation.facades, (staying[0], staying[-1]), strict=True):
+            facade.use_roster(machine.roster)
+        for one, other in combinations(staying, 2):
+            first, second = one.roster.registries, other.roster.registries
+            if [at for at in first if at in second] != [at for at in second if at in first]:
+                self.problems.append(f"{one.address} and {other.address} order the registries differently")
+        self.world.later(CHECK_S, self._supervise)
+
+    def agrees(self):
+        """True if all removed machines have stopped, and the nodes of the others ask exactly their registries."""
+        orders = {machine.registries for machine in self.members}
+        expected = {machine.registry.address for machine in self.members if machine.address not in self.removed}
+        return len(orders) == 1 and set(*orders) == expected and len(expected) == len(self.members)
+
+    def settles(self, within_s=HEAL_S):
+        """True if all machines agree and are in sync within some virtual seconds."""
+        return self.simulation.until(lambda: self.agrees() and self.simulation.is_safe(), within_s)
+
+    def some_machines(self, count):
+        """Up to `count` random members that answer."""
+        answering = [machine for machine in self.members if machine.answers]
+        return self.world.random.sample(answering, min(max(count, 0), len(answering)))
+
+
+def run(seed, *, light=False):
+    """Run the simulator once: hosts join and are removed during the faults that the seed chooses."""
+    result = Result(seed)
+    served = ServedRun(seed, founders=[(3,), (4, 2), (2, 3, 5), (1, 3, 6)][seed % 4])
+    simulation, chance, founders = served.simulation, served.world.random, len(served.members)
+    ends_s = served.world.now_s + LOAD_S
+    served.load(ends_s, 25 if light else 3)
+    _plan(served, ends_s, (join_one, join_one, remove_one, remove_one, remove_first), 1.2)
+    _plan(served, ends_s, chance.choice(KINDS), 2.0)
+    served.world.run(ends_s)
+    served.heal()
+    if not simulation.until(served.idle, QUIET_S):
+        result.problems.append("a request never ended")
+    if served.settles():
+        served.judge(result)
+    else:
+        rosters = {machine.address: machine.roster.active for machine in served.members}
+        result.problems.append(f"no agreement: {rosters}; {simulation.describe()}")
+    result.joins = sum(machine.roster is not None for machine in served.machines.values()) - founders
+    result.removals = len(served.removed)
+    simulation.close()
+    result.faults = simulation.faults
+    result.problems += served.problems[:1] + [f"defect: {one}" for one in served.world.defects[:3]]
+    return result
+
+
+def _plan(served, ends_s, choices, pause_s):
+    def following():
+        if served.world.now_s < ends_s:
+            served.world.random.choice(choices)(served)
+            served.world.later(served.world.random.expovariate(1 / pause_s), following)
+
+    served.world.later(served.world.random.uniform(0.2, 1.5), following)
+
+
+def join_one(served):
+    """Let a new machine join through any member."""
+    new = [machine for machine in served.machines.values() if machine.roster is None]
+    for peer in served.some_machines(1 if new else 0):
+        served.join(served.world.random.choice(new), peer)
+
+
+def remove_one(served):
+    """Try to remove a random member."""
+    _remove(served, served.world.random.choice(served.members))
+
+
+def remove_first(served):
+    """Try to remove the member whose registry decides."""
+    _remove(served, min(served.members, key=lambda one: served.members[0].roster.active[:1] != (one.address,)))
+
+
+def _remove(served, machine):
+    """One operator removes at a time, and knows of the earlier removals."""
+    for at in served.some_machines(1):
+        if at is not machine and not served.removed & {*at.roster.active, at.address}:
+            served.remove(machine, at)
+
+
+def kill_machine(served):
+    """Kill a machine, and restart it."""
+    _kill(served, served.some_machines(1))
+
+
+def kill_all_but_one(served):
+    """Kill all machines but one at once, and restart them."""
+    _kill(served, served.some_machines(len(served.members) - 1))
+
+
+def kill_all_machines(served):
+    """Kill all machines at once, and restart them."""
+    _kill(served, served.some_machines(MACHINES))
+
+
+def _kill(served, machines):
+    for machine in machines:
+        machine.kill()
+        served.fault(f"kill {machine.address} for {served.later(DOWN_S, machine.start):.2f} s")
+
+
+def hang_machine(served):
+    """Pause both processes of a machine, and resume them."""
+    for machine in served.some_machines(1):
+        seconds = served.world.random.uniform(*HUNG_S)
+        served.fault(f"hang {machine.address} for {seconds:.2f} s")
+        for part in machine.parts:
+            part.hang()
+            served.world.later(seconds, part.resume)
+
+
+def split_machines(served):
+    """Split the machines, also those that join later, and the facades into two sides, which both serve."""
+    side = {}
+    for machine in served.machines.values():
+        side |= dict.fromkeys((part.address for part in machine.parts), served.world.random.randrange(2))
+    side |= {facade.address: served.world.random.randrange(2) for facade in served.simulation.facades}
+    served.excuse(served.apart)
+    served.network.cut([(one, other) for one in side for other in side if side[one] != side[other]])
+    served.fault(f"split {side} for {served.later((0.1, 6.0), served.network.heal):.2f} s")
+
+
+PROCESSES = (kill_machine, kill_machine, kill_all_but_one, kill_all_machines, hang_machine, faults.connection_breaks)
+KINDS = ((faults.connection_breaks,), PROCESSES, PROCESSES, (split_machines,), (*PROCESSES, split_machines))

@@ -1,0 +1,134 @@
+"""Hosts of `threefold serve` join and are removed: fixed schedules, and random ones with faults."""
+
+import re
+
+import pytest
+
+from tests.simulation import hosts
+from tests.simulation.hosts import ServedRun
+from tests.support.processes import run_program
+
+SEEDS = 24  # `python -m tests.simulation.run --hosts` runs hundreds
+
+
+def addresses(*machines):
+    """The addresses of the processes of some machines."""
+    return [part.address for machine in machines for part in machine.parts]
+
+
+def test_hosts_that_join_on_both_sides_of_a_split_end_in_one_order():
+    """Each side admits a host without the other; afterwards all ask the founders first, in the same order."""
+    served = ServedRun(1, founders=(3, 4))
+    one, two, three, four = (served.machines[number] for number in (1, 2, 3, 4))
+    served.simulation.cut_off(*addresses(three, two))
+    served.network.cut([(a, b) for a in addresses(three, two) for b in addresses(one)])
+    served.network.cut([(b, a) for a in addresses(three, two) for b in addresses(one)])
+    served.join(two, three)
+    served.join(one, four)
+    served.simulation.pass_time(5.0)
+    assert one.address not in three.roster.active
+    served.network.heal()
+
+    assert served.settles()
+    assert {tuple(machine.registry.address for machine in (three, four, one, two))} == {
+        machine.registries for machine in served.members
+    }
+    assert [] == served.problems
+
+
+def test_a_host_that_was_down_learns_of_joins_and_removals_and_brings_nobody_back():
+    """Its outdated roster names the removed host, and lacks the new one, which is the only other one left."""
+    served = ServedRun(2, founders=(1, 2))
+    one, two, three = (served.machines[number] for number in (1, 2, 3))
+    two.kill()
+    served.join(three, one)
+    assert served.simulation.until(lambda: three.node.ready, 20.0)
+    assert served.simulation.written("kept", within_s=5.0)
+    assert "" == served.remove(one, three)
+    assert served.simulation.until(lambda: one.is_retired, 5.0)
+    three.kill()
+    served.simulation.pass_time(1.0)
+    two.start()
+    three.start()
+
+    assert served.settles()
+    assert (two.address, three.address) == two.roster.active
+    assert {"kept"} == served.simulation.read(within_s=10.0)
+
+
+def test_a_host_with_the_only_copy_is_not_removed():
+    """Not the last one in sync, not even by force; and one that is cut off, and so may serve alone, only by force."""
+    served = ServedRun(3, founders=(1, 2))
+    one, two = served.members
+    two.node.kill()
+    assert "no other host is ready" in served.remove(one, two, force=True)
+    two.start()
+    assert served.settles()
+    served.simulation.cut_off(*addresses(one))
+
+    assert "--force" in served.remove(one, two)
+    assert not served.removed
+
+
+def test_a_host_that_is_removed_while_it_is_cut_off_hands_over_its_messages():
+    """It learns of the removal when it is back, and stops only after the others have what it accepted alone."""
+    served = ServedRun(4, founders=(1, 2, 3))
+    simulation, (one, two, three) = served.simulation, served.members
+    simulation.cut_off(*addresses(three), simulation.facades[0].address)
+    simulation.pass_time(8.0)
+    assert simulation.written("accepted alone", within_s=10.0)
+    assert "" == served.remove(three, one, force=True)
+    simulation.pass_time(2.0)
+    served.network.heal()
+
+    assert served.settles()
+    assert [one, two] == served.members
+    assert {"accepted alone"} == simulation.read(facade=1, within_s=10.0)
+
+
+def test_a_new_host_that_loses_its_peers_does_not_serve_an_empty_log():
+    """It waits beyond `assemble_s`, and has everything once a peer is back."""
+    served = ServedRun(5, founders=(1,))
+    simulation, one, two = served.simulation, served.machines[1], served.machines[2]
+    assert simulation.written("old", within_s=5.0)
+    served.join(two, one)
+    one.kill()
+    assert not simulation.until(lambda: two.node.ready, 15.0)
+    one.start()
+
+    assert served.settles()
+    assert {"old"} == simulation.read(facade=1, within_s=10.0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("survivor", [1, 2, 3])
+def test_any_host_serves_alone_after_its_restart(survivor):
+    """Also one that joined later: every host has a registry."""
+    served = ServedRun(6, founders=(1,))
+    for number in (2, 3):
+        served.join(served.machines[number], served.machines[1])
+    assert served.settles()
+    assert served.simulation.written("before", within_s=5.0)
+    for machine in served.members:
+        machine.kill()
+    served.machines[survivor].start()
+
+    assert served.simulation.until(lambda: served.machines[survivor].node.ready, 20.0)
+    assert served.simulation.written("after", within_s=10.0)
+    assert {"before", "after"} == served.simulation.read(within_s=10.0)
+
+
+@pytest.mark.slow
+def test_a_seed_replays_exactly():
+    """Two runs of one seed are the same to the last write."""
+    assert hosts.run(7, light=True) == hosts.run(7, light=True)
+
+
+@pytest.mark.slow
+def test_no_change_of_the_hosts_breaks_a_promise():
+    """Hosts join and are removed while others die, hang or are cut off; all end with one order of the registries."""
+    ended = run_program("tests.simulation.run", "--hosts", "--seeds", str(SEEDS), timeout_s=600)
+    counts = re.search(r"^0 of \d+ runs broke a promise; .* (\d+) joins, (\d+) removals", ended.stdout, re.M)
+
+    assert counts, ended.stdout + ended.stderr
+    assert min(map(int, counts.groups())) > SEEDS
