@@ -72,11 +72,12 @@ class LazyCommand(click.Command):
         if self.name == "serve" and options.get("data"):
             args = ["--data", str(options["data"]), *args]
         if self.name in ON_SERVED_HOST:
-            _select_host(options.get("data"), may_be_new=self.name == "restore")
+            data, args = process.take_option("--data", args)
+            _select_host(Path(data) if data else options.get("data"), may_be_new=self.name == "restore")
         return command.make_context(info_name, args, parent, **extra)
 
 
-def configured_url(data: Path | None = None) -> str:
+def configured_url(data: Path | str | None = None) -> str:
     """The URL of the facade of `serve` or `cluster up`. Another program's config.toml in this folder is ignored."""
     path = _config_path()
     if not os.environ.get(config.CONFIG_FILE) and path == Path(config.NAME) and _is_foreign(path):
@@ -88,7 +89,7 @@ def _config_path() -> Path:
     return expanded(os.environ.get(config.CONFIG_FILE) or config.default_path(os.environ))
 
 
-def _served_config(path: Path, data: Path | None) -> Path:
+def _served_config(path: Path, data: Path | str | None) -> Path:
     """The configuration of the `threefold serve` that has the folder `data`, or that runs with `path`; else `path`."""
     if data is None:
         return served.running_config(path, os.environ)
@@ -115,15 +116,7 @@ def _is_foreign(path: Path) -> bool:
 
 
 class Program(click.Group):
-    """The program: its options may also follow the command, and an error of the client is one sentence."""
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse the options, after moving those that follow the command in front of it."""
-        moved = []
-        for name in ("--data", "--engine"):
-            value, args = process.take_option(name, args)
-            moved += [] if value is None else [f"{name}={value}"]
-        return super().parse_args(ctx, [*moved, *args])
+    """The program; an error of the client is one sentence."""
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run a command."""
@@ -132,13 +125,13 @@ class Program(click.Group):
 
 
 def _with_connection_options(command: click.Command) -> click.Command:
-    """Let a command that talks to a facade accept `--url`, `--ca-file` and `--token` after its name, too."""
+    """Let a command that talks to a facade accept the options that select one after its name, too."""
 
     def override(context: click.Context, option: click.Parameter, value: Any) -> None:
         if value and option.name:
             context.meta[f"{NAME}.{option.name}"] = value
 
-    for name in ("--url", "--ca-file", "--token"):
+    for name in ("--url", "--ca-file", "--token", "--data"):
         option = click.option(
             name, multiple=name == "--url", callback=override, expose_value=False, help="See `threefold --help`."
         )
@@ -220,7 +213,7 @@ def main(
         all_urls = (*later_urls, *urls) if is_option else later_urls or urls
         certificates = context.meta.get(f"{NAME}.ca_file", ca_file)
         return Client(
-            " ".join(all_urls) or configured_url(data),
+            " ".join(all_urls) or configured_url(context.meta.get(f"{NAME}.data", data)),
             context.meta.get(f"{NAME}.token", token),
             ca_file=str(expanded(certificates)) if certificates else None,
             retry_s=retry_s,

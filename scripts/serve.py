@@ -260,7 +260,7 @@ def _settings(
         tables["hazelcast"]["hazelcast-clients"] = [listeners.member]
     if not config.is_set(path, os.environ, "facade", "address"):
         tables["facade"]["address"] = listeners.facade
-    security = {name: str((path.parent / file).resolve()) for name, file in tables["security"].items() if file}
+    security = {name: str(path.parent.resolve() / file) for name, file in tables["security"].items() if file}
     if secrets:
         security = {"tokens": str(secrets / secret.TOKENS), "keys": str(folder / secret.KEYS)}
     if "tokens" in security:

@@ -30,6 +30,7 @@ MEASURED = (
     "tests/cluster/log/test_sealed.py",
     "tests/cluster/test_demo.py",
     "tests/cluster/test_launcher.py",
+    "tests/cluster/test_serve.py",
     "tests/cluster/test_workers.py",
 )
 

@@ -1,5 +1,5 @@
 # docker build --tag threefold --file docs/examples/Dockerfile .    (from the project's root, with BuildKit)
-# One image for all programs: the arguments of a container are a program and its options.
+# One image for all programs: the arguments of a container are a module and its options, such as `scripts.cli serve`.
 
 FROM python:3.11-slim AS build
 WORKDIR /opt/threefold
@@ -12,8 +12,8 @@ COPY nodes nodes
 COPY registry registry
 COPY scripts scripts
 COPY config.toml LICENSE ./
-# Layers keep times in whole seconds, and the name of the class-data archive has the times of Java and of the jar. So
-# both get whole seconds before the archive is made: else it would not be found in the finished image.
+# The name of the class-data archive depends on the modification times of Java and the jar, and image layers round
+# times to whole seconds. Round them first, or the archive would not be found in the finished image.
 ENV XDG_CACHE_HOME=/opt/threefold/cache
 RUN .venv/bin/python -c "from nodes.hazelcast import java; java.find()" \
     && find .venv cache ! -type l \( -name release -o -name '*.jar' \) -exec touch --date=@1767225600 {} +
@@ -34,7 +34,7 @@ ENV PATH=/opt/threefold/.venv/bin:$PATH \
 USER 10001:10001
 EXPOSE 5000
 STOPSIGNAL SIGTERM
-# Asks the facade; for another program, THREEFOLD_ADDRESS is its host:port.
+# Checks the facade and, beside `serve`, the logging node. For another program, set THREEFOLD_ADDRESS to its host:port.
 HEALTHCHECK --interval=5s --timeout=5s --start-period=60s --retries=3 \
     CMD ["python", "-m", "scripts.launcher.ping"]
 # No shell: signals reach the program. Each program sets its umask itself.

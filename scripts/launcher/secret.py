@@ -60,7 +60,8 @@ def write_keys(folder: Path, secret: bytes, own: str, hosts: Iterable[str]) -> N
                 wanted[name + SECRET] = key
     for name, key in wanted.items():
         with contextlib.suppress(OSError, ValueError):
-            if read_text(folder / name).strip() == key:
+            is_private = not (folder / name).stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO)
+            if is_private and read_text(folder / name).strip() == key:
                 continue
         write_private(folder / name, key + "\n")
     try:

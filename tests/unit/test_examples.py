@@ -4,25 +4,19 @@ import gzip
 import json
 import os
 import re
-import shlex
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
-import click
 import pytest
 import yaml
 from click.testing import CliRunner
 
 import facade.__main__
-import nodes.__main__
-import registry.__main__
-from common import config, hostport
 from common.config import Facade
-from common.keyring import Keyring
 from facade.__main__ import SENDING_S
-from scripts import keys
+from scripts import keys, serve
 from scripts.launcher import ping
 from scripts.launcher.processes import ROOT
 from tests.support.servers import respond, serving_http
@@ -34,63 +28,45 @@ DOCKERFILE = (FOLDER / "Dockerfile").read_text()
 SERVICES = yaml.safe_load((FOLDER / "compose.yaml").read_text())["services"]
 KUSTOMIZATION = yaml.safe_load((KUBERNETES / "kustomization.yaml").read_text())
 OBJECTS = [one for name in KUSTOMIZATION["resources"] for one in yaml.safe_load_all((KUBERNETES / name).read_text())]
-PODS = {
-    one["metadata"]["name"]: one["spec"]["template"]["spec"] for one in OBJECTS if "template" in one.get("spec", {})
-}
-CONTAINERS = [container for pod in PODS.values() for container in pod["containers"]]
-PROGRAMS = {"facade": facade.__main__.main, "nodes": nodes.__main__.main, "registry": registry.__main__.main}
-COMMANDS = [  # the arguments of each unit, service, pod and of the image, beginning with the program
-    *(shlex.split(re.findall(r"^ExecStart=.* -m (.*)$", path.read_text(), re.MULTILINE)[0]) for path in UNITS),
-    *(service["command"] for service in SERVICES.values()),
-    *(container["args"] for container in CONTAINERS),
-    json.loads(re.findall(r"^CMD (.*)$", DOCKERFILE, re.MULTILINE)[0]),
-]
+(WORKLOAD,) = (one for one in OBJECTS if "template" in one.get("spec", {}))
+(CONTAINER,) = WORKLOAD["spec"]["template"]["spec"]["containers"]
 PROBES = [
-    *(service["healthcheck"]["test"][1:] for service in SERVICES.values()),
-    *(one["exec"]["command"] for container in CONTAINERS for one in container.values() if "exec" in one),
+    *(one["exec"]["command"] for one in CONTAINER.values() if "exec" in one),
     json.loads(re.findall(r"^    CMD (.*)$", DOCKERFILE, re.MULTILINE)[0]),
 ]
 EXPOSURE = 20  # tenths; the highest that systemd may rate a unit: 1.7 of 10 measured, 9.6 without any restriction
 
 
-@pytest.mark.parametrize("command", COMMANDS, ids=" ".join)
-def test_each_example_command_is_valid(command):
-    """The program accepts the options of each command."""
-    program, *arguments = command
-    run = PROGRAMS[program]
-    if isinstance(run, click.Group):
-        run, arguments = run.commands[arguments[0]], arguments[1:]
+def options_of(command):
+    """The options of a command line of `threefold serve`; tests/cluster/test_runbooks.py runs these command lines."""
+    return serve.main.make_context("serve", command[command.index("serve") + 1 :]).params
 
-    assert run.make_context(program, arguments).params["path"] == Path("/etc/threefold/config.toml")
+
+def test_the_default_command_of_the_image_is_valid():
+    """The facade accepts its options."""
+    program, *arguments = json.loads(re.findall(r"^CMD (.*)$", DOCKERFILE, re.MULTILINE)[0])
+
+    assert Path("/etc/threefold/config.toml") == facade.__main__.main.make_context(program, arguments).params["path"]
 
 
 def test_each_probe_is_valid():
     """The probe of the project accepts its arguments."""
-    assert len(PROBES) > len(SERVICES) + len(PODS)
+    assert 3 == len(PROBES)
     for python, option, program, *arguments in PROBES:
         assert (True, "-m", "scripts.launcher.ping") == (python.endswith("python"), option, program)
         ping.main.make_context("ping", arguments)
 
 
-def listeners(settings):
-    """The addresses at which the processes of a configuration listen for each other."""
-    services = settings.service_ips
-    return {*settings.registry.addresses, *services.messages_service, *services.logging_service}
-
-
 def test_the_addresses_are_those_of_the_containers():
     """Compose gives each service an address; Kubernetes names a pod of a StatefulSet by its headless service."""
-    compose, kubernetes = config.load(FOLDER / "config.toml"), config.load(KUBERNETES / "config.toml")
-    given = {service["networks"]["threefold"]["ipv4_address"] for service in SERVICES.values()}
-    pods = {
-        f"{one['metadata']['name']}-{number}.{one['spec']['serviceName']}.{KUSTOMIZATION['namespace']}.svc.cluster.local"
-        for one in OBJECTS
-        if one["kind"] == "StatefulSet"
-        for number in range(one["spec"]["replicas"])
-    }
+    given = [service["networks"]["threefold"]["ipv4_address"] for service in SERVICES.values()]
+    compose = [options_of(service["command"]) for service in SERVICES.values()]
+    domain = f"{WORKLOAD['spec']['serviceName']}.{KUSTOMIZATION['namespace']}.svc.cluster.local"
+    pods = [f"{WORKLOAD['metadata']['name']}-{number}.{domain}" for number in range(WORKLOAD["spec"]["replicas"])]
+    pod = options_of(CONTAINER["args"])
 
-    assert given == {hostport.split(one)[0] for one in {*listeners(compose), compose.facade.address}}
-    assert pods == {hostport.split(one)[0] for one in listeners(kubernetes)}
+    assert [(host, ",".join(given)) for host in given] == [(one["host"], one["peers"]) for one in compose]
+    assert (f"$(POD_NAME).{domain}", ",".join(pods)) == (pod["host"], pod["peers"])
 
 
 def test_the_image_has_every_package_and_no_secret():
@@ -102,36 +78,23 @@ def test_the_image_has_every_package_and_no_secret():
     assert "*" == lines[0]
     assert copied == {line[1:] for line in lines if line.startswith("!")}
     assert {path.parent.name for path in ROOT.glob("*/__init__.py")} - {"tests"} <= copied
-    assert {"**/*.key", "**/tokens.toml"} <= set(lines[last_exception:])
+    assert {"**/*.key", "**/cluster.secret", "**/tokens.toml"} <= set(lines[last_exception:])
 
 
 @pytest.mark.needs("kubectl")
-def test_pods_find_the_keys_that_the_documented_command_makes(tmp_path):
-    """Kustomize puts them into the objects, and the first container of each pod copies them as its process wants."""
+def test_pods_find_the_secrets_that_the_documented_command_makes(tmp_path):
+    """Kustomize puts them into a Secret, which is mounted where `--secrets` points."""
     folder = Path(shutil.copytree(KUBERNETES, tmp_path / "kubernetes", ignore=shutil.ignore_patterns("keys")))
-    assert 0 == CliRunner().invoke(keys.main, ["make", "--config", str(folder / "config.toml")]).exit_code
-    (folder / "tokens.toml").write_text("")
+    assert 0 == CliRunner().invoke(keys.main, ["init", str(folder / "keys")]).exit_code
     ended = subprocess.run(["kubectl", "kustomize", str(folder)], check=True, capture_output=True, timeout=60)
-    made = {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(ended.stdout)}
-    (public,) = (one["data"] for (kind, name), one in made.items() if kind == "ConfigMap" and "public" in name)
-    (tmp_path / "public").mkdir()
-    for name, text in public.items():
-        (tmp_path / "public" / name).write_text(text)
+    made = {one["kind"]: one for one in yaml.safe_load_all(ended.stdout)}
+    pod = made["StatefulSet"]["spec"]["template"]["spec"]
+    (volume,) = (one for one in pod["volumes"] if "secret" in one)
+    (mount,) = (one for one in CONTAINER["volumeMounts"] if one["name"] == volume["name"])
 
-    workloads = [one for one in made.values() if "template" in one.get("spec", {})]
-    assert {*PODS} == {one["metadata"]["name"] for one in workloads}
-    for workload in workloads:
-        pod, copied = workload["spec"]["template"]["spec"], tmp_path / workload["metadata"]["name"]
-        secrets = {("Secret", one["secret"]["secretName"]) for one in pod["volumes"] if "secret" in one}
-        assert secrets <= made.keys()
-        (first,) = pod["initContainers"]
-        address = first["env"][-1]["value"].replace("$(POD_NAME)", f"{copied.name}-0")
-        script = first["args"][0].replace("/own.key", f"{folder}/keys/{address}.key")
-        script = script.replace('"/keys/', f'"{copied}/').replace("/public/", f"{tmp_path}/public/")
-        copied.mkdir()
-        subprocess.run([*first["command"], script], env=os.environ | {"THREEFOLD_ADDRESS": address}, check=True)
-        ring = Keyring(copied, address)
-        assert all(map(ring.has_key_of, keys.all_names(config.load(folder / "config.toml"))))
+    assert {file.name for file in (folder / "keys").iterdir()} == made["Secret"]["data"].keys()
+    assert made["Secret"]["metadata"]["name"] == volume["secret"]["secretName"]
+    assert options_of(CONTAINER["args"])["secrets"] == Path(mount["mountPath"])
 
 
 @pytest.mark.needs("logrotate")
@@ -177,7 +140,7 @@ def test_curl_repeats_a_batch_only_if_that_can_help(statuses, code, requests):
 
 def test_a_stop_has_the_time_that_it_needs():
     """A facade answers what it accepted, which takes as long as the deadline of a request and the time to send."""
-    (stop_s,) = re.findall(r"^TimeoutStopSec=(\d+)$", (FOLDER / "threefold-facade.service").read_text(), re.MULTILINE)
+    (stop_s,) = re.findall(r"^TimeoutStopSec=(\d+)$", (FOLDER / "threefold.service").read_text(), re.MULTILINE)
 
     assert float(stop_s) > Facade().deadline_s + SENDING_S
 

@@ -1,10 +1,11 @@
-# Only pods of this namespace reach nodes and registries; clients of other namespaces reach the facades.
+# Only pods of this namespace reach nodes and registries; everybody reaches the HTTP port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: processes
+  name: threefold
 spec:
-  podSelector:
-    matchExpressions: [{ key: app, operator: In, values: [logging, messages, registry] }]
+  podSelector: { matchLabels: { app: threefold } }
   policyTypes: [Ingress]
-  ingress: [{ from: [{ podSelector: {} }] }]
+  ingress:
+    - from: [{ podSelector: {} }]
+    - ports: [{ port: 5000 }]

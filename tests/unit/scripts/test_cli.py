@@ -115,6 +115,16 @@ def test_a_query_may_start_with_a_minus(serve, arguments, query):
     assert [query] == [asked["q"] for _, asked, _ in facade.asked]
 
 
+def test_options_may_follow_the_command(serve):
+    """There they take precedence over those before it, and over the environment; the value of an option stays one."""
+    facade = Facade({"messages": [], "next": None})
+    later = ("--url", f"http://{serve(facade)}", "--token", TOKEN, "--contains", "--data")
+    run("--url", "http://127.0.0.1:9", "--token", "earlier", "read", *later)
+    run("read", *later, FACADE_URL="http://127.0.0.1:9")
+
+    assert [("--data", f"Bearer {TOKEN}")] * 2 == [(query["contains"], token) for _, query, token in facade.asked]
+
+
 def test_url_and_token_may_be_in_the_environment(serve):
     """An option takes precedence over its variable."""
     facade = Facade(SAFE)

@@ -156,6 +156,15 @@ def test_a_wipe_needs_a_yes(config, down):
     assert "removed 0 files\n" == run(config, "wipe", "--yes").output
 
 
+def test_the_engine_may_come_before_or_after_the_subcommand(config, down):
+    """The later one counts; only with Hazelcast the table has members."""
+    member = down.settings.hazelcast.clients[0]
+
+    assert member not in run(config, "--engine", "embedded", "status").output
+    assert member not in run(config, "status", "--engine", "embedded").output
+    assert member in run(config, "--engine", "embedded", "status", "--engine", "hazelcast").output
+
+
 def test_a_cluster_that_is_down_is_shown_as_such(config, down):
     """Each process has a row with its whole address, and the exit code is 1."""
     ended = run(config, "status")

@@ -1,0 +1,123 @@
+"""Tests of `threefold serve` with real processes, on loopback addresses of their own."""
+
+import json
+import os
+import random
+import sys
+
+import pytest
+
+from common import hostport
+from scripts.launcher.ports import free_addresses
+from scripts.launcher.processes import ROOT, gone
+from tests.support.http_client import client
+from tests.support.processes import run_program
+from tests.support.served import Foreground, status_of, wait_until_in_sync
+from tests.support.waiting import eventually
+
+
+class Loopback:
+    """Hosts 1, 2 … at addresses in 127.0.0.0/8, which share a configuration file."""
+
+    def __init__(self, folder):
+        self.folder, self.started = folder, []
+        self._network = f"127.{random.randrange(1, 255)}.{random.randrange(255)}"
+        self._port = hostport.split(free_addresses(1)[0])[1]
+        self.config = folder / "config.toml"
+        self.config.write_text('[storage]\nengine = "embedded"\n')
+
+    def address(self, number):
+        return f"{self._network}.{number}:{self._port}"
+
+    def data(self, number):
+        return ("--data", str(self.folder / f"host{number}"))
+
+    def serve(self, number, *arguments):
+        command = [sys.executable, "-m", "scripts.cli", "serve", "--host", self.address(number), *arguments]
+        environ = os.environ | {"THREEFOLD_CONFIG": str(self.config)}
+        self.started.append(Foreground(command, self.folder / f"{len(self.started)}.log", cwd=ROOT, env=environ))
+        return self.started[-1]
+
+    def run(self, *arguments, **environ):
+        return run_program("scripts.cli", *arguments, THREEFOLD_CONFIG=str(self.config), **environ)
+
+
+@pytest.fixture
+def site(tmp_path):
+    """Loopback hosts, which are stopped afterwards."""
+    made = Loopback(tmp_path)
+    yield made
+    for host in made.started:
+        host.process.terminate()
+    for host in made.started:
+        host.wait()
+
+
+def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_path):
+    """Its logs are merged, one copy is no alarm, and SIGTERM ends everything with 0."""
+    host, address = site.serve(1), site.address(1)
+    assert f"http://{address}/" == host.wait_for("ready")["url"]
+    assert {"registry", "nodes", "facade"} == {line["service"] for line in host.events("listening")}
+    assert 0 == site.run("send", "hello").returncode
+    status = eventually(lambda: (found := status_of(address)) and found["one_copy"] and found)
+    assert (False, []) == (status["safe"], status["warnings"])
+
+    killed = host.descendants()
+    for process in killed:
+        process.kill()
+    eventually(lambda: len(host.events("a process ended")) == len(killed) == 4)
+    eventually(lambda: (found := status_of(address)) and found["one_copy"])
+    assert "hello" == json.loads(site.run("export").stdout)["msg"]
+    assert "backed up 1 messages" in site.run("backup", str(tmp_path / "backup")).stdout
+    eventually(lambda: run_program("scripts.launcher.ping", "--config", str(site.config)).returncode == 0)
+    for arguments, reason in (
+        (("serve", "--host", site.address(2)), "another `threefold serve` uses"),
+        (("serve", "--host", address, *site.data(2)), "choose another --port"),
+        (("cluster", "down"), "stop it with Ctrl-C or SIGTERM"),
+        (("cluster", "remove", address, "--force"), "would lose the only copy"),
+    ):
+        ended = site.run(*arguments)
+        assert (1, True) == (ended.returncode, reason in ended.stderr), ended.stderr
+
+    running = host.descendants()
+    assert 0 == host.stop()
+    assert all(map(gone, running))
+
+    assert 0 == site.run("restore", str(tmp_path / "backup"), *site.data(3)).returncode
+    site.serve(3, *site.data(3)).wait_for("ready")
+    with client(site.address(3)) as reader:
+        assert ["hello"] == reader.read()
+
+
+def test_a_host_joins_with_the_secret_and_takes_over_from_the_first(site, tmp_path):
+    """The first host needs no restart for the keys of the second; after its removal it does not start again."""
+    secrets = ("--secrets", str(tmp_path / "secrets"))
+    token = site.run("keys", "init", secrets[1]).stdout.strip()
+    first = site.serve(1, *site.data(1), *secrets)
+    first.wait_for("ready")
+    assert 0 == site.run("send", "old", *site.data(1), FACADE_TOKEN=token).returncode
+    site.serve(2, "--peers", site.address(1), *site.data(2), *secrets).wait_for("ready")
+    status = wait_until_in_sync(site.address(1), site.address(2), token=token)
+    assert (False, False) == (status["safe"], status["one_copy"])
+    verified = site.run("cluster", "verify", *site.data(2))
+    assert (0, 2) == (verified.returncode, verified.stdout.count("127.")), verified.stdout + verified.stderr
+
+    removed = site.run("cluster", "remove", site.address(1), *site.data(1))
+    assert 0 == removed.returncode, removed.stderr
+    assert 0 == first.wait()
+    eventually(lambda: (found := status_of(site.address(2), token)) and found["one_copy"])
+    assert "old" in site.run(*site.data(2), "read", "--token", token).stdout
+    again = site.serve(1, *site.data(1), *secrets)
+    assert 1 == again.wait()
+    assert "this host was removed" in again.log.read_text()
+
+
+def test_a_process_that_cannot_start_ends_the_command(site):
+    """A damaged journal is an error at once, not a restart loop."""
+    folder = site.folder / "host1"
+    folder.mkdir()
+    (folder / f"journal-{hostport.split(site.address(1))[1] + 2}.sqlite").write_text("not a database" * 100)
+    host = site.serve(1, *site.data(1))
+
+    assert 1 == host.wait()
+    assert "logging-1 could not start" in host.log.read_text().splitlines()[-1]

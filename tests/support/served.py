@@ -1,0 +1,85 @@
+"""Commands such as `threefold serve` in the foreground, as a user's terminals would run them."""
+
+import json
+import subprocess
+from contextlib import suppress
+
+import psutil
+
+from scripts.launcher.processes import gone
+from tests.support.http_client import CLIENT_ERRORS, client
+from tests.support.waiting import eventually
+
+LONGEST_S = 180  # of any wait; a start takes 3 s on an idle machine
+
+
+class Foreground:
+    """A running command, whose output goes to a file; `options` are those of Popen."""
+
+    def __init__(self, command, log, **options):
+        self.log = log
+        with log.open("wb") as output:
+            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, **options)
+
+    def events(self, start):
+        """The log lines whose event begins with a text."""
+        lines = self.log.read_text().split("\n")[:-1]
+        parsed = [json.loads(line) for line in lines if line.startswith("{") and f'"event":"{start}' in line]
+        return [line for line in parsed if line["event"].startswith(start)]
+
+    def wait_for(self, start):
+        """The first log line whose event begins with a text; fails with the log if the command ends without one."""
+        eventually(lambda: self.events(start) or self.process.poll() is not None, timeout_s=LONGEST_S)
+        assert self.events(start), self.log.read_text()[-4_000:]
+        return self.events(start)[0]
+
+    def descendants(self):
+        """The processes that the command has started."""
+        with suppress(psutil.NoSuchProcess):
+            return psutil.Process(self.process.pid).children(recursive=True) if self.process.poll() is None else []
+        return []
+
+    def stop(self):
+        """Send SIGTERM, and return the exit code."""
+        self.process.terminate()
+        return self.wait()
+
+    def wait(self):
+        """The exit code, when the command has ended."""
+        return self.process.wait(LONGEST_S)
+
+    def kill(self):
+        """Send SIGKILL to the command alone, and wait until all its descendants have died with it."""
+        descendants = self.descendants()
+        self.process.kill()
+        self.wait()
+        eventually(lambda: all(map(gone, descendants)))
+
+
+def status_of(address, token=""):
+    """The status of the cluster at a facade; None if it does not answer."""
+    with suppress(*CLIENT_ERRORS), client(address) as connection:
+        reply = connection.call("GET", "/v1/cluster", headers={"Authorization": f"Bearer {token}"} if token else {})
+        return reply.document if reply.status == 200 else None
+    return None
+
+
+def wait_until_in_sync(*facades, token=""):
+    """Wait until each facade sees exactly these hosts, in sync, and the same order of registries; returns a status."""
+    statuses = []
+
+    def agrees():
+        statuses[:] = [status_of(facade, token) for facade in facades]
+        if not all(statuses):
+            return False
+        orders = {tuple(registry["address"] for registry in status["registries"]) for status in statuses}
+        sizes = {len(status[kind]) for status in statuses for kind in ("registries", "logging_nodes")}
+        nodes = [node for status in statuses for node in status["logging_nodes"]]
+        in_sync = all(node["listed"] and len(node["in_sync"]) == len(facades) for node in nodes)
+        return len(orders) == 1 and sizes == {len(facades)} and in_sync
+
+    try:
+        eventually(agrees, timeout_s=LONGEST_S)
+    except AssertionError as error:
+        raise AssertionError([status and status["reason"] for status in statuses]) from error
+    return statuses[0]

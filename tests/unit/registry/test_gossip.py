@@ -1,0 +1,56 @@
+"""Tests of what registry.gossip answers; tests/simulation/test_hosts.py has the exchange between hosts."""
+
+import asyncio
+
+import pytest
+
+from common.config import Config
+from common.errors import FatalError
+from common.protocol.admin import ListLeases
+from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
+from common.protocol.messages import Code, Lookup
+from common.roster import Roster
+from registry.directory import Directory
+from registry.gossip import Gossip
+
+A, B = HostEntry("10.0.0.1:5000"), HostEntry("10.0.0.2:5000", 1)
+
+
+def answers(store, *requests):
+    """The replies of the registry of host A, which is alone at first."""
+    gossip = Gossip(Roster(A.address, (A,)), "logs", Directory.from_config(Config()), None, store)
+    return [asyncio.run(gossip.handle(request)) for request in requests]
+
+
+def test_a_change_is_stored_once_and_then_used():
+    """Lookups and the status name the new host, and no longer a removed one."""
+    stored, join = [], ShareHosts(cluster="logs", hosts=(A, B))
+    removal = ShareHosts(cluster="logs", hosts=(A, B._replace(removed=True)))
+    shared, _, members, _, leases = answers(
+        stored.append, join, join, Lookup(name="hazelcast-clients"), removal, ListLeases()
+    )
+
+    assert HostsShared(hosts=(A, B)) == shared
+    assert [join.hosts, removal.hosts] == [roster.entries for roster in stored]
+    assert ("10.0.0.1:5701", "10.0.0.2:5701") == members.values
+    assert [] == [lease for lease in leases.leases if lease.address.startswith("10.0.0.2")]
+
+
+def test_a_change_that_cannot_be_stored_is_neither_confirmed_nor_used():
+    """Otherwise a restart would undo it."""
+
+    def full(_roster):
+        raise FatalError("no space left")
+
+    refused, roster = answers(full, ShareHosts(cluster="logs", hosts=(A, B)), ShareHosts(cluster="logs", hosts=()))
+
+    assert (Code.FAILED, (A,)) == (refused.code, roster.hosts)
+
+
+@pytest.mark.parametrize(("cluster", "hosts"), [("other", (A, B)), ("logs", (B,))])
+def test_another_cluster_is_refused(cluster, hosts):
+    """It has another name, or no host in common."""
+    stored = []
+    (reply,) = answers(stored.append, ShareHosts(cluster=cluster, hosts=hosts))
+
+    assert (Code.FORBIDDEN, []) == (reply.code, stored)

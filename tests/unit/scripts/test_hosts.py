@@ -1,0 +1,130 @@
+"""Tests of scripts.launcher.hosts: joining and removal, on hosts that answer from memory."""
+
+import pytest
+from msgspec.structs import replace
+
+from common.errors import FatalError, UnreachableError
+from common.protocol.admin import Report
+from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
+from common.protocol.messages import Code, Failure, State
+from common.roster import Roster, ports_of
+from scripts.launcher.hosts import HostsClient
+from tests.support.waiting import ManualClock
+
+A, B, C, D = (f"10.0.0.{number}:5000" for number in (1, 2, 3, 4))
+
+
+def founded(own, *hosts):
+    """The roster of a host of a new cluster."""
+    return Roster(own).merged(map(HostEntry, hosts))
+
+
+class Peers:
+    """A transport to running hosts that form one cluster, and are in sync."""
+
+    def __init__(self, *hosts):
+        nodes = tuple(ports_of(host).node for host in hosts)
+        self.rosters = {ports_of(host).registry: founded(host, *hosts) for host in hosts}
+        self.replies = dict.fromkeys(nodes, Report(service="logging-service", state=State.READY, in_sync=nodes))
+        self.clock = clock = ManualClock()
+        self.client = HostsClient(
+            self, "logs", clock=clock, sleep=lambda s: setattr(clock, "now_s", clock.now_s + 8 * s)
+        )
+
+    def call(self, address, request, *, timeout_s):
+        del timeout_s
+        if address in self.replies:
+            return self.replies[address]
+        if not isinstance(request, ShareHosts) or address not in self.rosters:
+            raise UnreachableError(address, "no connection")
+        self.rosters[address] = self.rosters[address].merged(request.hosts)
+        return HostsShared(hosts=self.rosters[address].entries)
+
+    def change(self, host, **fields):
+        self.replies[ports_of(host).node] = replace(self.replies[ports_of(host).node], **fields)
+
+    def remove(self, name, *, force=False, min_in_sync=1):
+        return self.client.remove(self.rosters[ports_of(A).registry], name, force=force, min_in_sync=min_in_sync)
+
+
+@pytest.mark.parametrize(
+    ("running", "peers", "stored", "expected"),
+    [
+        ((), [], None, (A,)),
+        ((), [C, A, B], None, (A, B, C)),
+        ((B, C), [C], None, (B, C, A)),
+        ((C,), [A, B, C], None, (C, A)),  # B joins when it starts
+        ((B,), [A, B], founded(A, A, B, C), (A, B, C)),
+        ((), [D], founded(A, A), (A,)),
+    ],
+)
+def test_a_host_founds_joins_or_restarts(running, peers, stored, expected):
+    """A running peer decides over the list in --peers, and a restart needs no peer."""
+    assert expected == Peers(*running).client.enter(A, peers, stored).active
+
+
+def test_a_new_host_does_not_start_without_its_peers():
+    """It would found another cluster."""
+    with pytest.raises(FatalError, match=r"no answer from 10\.0\.0\.2:5000 within 60 s"):
+        Peers().client.enter(A, [B], None)
+
+
+def test_two_clusters_are_not_merged():
+    """Neither by a data folder of the one and a peer of the other, nor by a peer of each."""
+    peers = Peers(B)
+    with pytest.raises(FatalError, match="another cluster than this data folder"):
+        peers.client.enter(A, [B], founded(A, A))
+    peers.rosters |= Peers(C).rosters
+    with pytest.raises(FatalError, match="check --peers"):
+        peers.client.enter(A, [B, C], None)
+
+
+@pytest.mark.parametrize(("code", "text"), [(Code.INVALID, "not started with"), (Code.FORBIDDEN, "its reason")])
+def test_a_refusal_is_reported_at_once(code, text):
+    """A hand-configured registry and one of another cluster will not change their minds."""
+    peers = Peers()
+    peers.replies[ports_of(B).registry] = Failure(code=code, reason="its reason")
+    with pytest.raises(FatalError, match=text):
+        peers.client.enter(A, [B], None)
+
+    assert 0 == peers.clock()
+
+
+def test_a_removal_reaches_all_hosts_and_can_be_repeated():
+    """The port may be left out."""
+    peers = Peers(A, B, C)
+
+    assert peers.remove("10.0.0.2") == peers.remove(B)
+    assert {(A, C)} == {roster.active for roster in peers.rosters.values()}
+    assert not peers.client.wait_until_stopped(B)
+
+
+@pytest.mark.parametrize(
+    ("host", "fields", "forced"),
+    [
+        (B, {"term": 2}, True),
+        (B, {"state": State.JOINING, "in_sync": ()}, True),
+        (A, {"state": State.JOINING}, False),
+        (A, {"damaged_segments": 1}, False),
+    ],
+)
+def test_a_host_that_may_have_the_only_copy_stays(host, fields, forced):
+    """`--force` gives up what only that host has, but never the last complete copy."""
+    peers = Peers(A, B)
+    peers.change(host, **fields)
+    with pytest.raises(FatalError, match="only"):
+        peers.remove(B, force=not forced)
+    assert {(A, B)} == {roster.active for roster in peers.rosters.values()}
+    if forced:
+        assert (A,) == peers.remove(B, force=True)[1].active
+
+
+def test_other_removals_that_are_refused():
+    """Each error says why."""
+    peers = Peers(A, B, "10.0.0.2:6000")
+    for name, min_in_sync, text in ((D, 1, "its hosts are"), ("10.0.0.2", 1, "several"), (B, 3, "min_in_sync")):
+        with pytest.raises(FatalError, match=text):
+            peers.remove(name, min_in_sync=min_in_sync)
+    peers.replies |= dict.fromkeys(peers.rosters, Failure(code=Code.FAILED, reason="no space left"))
+    with pytest.raises(FatalError, match="no remaining host has confirmed"):
+        peers.remove(B)
