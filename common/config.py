@@ -347,7 +347,7 @@ def _checked(name: str, value: object, key: FieldInfo) -> object:
                 (value,) = tomli.loads(f"value = {value}").values()
     if extra.get("path") and isinstance(value, str):
         if value.startswith("$"):
-            raise ConfigError(f"{shown}: variables are not replaced, write ~ for the home folder")
+            raise ConfigError(f"{shown}: variables are not expanded; write ~ for the home folder")
         value = str(expanded(value)) if value else value
     try:
         msgspec.convert(value, key.type)
@@ -410,9 +410,7 @@ def _refuse_inconsistent(config: Config) -> None:
     nodes, members = config.service_ips.logging_service, config.hazelcast.clients
     name = config.hazelcast.cluster_name
     if name != name.strip() or not name.isprintable():
-        raise ConfigError(
-            f"[hazelcast] hazelcast-cluster-name is {name!r}: it may not have blanks at its ends or control codes"
-        )
+        raise ConfigError(f"[hazelcast] hazelcast-cluster-name is {name!r}: remove outer spaces and control characters")
     if config.hazelcast.launch and len(nodes) > len(members):
         raise ConfigError(
             f"[service_ips] logging-service has {len(nodes)} addresses and [hazelcast] hazelcast-clients has "
@@ -582,4 +580,4 @@ def without_overrides(environ: Mapping[str, str]) -> dict[str, str]:
 @functools.cache
 def _warn_once(variable: str, meant: str) -> None:
     """Log that a variable is no setting; another program may use it."""
-    log.warning("an environment variable is no setting, and is ignored", variable=variable, settings_are_like=meant)
+    log.warning("ignoring an environment variable that is not a setting", variable=variable, settings_are_like=meant)

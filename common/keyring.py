@@ -49,7 +49,7 @@ class Keyring:
         self._keys = _public_keys(folder)
         self._names = {key: name for name, key in self._keys.items()}
         if own not in self._keys:
-            raise ConfigError(f"there is no valid {folder / (own + PUBLIC)}: `threefold keys make` makes it")
+            raise ConfigError(f"there is no valid {folder / (own + PUBLIC)}: create it with `threefold keys make`")
         self.public = self._keys[own]  # fixed, because the secret key is also read only once
 
     def key_of(self, name: str) -> str | None:
@@ -74,7 +74,7 @@ class Keyring:
             keys = _public_keys(self._folder)
         except OSError as error:
             log.warning(
-                "no keys can be read, the last ones stay valid", folder=str(self._folder), reason=error.strerror
+                "cannot read the keys; keeping the previous ones", folder=str(self._folder), reason=error.strerror
             )
             return
         added, removed = keys.keys() - self._keys.keys(), self._keys.keys() - keys.keys()
@@ -120,9 +120,11 @@ def _secret(file: Path) -> str:
         mode, key = file.stat().st_mode, read_text(file).strip()
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", str(error))
-        raise ConfigError(f"cannot read the secret key {file}: {reason}; `threefold keys make` makes it") from error
+        raise ConfigError(
+            f"cannot read the secret key {file}: {reason}; create it with `threefold keys make`"
+        ) from error
     if mode & (stat.S_IRWXG | stat.S_IRWXO):
-        raise ConfigError(f"others may read the secret key {file}: chmod 600 it")
+        raise ConfigError(f"others may read the secret key {file}: run `chmod 600` on it")
     if not _is_key(key):
         raise ConfigError(f"{file} has no secret key: it must be 40 characters of Z85")
     return key

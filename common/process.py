@@ -131,7 +131,7 @@ def _allow_descriptors() -> None:
     if soft < wanted:
         resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
     if wanted < DESCRIPTORS:
-        log.warning("few descriptors are allowed: connections may be refused", allowed=wanted, wanted=DESCRIPTORS)
+        log.warning("the limit on open files is low: connections may be refused", allowed=wanted, wanted=DESCRIPTORS)
 
 
 def connections_for_clients(wanted: int) -> int:
@@ -143,7 +143,7 @@ def connections_for_clients(wanted: int) -> int:
     room = allowed - min(RESERVED_DESCRIPTORS, allowed // 2)
     if allowed == resource.RLIM_INFINITY or wanted <= room:
         return wanted
-    log.warning("fewer connections are taken: the system allows few descriptors", taken=room, limit=wanted)
+    log.warning("accepting fewer connections: the limit on open files is low", taken=room, limit=wanted)
     return room
 
 
@@ -152,7 +152,7 @@ def in_background(*works: Coroutine[Any, Any, None]) -> "list[asyncio.Task[None]
 
     def ended(task: "asyncio.Task[None]") -> None:
         if not task.cancelled() and (error := task.exception()):
-            log.error("work in the background ended; it begins again when this process is restarted", exc_info=error)
+            log.error("a background task crashed; restart this process to resume it", exc_info=error)
 
     tasks = [asyncio.create_task(work) for work in works]
     for task in tasks:
@@ -202,7 +202,7 @@ def keyring_of(settings: Config, folder: Path, own: str) -> Keyring | None:
     if sockets.public_half(ring.secret) != ring.public:
         raise ConfigError(
             f"{own}{PUBLIC} and {own}{SECRET} in {folder / settings.security.keys} do not belong together: "
-            "copy both from where they were made, or `threefold keys make --replace` them"
+            "copy both from the same source, or recreate them with `threefold keys make --replace`"
         )
     return ring
 

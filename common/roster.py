@@ -166,7 +166,7 @@ class RosterFile:
         """The file of a process that `threefold serve` has started; None if the configuration names all addresses."""
         return cls(config_folder / settings.storage.directory) if settings.serve.host else None
 
-    def refresh(self, on_change: Callable[[Roster], object]) -> None:
+    def refresh(self, on_change: Callable[[Roster], object] = lambda _roster: None) -> None:
         """Read the file again if it has changed, and pass on the new roster."""
         if (version := version_of(self.folder / FILE)) == self._version:
             return

@@ -261,7 +261,7 @@ async def _serve(
             if journal.broken.is_set():
                 raise FatalError(f"the journal cannot be used any more: {journal.why}")
             if replicator.broken.is_set():
-                raise FatalError("replication has a defect, see the error above; start the node again")
+                raise FatalError("replication failed with an internal error, which is logged above; restart the node")
             return behind.result() if behind.done() and not stopping.done() else None
         finally:
             for task in background:
@@ -321,7 +321,7 @@ async def _run_map(
         FatalError: the configuration has no member for this node.
     """
     if options.engine == "embedded":
-        log.warning("embedded engine: no Hazelcast cluster, messages are in the journals alone")
+        log.warning("embedded engine: no Hazelcast cluster, messages are stored on disk only")
         await asyncio.Future()
     if not journal.opened.vector:  # a copy of a peer's files would have to wait until the member has stopped again
         await asyncio.sleep(EMPTY_S)

@@ -142,7 +142,9 @@ class Directory:
     def _lookup(self, name: str) -> Reply:
         if name == LOGGING:
             if (listed := self.replicas.listed()) is None:
-                return Failure(code=Code.STARTING, reason="this registry has just started, and asks who is in sync")
+                return Failure(
+                    code=Code.STARTING, reason="this registry has just started, and is waiting for the in-sync set"
+                )
             return LookupResult(name=name, values=listed)
         if name in self._leases:
             return LookupResult(name=name, values=self._listed(name))

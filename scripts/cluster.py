@@ -317,7 +317,7 @@ class Cluster:
             self._start_now(parts, progress)
         except KeyboardInterrupt:
             self.end(parts)
-            progress("stopped: what was started is ended")
+            progress("interrupted: the processes that were started have been stopped")
             raise
 
     def _start_now(self, parts: list[Part], progress: Progress) -> None:
@@ -543,7 +543,7 @@ def down(cluster: Cluster) -> None:
 
 @main.command()
 @click.argument("address")
-@click.option("--force", is_flag=True, help="Remove it even if it is down or out of sync; what only it has is lost.")
+@click.option("--force", is_flag=True, help="Remove it even if it is down or out of sync, at the risk of data loss.")
 @_with_cluster
 def remove(cluster: Cluster, address: str, force: bool) -> None:
     """Retire the host ADDRESS of `threefold serve`. Run this on any host of the cluster.

@@ -105,17 +105,18 @@ def _run(cluster: Cluster, supervisor: Supervisor, key: bytes | None) -> None:
     is_starting = True
     log.info("starting", hosts=hosts.roster.active, engine=cluster.engine, data=str(cluster.folder))
     try:
-        while not signals and not hosts.roster.is_removed:
+        while not signals:
+            hosts.refresh()
             if key and keyed != hosts.roster and _write_keys(cluster.folder, key, hosts.roster):
                 keyed = hosts.roster
+            if hosts.roster.is_removed:
+                _hand_over(cluster, supervisor, hosts, signals)
+                return
             supervisor.check(is_starting=is_starting)
             if is_starting and all(status.ready for status in cluster.status()):
                 is_starting = False
                 log.info("ready", url=hostport.local_url(settings.facade.address), hosts=len(hosts.roster.active))
             time.sleep(CHECK_S)
-            hosts.refresh(lambda _roster: None)
-        if not signals:
-            _hand_over(cluster, supervisor, hosts.roster, signals)
     finally:
         log.info("stopping")
         supervisor.stop()
@@ -135,7 +136,7 @@ def _write_keys(folder: Path, key: bytes, roster: Roster) -> bool:
     return True
 
 
-def _hand_over(cluster: Cluster, supervisor: Supervisor, roster: Roster, signals: Sequence[int]) -> None:
+def _hand_over(cluster: Cluster, supervisor: Supervisor, hosts: RosterFile, signals: Sequence[int]) -> None:
     """Stop accepting messages, and wait until a remaining host has all those of this removed one.
 
     Raises:
@@ -145,7 +146,10 @@ def _hand_over(cluster: Cluster, supervisor: Supervisor, roster: Roster, signals
     supervisor.stop("facade")
     client = HostsClient(cluster.transport, cluster.settings.hazelcast.cluster_name)
     ends_s = time.monotonic() + HAND_OVER_S
-    while client.why_needed(roster.own, roster.active):
+    while True:
+        hosts.refresh()  # another host may have been removed at the same time
+        if not client.why_needed(hosts.roster.own, hosts.roster.active):
+            break
         if signals or time.monotonic() > ends_s:
             raise FatalError(
                 f"this host was removed, but no other host has confirmed its messages: keep {cluster.folder}. "

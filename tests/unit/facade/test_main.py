@@ -39,7 +39,7 @@ def test_a_facade_with_few_descriptors_survives_more_clients_than_it_has(tmp_pat
             facade.terminate()
             assert 0 == facade.wait(20.0)
     assert b"too many connections" in refusal
-    assert "fewer connections are taken" in log.read_text()
+    assert "accepting fewer connections" in log.read_text()
 
 
 def get_response(address, path):

@@ -90,7 +90,7 @@ def test_a_node_leaves_the_set_when_it_is_stopped(node):
     assert (node.address,) == node.listed()
     node.process.send_signal(signal.SIGTERM)
     assert 0 == node.ended()[0]
-    with pytest.raises(RefusedError, match="asks who is in sync"):  # no replica is left, so the registry starts again
+    with pytest.raises(RefusedError, match="has just started"):  # no replica is left, so the registry starts again
         node.listed()
 
 

@@ -228,7 +228,10 @@ def test_a_new_registry_does_not_answer_for_logging_nodes(directory):
     """It answers `starting`, so that a client asks another registry, or uses its last answer."""
     reply = asyncio.run(directory.handle(Lookup(name="logging-service")))
 
-    assert Failure(code=Code.STARTING, reason="this registry has just started, and asks who is in sync") == reply
+    assert (
+        Failure(code=Code.STARTING, reason="this registry has just started, and is waiting for the in-sync set")
+        == reply
+    )
 
 
 def test_the_leases_show_an_operator_every_address():

@@ -88,6 +88,19 @@ def test_a_cluster_without_hazelcast_is_safe(cluster):
     ]
 
 
+def test_a_single_host_has_one_copy_while_it_is_healthy(cluster):
+    """That is a fact and no fault, but only under `threefold serve`, and it never hides a fault."""
+    cluster.leases = cluster.leases[:1]
+    cluster.reports[NODES[0]] = replica_report(in_sync=NODES[:1])
+    single = StatusCollector(cluster.client, is_single_host=lambda: True)
+    assert [(False, True), (False, False)] == [
+        (found.safe, found.one_copy) for found in (single.collect(), cluster.collector.collect())
+    ]
+    cluster.reports[NODES[0]] = replica_report(in_sync=NODES[:1], reason="the disk is full")
+
+    assert (False, True) == (single.collect().one_copy, "the disk is full" in single.collect().reason)
+
+
 def test_a_process_that_does_not_answer_is_down(cluster):
     """A dead node and a dead registry are down, the others are up; the requests to each node are counted."""
     cluster.client.statistics.record(NODES[0], 0.001)
