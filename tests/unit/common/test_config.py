@@ -60,7 +60,7 @@ def test_the_packaged_file_has_the_ports_that_users_know(load):
         (("[hazelcast]", "[hazelcast]\nxyz = 1"), "known: hazelcast-cluster-name, hazelcast-clients, launch, heap_mb"),
         (('"microservice"', "5"), "hazelcast-cluster-name is 5: it must be a text of 1 to 64 characters"),
         (('"microservice"', '" x"'), "hazelcast-cluster-name is ' x': remove outer spaces"),
-        (('"microservice"', '"x\\u0000y"'), "or control codes"),
+        (('"microservice"', '"x\\u0000y"'), "control characters"),
         (("127.0.0.1:5001", "127.0.0.1"), "has '127.0.0.1': it must be host:port, such as 127.0.0.1:5000"),
         (("127.0.0.1:5001", "::1:5000"), "has '::1:5000': it must be host:port"),
         (("127.0.0.1:5001", "127.0.0.1:99999"), "port over 65535"),
