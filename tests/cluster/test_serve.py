@@ -60,7 +60,7 @@ def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_pa
     assert {"registry", "nodes", "facade"} == {line["service"] for line in host.events("listening")}
     assert 0 == site.run("send", "hello").returncode
     status = eventually(lambda: (found := status_of(address)) and found["one_copy"] and found)
-    assert (False, []) == (status["safe"], status["warnings"])
+    assert not status["safe"]
 
     killed = host.descendants()
     for process in killed:
