@@ -271,12 +271,22 @@ class Security(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = ""
 
 
+class Serve(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """`threefold serve` writes this table for the processes that it starts; leave it out of your own file."""
+
+    host: Annotated[
+        str,
+        Meta(description="host:port of this host; the addresses of the others are in hosts.json of its data folder"),
+    ] = ""
+
+
 class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The content of config.toml; what a file lacks has its default."""
 
     service_ips: ServiceIps = ServiceIps()
     hazelcast: Hazelcast = Hazelcast()
     registry: Registry = Registry()
+    serve: Serve = Serve()
     facade: Facade = Facade()
     storage: Storage = Storage()
     archive: Archive = Archive()
@@ -305,6 +315,13 @@ def load(path: Path = PACKAGED, environ: Mapping[str, str] = NO_ENVIRONMENT) -> 
         return check(tables)
     except ConfigError as error:
         raise ConfigError(f"{', '.join([str(file), *(one.variable for one in found)])}: {error}") from error
+
+
+def is_set(path: Path, environ: Mapping[str, str], table: str, key: str) -> bool:
+    """True if the file or the environment sets a key, even to its default; raises ConfigError as `load` does."""
+    in_file = tables_in(readable(path, environ)).get(table)
+    in_environ = any((one.table, one.key) == (table, key) for one in overrides(environ))
+    return in_environ or (isinstance(in_file, dict) and key in in_file)
 
 
 def check(tables: Mapping[str, object]) -> Config:
@@ -351,7 +368,7 @@ def _checked(name: str, value: object, key: FieldInfo) -> object:
                 (value,) = tomli.loads(f"value = {value}").values()
     if extra.get("path") and isinstance(value, str):
         if value.startswith("$"):
-            raise ConfigError(f"{shown}: variables are not replaced, write ~ for the home folder")
+            raise ConfigError(f"{shown}: variables are not expanded; write ~ for the home folder")
         value = str(expanded(value)) if value else value
     try:
         msgspec.convert(value, key.type)
@@ -414,9 +431,7 @@ def _refuse_inconsistent(config: Config) -> None:
     nodes, members = config.service_ips.logging_service, config.hazelcast.clients
     name = config.hazelcast.cluster_name
     if name != name.strip() or not name.isprintable():
-        raise ConfigError(
-            f"[hazelcast] hazelcast-cluster-name is {name!r}: it may not have blanks at its ends or control codes"
-        )
+        raise ConfigError(f"[hazelcast] hazelcast-cluster-name is {name!r}: remove outer spaces and control characters")
     if config.hazelcast.launch and len(nodes) > len(members):
         raise ConfigError(
             f"[service_ips] logging-service has {len(nodes)} addresses and [hazelcast] hazelcast-clients has "
@@ -586,4 +601,4 @@ def without_overrides(environ: Mapping[str, str]) -> dict[str, str]:
 @functools.cache
 def _warn_once(variable: str, meant: str) -> None:
     """Log that a variable is no setting; another program may use it."""
-    log.warning("an environment variable is no setting, and is ignored", variable=variable, settings_are_like=meant)
+    log.warning("ignoring an environment variable that is not a setting", variable=variable, settings_are_like=meant)

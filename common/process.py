@@ -84,18 +84,25 @@ def entry(name: str, main: Callable[P, None], *, serves: bool = False, umask: in
 
 
 def _with_early_config(arguments: list[str]) -> list[str]:
-    """The arguments of a command line without `--config PATH`, which counts for every command, wherever it stands."""
+    """The arguments of a command line without `--config PATH`, which applies to every command, in any position."""
+    path, rest = take_option("--config", arguments)
+    if path is not None:
+        os.environ[CONFIG_FILE] = path
+    return rest
+
+
+def take_option(name: str, arguments: list[str]) -> tuple[str | None, list[str]]:
+    """The value of an option in any position of a command line, None without one, and the other arguments."""
     ends = arguments.index("--") if "--" in arguments else len(arguments)
-    place = next((at for at, one in enumerate(arguments[:ends]) if one.partition("=")[0] == "--config"), ends)
+    place = next((at for at, one in enumerate(arguments[:ends]) if one.partition("=")[0] == name), ends)
     if place == ends:
-        return arguments
-    _, equals, path = arguments[place].partition("=")
+        return None, arguments
+    _, equals, value = arguments[place].partition("=")
     if not equals:
         if place + 1 == ends:
-            return arguments  # click says that it needs a value
-        path = arguments[place + 1]
-    os.environ[CONFIG_FILE] = path
-    return [*arguments[:place], *arguments[place + (1 if equals else 2) :]]
+            return None, arguments  # click reports the missing value
+        value = arguments[place + 1]
+    return value, [*arguments[:place], *arguments[place + (1 if equals else 2) :]]
 
 
 def _run_to_its_last_output(main: Callable[[], None]) -> None:
@@ -124,7 +131,7 @@ def _allow_descriptors() -> None:
     if soft < wanted:
         resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
     if wanted < DESCRIPTORS:
-        log.warning("few descriptors are allowed: connections may be refused", allowed=wanted, wanted=DESCRIPTORS)
+        log.warning("the limit on open files is low: connections may be refused", allowed=wanted, wanted=DESCRIPTORS)
 
 
 def connections_for_clients(wanted: int) -> int:
@@ -136,7 +143,7 @@ def connections_for_clients(wanted: int) -> int:
     room = allowed - min(RESERVED_DESCRIPTORS, allowed // 2)
     if allowed == resource.RLIM_INFINITY or wanted <= room:
         return wanted
-    log.warning("fewer connections are taken: the system allows few descriptors", taken=room, limit=wanted)
+    log.warning("accepting fewer connections: the limit on open files is low", taken=room, limit=wanted)
     return room
 
 
@@ -145,7 +152,7 @@ def in_background(*works: Coroutine[Any, Any, None]) -> "list[asyncio.Task[None]
 
     def ended(task: "asyncio.Task[None]") -> None:
         if not task.cancelled() and (error := task.exception()):
-            log.error("work in the background ended; it begins again when this process is restarted", exc_info=error)
+            log.error("a background task crashed; restart this process to resume it", exc_info=error)
 
     tasks = [asyncio.create_task(work) for work in works]
     for task in tasks:
@@ -195,7 +202,7 @@ def keyring_of(settings: Config, folder: Path, own: str) -> Keyring | None:
     if sockets.public_half(ring.secret) != ring.public:
         raise ConfigError(
             f"{own}{PUBLIC} and {own}{SECRET} in {folder / settings.security.keys} do not belong together: "
-            "copy both from where they were made, or `threefold keys make --replace` them"
+            "copy both from the same source, or recreate them with `threefold keys make --replace`"
         )
     return ring
 
