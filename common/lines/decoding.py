@@ -11,6 +11,11 @@ from common.errors import RequestError
 LINE_BYTES = 1_048_576  # the rest of a longer line is dropped; a message keeps far less, and is marked as cut
 
 _ARCHIVE = re.compile(rb"\x1f\x8b|PK\x03\x04|\x28\xb5\x2f\xfd|\xfd7zXZ|BZh\d1AY")
+_BINARY = re.compile(  # the signatures of binary logs, and of other files that lie beside logs
+    rb"LPKSHHRH|ElfFile\0|\xd4\xc3\xb2\xa1|\n\r\r\n....M<\+\x1a|SQLite format 3\0|PAR1\x15|.{257}ustar[\0 ][0 ][0\0]"
+    rb"|\x7fELF|\x89PNG|\xff\xd8\xff|%PDF-\d|\xd0\xcf\x11\xe0",
+    re.DOTALL,
+)
 _UNMARKED = {  # UTF-16 without a byte order mark, recognised by four Latin characters
     re.compile(rb"(?:[^\0]\0){4}"): codecs.BOM_UTF16_LE,
     re.compile(rb"(?:\0[^\0]){4}"): codecs.BOM_UTF16_BE,
@@ -22,12 +27,14 @@ def text_lines(chunks: Iterable[bytes]) -> Iterator[list[str]]:
     """Yield the lines that are complete after each chunk. Bytes that are not valid UTF-8 are read as Windows-1252.
 
     Raises:
-        RequestError: the input is compressed.
+        RequestError: the input is compressed, or is a binary file.
     """
     source = iter(chunks)
     first = next(source, b"")
     if _ARCHIVE.match(first):
         raise RequestError("the input is compressed: send its text, such as the output of zcat, zstdcat or unzip -p")
+    if _BINARY.match(first):
+        raise RequestError("the input is a binary file: send text, such as the output of `journalctl -o json`")
     mark = next((mark for pattern, mark in _UNMARKED.items() if pattern.match(first)), b"")
     source = itertools.chain([mark + first], source)
     if b"\r" in first[:-1] and b"\n" not in first and b"\0" not in first:  # lines end with CR alone

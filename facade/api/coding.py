@@ -107,7 +107,7 @@ def snappy_decoded(body: bytes, content_encoding: str | None, limit_bytes: int) 
             raise TooLargeError(f"the decompressed body is over the limit of {limit_bytes} bytes")
         return bytes(cramjam.snappy.decompress_raw(body))
     except cramjam.DecompressionError as error:
-        raise RequestError(f"the body is not valid {SNAPPY}: {error}") from error
+        raise RequestError(f"the body is not valid {SNAPPY}; for JSON, send `Content-Type: {JSON}`") from error
 
 
 def compressed(chunks: Generator[bytes, None, None]) -> Generator[bytes, None, None]:
@@ -134,7 +134,7 @@ def _decompressed(body: bytes, name: str, limit_bytes: int) -> bytes:
         if len(found) > limit_bytes:
             raise TooLargeError(f"the decompressed body is over the limit of {limit_bytes} bytes")
         if not decompressor.eof:
-            raise RequestError(f"the body is not valid {name}: it is cut off")
+            raise RequestError(f"the body is not valid {name}: it is truncated")
         rest = decompressor.unused_data
         if not rest:
             return found

@@ -18,13 +18,14 @@ from common.errors import (
     QueryError,
     RateError,
     ThreefoldError,
+    UnauthenticatedError,
 )
 from common.telemetry import request_context, tracing
 from common.telemetry.metrics import Timing
 from facade import problem
 from facade.api import coding
 from facade.api.route import Route
-from facade.auth.access import Access, Origins, cors_headers, preflight_headers
+from facade.auth.access import Access, Origins, cors_headers, is_of_browser, preflight_headers
 from facade.scheduler import CONNECTION_CLOSED
 from facade.status.metrics import FacadeMetrics
 
@@ -80,7 +81,7 @@ class Middleware:
             _allow_origin(request, response, origin)
         self._origins.check(request.method, request.get_header, any_host=route.any_host)
         if route is _NO_ROUTE and request.path.endswith("/"):
-            raise MissingError(f"there is nothing at {request.path[:100]}: the path ends without a slash")
+            raise MissingError(f"there is nothing at {request.path[:100]}: remove the trailing slash")
 
     def process_resource(self, request: falcon.Request, _response: Any, _resource: object, _params: Any) -> None:
         """Check the permission, and provide `must_end`, by which a stream finds out that it has to end.
@@ -132,6 +133,8 @@ def on_error(request: falcon.Request, response: falcon.Response, error: Threefol
     match error:
         case RateError():
             response.set_header("Retry-After", str(error.retry_after_s))
+        case UnauthenticatedError() if request.context.route.offers_basic and not is_of_browser(request.get_header):
+            response.append_header("WWW-Authenticate", 'Basic realm="threefold"')  # a browser would keep the password
         case ForbiddenError():
             response.set_header("WWW-Authenticate", 'Bearer realm="threefold", error="insufficient_scope"')
         case MediaTypeError() if str(error).startswith("Content-Encoding"):  # else clients would change their coding

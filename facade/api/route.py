@@ -62,6 +62,7 @@ class Route:
         in_history: its requests count towards the rate and latency in `/v1/history`.
         unqueued: it is answered at once under any load. Only for paths without parameters.
         any_host: it is answered for every `Host`, because probes use names of their own.
+        offers_basic: its 401 also offers Basic authentication, without which some clients withhold their password.
         errors: the format of its errors; None for problem documents.
         operations: by method in lower case; `get` also serves HEAD.
     """
@@ -72,12 +73,14 @@ class Route:
         in_history: bool = False,
         unqueued: bool = False,
         any_host: bool = False,
+        offers_basic: bool = False,
         errors: ErrorFormat | None = None,
         **operations: Operation,
     ) -> None:
         self.in_history = in_history
         self.unqueued = unqueued
         self.any_host = any_host
+        self.offers_basic = offers_basic
         self.errors = errors
         self.operations = operations
 

@@ -5,6 +5,7 @@ A new route needs a handler and an entry here.
 
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta
@@ -77,8 +78,8 @@ _SELECTION: Named = {
     "q": (Annotated[str, Meta(max_length=QUERY_CHARACTERS)], "A query, such as `level>=warn host=web-* -cron`"),
     "contains": (_Wanted, "Only messages whose text contains this, in any case; if repeated, all of them"),
     "field.NAME": (_Wanted, "Only messages whose field NAME has this value, in any case; if repeated, any of them"),
-    "from": (_Moment, "Only messages whose ids were made at or after this time"),
-    "to": (_Moment, "Only messages whose ids were made before this time"),
+    "from": (_Moment, "Only messages at or after this time"),
+    "to": (_Moment, "Only messages before this time"),
 }
 _NODE: Named = {"X-Logging-Node": (str, "host:port of the logging node that answered")}
 _KEY: Named = {"Idempotency-Key": (_Key, "Repeating a post with the same key does not store the message again")}
@@ -86,10 +87,10 @@ _REPLAYED: Named = {"Idempotent-Replayed": (Literal["true"], "The message was al
 _WRITE_FAILS = (400, 413, 415, 422, 503)
 IN_PATHS: Named = {
     "message_id": (Id, "Id of a message"),
-    "index": (str, "The index of actions that name none"),
+    "index": (str, "The default index for actions without `_index`"),
 }
 
-_ELASTIC_ERRORS = ErrorFormat(elastic.failure, {JSON: dict[str, Any]})
+_elastic_route = partial(Route, offers_basic=True, errors=ErrorFormat(elastic.failure, {JSON: dict[str, Any]}))
 _HANDSHAKE = Operation(
     elastic.handshake, Scope.WRITE, "", "The version handshake of Elasticsearch", {200: {JSON: dict[str, Any]}}
 )
@@ -134,9 +135,9 @@ ROUTES: Mapping[str, Route] = {
             _WRITE_FAILS,
             {JSON: NewRecord | _Batch, NDJSON: _NewLines, TEXT: Text},
             query={
-                "msg_field": (FieldName, "The member of each record that has its text; all others become fields"),
-                "time_field": (_Name, "The member of each record that has its time; only with msg_field"),
-                "key_field": (_Name, "The member of each record that has its idempotency key; only with msg_field"),
+                "msg_field": (FieldName, "The member that holds a record's text; all others become fields"),
+                "time_field": (_Name, "The member that holds a record's time; requires msg_field"),
+                "key_field": (_Name, "The member that holds a record's idempotency key; requires msg_field"),
                 "results": (Literal["all"], "A result for each record, however many there are"),
             },
             headers=_KEY,
@@ -156,7 +157,7 @@ ROUTES: Mapping[str, Route] = {
                 "with": (Literal["level", "matches", "level,matches"], "Add these members to each message"),
                 "position": (
                     _Position,
-                    "What this position lacks, in the order of arrival: empty, `now`, or an earlier `next`",
+                    "Read in arrival order from this position: empty for the start, `now`, or an earlier `next`",
                 ),
                 "since": (_Position, "The earlier name of `position`"),
                 "wait": (
@@ -166,7 +167,7 @@ ROUTES: Mapping[str, Route] = {
                 "order": (Literal["asc", "desc"], "Ascending or descending order of the ids"),
                 "limit": (
                     Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)],
-                    f"Most messages in a page, by default {LIMIT}; only for JSON",
+                    f"Maximum messages per page, by default {LIMIT}; only for JSON",
                 ),
             },
             response_headers=_NODE,
@@ -177,14 +178,14 @@ ROUTES: Mapping[str, Route] = {
             read.count_messages,
             Scope.READ,
             "countMessages",
-            "The number of messages in each step of time",
+            "Count messages per time step",
             {200: {JSON: Counts}},
             (400, 414, 503),
             query={
                 "step": (Annotated[str, Meta(pattern="^([1-9][0-9]{0,4}[smhd]|all)$")], "Step length, by default 1h"),
                 "by": (str, "Group by the first of up to 4 fields that a message has, or by `@level`"),
                 "after": (_Cursor, "Continue after this cursor"),
-                "top": (_Top, "Most values in `by`, by default 20"),
+                "top": (_Top, "Maximum number of values in `by`, by default 20"),
                 "of": (_Name, "Add statistics of the numbers in this field"),
                 "percentiles": (Annotated[str, Meta(pattern=f"^{PERCENTILES}$")], "With `of`; by default 50,90,95,99"),
                 "tz": (str, "Align steps to the clocks of this time zone, such as Europe/Berlin"),
@@ -202,7 +203,7 @@ ROUTES: Mapping[str, Route] = {
             (400, 414, 503),
             query={
                 "name": (_Name, "Only this field"),
-                "top": (_Top, "Most values of a field, by default 10"),
+                "top": (_Top, "Maximum values per field, by default 10"),
                 **_SELECTION,
             },
         ),
@@ -222,7 +223,7 @@ ROUTES: Mapping[str, Route] = {
             resources.erase_message,
             Scope.ADMIN,
             "eraseMessage",
-            "Erase one message for good",
+            "Erase one message permanently",
             {204: {}},
             (400, 404, 503),
             response_headers=_NODE,
@@ -235,7 +236,7 @@ ROUTES: Mapping[str, Route] = {
             ingest.post_otlp,
             Scope.WRITE,
             "postLogs",
-            "Store log records of OpenTelemetry (OTLP)",
+            "Store OpenTelemetry log records (OTLP)",
             {200: {JSON: OtlpResponse, PROTOBUF: bytes}},
             _WRITE_FAILS,
             {JSON: OtlpRequest, PROTOBUF: bytes},
@@ -244,6 +245,7 @@ ROUTES: Mapping[str, Route] = {
     ),
     "/v1/ingest": Route(
         in_history=True,
+        offers_basic=True,
         post=Operation(
             auto.post,
             Scope.WRITE,
@@ -264,6 +266,7 @@ ROUTES: Mapping[str, Route] = {
     ),
     "/loki/api/v1/push": Route(
         in_history=True,
+        offers_basic=True,
         post=Operation(
             loki.push,
             Scope.WRITE,
@@ -275,23 +278,21 @@ ROUTES: Mapping[str, Route] = {
             response_headers=_NODE,
         ),
     ),
-    "/elastic": Route(errors=_ELASTIC_ERRORS, get=replace(_HANDSHAKE, id="elasticVersion")),
-    "/elastic/": Route(errors=_ELASTIC_ERRORS, get=_HANDSHAKE),
-    "/elastic/_bulk": Route(
+    "/elastic": _elastic_route(get=replace(_HANDSHAKE, id="elasticVersion")),
+    "/elastic/": _elastic_route(get=_HANDSHAKE),
+    "/elastic/_bulk": _elastic_route(
         in_history=True,
-        errors=_ELASTIC_ERRORS,
         post=replace(_BULK, id="elasticBulk"),
         put=replace(_BULK, id="elasticPutBulk"),
     ),
-    "/elastic/{index}/_bulk": Route(
+    "/elastic/{index}/_bulk": _elastic_route(
         in_history=True,
-        errors=_ELASTIC_ERRORS,
         post=replace(_BULK, id="elasticIndexBulk"),
         put=replace(_BULK, id="elasticPutIndexBulk"),
     ),
     **dict.fromkeys(
         ("/elastic/{index}", "/elastic/{index}/{rest:path}"),
-        Route(in_history=True, errors=_ELASTIC_ERRORS, get=_ELASTIC, post=_ELASTIC, put=_ELASTIC, delete=_ELASTIC),
+        _elastic_route(in_history=True, get=_ELASTIC, post=_ELASTIC, put=_ELASTIC, delete=_ELASTIC),
     ),
     "/v1/cluster": Route(
         unqueued=True,
@@ -316,7 +317,9 @@ ROUTES: Mapping[str, Route] = {
     "/livez": Route(
         unqueued=True,
         any_host=True,
-        get=Operation(resources.get_document, None, "live", "Liveness: the process runs", {200: {JSON: HealthStatus}}),
+        get=Operation(
+            resources.get_document, None, "live", "Liveness: the process is running", {200: {JSON: HealthStatus}}
+        ),
     ),
     "/readyz": Route(
         unqueued=True,

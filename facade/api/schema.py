@@ -1,4 +1,4 @@
-"""The bodies of requests and responses. The texts of the fields appear in the description of the API."""
+"""The bodies of requests and responses. The descriptions appear in the OpenAPI document."""
 
 from typing import Annotated, Any, Literal
 
@@ -15,13 +15,13 @@ _LIMITS = Limits()
 Id = Annotated[
     str,
     Meta(
-        description="A UUIDv7: ids sort by the time at which they were made",
+        description="A UUIDv7; ids sort by time",
         pattern=f"^{UUID}$",
         examples=["01a20c21-40b9-743e-8cff-65c316df4a96"],
     ),
 ]
 Time = Annotated[
-    str, Meta(description="Time at which the id was made (RFC 3339, UTC)", extra_json_schema={"format": "date-time"})
+    str, Meta(description="The timestamp in the id (RFC 3339, UTC)", extra_json_schema={"format": "date-time"})
 ]
 Text = Annotated[
     str,
@@ -58,7 +58,7 @@ class NewMessage(Struct, frozen=True):
 
 
 class NewRecord(NewMessage, frozen=True):
-    """A message to store, with fields and an idempotency key of its own; other members become fields, too."""
+    """A message to store, with optional fields and idempotency key; other members become fields, too."""
 
     fields: NewFields | UnsetType = UNSET
     key: Key | UnsetType = UNSET
@@ -75,7 +75,7 @@ class LogsReply(Struct, frozen=True):
     """The response to `GET /facade`."""
 
     logs: Annotated[list[str], Meta(description="The texts of all messages, in the order of their ids")]
-    message: Annotated[str, Meta(description="What the messages service says about the log")]
+    message: Annotated[str, Meta(description="Description of the log from the messages service")]
 
 
 class StoredMessage(Struct, frozen=True):
@@ -126,7 +126,7 @@ class MessagePage(Struct, frozen=True):
 class CountedStep(Struct, frozen=True):
     """The messages of one step of time."""
 
-    time: Annotated[str, Meta(description="Begin of the step", extra_json_schema={"format": "date-time"})]
+    time: Annotated[str, Meta(description="Start of the step", extra_json_schema={"format": "date-time"})]
     messages: Annotated[int, Meta(description="Number of messages")]
     by: Annotated[dict[str, int], Meta(description="Number of messages by the value of a field; at most `top`")] | (
         UnsetType
@@ -141,9 +141,9 @@ class Counts(Struct, frozen=True):
     """The number of messages in each step of time that has any."""
 
     step: Annotated[str, Meta(description="Length of a step")]
-    counts: Annotated[list[CountedStep], Meta(description="At most 1,000 steps or so, in the order of time")]
+    counts: Annotated[list[CountedStep], Meta(description="Up to about 1,000 steps, sorted by time")]
     next: Annotated[
-        str | None, Meta(description="Cursor to go on from, for the parameter `after`; null if everything was counted")
+        str | None, Meta(description="Cursor to continue from, for `after`; null if everything was counted")
     ]
     hint: Hint | UnsetType = UNSET
 
@@ -183,7 +183,7 @@ class BatchResult(Struct, frozen=True):
         UNSET
     )
     index: Annotated[int, Meta(description="Position in the batch, from 0", ge=0)] | UnsetType = UNSET
-    message: Annotated[str, Meta(description="Why it is not, or may not be, stored: one sentence")] | UnsetType = UNSET
+    message: Annotated[str, Meta(description="Why the message was not stored, or not confirmed")] | UnsetType = UNSET
 
 
 class BatchResults(Struct, frozen=True):
@@ -192,7 +192,8 @@ class BatchResults(Struct, frozen=True):
     results: Annotated[list[BatchResult], Meta(description="One result for each message, in the order of the batch")]
     stored: (
         Annotated[
-            int, Meta(description="Only with msg_field, for many records: `results` has a few that are not stored")
+            int,
+            Meta(description="Stored records of a large msg_field batch; `results` then has only a few failures"),
         ]
         | UnsetType
     ) = UNSET
@@ -216,10 +217,10 @@ class OtlpStatus(Struct, frozen=True):
 
 
 class OtlpPartialSuccess(Struct, frozen=True, rename="camel"):
-    """What was not stored of a request."""
+    """The records of a request that were rejected."""
 
-    rejected_log_records: Annotated[str, Meta(description="Number of records that are not valid")]
-    error_message: Annotated[str, Meta(description="Why the first of them is not")]
+    rejected_log_records: Annotated[str, Meta(description="Number of rejected records")]
+    error_message: Annotated[str, Meta(description="Why the first of them was rejected")]
 
 
 class OtlpResponse(Struct, frozen=True, rename="camel"):
@@ -252,11 +253,11 @@ class ClientLimits(Limits, frozen=True, kw_only=True):
 class Problem(Struct, frozen=True):
     """The body of an error response (RFC 9457). Those of `/facade` have `status: "failure"` and no `detail`."""
 
-    type: Annotated[str, Meta(description="URI of the kind of error; `about:blank` if the HTTP status says all")]
+    type: Annotated[str, Meta(description="URI of the error type; `about:blank` if the HTTP status is enough")]
     title: Annotated[str, Meta(description="Reason phrase of the HTTP status")]
     status: Annotated[int | Literal["failure"], Meta(description="The HTTP status; `failure` from `/facade`")]
     message: Annotated[str, Meta(description="The same as `detail`, for older clients")]
-    request_id: Annotated[str, Meta(description="Id by which the request can be found in the logs")]
+    request_id: Annotated[str, Meta(description="Identifies the request in the logs")]
     traceparent: Annotated[str, Meta(description="Trace of the request (W3C Trace Context)")]
     detail: Annotated[str, Meta(description="One sentence: what is wrong, and what is allowed")] | UnsetType = UNSET
     uuid: (
@@ -265,6 +266,7 @@ class Problem(Struct, frozen=True):
     results: (
         Annotated[list[BatchResult], Meta(description="Results of a batch that was not stored completely")] | UnsetType
     ) = UNSET
+    stored: Annotated[int, Meta(description="Number of stored records of such a batch")] | UnsetType = UNSET
     position: Annotated[int, Meta(description="Number of characters in `q` before the mistake")] | UnsetType = UNSET
     draining: Annotated[bool, Meta(description="From `/readyz?verbose`")] | UnsetType = UNSET
     logging_nodes: Annotated[dict[str, str], Meta(description="From `/readyz?verbose`")] | UnsetType = UNSET

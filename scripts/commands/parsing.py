@@ -57,4 +57,6 @@ class ParsingSender:
 
     def _line(self, record: LogRecord) -> bytes:
         own = {MSG: record.text, TIME: record.time, KEY: new_key() if self._may_repeat else None}
-        return json.dumps({**self._fields, **record.shared, **record.fields, **own}).encode() + b"\n"
+        fields = {**self._fields, **record.shared, **record.fields}
+        renamed = {f"extra.{name}": fields[name] for name in own if name in fields}  # as in the logging handler
+        return json.dumps(fields | renamed | own).encode() + b"\n"

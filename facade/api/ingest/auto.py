@@ -16,12 +16,13 @@ from common.lines.decoding import text_lines
 from common.lines.timestamps import Timestamps
 from common.lines.traces import EntryJoiner, LogEntry
 from common.zones import zone_of
-from facade.api import query
+from facade import problem
+from facade.api import middleware, query
 from facade.api.coding import JSON, type_and_charset
 from facade.api.ingest import forms, jsontext
-from facade.api.ingest.inference import BATCH_NAMES, TEXT_NAMES, TIME_NAMES, Inference
+from facade.api.ingest.inference import BATCH_NAMES, Inference
 from facade.api.ingest.jsontext import CHUNK_BYTES, LENIENT
-from facade.api.ingest.pipeline import BatchOutcome
+from facade.api.ingest.pipeline import Format
 from facade.api.ingest.records import Item
 from facade.api.ingest.turns import checkpoint
 from facade.api.services import Services
@@ -39,8 +40,8 @@ class IngestCount(Struct, frozen=True):
     """The response to `POST /v1/ingest`."""
 
     stored: Annotated[int, Meta(description="Number of stored messages")]
-    rejected: Annotated[int, Meta(description="Number of records that are not stored, if any")] | UnsetType = UNSET
-    message: Annotated[str, Meta(description="Why the first of them is not")] | UnsetType = UNSET
+    rejected: Annotated[int, Meta(description="Number of rejected records, if any")] | UnsetType = UNSET
+    message: Annotated[str, Meta(description="Why the first of them was rejected")] | UnsetType = UNSET
 
 
 def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -55,12 +56,9 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
         timestamps = Timestamps(zone_of(params["tz"]) if "tz" in params else UTC)
     except ValueError as error:
         raise RequestError(f"tz must be a time zone like Europe/Berlin or -05:00, not {params['tz'][:40]!r}") from error
-    text_name, time_name = params.get("msg_field"), params.get("time_field")
-    inference = Inference(
-        timestamps, (text_name, *TEXT_NAMES) if text_name else TEXT_NAMES, (time_name,) if time_name else TIME_NAMES
-    )
+    inference = Inference(timestamps, query.field_name(params, "msg_field"), query.field_name(params, "time_field"))
     records = partial(parse, request.content_type, inference)
-    _respond(response, services.pipeline.store(request, response, records, defaults=_added_fields(request)))
+    _store(services, request, response, records)
 
 
 def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -71,7 +69,7 @@ def get(services: Services, request: falcon.Request, response: falcon.Response) 
         raise CrossSiteError("a browser must use POST to store messages")
     form = {name: value for name, value in query.single(request.params).items() if not name.startswith("field.")}
     record = Inference().of_object(forms.record_in(form))
-    _respond(response, services.pipeline.store(request, response, lambda _: [record], defaults=_added_fields(request)))
+    _store(services, request, response, lambda _: [record])
 
 
 def parse(content_type: str | None, inference: Inference, body: bytes) -> Iterator[Item]:
@@ -86,7 +84,7 @@ def parse(content_type: str | None, inference: Inference, body: bytes) -> Iterat
     if media_type == forms.MEDIA_TYPE and (form := forms.parse(body)):
         yield inference.of_object(forms.record_in(form))
     elif _ARRAY.match(body, 0, CHUNK_BYTES) or (jsontext.kind(body[:CHUNK_BYTES]) == b"[" and _is_one_value(body)):
-        yield from inference.of_batch(LENIENT.array(body))
+        yield from inference.of_array(LENIENT.array(body))
     elif _is_objects(body, media_type):
         yield from _of_objects(body, inference)
     else:
@@ -149,10 +147,15 @@ def _added_fields(request: falcon.Request) -> dict[str, object]:
     }
 
 
-def _respond(response: falcon.Response, batch: BatchOutcome) -> None:
-    """A partly stored batch is a 200 that says so: after an error, shippers would send its stored records again."""
+def _store(services: Services, request: falcon.Request, response: falcon.Response, records: Format) -> None:
+    """A partly valid batch is a 200 that says so: after an error, shippers would send its stored records again."""
+    batch = services.pipeline.store(request, response, records, defaults=_added_fields(request))
     if isinstance(error := batch.error, ServiceError):
-        raise error
+        if not batch.stored:
+            raise error
+        message = f"{batch.stored} records are stored, but {len(batch.unconfirmed)} are not confirmed: {error}"
+        middleware.set_problem(request, response, 503, message, kind=problem.type_of(error), stored=batch.stored)
+        return
     count = IngestCount(batch.stored)
     if batch.refused:
         index, reason = next(iter(batch.refused.items()))

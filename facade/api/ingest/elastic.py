@@ -51,7 +51,8 @@ _ERROR_TYPES = {
 }
 _SHARDS = {"total": 1, "successful": 1, "failed": 0}  # typed clients require it
 # Before version 7 the name of a type stood in the place of `_doc`, and rsyslog still sends one.
-_BELOW_INDEX = re.compile(r"(?P<type>_doc|_create|[^_/][^/]*)(?:/(?P<id>(?!_search$|_count$|_mapping$)[^/]+))?")
+_OTHER_API = "_(?:m?search|count|mappings?|mget|(?:delete|update)_by_query)$"  # other ids may start with an underscore
+_BELOW_INDEX = re.compile(rf"(?P<type>_doc|_create|[^_/][^/]*)(?:/(?P<id>(?!{_OTHER_API})[^/]+))?")
 _LINE = re.compile(rb"\S[^\n]*")
 _INFERENCE = Inference()
 

@@ -7,7 +7,7 @@ import ast
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qs
 
 from common.errors import TooLargeError
 
@@ -29,7 +29,8 @@ def parse(body: bytes) -> dict[str, str]:
         return {}
     if len(body) > FORM_BYTES:
         raise TooLargeError(f"the form is over the limit of {FORM_BYTES} bytes")
-    return dict(parse_qsl(body.decode(errors="replace"), keep_blank_values=True))
+    values = parse_qs(body.decode(errors="replace"), keep_blank_values=True)
+    return {name: "\n".join(repeated) for name, repeated in values.items()}
 
 
 def is_of_handler(form: Mapping[str, object]) -> bool:

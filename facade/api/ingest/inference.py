@@ -2,17 +2,19 @@
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC
 from functools import lru_cache
 from typing import Any
 
+from common import times
 from common.errors import RequestError, TooLargeError
 from common.lines.decoding import LINE_BYTES
 from common.lines.timestamps import Timestamps
 from common.lines.traces import LogEntry
 from facade.api.ingest.jsontext import LENIENT, SAFE_BYTES
-from facade.api.ingest.records import NO_FIELDS, VALUES, LogRecord, RecordShape, line_of, record_of
+from facade.api.ingest.records import NO_FIELDS, VALUES, LogRecord, RecordShape, line_of, pop_member, record_of
 
 # The usual names of members, in the order of precedence.
 TEXT_NAMES = (
@@ -29,6 +31,8 @@ BATCH_NAMES = ("logs", "records", "Records", "events", "logEvents", "entries", "
 Inferred = LogRecord | RequestError | None
 
 _BATCH = re.compile(rf'\{{\s*"(?:{"|".join(BATCH_NAMES)})"\s*:\s*\[')
+_USUAL_TIME = re.compile(r"20\d\d-\d\d-\d\d[T ]\d\d:")  # the pipeline converts these by column, and assumes UTC
+_SINCE_NS = times.SINCE_S * 10**9
 _shape = lru_cache(maxsize=256)(RecordShape)
 
 
@@ -38,12 +42,12 @@ class Inference:
 
     Attributes:
         timestamps: reads times without an offset or a year.
-        text_names, time_names: the members in which to look.
+        msg_field, time_field: the members with the text and the time, if the user has named them; as in RecordShape.
     """
 
     timestamps: Timestamps = field(default_factory=Timestamps)
-    text_names: tuple[str, ...] = TEXT_NAMES
-    time_names: tuple[str, ...] = TIME_NAMES
+    msg_field: str = ""
+    time_field: str = ""
 
     def of_entries(self, entries: Iterable[LogEntry]) -> Iterator[Inferred]:
         """The records of the entries of a log file; a line that only resembles JSON is text."""
@@ -65,11 +69,16 @@ class Inference:
         An empty array counts as a blank line, so that the limit on records applies to it.
         """
         if isinstance(value, list):
-            yield from self.of_batch(value or [""])
+            yield from self.of_array(value or [""])
         elif isinstance(value, dict) and (name := self.batch_name(value)):
             yield from self.of_batch(value.pop(name) or [""], value)
         else:
-            yield self.of_object(value)
+            yield _other_protocol(value) or self.of_object(value)
+
+    def of_array(self, values: Iterable[object]) -> Iterator[Inferred]:
+        """The records of an array at the top level, whose objects may each wrap a batch."""
+        for value in values:
+            yield from self.of_value(value) if isinstance(value, dict) else self.of_batch([value])
 
     def of_batch(self, values: Iterable[object], shared: Mapping[str, Any] = NO_FIELDS) -> Iterator[Inferred]:
         """A record for each object or string, with the `shared` members of their wrapper as further fields."""
@@ -85,28 +94,31 @@ class Inference:
             return record_of(value, _shape(""))
         if isinstance(fields := value.get("fields"), dict) and value.keys().isdisjoint(fields):
             value |= value.pop("fields")  # as in Threefold's own messages, Filebeat and Rust's tracing
-        time_name = next(filter(value.get, self.time_names), "")
+        time_name, time = self._time(value)
         record = record_of(value, _shape(self.text_name(value), time_name))
         if isinstance(record, LogRecord):
-            if record.time is None:
-                record.time = self.timestamps.leading(record.text)
-            elif isinstance(time := record.time, str) and not (time[:4].isdigit() and self.timestamps.zone is UTC):
-                record.time = self.timestamps.leading(time) or time  # the pipeline assumes UTC, and needs a year
+            record.time = time or self.timestamps.leading(record.text)
         return record
 
     def text_name(self, members: Mapping[str, object]) -> str:
         """The name of the member that holds the text; "" if there is none."""
-        for name in self.text_names:
+        if self.msg_field and pop_member(dict(members), self.msg_field) is not None:
+            return self.msg_field
+        for name in TEXT_NAMES:
             if isinstance(members.get(name), str):
                 return name
         return ""
 
     def batch_name(self, members: Mapping[str, object]) -> str:
         """The name of the array of records that an object wraps; "" if the object is itself a record."""
-        if self.text_name(members) or "level" in members:
+        if self.text_name(members):
             return ""
         for name, value in members.items():
             match value:
+                case [dict() as first, *_] if name in BATCH_NAMES and self.text_name(first):
+                    return name
+                case _ if "level" in members:
+                    pass
                 case [] if name in BATCH_NAMES and len(members) == 1:
                     return name
                 case [dict() | str(), *_] if name in BATCH_NAMES:
@@ -114,6 +126,40 @@ class Inference:
                 case [dict() as first, *_] if self.text_name(first):
                     return name
         return ""
+
+    def _time(self, members: dict[str, Any]) -> tuple[str, object]:
+        """The name and the time of the first member that holds one. A duration or a date of birth stays a field."""
+        if self.time_field:
+            given = pop_member(members.copy(), self.time_field)
+            return self.time_field, self._as_time(given) or given
+        for name in filter(members.get, TIME_NAMES):
+            if time := self._as_time(members[name]):
+                return name, time
+        return "", None
+
+    def _as_time(self, value: object) -> object:
+        """A time as `LogRecord` takes it; None if the value is not a plausible one."""
+        with suppress(ValueError, OverflowError):
+            if isinstance(value, str):
+                if self.timestamps.zone is UTC and _USUAL_TIME.match(value):
+                    return value
+                if leading_ns := self.timestamps.leading(value):
+                    return leading_ns
+                return time_ns if (time_ns := times.ns_of_text(value, self.timestamps.zone)) >= _SINCE_NS else None
+            if isinstance(value, int | float) and times.ns_of_number(value) >= _SINCE_NS:
+                return value
+        return None
+
+
+def _other_protocol(value: object) -> RequestError | None:
+    """An error for a request of OTLP or Loki, whose records would all end up in one message."""
+    if isinstance(value, dict) and len(value) == 1:
+        match value:
+            case {"resourceLogs": list()} | {"resource_logs": list()}:
+                return RequestError("this is an OTLP request; post it to /v1/logs")
+            case {"streams": [{"values": list()} | {"entries": list()}, *_]}:
+                return RequestError("this is a Loki push request; post it to /loki/api/v1/push")
+    return None
 
 
 def json_in(line: str) -> Any:

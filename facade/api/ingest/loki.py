@@ -69,6 +69,8 @@ def parse_json(body: bytes) -> Iterator[Item]:
         labels = LENIENT.decode(stream.get("stream") or stream.get("labels") or b"{}") or {}
         labels = _labels(labels) if isinstance(labels, str) else labels
         entries = stream.get("values") or stream.get("entries") or b""
+        if jsontext.kind(entries) == b"n":  # Go writes null for an empty list
+            entries = b"[]"
         if not isinstance(labels, dict) or jsontext.kind(entries) != b"[":
             raise RequestError(f"a stream needs an object of labels and an array of values, like {EXAMPLE}")
         for entry in LENIENT.array(entries):

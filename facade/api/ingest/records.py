@@ -18,10 +18,14 @@ TOO_MANY_VALUES = f"a record is over the limit of {VALUES} values"
 KEY = re.compile("[!-~]+")  # visible ASCII
 NO_FIELDS: Mapping[str, Any] = MappingProxyType({})
 
-# Members that shippers add to every line: where and when it was read.
+# Members that shippers add to every line: where and when it was read. A namespace may hold anything.
+_NAMESPACES = re.compile(
+    r"[@_]?((file|log|input|agent|ecs|host|container|service|metadata)(\..*)?|(docker|kubernetes|k8s)([._].*)?)",
+    re.IGNORECASE,
+)
 _METADATA = re.compile(
-    r"[@_]?(file(name|path)?|(tailed_)?path|log(file|tag)?|offset|source|stream|tags?|p|input|agent|ecs|version"
-    r"|host(name)?|container|docker|kubernetes|k8s|service|app|job|env(ironment)?|time(stamp)?|date|ts)([._].*)?",
+    r"[@_]?((file|log|host|container|service|source|app)_?(name|path|file|type|tag)|container_id|(tailed_)?path"
+    r"|offset|source|stream|tags?|p|version|app|job|env(ironment)?|time(stamp)?|date|ts)",
     re.IGNORECASE,
 )
 
@@ -88,11 +92,11 @@ def record_of(value: object, shape: RecordShape, key_characters: int = 255) -> L
             return value
         return RequestError(f"a record must be a JSON object, not {json_type(value)}")
     fields = value.copy()
-    text = _pop(fields, shape.msg_field)
-    time = _pop(fields, shape.time_field) if shape.time_field else None
+    text = pop_member(fields, shape.msg_field)
+    time = pop_member(fields, shape.time_field) if shape.time_field else None
     key = ""
     if shape.key_field:
-        found = _pop(without_key := fields.copy(), shape.key_field)
+        found = pop_member(without_key := fields.copy(), shape.key_field)
         if isinstance(found, (str, int)) and len(given := str(found)) <= key_characters and KEY.fullmatch(given):
             key, fields = given, without_key
     if is_blank(text, fields) or not (text := line_of(value if text in (None, "") else text)):
@@ -104,7 +108,10 @@ def is_blank(text: object, fields: Mapping[str, object]) -> bool:
     """True for a blank line of a log. An event without a text is not blank if it has data of its own."""
     if not isinstance(text, str) or (text and not text.isspace()):
         return False
-    return all(value in (None, "") or _METADATA.fullmatch(name) for name, value in fields.items())
+    return all(
+        value in (None, "") or _NAMESPACES.fullmatch(name) or (_METADATA.fullmatch(name) and type(value) is not dict)
+        for name, value in fields.items()
+    )
 
 
 def line_of(text: object) -> str:
@@ -118,13 +125,16 @@ def json_type(value: object) -> str:
     return names.get(type(value), "a number")
 
 
-def _pop(members: dict[str, Any], name: str) -> Any:
+def pop_member(members: dict[str, Any], name: str) -> Any:
     """Remove and return a member, or None. For a name like `a.b`, the nested object is replaced by a copy."""
     if name in members or "." not in name:
         return members.pop(name, None)
     for dot in re.finditer(r"\.", name):
         outer, inner = name[: dot.start()], name[dot.end() :]
-        if isinstance(members.get(outer), dict) and (found := _pop(rest := members[outer].copy(), inner)) is not None:
+        if (
+            isinstance(members.get(outer), dict)
+            and (found := pop_member(rest := members[outer].copy(), inner)) is not None
+        ):
             members[outer] = rest
             return found
     return None

@@ -41,6 +41,13 @@ def test_a_file_is_parsed(embedded_cluster, marked, tmp_path, encoding):
     }
 
 
+def test_members_named_like_those_of_the_protocol_are_kept(embedded_cluster, marked):
+    """They are not taken for the text or the key."""
+    run(embedded_cluster, "send", "--parse", marked, '{"message":"a","_msg":"b","_key":"c"}')
+
+    assert read(embedded_cluster, marked)[0]["fields"].items() >= {"extra._msg": "b", "extra._key": "c"}.items()
+
+
 @pytest.mark.parametrize(
     ("content", "hint"),
     [(None, "cannot read"), (b"\x1f\x8b", "zcat"), (b'{\n"a":1}', "jq -c"), (b'[{"msg":"a"},1]', "1 of 2")],

@@ -39,6 +39,16 @@ def test_storing_needs_the_write_scope(system, send, tmp_path):
     assert 1 == len(stored(system.http()))
 
 
+@pytest.mark.parametrize("path", ["/v1/ingest", "/loki/api/v1/push", "/elastic/_bulk", "/elastic/logs/_doc"])
+def test_shippers_are_asked_for_a_password(system, path, tmp_path):
+    """Clients such as wget send theirs only then. A browser is not asked, because it would keep the password."""
+    tokens.write(tmp_path / "tokens", [Token("shipper", (Scope.WRITE,), digest_of("secret"))])
+    http = system.http(access=Access(Tokens(tmp_path / "tokens")))
+
+    assert "Basic realm=" in http.simulate_post(path).headers["WWW-Authenticate"]
+    assert "Basic" not in http.simulate_post(path, headers={"Accept-Language": "en"}).headers["WWW-Authenticate"]
+
+
 def test_pages_of_other_sites_store_nothing(http, send):
     """Browsers send forms and text without asking first."""
     assert (403, []) == (send(http, Origin="https://other.example"), stored(http))

@@ -8,9 +8,13 @@ from urllib.parse import urlencode
 
 import pytest
 
+from common.errors import UnavailableError
+from common.protocol.messages import PAGE_MESSAGES, Append
 from facade.api.ingest.forms import FORM_BYTES, MEDIA_TYPE
 from facade.api.ingest.maker import MessageMaker
+from tests.support.facade import MemorySystem
 from tests.support.ingest import stored
+from tests.support.memory_node import MemoryNode
 
 TIME = "2025-11-24T08:00:00.000Z"
 RECORDS = [{"message": "Grüße", "time": TIME, "n": 1}, {"msg": "b", "ts": 1763971200, "fields": {"n": 2}}]
@@ -39,11 +43,12 @@ def handler_form(template, *arguments, **more):
         json.dumps(RECORDS, indent=2).encode("utf-16"),
         json.dumps({"logs": RECORDS}),
         json.dumps({"data": RECORDS}, indent=2),
+        json.dumps([{"logs": RECORDS}]),
         json.dumps({"lines": LINES.splitlines()}),
         "\n".join(json.dumps(record, indent=2) for record in RECORDS),
         "\n".join(json.dumps({"logs": [record]}) for record in RECORDS),
     ],
-    ids=["lines", "joined", "array", "utf-16", "wrapped", "data", "strings", "indented", "wrapped lines"],
+    ids=["lines", "joined", "array", "utf-16", "wrapped", "data", "in array", "strings", "indented", "wrapped lines"],
 )
 def test_json_is_recognised_in_every_layout(http, body, content_type):
     """The label does not matter."""
@@ -76,9 +81,9 @@ def test_a_log_file_is_read_however_it_was_saved(http, save):
 @pytest.mark.parametrize("count", [2, 900])
 def test_the_other_members_of_a_wrapper_are_fields_of_each_record(http, count):
     """Small and large batches are read alike."""
-    post(http, json.dumps({"host": "a", "logs": RECORDS[:1] * count}))
+    post(http, json.dumps({"level": "info", "logs": RECORDS[:1] * count}))
 
-    assert [("Grüße", TIME, {"n": 1, "host": "a"})] * count == stored(http)
+    assert [("Grüße", TIME, {"n": 1, "level": "info"})] * count == stored(http)
 
 
 @pytest.mark.parametrize(
@@ -96,6 +101,63 @@ def test_parameters_add_fields_a_zone_and_unusual_names(http):
     post(http, body, "field.service=web&tz=Europe/Berlin&msg_field=m&time_field=at")
 
     assert [("2025-11-24 09:00:00 a", TIME, {"service": "web"}), ("b", TIME, {"service": "own"})] == stored(http)
+
+
+def test_unusual_names_may_be_nested(http):
+    """As at `/v1/messages`."""
+    post(
+        http,
+        json.dumps({"msg": "other", "r": {"m": "a", "at": "2025-11-24 09:00"}}),
+        "msg_field=r.m&time_field=r.at&tz=CET",
+    )
+
+    assert [("a", TIME, {"msg": "other"})] == stored(http)
+
+
+@pytest.mark.parametrize("other", [12.5, 150_000_000, True, "08:15", "1960-01-01", "1985-01-01", "202601020815"])
+def test_a_value_that_is_no_timestamp_stays_a_field(http, other):
+    """The next member with a usual name has the time."""
+    post(http, json.dumps({"msg": "a", "time": other, "created": TIME}))
+
+    assert [("a", TIME, {"time": other})] == stored(http)
+
+
+def test_the_zone_applies_to_every_form_of_time(http):
+    """Also to a date without a time of day."""
+    post(http, '{"msg":"a","date":"2025-11-24"}', "tz=-08:00")
+
+    assert [("a", TIME, {})] == stored(http)
+
+
+@pytest.mark.parametrize("data", [{"app_error": "x"}, {"job_id": 7}, {"app.order": 7}, {"source": {"ip": "10.0.0.7"}}])
+def test_an_event_without_a_text_is_not_a_blank_line(http, data):
+    """Only what shippers add to every line does not count as data."""
+    origin = {"log": {"offset": 1}, "source_type": "file", "container_id": "c", "file_name": "a", "k8s.pod.name": "p"}
+
+    assert {"stored": 0} == post(http, json.dumps({"message": "", **origin})).json
+    assert {"stored": 1} == post(http, json.dumps({"message": "", **origin, **data})).json
+
+
+def test_a_form_keeps_every_value_of_a_repeated_name(http):
+    """Each is a line of the field."""
+    post(http, "msg=a&tag=1&tag=2")
+
+    assert {"tag": "1\n2"} == stored(http)[0][2]
+
+
+def test_a_503_says_how_much_is_stored():
+    """Whoever sends the file again gets these records twice."""
+
+    class FailingNode(MemoryNode):
+        async def handle(self, request):
+            if isinstance(request, Append) and request.entries[0].msg == "late":
+                raise UnavailableError("too few nodes are in sync")
+            return await super().handle(request)
+
+    response = post(MemorySystem(FailingNode).http(), "early\n" * PAGE_MESSAGES + "late")
+
+    assert (503, PAGE_MESSAGES) == (response.status_code, response.json["stored"])
+    assert f"{PAGE_MESSAGES} records are stored" in response.json["detail"]
 
 
 @pytest.mark.parametrize(
@@ -151,6 +213,10 @@ def test_rejected_records_are_counted(system):
         ("a", "", "multipart/form-data; boundary=x", 415, "--data-binary"),
         (b"\x92", "", "application/msgpack", 415, "format json"),
         (b"PK\3\4", "", None, 400, "unzip"),
+        (b"LPKSHHRH\0\0\n\1", "", None, 400, "journalctl"),
+        (b"app.log".ljust(257, b"\0") + b"ustar\x0000", "", None, 400, "binary"),
+        ('{"resourceLogs":[{"scopeLogs":[]}]}', "", None, 400, "/v1/logs"),
+        ('{"streams":[{"values":[["0","a"]]}]}', "", None, 400, "/loki/api/v1/push"),
         ('[{"msg":"a"},{"ms', "", None, 400, "JSON"),
         ('{"logs":[{"msg":"a"},{"ms', "", "application/json", 400, "JSON"),
         ('{"logs":[{"msg":"a"},]}', "", None, 400, "JSON"),

@@ -81,7 +81,15 @@ def test_the_checks_of_shippers_succeed(http, path):
 
 @pytest.mark.parametrize(
     "call",
-    ["GET _search", "POST logs/_search", "POST logs/events/_search", "PUT logs", "PUT _template/a", "DELETE a/_doc/1"],
+    [
+        "GET _search",
+        "POST logs/_search",
+        "POST logs/events/_search",
+        "POST logs/_doc/_delete_by_query",
+        "PUT logs",
+        "PUT _template/a",
+        "DELETE a/_doc/1",
+    ],
 )
 def test_other_paths_say_that_there_is_only_ingestion(http, call):
     """Their bodies are not stored."""

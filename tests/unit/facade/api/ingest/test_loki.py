@@ -54,3 +54,15 @@ def test_a_line_older_than_retention_is_a_400_that_keeps_the_others(system):
     response = http.simulate_post(PATH, json={"streams": [{"values": [[NS, "old"], ["0", "new"]]}]})
 
     assert (400, ["new"]) == (response.status_code, [message[0] for message in stored(http)])
+
+
+def test_an_empty_stream_does_not_affect_the_others(http):
+    """Go writes null for an empty list."""
+    response = http.simulate_post(PATH, json={"streams": [{"values": None}, {"values": [[NS, "a"]]}]})
+
+    assert (204, [("a", TIME, {})]) == (response.status_code, stored(http))
+
+
+def test_json_without_its_content_type_is_explained(http):
+    """As in Loki, any other type means protobuf."""
+    assert "Content-Type: application/json" in http.simulate_post(PATH, body='{"streams":[]}').json["detail"]
