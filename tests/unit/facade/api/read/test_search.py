@@ -66,6 +66,12 @@ def test_the_documented_mistakes_and_questions_are_answered(http, get):
     [
         *(("@status:>=500", "status>=500"), ("status:[400 TO 499]", "status>=400"), ('{app="web"}', "braces")),
         *(("disk or route", "capitals"), ("fail*", "needs no *"), ("msg=disk", "whole text"), ("a |= b", "pipes")),
+        *(("statusCode:500", "statusCode=500"), ("_msg:disk", "no field name"), ("_time:5m", "from=1h")),
+        *(("status=500,503", "status=500 OR status=503"), ("status in (500, 503)", "status=500 OR status=503")),
+        *(("host=web-1 host=web-2", "host=web-1 OR host=web-2"), ("host=web-1&level=error", "by spaces")),
+        *(("status=5xx", "status=5*"), ('host="web-*"', "outside"), ("“disk full”", "straight")),
+        *((r'"C:\temp"', "backslash"), ("exit code -9", '"-9"'), ("Host=web-1", "mean host?")),
+        *(("type=TimeoutError", "mean exception.type?"), ("message~disk", "mean msg?")),
     ],
 )
 def test_the_syntax_of_other_tools_gets_a_hint(get, q, advice):
@@ -79,6 +85,8 @@ def test_a_hint_judges_the_whole_range_and_nothing_else(get):
 
     assert "hint" not in get("messages", q="host=db http://a.example 08:15", after=last["id"])
     assert "hint" not in get("messages", q="cron: OR rhost=1")
+    assert "hint" not in get("messages", q="java.io.IOException:")
+    assert "ends before it starts" in get("counts", **{"from": "1h", "to": "2h"})["hint"]
     assert "field host" in get("messages", q="host=db", **{"from": last["time"]})["hint"]
 
 
