@@ -265,7 +265,7 @@ def catching_up(nodes: Sequence[dict[str, Any]]) -> Iterator[str]:
     most = max((node["messages"] for node in nodes if node["state"] == "ready"), default=0)
     for node in nodes:
         if node["state"] == "joining" and most:
-            yield f"{node['address']} catches up: it has {node['messages']} of {most} messages"
+            yield f"{node['address']} is catching up: {node['messages']} of {most} messages"
 
 
 class _ElapsedColumn(ProgressColumn):

@@ -98,7 +98,7 @@ def search(parameters: Parameters) -> Search:
     fields = {name.removeprefix(_FIELD): values for name, values in given.items() if name.startswith(_FIELD)}
     pairs = tuple((name, value) for name, values in fields.items() for value in values)
     if len(fields) > FIELDS:
-        raise RequestError(f"{len(fields)} fields are compared, over the limit of {FIELDS}")
+        raise RequestError(f"{len(fields)} field filters are over the limit of {FIELDS}")
     if len(queries) > QUERIES or len(texts) + len(pairs) > parser.TERMS:
         raise RequestError(f"q may be given {QUERIES} times, contains and field.NAME {parser.TERMS} times together")
     if not all(1 <= len(name) <= NAME_CHARACTERS for name in fields):
@@ -146,10 +146,10 @@ def shape(given: Mapping[str, str]) -> RecordShape | None:
     """
     refuse_unknown(given, ("msg_field", "time_field", "key_field", "results"))
     if given.get("results", "all") != "all":
-        raise RequestError("results may only be `all`: then each message of a batch has a result")
+        raise RequestError("results must be `all`, which returns a result for every record")
     text, moment, key = (given.get(name, "") for name in ("msg_field", "time_field", "key_field"))
     if not text and given.keys() - {"results"}:
-        raise RequestError("msg_field must name the member of each record that has its text")
+        raise RequestError("msg_field must name the member that holds the text, such as msg_field=log")
     names = [name for name in (text, moment, key) if name]
     if len(set(names)) < len(names):
         raise RequestError("msg_field, time_field and key_field must name different members")
@@ -189,7 +189,7 @@ def _ms_of(text: str, name: str, now_ns: int | None) -> int:
         return min(max(-(-typed_ns // 1_000_000), 1), ids.HIGHEST_MS)
     except times.NoOffsetError as error:
         raise RequestError(
-            f"{name} has no offset from UTC, and this facade does not know yours; end it with Z for UTC, "
+            f"{name} has no offset from UTC; end it with Z for UTC, "
             "such as 2026-11-24T08:00Z, 2026-11-24Z or 14:30Z, or with an offset, such as %2B01:00"
         ) from error
     except (ValueError, OverflowError) as error:

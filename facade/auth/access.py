@@ -87,7 +87,9 @@ class Access:
         """Count a request of a client; raises RateError if it exceeds the rate."""
         if self._rate and self._limiter and not self._limiter.hit(self._rate, kind, client):
             reset_s, _ = self._limiter.get_window_stats(self._rate, kind, client)
-            raise RateError(f"{client} has sent over {self._rate}", max(1, math.ceil(reset_s - self._clock())))
+            raise RateError(
+                f"{client} has exceeded the rate limit of {self._rate}", max(1, math.ceil(reset_s - self._clock()))
+            )
 
 
 def _find_token(tokens: Tokens, authorization: str | None) -> Token:

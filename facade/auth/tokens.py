@@ -89,13 +89,13 @@ def read(file: Path) -> tuple[Token, ...]:
     try:
         tokens = msgspec.convert(tomli.loads(read_text(file)), _File).token
     except OSError as error:
-        raise ConfigError(f"cannot read the tokens {file}: {error.strerror}") from error
+        raise ConfigError(f"cannot read the token file {file}: {error.strerror}") from error
     except ValueError as error:
         reason = without_pattern(error)
         example = f'name = "ci-2", scopes = ["read"] and sha256 = "{digest_of("")[:8]}…"'
         raise ConfigError(
-            f"{file} is no file of tokens: {reason}; a [[token]] has {example}, as `threefold tokens add` writes it"
+            f"{file} is not a valid token file: {reason}; `threefold tokens add` writes [[token]] with {example}"
         ) from error
     if len({token.name for token in tokens}) < len(tokens):
-        raise ConfigError(f"{file}: two tokens have one name")
+        raise ConfigError(f"{file}: two tokens have the same name")
     return tokens

@@ -49,8 +49,8 @@ class Rejection:
                 return self.body
             case HTTPStatus.REQUEST_TIMEOUT:
                 return (
-                    f"the request was not complete in time: its head may take {limits.receive_s:g} s, and its body "
-                    f"must arrive at {limits.body_bytes_per_s} bytes a second at least"
+                    f"the request timed out: the headers must arrive within {limits.receive_s:g} s, and the body "
+                    f"at {limits.body_bytes_per_s} bytes per second or faster"
                 )
             case HTTPStatus.REQUEST_URI_TOO_LONG:
                 return f"the URL is over the limit of {limits.url_bytes} bytes"
@@ -59,7 +59,7 @@ class Rejection:
             case HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
                 return f"the headers are over the limit of {limits.header_bytes} bytes"
             case _:
-                hint = "; a blank in a URL is written %20" if self.body.startswith("Expected HTTP/") else ""
+                hint = "; write a space in a URL as %20" if self.body.startswith("Expected HTTP/") else ""
                 return f"this is not valid HTTP: {self.body}{hint}"
 
 
@@ -72,9 +72,9 @@ def ambiguities(request_line: bytes, headers: Mapping[str, str], hosts: int) -> 
         hosts: number of Host headers.
     """
     if not _REQUEST_LINE.fullmatch(request_line):  # llhttp also accepts more blanks, RTSP, ICE, HTTP/0.9 and 2.0
-        yield "the first line must be METHOD URL HTTP/1.1 or HTTP/1.0, with one blank between"
+        yield "the first line must be METHOD URL HTTP/1.1 or HTTP/1.0, separated by single spaces"
     if request_line.startswith(b"CONNECT "):  # servers disagree whether it has a body
-        yield "CONNECT is for proxies"
+        yield "CONNECT is not supported, because this is not a proxy"
     if hosts > 1:  # llhttp accepts several
         yield "host is given more than once"
     if not hosts and request_line.endswith(b"1.1"):
@@ -82,7 +82,7 @@ def ambiguities(request_line: bytes, headers: Mapping[str, str], hosts: int) -> 
     if (coding := headers.get("TRANSFER_ENCODING")) is None:
         return
     if request_line.endswith(b"1.0"):  # llhttp accepts chunks here, which an HTTP/1.0 proxy does not know
-        yield "HTTP/1.0 has no transfer-encoding"
+        yield "HTTP/1.0 does not support transfer-encoding"
     if coding.lower() != "chunked":  # llhttp accepts "gzip, chunked"; this server does not decompress
         yield f"transfer-encoding may only be chunked, not {coding[:40]!r}"
 

@@ -25,8 +25,8 @@ BACKLOG = 2_048  # connections that the kernel holds until they are accepted
 SPARE = 32  # connections above the limit, only for health and status requests
 UNREAD_BYTES = 67_108_864  # of responses that their clients do not read; above it, their requests count as running
 EXEMPT_PATHS = frozenset(path for path, route in ROUTES.items() if route.unqueued)  # health and status
-TOO_MANY_REQUESTS = "too many requests wait already, nothing was done"
-TOO_MANY_CONNECTIONS = "too many connections are open already, nothing was done"
+TOO_MANY_REQUESTS = "too many requests are queued; this one was not processed"
+TOO_MANY_CONNECTIONS = "too many connections are open; the request was not processed"
 CHECK_S = 0.1  # between two checks for clients that are too slow
 QUIET_S = 0.2  # without any request before a draining server stops, so that a request in transit is answered
 

@@ -80,7 +80,7 @@ class Client:
         listed = split_urls(urls or URL) if isinstance(urls, str) else list(urls)
         token = (os.environ.get("FACADE_TOKEN", "") if token is None else token).strip()
         if not token.isascii() or not token.isprintable():  # the error of a library would show it
-            raise ValueError("the token has characters that no token has")
+            raise ValueError("the token must consist of printable ASCII characters")
         self._connection = Connection(
             listed,
             token,
@@ -177,7 +177,7 @@ class Client:
         return self._connection.answer("GET", f"/v1/messages/{quote(message_id, safe='')}")[0]
 
     def erase(self, message_id: str) -> None:
-        """Erase a message for good; raises RefusedError with status 404 if there never was one."""
+        """Erase a message permanently; raises RefusedError with status 404 if there never was one."""
         self._connection.answer("DELETE", f"/v1/messages/{quote(message_id, safe='')}")
 
     def read(

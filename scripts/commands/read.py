@@ -28,7 +28,7 @@ position_option = click.option(
     "file",
     metavar="FILE",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Only what has arrived since the last run with this FILE, which keeps the position.",
+    help="Only messages that arrived since the last run; FILE stores the position.",
 )
 
 
@@ -121,7 +121,7 @@ def get(terminal: Terminal, message_id: str) -> None:
 @click.argument("message_id", metavar="ID")
 @click.pass_obj
 def erase(terminal: Terminal, message_id: str) -> None:
-    """Erase the message with this ID for good."""
+    """Erase the message with this ID permanently."""
     terminal.client().erase(message_id)
     click.echo(f"erased {message_id}")
 

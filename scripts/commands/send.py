@@ -45,9 +45,9 @@ class Duration(click.ParamType[float]):
     "retry_s",
     type=Duration(),
     default=0.0,
-    help="Wait so long for a facade that cannot be reached, such as 60s; no message is stored twice.",
+    help="Retry for this long if no facade is reachable, such as 60s; no message is stored twice.",
 )
-@click.option("--field", "fields", metavar="NAME=VALUE", multiple=True, help="A field of each message.")
+@click.option("--field", "fields", metavar="NAME=VALUE", multiple=True, help="Add this field to each message.")
 @click.option(
     "--parse",
     is_flag=True,

@@ -39,5 +39,5 @@ form_option = click.option(
     type=click.Choice(output.FORMATS),
     callback=_set_form,
     expose_value=False,
-    help="Output format; also before the command.",
+    help="Output format; may also precede the command.",
 )

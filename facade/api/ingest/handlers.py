@@ -46,7 +46,9 @@ def post_messages(services: Services, request: falcon.Request, response: falcon.
             response.data = msgspec.json.encode(schema.StoredMessage(stored.id, ids.time_text(stored.id)))
             return
         if header is not None:
-            raise RequestError("Idempotency-Key belongs to one message; give each message of a batch a key of its own")
+            raise RequestError(
+                "Idempotency-Key applies to a single message; in a batch, give each message its own `key`"
+            )
         batch = upload.store_all(parsed)
     body = _summary(batch) if shape and "results" not in params else {"results": list(_results(batch))}
     if error := batch.error:

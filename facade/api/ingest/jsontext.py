@@ -258,7 +258,7 @@ def _invalid(error: Exception | str) -> RequestError:
         cure = "name another charset, such as `Content-Type: application/json; charset=windows-1252`"
         return RequestError(f"the body is not valid UTF-8: {error.reason} at {error.start}; {cure}")
     reason = str(error).partition(";")[0][:200]
-    return RequestError(f'the body is not valid JSON: {reason}; it is such as {{"msg":"disk full"}}')
+    return RequestError(f'the body is not valid JSON: {reason}; expected an object like {{"msg":"disk full"}}')
 
 
 # The dialects

@@ -170,7 +170,7 @@ def position(text: str, name: str) -> str:
             Position.parse(text)
     except InvalidMessageError as error:
         raise RequestError(
-            f"{name} must be empty for the beginning, `now`, or the whole position of an earlier answer, which begins "
+            f"{name} must be empty for the beginning, `now`, or a position from an earlier response, which starts "
             f"with `{PREFIX}`; for a time use from=1h, for an id after=ID"
         ) from error
     return text

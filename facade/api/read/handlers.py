@@ -38,7 +38,7 @@ def list_messages(services: Services, request: falcon.Request, response: falcon.
             _follow(services, request, response, last)
         case "application/x-ndjson":
             if "limit" in request.params:
-                raise RequestError(f"limit is for pages: {coding.NDJSON} has no limit")
+                raise RequestError(f"limit applies only to JSON pages, not to {coding.NDJSON}")
             _everything(services, request, response, query.parse(request.params))
         case _:
             _page(services, request, response, query.parse(request.params))
@@ -87,9 +87,9 @@ def _since(
     if params.keys() >= {"position", "since"}:
         raise RequestError("since is the earlier name of position: give one of them, such as position=now")
     if form in (EVENTS, coding.NDJSON):
-        query.refuse_unknown(params, feed.STREAM_PARAMETERS, f" beside {name} for {form}")
+        query.refuse_unknown(params, feed.STREAM_PARAMETERS, f" with {name} for {form}")
     else:
-        query.refuse_unknown(params, feed.PAGE_PARAMETERS, f" beside {name}")
+        query.refuse_unknown(params, feed.PAGE_PARAMETERS, f" with {name}")
     position = feed.position(last, "Last-Event-ID") if last else feed.position(params[name], name)
     reader = _feed(services, request, position, params)
     response.cache_control = ["no-store"]
@@ -100,7 +100,9 @@ def _since(
         return
     if form == coding.NDJSON:
         if position == NOW:
-            raise RequestError(f"{name}=now has no lines: ask for a page, whose `next` is the position of now")
+            raise RequestError(
+                f"{name}=now returns no lines; request a JSON page, whose `next` is the current position"
+            )
         response.content_type = coding.NDJSON
         _stream(request, response, reader.lines(lambda: response.set_header("X-Truncated", "true")), services.streams)
         return

@@ -360,8 +360,8 @@ def test_everything_can_be_done_by_keyboard(strict_page, embedded_cluster):
     expect(live(strict_page)).to_have_text("Live")
 
     keyboard.press("?")
-    expect(strict_page.get_by_role("dialog", name="Keys")).to_be_visible()
-    strict_page.get_by_label("Keys of one character work").press("Space")
+    expect(strict_page.get_by_role("dialog", name="Keyboard shortcuts")).to_be_visible()
+    strict_page.get_by_label("Enable single-key shortcuts").press("Space")
     keyboard.press("Escape")
     expect(strict_page.get_by_role("dialog")).to_have_count(0)
     keyboard.press("/")
@@ -389,7 +389,7 @@ def test_every_view_is_accessible_and_fits(browser, embedded_cluster, scheme, wi
         page.keyboard.press("Escape")
         page.get_by_role("button", name="Cancel").click()
         page.keyboard.press("?")
-        expect(page.get_by_role("dialog", name="Keys")).to_be_visible()
+        expect(page.get_by_role("dialog", name="Keyboard shortcuts")).to_be_visible()
         assert [] == violations(page)
         for path, place, shown in (
             ("/", {"id": ids[0]}, ".details"),

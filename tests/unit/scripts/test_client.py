@@ -126,7 +126,7 @@ def test_fields_may_have_any_value(serve):
 
     fields = {"tags": '["b", 1]', "ratio": "nan", "raw": "caf\N{REPLACEMENT CHARACTER}", "path": "/srv"}
     assert (fields, "Bearer secret") == (json.loads(facade.bodies[0])["fields"], facade.seen[0]["HTTP_AUTHORIZATION"])
-    with pytest.raises(ValueError, match="characters that no token has"):
+    with pytest.raises(ValueError, match="printable ASCII"):
         Client(NOBODY, "sec\nret")
 
 

@@ -41,7 +41,7 @@ def test_an_invalid_configuration_is_the_error_of_a_start(file):
 
     assert [ConfigError] * 3 == [type(one.exception) for one in ended]
     assert str(ended[1].exception).startswith("THREEFOLD_LIMITS__QUEUED is '0': ")
-    assert f"cannot read the tokens {missing}" in str(ended[2].exception)
+    assert f"cannot read the token file {missing}" in str(ended[2].exception)
 
 
 def test_each_key_is_shown_with_its_source(file):

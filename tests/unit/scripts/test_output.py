@@ -107,5 +107,5 @@ def test_a_node_that_catches_up_is_compared_with_the_fullest_one():
     joining = {"address": "h:1", "state": "joining", "messages": 20}
     ready = [{"address": f"h:{count}", "state": "ready", "messages": count} for count in (99, 100)]
 
-    assert ["h:1 catches up: it has 20 of 100 messages"] == list(output.catching_up([joining, *ready]))
+    assert ["h:1 is catching up: 20 of 100 messages"] == list(output.catching_up([joining, *ready]))
     assert [] == list(output.catching_up([joining, {"address": "h:2", "state": "down", "messages": 0}]))

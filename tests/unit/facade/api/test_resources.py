@@ -195,7 +195,7 @@ def test_a_message_with_the_same_key_is_stored_once(http):
     assert first.json == repeated.json
     assert (None, "true") == (first.headers.get("idempotent-replayed"), repeated.headers["idempotent-replayed"])
     assert 400 == many.status_code
-    assert many.json["message"].startswith("Idempotency-Key belongs to one message; give each message of a batch a key")
+    assert many.json["message"].startswith("Idempotency-Key applies to a single message")
 
 
 def test_the_links_of_pages_lead_through_the_whole_log(system, http):
@@ -272,7 +272,7 @@ def test_a_message_is_missing_if_a_listed_node_does_not_have_it(system, http):
     [
         ("/v1/messages?limit=x", {}, "limit must be a number from 1 to 1000"),
         ("/v1/messages?limit=1&limit=2", {}, "limit is given 2 times"),
-        ("/v1/messages?limit=1", {"Accept": "application/x-ndjson"}, "limit is for pages"),
+        ("/v1/messages?limit=1", {"Accept": "application/x-ndjson"}, "limit applies only to JSON pages"),
         ("/v1/messages?limits=1", {"Accept": "application/x-ndjson"}, "there is no parameter 'limits'"),
         ("/v1/messages?limit=1", {"Accept": "text/event-stream"}, "no parameter 'limit' for text/event-stream"),
         ("/v1/messages?after=x", {"Accept": "text/event-stream"}, "after must be the id of a message"),
@@ -366,7 +366,7 @@ def test_pages_and_lines_can_be_searched(http):
     [
         ("field.=x", "field.NAME needs a name of 1 to 128 characters"),
         (f"contains={'x' * 1_001}", "a text to search for has at most 1000 characters"),
-        ("&".join(f"field.f{number}=x" for number in range(17)), "17 fields are compared, over the limit of 16"),
+        ("&".join(f"field.f{number}=x" for number in range(17)), "17 field filters are over the limit of 16"),
         ("limit=1&limit=2", "limit is given 2 times"),
     ],
 )
@@ -423,7 +423,7 @@ def test_a_shipper_gets_a_short_answer(http, records, query, listed):
 @pytest.mark.parametrize(
     ("query", "reason"),
     [
-        ("time_field=date", "msg_field must name the member of each record that has its text"),
+        ("time_field=date", "msg_field must name the member that holds the text, such as msg_field=log"),
         (f"msg_field=log&key_field={'x' * 129}", "msg_field, time_field and key_field have at most 128 characters"),
         ("msg_feld=log", "there is no parameter 'msg_feld'; known: msg_field, time_field, key_field, results"),
     ],

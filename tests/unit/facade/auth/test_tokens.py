@@ -33,11 +33,11 @@ def test_tokens_change_while_the_facade_runs(tmp_path, logged):
 @pytest.mark.parametrize(
     ("content", "message"),
     [
-        (b"nonsense", "is no file of tokens"),
-        (b'[[token]]\nname = "a"\nscopes = []\nsha256 = "%s"' % (b"0" * 64), "is no file of tokens"),
+        (b"nonsense", "is not a valid token file"),
+        (b'[[token]]\nname = "a"\nscopes = []\nsha256 = "%s"' % (b"0" * 64), "is not a valid token file"),
         (b'[[token]]\nname = "a"\nscopes = ["root"]\nsha256 = "%s"' % (b"0" * 64), "root"),
         (b'[[token]]\nname = "a"\nscopes = ["read"]\nsha256 = "secret"', "sha256"),
-        (2 * b'[[token]]\nname = "a"\nscopes = ["read"]\nsha256 = "%s"\n' % (b"0" * 64, b"1" * 64), "one name"),
+        (2 * b'[[token]]\nname = "a"\nscopes = ["read"]\nsha256 = "%s"\n' % (b"0" * 64, b"1" * 64), "the same name"),
         (b"\xff", "UTF-8"),
         (None, "No such file"),
     ],

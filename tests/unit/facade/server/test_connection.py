@@ -250,7 +250,7 @@ def test_a_request_that_is_not_complete_in_time_is_408(sent):
         received = exchange(running.address, sent)
 
     assert b"HTTP/1.1 408 " in received or b"HTTP/1.0 408 " in received
-    assert b"its head may take 0.2 s, and its body must arrive at 1024 bytes a second" in received
+    assert b"within 0.2 s, and the body at 1024 bytes per second" in received
 
 
 @contextlib.contextmanager

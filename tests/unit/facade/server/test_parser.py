@@ -54,8 +54,8 @@ TRAILERS = "chunk extensions or trailers are over the limit of 16384 bytes"
                 b"GET /\r\n",
             )
         ),
-        (request(b"GET /?a=b c HTTP/1.1"), 400, "a blank in a URL is written %20"),
-        (request(b"CONNECT x:1 HTTP/1.1"), 400, "CONNECT is for proxies"),
+        (request(b"GET /?a=b c HTTP/1.1"), 400, "write a space in a URL as %20"),
+        (request(b"CONNECT x:1 HTTP/1.1"), 400, "CONNECT is not supported"),
         (request(b"PUT / HTTP/1.1", b"Transfer-Encoding: gzip, chunked"), 400, "not 'gzip, chunked'"),
         *((request(first), 400, "Invalid") for first in ("GÉT / HTTP/1.1".encode(), "/ HTTP/1.1é".encode())),
         *(
@@ -82,7 +82,11 @@ TRAILERS = "chunk extensions or trailers are over the limit of 16384 bytes"
         (request(POST, CHUNKED, body=b"1;" + b"1" * 65_536), 400, TRAILERS),
         (request(POST, b"Transfer-Encoding: gzip"), 400, "Request has invalid `Transfer-Encoding`"),
         (request(POST, b"Transfer-Encoding: Chunked, chunked"), 400, "Invalid `Transfer-Encoding` header value"),
-        (request(b"POST / HTTP/1.0", b"Connection: keep-alive", CHUNKED), 400, "HTTP/1.0 has no transfer-encoding"),
+        (
+            request(b"POST / HTTP/1.0", b"Connection: keep-alive", CHUNKED),
+            400,
+            "HTTP/1.0 does not support transfer-encoding",
+        ),
     ],
 )
 def test_an_invalid_or_ambiguous_request_is_rejected(sent, status, message):

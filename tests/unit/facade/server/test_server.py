@@ -104,7 +104,7 @@ def test_health_is_answered_beyond_the_limit_of_connections():
         assert b"" == silent.recv(1)  # without a request it is closed soon
 
     assert [200, 503] == [status for status, _, _ in answers]
-    assert b"too many connections are open already" in answers[1][2]
+    assert b"too many connections are open" in answers[1][2]
 
 
 def test_accepted_requests_are_answered_before_the_server_stops():

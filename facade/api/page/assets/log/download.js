@@ -117,7 +117,7 @@ export function Downloads({ view }) {
     }
     running.current = null;
   }
-  return html`<div class="downloads" role="group" aria-label="Download what is found">
+  return html`<div class="downloads" role="group" aria-label="Download the results">
     <span role="status">${status}</span>
     ${running.current
       ? html`<button type="button" onClick=${() => running.current.abort()}>Cancel</button>`

@@ -109,8 +109,8 @@ export function Explorer({ state }) {
       <button type="button" class="menu" popovertarget="menu" aria-label="More">⋯</button>
       <div id="menu" popover="auto">
         <button type="button" onClick=${() => sending.current.showModal()}>Send a message</button>
-        <button type="button" onClick=${() => help.current.showModal()}>Keys</button>
-        <a href="api">HTTP interface</a>
+        <button type="button" onClick=${() => help.current.showModal()}>Keyboard shortcuts</button>
+        <a href="api">HTTP API</a>
       </div>
     </header>
     <main class="log">

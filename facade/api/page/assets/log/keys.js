@@ -6,12 +6,12 @@ const OFF_KEY = "threefold-keys-off"; // in the local storage
 const KEYS = [
   ["/", "search"],
   ["Tab", "in the search: accept a suggestion"],
-  ["j, k", "next line, line before; in the list also the arrow keys"],
+  ["j, k", "next or previous line; the arrow keys also work in the list"],
   ["Enter, Space", "on a line: open or close it"],
   ["c", "show the context of the line"],
   ["Escape", "close the line, or leave the search"],
-  ["p", "pause, or show new messages"],
-  ["?", "show these keys"],
+  ["p", "pause or resume live updates"],
+  ["?", "show these shortcuts"],
 ];
 
 /** True if the key belongs to the element in which it was pressed. */
@@ -44,8 +44,8 @@ export function Help({ dialog }) {
     else localStorage.setItem(OFF_KEY, "1");
     setOff(!event.target.checked);
   }
-  return html`<${Dialog} dialog=${dialog} title="Keys">
+  return html`<${Dialog} dialog=${dialog} title="Keyboard shortcuts">
     <dl>${KEYS.map(([key, what]) => html`<div key=${key}><dt><kbd>${key}</kbd></dt><dd>${what}</dd></div>`)}</dl>
-    <label class="check"><input type="checkbox" checked=${!off} onChange=${turn} /> Keys of one character work</label>
+    <label class="check"><input type="checkbox" checked=${!off} onChange=${turn} /> Enable single-key shortcuts</label>
   <//>`;
 }
