@@ -14,7 +14,10 @@ MONTHS = 12
 
 _MONTH = "(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
 _CLOCK = r"\d\d?:\d\d(?::\d\d(?:[.,]\d{1,9})?)?(?: ?[AaPp][Mm]\b)?"
-_OFFSET = r"(?:(?: ?(?:UTC|GMT))? ?[+-]\d\d:?\d\d\b|[+-][01]\d\b| [+-][01]\d(?= \[|$)| ?(?:Z|UTC|GMT)\b|z\b)?"
+_OFFSET = (  # without a colon, only the minutes of real zones: -1234 is rather a process id
+    r"(?:(?: ?(?:UTC|GMT))? ?[+-](?:\d\d:\d\d|[01]\d(?:00|30|45))\b"
+    r"|[+-][01]\d\b| [+-][01]\d(?= \[|$)| ?(?:Z|UTC|GMT)\b|z\b)?"
+)
 _BEFORE = (
     r"(?:\x1b\[[\d;]{0,20}m)?"  # a colour
     r"(?:<\d{1,3}>(?:1 )?"  # the priority and version of syslog
@@ -26,7 +29,7 @@ _BEFORE = (
 )
 _LEADING = re.compile(
     f"{_BEFORE}(?:"
-    rf"(?P<date>\d{{4}}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.]\d{{4}})(?:[Tt_]|,? )(?P<clock>{_CLOCK}{_OFFSET})"
+    rf"(?P<date>\d{{4}}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.]\d{{4}})(?:[Tt_\t]|,?  ?)(?P<clock>{_CLOCK}{_OFFSET})"
     rf"|(?P<whole>(?:\d\d?[ /-]{_MONTH}[ /-]|{_MONTH} +\d\d?,? )\d{{4}},?[ :]{_CLOCK}{_OFFSET}"
     rf"|{_MONTH} +\d\d? {_CLOCK}{_OFFSET} (?:19|20)\d\d(?![\w.:-]\w)\b"
     rf"|\d{{8}}T\d{{6}}(?:\.\d{{1,9}})?{_OFFSET}"

@@ -46,8 +46,10 @@ _WORDS = "TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|SEVERE|FATAL|CRITICAL|PANIC
 _IN_TEXT = re.compile(
     rf"""
       ^([IWEF])\d{{4}}\ \d\d:                                        # E0102 15:04:05, as in Kubernetes
+    | ^<([0-9]{{1,3}})>                                              # the facility and severity of syslog
     | ^((?i:{_WORDS})):                                              # error: no such file
-    | [\[<](?:\w*:)?\ *((?i:{_WORDS}|err|crit|alert|emerg))\ *[\]>]  # [error], [core:error], <warn>
+    | [\[<](?:\w*:)?\ *((?i:{_WORDS}|err|crit|alert|emerg|information))\ *[\]>]  # [error], [core:error], <warn>
+    | :(?:\d\d[\d.,Z]*+)?\ ((?i:{_WORDS}))(?::\ |\ \ )               # 08:00:00Z error: x, sshd[7]: error: x
     | \t((?i:{_WORDS}))\t
     | (?<![\w/.=])(?:
         (?!TRACE\ /)({_WORDS}|DBG|INF|WRN|ERR|FTL)(?![\w/=]|\.\w)    # ERROR, but not ERROR_CODE or an HTTP method
@@ -58,7 +60,7 @@ _IN_TEXT = re.compile(
     re.VERBOSE,
 )
 # An RE2 pattern that finds at least the same texts, so that scans can rule out most others without Python.
-MAY_NAME_LEVEL = rf"^[IWEF]\d|\x1b|DBG|INF|WRN|FTL|(?i:{_WORDS}|err|crit|alert|emerg|level|lvl|severity)"
+MAY_NAME_LEVEL = rf"^[IWEF<]\d|\x1b|DBG|INF|WRN|FTL|(?i:{_WORDS}|err|crit|alert|emerg|level|lvl|severity)"
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 
@@ -69,7 +71,10 @@ def level_of(text: str, fields: Mapping[str, object]) -> str:
             return level
     start = text[: 2 * START_CHARACTERS]
     match = _IN_TEXT.search(_COLOUR.sub("", start), 0, START_CHARACTERS + 30)  # the margin completes the last word
-    return _level_of_value(match[match.lastindex or 0], "level") if match and match.start() < START_CHARACTERS else ""
+    if not match or match.start() >= START_CHARACTERS:
+        return ""
+    word = match[match.lastindex or 0]
+    return _SYSLOG[int(word) % 8] if match[0] == f"<{word}>" and word.isdecimal() else _level_of_value(word, "level")
 
 
 @functools.lru_cache(maxsize=256)
