@@ -14,7 +14,8 @@ ThreefoldError
 │       └── FailedError         the peer failed while it handled the request
 ├── StoreError                  the local store failed, or did not finish in time
 │   └── UnusableError           the file of a journal cannot be trusted any more (nodes.storage.database)
-├── RequestError                the client's request is wrong; it must be changed before it is sent again
+├── RequestError                the client's request is invalid; it must be changed before it is sent again
+│   ├── QueryError              the query has a syntax error
 │   ├── MediaTypeError          the type, charset or coding of the body is not supported
 │   ├── UnauthenticatedError    the bearer token is missing or unknown
 │   ├── ForbiddenError          the token does not permit the operation
@@ -192,4 +193,4 @@ def suggestion(word: str, known: list[str]) -> str:
 
 def without_pattern(error: Exception) -> str:
     """The text of an error of msgspec, without the regular expression that a value does not match."""
-    return re.sub(r"Expected `str` matching regex '.*'", "a text of another form", str(error))
+    return re.sub(r"Expected `str` matching regex '.*'", "a string in an invalid format", str(error))

@@ -140,7 +140,7 @@ def stored(
     Those that may be sent again have keys, so that none is stored twice.
     """
     errors = [
-        f"the line has {LINE_BYTES} bytes or more, which is over any limit of a message"
+        f"the line has {LINE_BYTES} bytes or more, which exceeds the message size limit"
         if len(line) >= LINE_BYTES
         else "the line " + reason
         if (reason := files.why_no_text(line))

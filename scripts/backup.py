@@ -18,7 +18,7 @@ from scripts.cluster import Cluster
 @click.option("--node", type=int, help="Number of the logging node. Default: the first running one on this machine.")
 @config_option
 def main(folder: Path, node: int | None, path: Path) -> None:
-    """Back up the whole log into FOLDER, while the node serves or is stopped.
+    """Back up the whole log into FOLDER. The node can be running or stopped.
 
     Run it on the machine of a logging node. Running it again updates FOLDER, and copies only new segments.
     """

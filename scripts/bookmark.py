@@ -64,7 +64,7 @@ def _load(file: Path) -> str:
             raise FatalError(f"--position-file (--since) takes a file; for a time, use `read --from {file}`")
         return BEGINNING
     if not file.is_file():  # such as /dev/null, which must not be replaced
-        raise FatalError(f"{file} is no regular file: use a separate file, such as log.position")
+        raise FatalError(f"{file} is not a regular file: use a separate file, such as log.position")
     try:
         text = files.read_text(file).strip()
         if text != NOW:
@@ -72,7 +72,7 @@ def _load(file: Path) -> str:
     except OSError as error:
         raise FatalError(f"cannot read {file}: {error.strerror}") from error
     except (ValueError, InvalidMessageError) as error:
-        raise FatalError(f"{file} has no position: use a separate file, such as log.position") from error
+        raise FatalError(f"{file} does not contain a position: use a separate file, such as log.position") from error
     return text
 
 

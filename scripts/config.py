@@ -18,13 +18,13 @@ from scripts import output
 
 @click.group()
 def main() -> None:
-    """Check and show the configuration: the file, and the environment that overrides it."""
+    """Check and show the configuration, including overrides from environment variables."""
 
 
 @main.command()
 @config_option
 def check(path: Path) -> None:
-    """Exit with 0 if programs can start with the configuration, else say why not."""
+    """Validate the configuration. Exit with 1 and the reason if it is invalid."""
     settings = config.load(path, os.environ)
     if settings.security.tokens:
         tokens.read(path.parent / settings.security.tokens)
@@ -36,7 +36,7 @@ def check(path: Path) -> None:
 @click.option("-o", "--output", "form", type=click.Choice(output.FORMATS), help="Output format.")
 @click.pass_context
 def show(context: click.Context, path: Path, form: output.Format | None) -> None:
-    """Show each key, its value, and its source: `default`, `file:PATH`, or the name of an environment variable."""
+    """Show each setting with its value and source: `default`, `file:PATH`, or an environment variable."""
     file = config.readable(path, os.environ)
     in_file = config.tables_in(file)
     variables = {(one.table, one.key): one.variable for one in config.overrides(os.environ)}
@@ -62,9 +62,9 @@ def show(context: click.Context, path: Path, form: output.Format | None) -> None
 @main.command()
 @config_option
 def init(path: Path) -> None:
-    """Write a configuration file to edit, with the defaults, where programs find it."""
+    """Write a config.toml with the default settings. An existing file is never overwritten."""
     if path.is_file():
-        raise FatalError(f"{path} exists already")
+        raise FatalError(f"{path} already exists: edit it, or choose another path with --config")
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         path.write_text(config.PACKAGED.read_text())
@@ -75,12 +75,12 @@ def init(path: Path) -> None:
 
 @main.command()
 def keys() -> None:
-    """Show every key that a configuration may have, what it means, and its default."""
+    """List all available settings with their defaults and descriptions."""
     for table in msgspec.structs.fields(config.Config):
         click.echo(f"[{table.encode_name}]")
         for key in msgspec.structs.fields(table.type):
             (meta,) = (one for one in key.type.__metadata__ if isinstance(one, msgspec.Meta) and one.description)
-            default = "needed" if key.default is msgspec.NODEFAULT else json.dumps(key.default)
+            default = "required" if key.default is msgspec.NODEFAULT else json.dumps(key.default)
             click.echo(f"  {key.encode_name} = {default}  # {meta.description}")
 
 

@@ -38,7 +38,7 @@ MAP_S = 30.0  # longest wait for the map to have all messages; the last member n
     help="Storage engine; default: hazelcast if it can run on this machine.",
 )
 def main(keep: bool, engine: str | None) -> None:
-    """Demonstrate a cluster on free ports, in a temporary folder. Exit with 1 if a message is lost."""
+    """Start a temporary cluster, kill two of its nodes under load, and exit with 1 if a message is lost."""
     console = Console()
     process.exit_on_signal("demo")
     with ExitStack() as stack:
@@ -52,7 +52,7 @@ def main(keep: bool, engine: str | None) -> None:
         try:
             lost = run_demo(cluster, console)
         except Error as error:
-            raise FatalError(f"the cluster did not answer: {error!r}") from error
+            raise FatalError(f"a request to the demo cluster failed: {error}") from error
         if keep and not lost:
             stack.pop_all()
             _print_next_steps(cluster, folder, console)
@@ -72,7 +72,7 @@ def run_demo(cluster: Cluster, console: Console) -> str:
         console.print(f"read back: {[message.text for message in client.read()]}")
         _show_map(client, len(sent), console)
         for step, (number, which) in enumerate([(1, "the first one started"), (3, "a second one")], 3):
-            console.rule(f"{step}. {WRITERS} clients post without pause: kill logging node {number}, {which}")
+            console.rule(f"{step}. {WRITERS} clients post continuously: kill logging node {number}, {which}")
             sent += _kill(cluster, number, console)
         console.rule(f"5. one node is left: post {MESSAGES} more, and read everything")
         sent += _post(client, cluster, console, range(MESSAGES + 1, 2 * MESSAGES + 1))
@@ -107,7 +107,7 @@ def _kill(cluster: Cluster, number: int, console: Console) -> list[str]:
         cluster.kill([number])
         writers.wait_for(AFTER_KILL, timeout_s=TRAFFIC_S)
     if writers.failures:
-        raise FatalError(f"{len(writers.failures)} posts failed, the first: {writers.failures[0]}")
+        raise FatalError(f"{len(writers.failures)} posts failed; first error: {writers.failures[0]}")
     console.print(
         f"{len(writers.acknowledged)} acknowledged, 0 errors, "
         f"longest gap that a client saw at the kill: [bold]{writers.longest_gap_ms(killed_s):.0f} ms[/bold]"
@@ -118,7 +118,7 @@ def _kill(cluster: Cluster, number: int, console: Console) -> list[str]:
 def _verdict(sent: list[str], read: list[str], console: Console) -> str:
     lost, doubled = set(sent) - set(read), len(read) - len(set(read))
     if lost or doubled:
-        return f"{len(lost)} of {len(sent)} acknowledged messages are lost, {doubled} are doubled"
+        return f"{len(lost)} of {len(sent)} acknowledged messages were lost, and {doubled} were duplicated"
     console.print(
         f"[green]{len(sent)} acknowledged, {len(read)} read, 0 lost, 0 doubled, with two of three nodes dead[/green]"
     )
@@ -130,7 +130,7 @@ def _engine(console: Console) -> str:
     try:
         prepare(console.print)
     except FatalError as error:
-        reason = f"no Hazelcast cluster here, using the embedded engine instead: {error}"
+        reason = f"cannot run Hazelcast, using the embedded engine instead: {error}"
         console.print(reason, style="yellow", markup=False)
         return "embedded"
     return "hazelcast"

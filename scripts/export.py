@@ -32,10 +32,10 @@ from scripts import output
 
 POLICY = RetryPolicy(attempt_timeout_s=5.0, deadline_s=60.0)  # a person waits, and a node may be starting
 BATCH_BYTES, BATCH_MESSAGES = 65_536, 500  # limits of one request: bytes of text (encoded at most twice)
-LINE_BYTES = 1_048_576  # of a longer line only the begin is read; with every character escaped, a message has half
+LINE_BYTES = 1_048_576  # longer lines are truncated; a fully escaped message needs half of this
 KNOWN = (
-    'an import reads lines of an export, such as {"id": "01a20c21-40b9-743e-8cff-65c316df4a96", "msg": "hi"}; '
-    "lines of text are stored by `threefold send`"
+    'expected a line of an export, like {"id": "01a20c21-40b9-743e-8cff-65c316df4a96", "msg": "hi"}; '
+    "to store plain text, use `threefold send`"
 )
 SENDERS = 4  # limit of requests in flight
 
@@ -58,7 +58,7 @@ def main(path: Path) -> None:
 @click.command()
 @config_option
 def import_command(path: Path) -> None:
-    """Read NDJSON (id, time, msg, fields) from stdin. Each message keeps its id; existing ones stay unchanged."""
+    """Import the NDJSON of `threefold export` from stdin. Messages keep their ids, so it is safe to repeat."""
     settings = config.load(path, os.environ)
     retention_ms = int(settings.storage.retention_days * 86_400_000)
     with (
@@ -139,9 +139,9 @@ def import_lines(
             wait_until_in_flight(SENDERS)
         wait_until_in_flight(0)
     except ServiceError as error:
-        raise FatalError(f"the import stopped after {count} messages, run it again: {error}") from error
+        raise FatalError(f"the import stopped after {count} messages and is safe to repeat: {error}") from error
     if refused:
-        raise FatalError(f"{count} messages are imported; {len(refused)} are not, the first because {refused[0]}")
+        raise FatalError(f"imported {count} messages, but {len(refused)} were rejected; first reason: {refused[0]}")
     return count
 
 
@@ -175,14 +175,14 @@ def _messages(lines: Iterable[str | bytes], oldest: str) -> Iterator[Message]:
                 content_bytes(message)  # raises for text that UTF-8 cannot carry
                 if message.id < oldest:
                     when = f"line {number} is from {ids.time_text(message.id)}"
-                    click.echo(f"{when}: nodes remove messages that old in some minutes (retention_days)", err=True)
+                    click.echo(f"{when}: that is older than retention_days, so it will be removed soon", err=True)
                     oldest = ""
                 yield message
         except (msgspec.MsgspecError, InvalidMessageError, UnicodeDecodeError) as error:
             reason = why_no_text(line) if isinstance(line, bytes) else ""
-            reason = reason or f"is not a message: {without_pattern(error)}"
+            reason = reason or f"is not a valid message: {without_pattern(error)}"
             if "truncated" in reason:
-                reason += " (`jq -c .` puts an object that has several lines on one)"
+                reason += " (`jq -c .` puts each JSON object on one line)"
             raise FatalError(f"line {number} {reason}; {KNOWN}") from error
 
 

@@ -19,7 +19,7 @@ KEPT_ARCHIVES = 4  # of 42 MB each: other clones and other versions of Java have
 
 @click.command()
 def main() -> None:
-    """Download and prepare what a logging node needs to start fast. A second run has nothing to do."""
+    """Download the Hazelcast jar and build Java's class cache, so that logging nodes start faster. Safe to repeat."""
     runtime = prepare(click.echo)
     click.echo(f"ready: Java {runtime.version} in {runtime.home}, {runtime.jar.name}")
 

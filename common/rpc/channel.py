@@ -60,7 +60,7 @@ class ClientSocket:
 
     def __init__(self, dialer: Dialer, kind: int, address: str, reconnect_ms: tuple[int, int]) -> None:
         if not hostport.ADDRESS.fullmatch(address) or hostport.split(address)[1] > hostport.HIGHEST_PORT:
-            raise UnreachableError(address, "no connection can be made: expected an address like 127.0.0.1:5002")
+            raise UnreachableError(address, "no connection: expected an address like 127.0.0.1:5002")
         self.address = address
         self.host, self.port = hostport.split(address)
         self.ip = ""
@@ -79,7 +79,7 @@ class ClientSocket:
                 self.monitor = sockets.monitor_of(self.socket, UP | DOWN)
                 undo.pop_all()
         except zmq.ZMQError as error:
-            raise UnreachableError(address, f"no connection can be made: {error.strerror}") from error
+            raise UnreachableError(address, f"no connection: {error.strerror}") from error
 
     def connect(self, ip: str) -> None:
         """Start to connect to an IP address of the server; the monitor reports the outcome."""
@@ -97,7 +97,7 @@ class ClientSocket:
         try:
             sockets.send_frames(self.socket, frames)
         except zmq.ZMQError as error:
-            raise UnreachableError(self.address, "no connection accepts a request") from error
+            raise UnreachableError(self.address, "the connection is not ready to send") from error
 
     def receive(self) -> list[bytes] | None:
         """The frames of the next reply; None if none has arrived."""

@@ -98,7 +98,7 @@ def expected(address: str, reply: Reply, expect: type[ReplyType]) -> ReplyType:
     if isinstance(reply, expect):
         return reply
     if not isinstance(reply, Failure):
-        raise FailedError(address, f"answered {type(reply).__name__} where {expect.__name__} belongs")
+        raise FailedError(address, f"expected the reply {expect.__name__}, got {type(reply).__name__}")
     reason = f"{reply.code}: {reply.reason}"
     raise FailedError(address, reason) if reply.code is Code.FAILED else RefusedError(address, reason, reply.code)
 

@@ -292,7 +292,7 @@ class Server:
 def _forbidden(caller: str | None, request: Request) -> Failure | None:
     """The refusal of a request that names a sender other than the caller; None if the request is permitted."""
     if caller == "":
-        return Failure(code=Code.FORBIDDEN, reason="your public key is no longer known here")
+        return Failure(code=Code.FORBIDDEN, reason="your public key has been removed from this host")
     if isinstance(request, Register | Deregister):
         sender = request.address
     elif isinstance(request, Join | Heartbeat | Replicate | Renew | Fence | Admit | Bootstrap):
@@ -301,7 +301,7 @@ def _forbidden(caller: str | None, request: Request) -> Failure | None:
         return None
     if caller is None or sender == caller:
         return None
-    return Failure(code=Code.FORBIDDEN, reason=f"the key of {caller} does not speak for {sender}")
+    return Failure(code=Code.FORBIDDEN, reason=f"the key of {caller} cannot be used for {sender}")
 
 
 def shut_down(descriptor: int, port: int) -> None:

@@ -112,7 +112,7 @@ def public_half(secret: str) -> str:
 def key_of_server(keyring: Keyring, address: str) -> str:
     """The public key of the server at an address; raises UnreachableError if the keyring does not have it."""
     if (key := keyring.key_of(address)) is None:
-        raise UnreachableError(address, "its public key is not known here")
+        raise UnreachableError(address, "its public key is not known here: copy its .pub file to the keys folder")
     return key
 
 

@@ -71,4 +71,5 @@ def test_the_packaged_file_is_a_start_for_an_own_one(tmp_path):
 
     errors = [run("init", one).exception for one in (path, path / "config.toml")]
     assert [FatalError, FatalError] == [type(error) for error in errors]
-    assert [f"{path} exists already", f"cannot write {path / 'config.toml'}: File exists"] == list(map(str, errors))
+    assert str(errors[0]).startswith(f"{path} already exists")
+    assert [f"cannot write {path / 'config.toml'}: File exists"] == list(map(str, errors[1:]))

@@ -74,19 +74,22 @@ def test_an_import_restores_what_was_exported():
 @pytest.mark.parametrize(
     ("wrong", "error"),
     [
-        (b"id,time,msg", "line 3 is not a message: JSON is malformed"),
-        (b"{", r"line 3 is not a message: Input data was truncated \(`jq -c \.` puts"),
-        (b"3", "line 3 is not a message: Expected `object | array`"),
-        (b'{"msg": "x"}', "line 3 is not a message: Object missing required field `id`"),
-        (b'{"id": "1", "msg": "x"}', r"line 3 is not a message: a text of another form - at `\$.id`"),
-        (line(ids.new_id(), "x" * (MESSAGE_BYTES + 1)), "line 3 is not a message: Expected `str` of length <= 65536"),
+        (b"id,time,msg", "line 3 is not a valid message: JSON is malformed"),
+        (b"{", r"line 3 is not a valid message: Input data was truncated \(`jq -c \.` puts"),
+        (b"3", "line 3 is not a valid message: Expected `object | array`"),
+        (b'{"msg": "x"}', "line 3 is not a valid message: Object missing required field `id`"),
+        (b'{"id": "1", "msg": "x"}', r"line 3 is not a valid message: a string in an invalid format - at `\$.id`"),
+        (
+            line(ids.new_id(), "x" * (MESSAGE_BYTES + 1)),
+            "line 3 is not a valid message: Expected `str` of length <= 65536",
+        ),
         (b'{"id": "01a20c21-40b9-743e-8cff-65c316df4a96", "msg": "\xe9"}', "line 3 is not UTF-8"),
     ],
 )
 def test_an_invalid_line_is_named(wrong, error):
     """The error has the number of the line, the reason, and an example; empty lines count, and are ignored."""
     lines = [line(ids.new_id(), "fine"), "", wrong]
-    with pytest.raises(FatalError, match=rf"{error}.*; an import reads lines of an export, such as \{{\"id\": \"01a2"):
+    with pytest.raises(FatalError, match=rf"{error}.*; expected a line of an export, like \{{\"id\": \"01a2"):
         export.import_lines(World().client, lines)
 
 
@@ -96,7 +99,7 @@ def test_a_json_array_is_imported_too(capsys):
     lines = [f"[{line(old, 'old')}, {line(new, 'new')}]", line(ids.first_id(1), "older")]
 
     assert 3 == export.import_lines(World().client, lines, oldest=ids.first_id(ids.now_ms() - 5_000))
-    assert f"line 1 is from {ids.time_text(old)}: nodes remove messages that old" in capsys.readouterr().err
+    assert f"line 1 is from {ids.time_text(old)}: that is older than retention_days" in capsys.readouterr().err
 
 
 def test_a_cluster_that_does_not_answer_is_an_error():
@@ -105,5 +108,5 @@ def test_a_cluster_that_does_not_answer_is_an_error():
     world.transport.kill(NODE)
     with pytest.raises(FatalError, match="the export stopped after 0 messages: logging-service is not available"):
         world.export()
-    with pytest.raises(FatalError, match="the import stopped after 0 messages, run it again: logging-service is not"):
+    with pytest.raises(FatalError, match="the import stopped after 0 messages and is safe to repeat: logging-service"):
         world.load(line(ids.new_id(), "x"))

@@ -81,7 +81,7 @@ def test_a_request_gets_the_reply_of_the_handler(endpoint):
         ("refuse", RefusedError, "starting: not yet"),
         ("store", FailedError, "failed: the store is away"),
         ("defect", FailedError, "failed: internal error"),
-        ("other", FailedError, "answered Description where Status belongs"),
+        ("other", FailedError, "expected the reply Status, got Description"),
     ]:
         with pytest.raises(error, match=text):
             ask(transport, address, Lookup(name=name), Status, timeout_s=10.0)
