@@ -1,7 +1,7 @@
-# How Prometheus finds a cluster that `scripts/launch.sh` started on this machine.
+# Scrapes a cluster that `scripts/launch.sh` started on this machine.
 global:
   scrape_interval: 15s
-  evaluation_interval: 15s # of the alerts; by default a minute, by which each would be late
+  evaluation_interval: 15s # the default of one minute would delay alerts
 rule_files: [threefold.rules.yml]
 scrape_configs:
   - job_name: threefold-facade

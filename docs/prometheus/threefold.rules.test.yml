@@ -17,15 +17,15 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a, job: threefold-node }
             exp_annotations:
-              summary: "Logging node a does not answer"
-              description: "Messages are still read and written as long as one node lives. Start it again: `python -m scripts.cluster start N`."
+              summary: "Logging node a is not responding"
+              description: "Reads and writes continue while one node is up. Restart this one with `threefold cluster start N` or your service manager."
       - eval_time: 2m
         alertname: ThreefoldLastNode
         exp_alerts:
           - exp_labels: { severity: critical }
             exp_annotations:
               summary: "At most one logging node is ready"
-              description: "Without one nothing is read or written; what only it has is at risk with its disk."
+              description: "If the last node fails, reads and writes stop. New messages exist only on its disk."
   - interval: 15s
     input_series:
       - series: 'up{job="threefold-node", instance="a"}'
@@ -37,7 +37,7 @@ tests:
           - exp_labels: { severity: critical }
             exp_annotations:
               summary: "At most one logging node is ready"
-              description: "Without one nothing is read or written; what only it has is at risk with its disk."
+              description: "If the last node fails, reads and writes stop. New messages exist only on its disk."
   - interval: 15s
     input_series:
       - series: 'up{job="threefold-node", instance="a"}'
@@ -67,7 +67,7 @@ tests:
           - exp_labels: { severity: warning, instance: a, job: threefold-node }
             exp_annotations:
               summary: "Only 2 replicas are in the in-sync set of a"
-              description: "A logging node is down, was fenced or is joining: records are acknowledged without it, so not any two nodes may die now. The page says which one, and why."
+              description: "A logging node is down, fenced or joining, so new messages have fewer copies. `threefold status` names the node and the reason."
       - eval_time: 2m
         alertname: ThreefoldNodeNotReady
       - eval_time: 2m30s
@@ -75,8 +75,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a, job: threefold-node, state: ready }
             exp_annotations:
-              summary: "Logging node a answers and cannot serve"
-              description: "Its state is in threefold_node_state; the page, /v1/cluster and its log say why."
+              summary: "Logging node a is running but not ready"
+              description: "threefold_node_state has its state. See `threefold status` or its log for the reason."
       - eval_time: 2m
         alertname: ThreefoldRecordsUnconfirmed
       - eval_time: 2m30s
@@ -84,8 +84,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a, job: threefold-node }
             exp_annotations:
-              summary: "Over 10,000 records of a wait for another replica to confirm them"
-              description: "A replica confirms more slowly than records are accepted: look at its disk and at the network between the nodes."
+              summary: "Over 10,000 records of a are waiting for a replica's confirmation"
+              description: "A replica is not keeping up with writes. Check its disk and the network between the nodes."
   - interval: 5m
     input_series:
       - series: 'threefold_disk_full_seconds{job="threefold-node", instance="a"}'
@@ -100,5 +100,5 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a, job: threefold-node }
             exp_annotations:
-              summary: "The disk of a is full in about 9.0 days"
-              description: "If messages keep arriving as in the last day. Make room, or set `[storage] retention_days` or `retention_gb`."
+              summary: "The disk of a will be full in about 9.0 days"
+              description: "This forecast uses the last day's write rate. Free disk space, or set `[storage] retention_days` or `retention_gb`."

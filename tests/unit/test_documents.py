@@ -1,10 +1,12 @@
 """Tests of README.md and docs/: their form, their links, and that they say what the code does."""
 
 import re
+import tomllib
 from typing import get_args, get_type_hints
 
 import pytest
 
+from common import VERSION
 from common.config import Facade, Limits
 from common.protocol.messages import PAGE_MESSAGES
 from common.telemetry.request_context import REQUEST_ID_CHARACTERS
@@ -14,6 +16,7 @@ from facade.server.connection import IDLE_S
 from facade.status.schema import StatusEvent
 from scripts import cli, cluster, config
 from scripts.launcher.processes import ROOT
+from tests.support.manual import section
 from tests.tools import reference
 
 README = ROOT / "README.md"
@@ -29,6 +32,7 @@ DOCUMENTS = sorted(
 )
 
 HTTP = (ROOT / "docs" / "http.md").read_text()
+MONITORING = (ROOT / "docs" / "monitoring.md").read_text()
 CLI = (ROOT / "docs" / "cli.md").read_text()
 OF_SERVER = {405, 408, 414, 431, 500}  # statuses of Falcon, of the parser and of defects, which no error of ours has
 
@@ -46,14 +50,6 @@ def code(text):
         yield from (line.strip().removeprefix("$ ") for line in block.splitlines())
     rest = re.sub(r"^ *```\w*\n.*?^ *```$", "", text, flags=re.MULTILINE | re.DOTALL)
     yield from (" ".join(span.split()) for span in re.findall(r"`([^`]+)`", rest))
-
-
-def section(text, heading):
-    """What stands below a heading, up to the next one of its level or above."""
-    level = len(heading) - len(heading.lstrip("#"))
-    _, found, rest = f"\n{text}".partition(f"\n{heading}\n")
-    assert found, f"there is no heading {heading!r}"
-    return re.split(rf"^#{{1,{level}}} ", rest, maxsplit=1, flags=re.MULTILINE)[0]
 
 
 def anchors(path):
@@ -114,6 +110,19 @@ def test_links_lead_somewhere(path):
     assert [] == wrong
 
 
+def test_the_readme_links_to_every_page():
+    """No page of the manual is orphaned."""
+    assert [] == [page.name for page in (ROOT / "docs").glob("*.md") if f"(docs/{page.name})" not in README.read_text()]
+
+
+def test_the_changelog_starts_with_this_version():
+    """The server and the client distribution have the same version."""
+    projects = [tomllib.loads((folder / "pyproject.toml").read_text()) for folder in (ROOT, ROOT / "scripts/client")]
+
+    assert VERSION == re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[0]
+    assert {VERSION} == {project["project"]["version"] for project in projects}
+
+
 def test_the_configuration_is_that_of_the_code():
     """docs/configuration.md is what `make docs` writes."""
     assert reference.configuration() == reference.CONFIGURATION.read_text()
@@ -138,8 +147,8 @@ def test_every_parameter_and_header_is_documented():
 
 
 def test_every_kind_of_event_is_documented():
-    """The table in docs/http.md has the kinds of events that /v1/cluster may show, and no others."""
-    (table,) = re.findall(r"\| kind of event \|.*\n((?:\|.*\n)+)", HTTP)
+    """The table in docs/monitoring.md has the kinds of events that /v1/cluster may show, and no others."""
+    (table,) = re.findall(r"\| kind of event \|.*\n((?:\|.*\n)+)", MONITORING)
     kinds = get_args(get_args(get_type_hints(StatusEvent, include_extras=True)["kind"])[0])
 
     assert {*kinds} == {*re.findall(r"`([a-z-]+)`", "\n".join(row.split("|")[1] for row in table.splitlines()))}
@@ -208,8 +217,8 @@ def test_every_command_of_the_launcher_is_documented():
 
 
 def test_the_documented_metrics_exist():
-    """Each metric in docs/operation.md is served by a process."""
-    names = set(re.findall(r"`(threefold_\w+)`", (ROOT / "docs" / "operation.md").read_text()))
+    """Each metric in docs/monitoring.md is served by a process."""
+    names = set(re.findall(r"`(threefold_\w+)`", MONITORING))
 
     assert len(names) > 5
     assert set() == {name for name in names if f'"{name.removesuffix("_total")}"' not in SOURCE}

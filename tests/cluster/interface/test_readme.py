@@ -26,8 +26,8 @@ DIFFERENT = {  # what differs in each run; spaces come first, since a table pads
 
 
 def walk_through():
-    """(command, printed output) of each step in the section "A walk through"."""
-    section = README.partition("## A walk through")[2].partition("\n## ")[0]
+    """(command, printed output) of each step in the section "Kill two nodes"."""
+    section = README.partition("## Kill two nodes")[2].partition("\n## ")[0]
     for block in re.findall(r"```console\n(.*?)```", section, re.DOTALL):
         for part in re.split(r"^\$ ", block, flags=re.MULTILINE)[1:]:
             command, *output = part.splitlines()

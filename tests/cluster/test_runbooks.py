@@ -1,0 +1,261 @@
+"""Runs the runbooks of the manual on real clusters, with the commands and settings that the pages show.
+
+Other files cover the rest: chaos/test_upgrade.py upgrades and rolls back, and interface/test_installed.py and
+interface/test_servers.py install the wheel and run waitress.
+"""
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+
+import pytest
+
+from common.errors import UnreachableError
+from common.protocol.messages import Ping
+from nodes.storage.backup import manifest_of
+from scripts.client import Client, Error
+from scripts.cluster import Cluster
+from scripts.launcher.ports import write_config
+from scripts.launcher.processes import ROOT
+from tests.chaos.convergence import converge, differing
+from tests.support.clusters import fill, running_cluster
+from tests.support.commands import url
+from tests.support.http_client import client
+from tests.support.manual import blocks
+from tests.support.processes import started
+from tests.support.servers import single
+from tests.support.waiting import eventually
+
+EMBEDDED = '[storage]\nengine = "embedded"\nassemble_s = 3\n'
+SCRIPT_S = 600  # a rolling restart starts some thirty programs
+
+
+class Operator:
+    """Follows the manual in the folder of a cluster, whose addresses replace the default ones."""
+
+    def __init__(self, cluster):
+        self.cluster = cluster
+        self.folder = cluster.path.parent
+
+    def localized(self, script):
+        """A script with the ports and folders of this cluster."""
+        settings = self.cluster.settings
+        addresses = [settings.facade.address, *settings.service_ips.messages_service]
+        addresses += [*settings.service_ips.logging_service, *settings.registry.addresses]
+        ports = {str(default): address.rpartition(":")[2] for default, address in enumerate(addresses, 5000)}
+        script = re.sub(r"\b500[0-5]\b", lambda match: ports[match[0]], script)
+        return script.replace("/backups/", f"{self.folder}/backups/")
+
+    def run(self, *scripts):
+        """Run scripts, in which every command must succeed; return their output."""
+        environ = {name: value for name, value in os.environ.items() if not name.startswith("FACADE_")} | {
+            "PATH": os.pathsep.join([str(ROOT / "scripts"), str(Path(sys.executable).parent), os.environ["PATH"]]),
+            "THREEFOLD_CONFIG": str(self.cluster.path),
+        }
+        script = self.localized("".join(scripts))
+        ended = subprocess.run(
+            ["/bin/sh", "-ex", "-c", script],
+            cwd=self.folder,
+            env=environ,
+            capture_output=True,
+            text=True,
+            check=False,
+            timeout=SCRIPT_S,
+        )
+        assert 0 == ended.returncode, ended.stdout + ended.stderr
+        return ended.stdout
+
+    def follow(self, page, heading):
+        """Run all shell blocks of a section; return their output."""
+        return self.run(*blocks(page, heading, "sh"))
+
+    def configure(self, page, heading):
+        """Put the setting that a section shows into config.toml."""
+        ((table, setting),) = (block.splitlines() for block in blocks(page, heading, "toml"))
+        name = setting.partition("=")[0]
+        lines = [line for line in self.cluster.path.read_text().splitlines() if not line.startswith(name)]
+        if table not in lines:
+            lines.append(table)
+        lines.insert(lines.index(table) + 1, setting)
+        self.cluster.path.write_text("\n".join(lines) + "\n")
+
+    def texts(self):
+        """The texts of the whole log."""
+        with Client(url(self.cluster)) as api:
+            return [message.text for message in api.read()]
+
+
+@pytest.fixture(scope="module")
+def operator(tmp_path_factory):
+    """The operator of a cluster with sealed and unsealed messages."""
+    more = EMBEDDED + "segment_records = 200\n"
+    with running_cluster(tmp_path_factory.mktemp("runbooks"), engine="embedded", more=more) as cluster:
+        fill(cluster, [f"line {number}" for number in range(300)])
+        eventually(lambda: manifest_of(cluster.journal(1)).segments)
+        yield Operator(cluster)
+
+
+@pytest.mark.needs("curl")
+def test_the_readme_sends_and_finds_logs(operator):
+    """Each way of sending stores its message, and each search finds it."""
+    (operator.folder / "app.log").write_text('{"message":"upstream failed","status":503}\n')
+    operator.follow("README.md", "## Send logs")
+    found = operator.follow("README.md", "## Search")
+
+    assert {"disk full", "upstream failed", "backup finished"} <= set(operator.texts())
+    assert 2 == found.count("disk full")
+    assert "web\t1\n" in found
+
+
+@pytest.mark.needs("curl")
+def test_a_request_is_found_in_the_logs(operator):
+    """The node that stored the message has logged the request id."""
+    request, search = blocks("docs/monitoring.md", "## Logs", "sh")[0].splitlines()
+    operator.run(request)
+
+    assert eventually(lambda: '"event":"stored"' in operator.run(f"{search} || true"))
+
+
+def test_a_replaced_disk_is_refilled(operator):
+    """The node has every message again."""
+    texts = operator.texts()
+    converge(operator.cluster)
+    printed = operator.follow("docs/troubleshooting.md", "### Replace a disk")
+
+    assert "removed 0 files" not in printed
+    assert 0 == differing(operator.cluster, set(texts))
+
+
+@pytest.mark.needs("sqlite3")
+def test_a_vacuumed_journal_is_still_valid(operator):
+    """The node starts, and has every message."""
+    texts = operator.texts()
+    operator.follow("docs/retention.md", "### Vacuum a journal")
+
+    assert 0 == differing(operator.cluster, set(texts))
+
+
+@pytest.mark.needs("sqlite3")
+def test_a_restore_returns_to_the_backup_without_erased_messages(operator):
+    """Later messages are gone, and a later erasure is repeated."""
+    texts = operator.texts()
+    with Client(url(operator.cluster)) as api:
+        secret = api.send("a password")
+        converge(operator.cluster)
+        operator.follow("docs/backup.md", "## Back up")
+        api.send("after the backup")
+        api.erase(secret)
+        converge(operator.cluster)
+    *restore, erase_again = blocks("docs/backup.md", "## Restore", "sh")
+    operator.run(*restore)
+    assert [*texts, "a password"] == operator.texts()
+    operator.run(erase_again)
+
+    assert texts == operator.texts()
+
+
+def test_an_export_can_be_imported_again(operator):
+    """The file has every message, and the import doubles none."""
+    texts = operator.texts()
+    operator.follow("docs/backup.md", "## Export and import")
+
+    assert len(texts) == len((operator.folder / "messages.ndjson").read_text().splitlines())
+    assert texts == operator.texts()
+
+
+def test_a_cluster_starts_after_a_complete_outage(operator):
+    """SIGKILL of every process loses nothing."""
+    texts = operator.texts()
+    operator.cluster.end()
+    operator.follow("docs/operation.md", "## After a complete outage")
+
+    assert texts == operator.texts()
+
+
+@pytest.mark.needs("sqlite3")
+def test_an_unsealed_log_is_copied_and_then_sealed_by_a_rolling_restart(tmp_path):
+    """The SQLite copy can be restored. The restart replaces every process, and all messages end up in segments."""
+    texts = [f"line {number}" for number in range(100)]
+    with running_cluster(tmp_path, engine="embedded", more=EMBEDDED + "seal = false\n") as cluster:
+        operator = Operator(cluster)
+        fill(cluster, texts)
+        converge(cluster)
+        operator.follow("docs/backup.md", "## Back up an unsealed log with SQLite")
+        before = {status.pid for status in cluster.status()}
+
+        operator.configure("docs/upgrade.md", "## Turn on sealing")
+        operator.follow("docs/operation.md", "## Rolling restart")
+        assert set() == (before | {None}) & {status.pid for status in cluster.status()}
+        converge(cluster)
+        operator.follow("docs/upgrade.md", "## Turn on sealing")
+        assert all(manifest_of(cluster.journal(number)).segments for number in (1, 2, 3))
+        assert texts == operator.texts()
+
+        assert "restored 100 messages" in operator.run(*blocks("docs/backup.md", "## Restore", "sh")[:3])
+
+
+def test_tokens_and_keys_are_turned_on_and_changed(tmp_path):
+    """Afterwards only current tokens and keys are accepted, and the log is intact."""
+    page = "docs/hardening.md"
+    with running_cluster(tmp_path, engine="embedded", more=EMBEDDED) as cluster:
+        operator = Operator(cluster)
+        fill(cluster, ["before"])
+
+        def post(name):
+            token = (tmp_path / f"{name}.token").read_text().strip()
+            headers = {"Content-Type": "text/plain", "Authorization": f"Bearer {token}"}
+            with client(cluster.settings.facade.address) as http:
+                return http.call("POST", "/v1/messages", name.encode(), headers).status
+
+        operator.run(blocks(page, "## Tokens for clients", "sh")[0])
+        operator.configure(page, "## Tokens for clients")
+        stop, start, *_ = blocks(page, "## Keys for the processes", "sh")
+        operator.run(stop)
+        operator.configure(page, "## Keys for the processes")
+        operator.run(start)
+        assert 201 == post("sensors")
+        with single(None) as transport, pytest.raises(UnreachableError):
+            transport.call(cluster.settings.registry.addresses[0], Ping(), timeout_s=1.0)
+
+        operator.follow(page, "### Rotate a token")
+        eventually(lambda: post("sensors") == 401)
+        assert 201 == post("sensors-2")
+
+        key = tmp_path / "keys" / f"{cluster.settings.service_ips.logging_service[0]}.pub"
+        old_key = key.read_text()
+        operator.follow(page, "### Add, revoke or replace a key")
+        assert old_key != key.read_text()
+        with Client(url(cluster), (tmp_path / "operator.token").read_text().strip()) as api:
+            eventually(lambda: api.cluster()["safe"])
+            assert {"before", "sensors", "sensors-2"} == {message.text for message in api.read()}
+
+
+def test_a_cluster_is_started_by_hand(tmp_path):
+    """The six programs form a safe cluster, and each exits with 0 on SIGTERM."""
+    write_config(path := tmp_path / "config.toml", more=EMBEDDED)
+    with closing(Cluster(path)) as cluster, ExitStack() as programs, Client(url(cluster), retry_s=0) as api:
+        (script,) = blocks("docs/operation.md", "## By hand", "sh")
+        for command in Operator(cluster).localized(script).splitlines():
+            arguments = shlex.split(command.removeprefix("python -m "))
+            programs.enter_context(started(*arguments, THREEFOLD_CONFIG=str(path)))
+
+        def is_safe():
+            with suppress(Error):
+                return api.cluster()["safe"]
+
+        eventually(is_safe, timeout_s=120.0)
+        with Client(url(cluster)) as writer:
+            assert "by hand" == writer.get(writer.send("by hand")).text
+
+
+@pytest.mark.needs("root", "nft", "unshare")
+def test_the_firewall_rules_are_accepted():
+    """They are loaded into a network namespace that exists only for this test."""
+    (script,) = blocks("docs/hardening.md", "## A private network for Hazelcast", "sh")
+    command = ["unshare", "--net", "/bin/sh", "-e", "-c", script + "nft list ruleset"]
+
+    assert "5701-5703" in subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stdout
