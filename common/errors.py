@@ -14,8 +14,7 @@ ThreefoldError
 │       └── FailedError         the peer failed while it handled the request
 ├── StoreError                  the local store failed, or did not finish in time
 │   └── UnusableError           the file of a journal cannot be trusted any more (nodes.storage.database)
-├── RequestError                the client's request is invalid; it must be changed before it is sent again
-│   ├── QueryError              the query has a syntax error
+├── RequestError                the client's request is wrong; it must be changed before it is sent again
 │   ├── MediaTypeError          the type, charset or coding of the body is not supported
 │   ├── UnauthenticatedError    the bearer token is missing or unknown
 │   ├── ForbiddenError          the token does not permit the operation
