@@ -194,4 +194,4 @@ def suggestion(word: str, known: list[str]) -> str:
 
 def without_pattern(error: Exception) -> str:
     """The text of an error of msgspec, without the regular expression that a value does not match."""
-    return re.sub(r"Expected `str` matching regex '.*'", "a text of another form", str(error))
+    return re.sub(r"Expected `str` matching regex '.*'", "a string in an invalid format", str(error))
