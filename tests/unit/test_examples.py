@@ -38,7 +38,7 @@ EXPOSURE = 20  # tenths; the highest that systemd may rate a unit: 1.7 of 10 mea
 
 
 def options_of(command):
-    """The options of a command line of `threefold serve`; tests/cluster/test_runbooks.py runs these command lines."""
+    """The options of a command line of `threefold serve`; tests/cluster/test_host_runbooks.py runs them."""
     return serve.main.make_context("serve", command[command.index("serve") + 1 :]).params
 
 

@@ -5,7 +5,10 @@ from xdist.scheduler import LoadScopeScheduling
 # (start of a path, group). The tests of a group share clusters, and there are never more clusters at a time than two
 # cores can take. Tests without a group are spread file by file.
 GROUPS = (
-    *((f"tests/cluster/test_{name}.py", "own clusters") for name in ("demo", "hosts", "launcher", "runbooks", "serve")),
+    *(
+        (f"tests/cluster/test_{name}.py", "own clusters")
+        for name in ("demo", "hosts", "launcher", "host_runbooks", "serve")
+    ),
     ("tests/cluster/hazelcast/test_split.py", "own clusters"),
     ("tests/cluster/chaos/", "own clusters"),
     *((f"tests/cluster/hazelcast/test_{name}.py", "nodes") for name in ("budget", "map")),
