@@ -1,6 +1,16 @@
 rule_files: [threefold.rules.yml]
 evaluation_interval: 15s
 tests:
+  - name: a single host that is ready raises no alert
+    interval: 15s
+    input_series:
+      - series: 'up{job="threefold-node", instance="a"}'
+        values: "1x12"
+      - series: 'threefold_node_state{instance="a", state="ready"}'
+        values: "1x12"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: ThreefoldLastNode
   - interval: 15s
     input_series:
       - series: 'up{job="threefold-node", instance="a"}'

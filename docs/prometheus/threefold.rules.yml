@@ -9,7 +9,7 @@ groups:
           summary: "Logging node {{ $labels.instance }} is not responding"
           description: "Reads and writes continue while one node is up. Restart this one with `threefold cluster start N` or your service manager."
       - alert: ThreefoldLastNode
-        expr: (count(threefold_node_state{state="ready"} == 1) or vector(0)) < 2
+        expr: (count(threefold_node_state{state="ready"} == 1) or vector(0)) < 2 unless on() (count(up{job="threefold-node"}) == 1 and on() (threefold_node_state{state="ready"} == 1 and on(instance) up == 1))
         for: 10s
         labels: { severity: critical }
         annotations:
