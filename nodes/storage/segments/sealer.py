@@ -21,6 +21,7 @@ logger = structlog.get_logger()
 
 TICK_S = 1.0  # pause between two looks at the rows
 TIDY_S = 5.0  # and at the segments; erasures within this time share a rewrite
+LISTED = 2_000  # for each so many segments, one more look skips the checks that read the whole list
 RETRY_S = 10.0  # pause after a failure
 PAUSE_S = 3.0  # MANY rows are sealed when writes pause for so long,
 BUSY_S = 60.0  # or after this time if they do not
@@ -75,6 +76,7 @@ class Sealer:
         self._rest = Pace(journal.last_arrival, sleep).rest
         self._job = asyncio.Lock()
         self._has_freed = bool(journal.segments.last_id)  # SQLite may have free pages
+        self._skips = 0  # looks until the whole list is read again
         self.error = ""
 
     async def run(self) -> None:
@@ -207,14 +209,16 @@ class Sealer:
         return bool(is_full or paused_s >= QUIET_S or (rows >= MANY and (paused_s >= PAUSE_S or waited_s >= BUSY_S)))
 
     async def _tidy(self, waste: float) -> None:
+        reads_list, self._skips = not self._skips, max(self._skips - 1, 0)
         async with self._job:
             for name in self._segments.damaged:  # an operator may have restored the file
                 await self._journal.in_background(partial(_verify, name=name))
-            await self._sweep()
+            if reads_list:
+                await self._sweep()
         if self._segments.last_id:
             await self._load_pyarrow()  # before a commit needs it
             await self.rewrite(waste)
-            while await self.merge():
+            while reads_list and await self.merge():
                 pass
 
     def _mergeable(self, listed: Sequence[Segment], *, eager: bool) -> Sequence[Segment]:
@@ -250,9 +254,11 @@ class Sealer:
         await self._sweep()
 
     async def _sweep(self) -> bool:
-        # The list is read in the writer's thread, after any transaction of a job that was cancelled.
-        listed = await self._journal.in_writer(lambda log: catalog.listed(log.sql))
-        return await self._journal.in_thread(lambda: self._segments.sweep(listed))
+        await self._journal.in_writer(lambda _: None)  # waits for any transaction of a job that was cancelled
+        listed = await self._listed()
+        is_clean = await self._journal.in_thread(lambda: self._segments.sweep(listed))
+        self._skips = len(listed) // LISTED if is_clean else 0  # a file that waits may have erased messages
+        return is_clean
 
     async def _listed(self) -> list[Segment]:
         return await self._journal.in_background(lambda log: catalog.listed(log.sql))
