@@ -151,8 +151,9 @@ class _AgreedClock:
         now_ms, monotonic_ms = self._now_ms(), int(1_000 * asyncio.get_running_loop().time())
         if not self._peers:
             return min(now_ms, await _time_of(self._journal, newest=True) or now_ms)
-        answers = await asyncio.gather(*(_clock_of(self._transport, peer) for peer in self._peers))
-        if clocks := [(ms, peer) for peer, ms in zip(self._peers, answers, strict=True) if ms is not None]:
+        peers = tuple(self._peers)  # `threefold serve` may change the list while they answer
+        answers = await asyncio.gather(*(_clock_of(self._transport, peer) for peer in peers))
+        if clocks := [(ms, peer) for peer, ms in zip(peers, answers, strict=True) if ms is not None]:
             slowest_ms, peer = min(clocks)
             if abs(ahead_ms := now_ms - slowest_ms) > ids.AHEAD_MS:
                 log.warning("clocks differ, and retention goes by the slowest", peer=peer, ahead_s=ahead_ms // 1_000)

@@ -105,7 +105,7 @@ def cluster(found: dict[str, Any], form: Format) -> None:
     if form != "table":
         _document(found)
         return
-    click.secho(_safety(found), fg="green" if found["safe"] else "red")
+    click.secho(_safety(found), fg="green" if is_healthy(found) else "red")
     warnings(found["warnings"])
     rows(_NODE_COLUMNS, [_cells(node, _NODE_COLUMNS) for node in found["logging_nodes"]])
     if summary := map_summary(found):
@@ -151,8 +151,14 @@ def top(
         rows(columns, cells)
 
 
+def is_healthy(status: dict[str, Any]) -> bool:
+    """True if a cluster is safe, or is a single host with nothing wrong. Earlier facades have no `one_copy`."""
+    return bool(status["safe"] or status.get("one_copy"))
+
+
 def _safety(found: dict[str, Any]) -> str:
-    return f"{'safe' if found['safe'] else 'NOT SAFE'}: {found['reason']}"
+    word = "safe" if found["safe"] else "one copy" if found.get("one_copy") else "NOT SAFE"
+    return f"{word}: {found['reason']}"
 
 
 def _cells(node: dict[str, Any], columns: Iterable[str]) -> list[str]:

@@ -28,7 +28,7 @@ def status(terminal: Terminal) -> None:
     if sys.stderr.isatty():
         for line in output.catching_up(found["logging_nodes"]):
             click.echo(line, err=True)
-    sys.exit(0 if found["safe"] else DEGRADED)
+    sys.exit(0 if output.is_healthy(found) else DEGRADED)
 
 
 @click.command()
@@ -47,7 +47,7 @@ def top(terminal: Terminal, seconds: float | None) -> None:
             after, now_s = client.cluster(), time.monotonic()
             output.top(before, after, now_s - at_s, terminal.form, update)
             before, at_s = after, now_s
-    sys.exit(0 if before["safe"] else DEGRADED)
+    sys.exit(0 if output.is_healthy(before) else DEGRADED)
 
 
 @contextlib.contextmanager

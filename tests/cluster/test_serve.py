@@ -61,6 +61,7 @@ def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_pa
     assert 0 == site.run("send", "hello").returncode
     status = eventually(lambda: (found := status_of(address)) and found["one_copy"] and found)
     assert not status["safe"]
+    eventually(lambda: (ended := site.run("status")).returncode == 0 and ended.stdout.startswith("one copy: "))
 
     killed = host.descendants()
     for process in killed:
