@@ -36,7 +36,7 @@ log = structlog.get_logger()
 
 
 FORMAT_1 = "1"  # messages numbered by arrival, without origins and sequences
-EMBEDDED = "messages.sqlite"  # of format 1: all nodes of a machine shared it with the embedded engine of db34e4d
+EMBEDDED = "messages.sqlite"  # of format 1: all nodes of a machine shared it with the embedded engine of 0.0.1
 ADOPTED = ".adopted"  # is added to its name when a node has its messages
 _COPY = """INSERT INTO messages (arrival, id, msg, key, origin, sequence, crc)
     SELECT seq, id, msg, key, ?, row_number() OVER (ORDER BY seq), crc FROM messages_1 ORDER BY seq"""
@@ -46,7 +46,7 @@ _COUNT = "INSERT INTO hours SELECT hour_of(id) AS hour, count(*), sum(crc) FROM 
 
 @contextlib.contextmanager
 def left_by_embedded(folder: Path, cluster_name: str) -> Iterator[Path | None]:
-    """The file with the messages of the embedded engine of db34e4d; None if there is none to adopt.
+    """The file with the messages of the embedded engine of 0.0.1; None if there is none to adopt.
 
     Nodes that start at once wait here for the one that adopts it, and then get its messages by replication. It is put
     aside when the block has ended without an error, so what a crash interrupts is repeated at the next start.
@@ -140,7 +140,7 @@ def format_of(connection: sqlite3.Connection) -> tuple[str, dict[str, str]]:
 
 
 def number_repaired(connection: sqlite3.Connection, draw: Callable[[Collection[int]], int]) -> None:
-    """Give records to messages that 50c0d90 copied from a peer without any, so that joiners and positions get them."""
+    """Give records to messages that 0.0.2 copied from a peer without any, so that joiners and positions get them."""
     (last,) = connection.execute(
         "SELECT max(arrival) FROM messages INDEXED BY messages_by_origin WHERE origin = 0"
     ).fetchone()

@@ -51,7 +51,7 @@ def same_record(retry: Message, stored: Message | None) -> Message | None:
 
 
 def same_line(retry: Message, stored: Message | None) -> Message | None:
-    """Like `same_record`; the stored text may also have a final newline, which 50c0d90 kept in records of shippers."""
+    """Like `same_record`; the stored text may also have a final newline, which 0.0.2 kept in records of shippers."""
     text = stored.msg if stored else f"{retry.msg}\n"
     if text != retry.msg == line_of(text) and text_bytes(text) <= MESSAGE_BYTES:
         return retry._replace(msg=text)
@@ -59,7 +59,7 @@ def same_line(retry: Message, stored: Message | None) -> Message | None:
 
 
 def same_text(retry: Message, stored: Message | None) -> Message:
-    """Reconcile whatever the fields are: in 50c0d90, `/facade` stored none."""
+    """Reconcile whatever the fields are: in 0.0.2, `/facade` stored none."""
     return retry._replace(fields=stored.fields if stored else "")
 
 
