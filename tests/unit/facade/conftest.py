@@ -8,8 +8,10 @@ from tests.support.facade import MemorySystem
 
 @pytest.fixture
 def system():
-    """A whole system in memory."""
-    return MemorySystem()
+    """A whole system in memory. Its loop is closed afterwards, because `select` fails beyond 1,024 descriptors."""
+    system = MemorySystem()
+    yield system
+    system.scheduler.close()
 
 
 @pytest.fixture

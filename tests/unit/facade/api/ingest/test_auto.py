@@ -8,8 +8,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from common.errors import UnavailableError
-from common.protocol.messages import PAGE_MESSAGES, Append
+from common.protocol.messages import PAGE_MESSAGES, Code, Failure
 from facade.api.ingest.forms import FORM_BYTES, MEDIA_TYPE
 from facade.api.ingest.maker import MessageMaker
 from tests.support.facade import MemorySystem
@@ -149,12 +148,14 @@ def test_a_503_says_how_much_is_stored():
     """Whoever sends the file again gets these records twice."""
 
     class FailingNode(MemoryNode):
-        async def handle(self, request):
-            if isinstance(request, Append) and request.entries[0].msg == "late":
-                raise UnavailableError("too few nodes are in sync")
-            return await super().handle(request)
+        async def append(self, request):
+            if request.entries[0].msg == "late":
+                return Failure(code=Code.OVERLOADED, reason="too many requests are in flight")
+            return await super().append(request)
 
-    response = post(MemorySystem(FailingNode).http(), "early\n" * PAGE_MESSAGES + "late")
+    system = MemorySystem(FailingNode)
+    response = post(system.http(), "early\n" * PAGE_MESSAGES + "late")
+    system.scheduler.close()
 
     assert (503, PAGE_MESSAGES) == (response.status_code, response.json["stored"])
     assert f"{PAGE_MESSAGES} records are stored" in response.json["detail"]
