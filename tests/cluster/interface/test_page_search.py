@@ -230,3 +230,12 @@ def test_csv_has_a_distinct_column_for_each_field(strict_page, log):
     assert len(header) == len({name.lower() for name in header}) < 1_024
     assert (["1.0"] * 7, [""] * 7) == (full[2:9], empty[2:9])
     assert '"f34-29":"x"' in wide[-1][header.index("other fields")]
+
+
+def test_a_second_download_is_offered_after_the_first(page, log):
+    """Also if the token may not poll the cluster status, so that nothing else redraws the page."""
+    page.route("**/v1/cluster", lambda route: route.fulfill(status=403, json={"message": "needs admin"}))
+    page.goto(url(log, q="service=zookeeper", to=datetime.now(UTC).isoformat()))
+    expect(page.locator(".total b")).to_have_text("13")
+
+    assert downloaded(page, "NDJSON") == downloaded(page, "NDJSON")

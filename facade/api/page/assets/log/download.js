@@ -1,5 +1,5 @@
 // Downloads the messages of a view as NDJSON or CSV.
-import { useRef, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { ask, decoded } from "./access.js";
 import { html } from "./elements.js";
 import { number } from "./format.js";
@@ -101,26 +101,27 @@ async function download(view, kind, signal, onProgress) {
   link.download = `messages-${new Date().toISOString().slice(0, 19).replaceAll(":", "")}.${kind}`;
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), 60000); // some browsers read it only after a while
-  onProgress(`${number(count)} messages saved`);
+  onProgress(`${number(count)} ${count === 1 ? "message" : "messages"} saved`);
 }
 
 export function Downloads({ view }) {
   const [status, setStatus] = useState("");
-  const running = useRef(null);
+  const [running, setRunning] = useState(null); // the AbortController of the current download
   async function save(kind) {
-    running.current = new AbortController();
+    const controller = new AbortController();
+    setRunning(controller);
     setStatus("0 messages …");
     try {
-      await download(view, kind, running.current.signal, setStatus);
+      await download(view, kind, controller.signal, setStatus);
     } catch (error) {
-      setStatus(running.current.signal.aborted ? "" : `not saved: ${error.message}`);
+      setStatus(controller.signal.aborted ? "" : `not saved: ${error.message}`);
     }
-    running.current = null;
+    setRunning(null);
   }
   return html`<div class="downloads" role="group" aria-label="Download the results">
     <span role="status">${status}</span>
-    ${running.current
-      ? html`<button type="button" onClick=${() => running.current.abort()}>Cancel</button>`
+    ${running
+      ? html`<button type="button" onClick=${() => running.abort()}>Cancel</button>`
       : ["ndjson", "csv"].map((kind) => html`<button key=${kind} type="button" aria-label=${`Download ${kind.toUpperCase()}`} onClick=${() => save(kind)}>↓ ${kind.toUpperCase()}</button>`)}
   </div>`;
 }
