@@ -257,8 +257,8 @@ ROUTES: Mapping[str, Route] = {
             query={
                 "field.NAME": (str, "Adds the field NAME to each record that lacks it"),
                 "tz": (str, "The zone of times without an offset, such as Europe/Berlin; by default UTC"),
-                "msg_field": (str, "The member with the text, if it has an unusual name"),
-                "time_field": (str, "The member with the time, if it has an unusual name"),
+                "msg_field": (_Name, "The member with the text, if it has an unusual name"),
+                "time_field": (_Name, "The member with the time, if it has an unusual name"),
             },
             response_headers=_NODE,
         ),
