@@ -78,29 +78,34 @@ def _end_of_rows(
 
 
 def _end_of_groups(log: Log, after: str, before: str, limit: float, newest_first: bool) -> str | None:
-    """The id at which `limit` row groups have ended, or that fraction of one; None if there are fewer."""
+    """The id at which `limit` row groups have ended, or that fraction of one; None if there are fewer.
+
+    From half of the limit on, the end of a segment is preferred, so that the next window need not open it again.
+    """
     unfinished = 0  # segments; each costs a row group that the next window reads again
 
-    def ends(segment: Segment) -> Iterator[tuple[str, object]]:
+    def ends(segment: Segment) -> Iterator[tuple[str, bool]]:
         nonlocal unfinished
         unfinished += 1
         reader = log.reader(segment)
         footer = reader.footer
         if limit < 1:
             rows = int(limit * ROW_BYTES / max(footer.row_bytes))
-            yield from itertools.islice(reader.by_id(after, before, newest_first=newest_first), rows, rows + 1)
+            places = itertools.islice(reader.by_id(after, before, newest_first=newest_first), rows, rows + 1)
+            yield from ((end, False) for end, _ in places)
             return
-        for end in reversed(footer.first_ids) if newest_first else footer.last_ids:
+        group_ends = footer.first_ids[::-1] if newest_first else footer.last_ids
+        for end in group_ends:
             if end < before if newest_first else end > after:
-                yield end, None
+                yield end, end == group_ends[-1]
         unfinished -= 1
 
     segments = log.overlapping(after, before, newest_first=newest_first)
     sources = ((segment.last_id if newest_first else segment.first_id, ends(segment)) for segment in segments)
-    for count, (end, _) in enumerate(merge(iter(()), sources, descending_id if newest_first else str), 1):
+    for count, (end, is_last) in enumerate(merge(iter(()), sources, descending_id if newest_first else str), 1):
         if not after < end < before:
             break
-        if count >= max(limit, min(unfinished, GROWTH * limit)):
+        if count >= max(limit, min(unfinished, GROWTH * limit)) or (is_last and unfinished == 1 and 2 * count > limit):
             return str(end)
     return None
 

@@ -3,6 +3,7 @@
 Most fields are dictionary-encoded, so a term tests each distinct value once, and the rows look up the result.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
 
 import pyarrow as pa
@@ -17,6 +18,7 @@ from nodes.storage.batch import Batch
 from nodes.storage.scan import strings
 
 SLICE_BYTES = 500_000  # of strings that are tested at once: they stay in the processor's cache
+FIELDS_PER_TEXT = 4  # reading so many fields takes about as long as searching the texts
 FEW_VALUES = 4  # comparing each row with so many matching values is faster than a lookup
 
 _RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.greater_equal}
@@ -29,13 +31,13 @@ def matching(batch: Batch, search: Search) -> pa.Array:
 
 def cost(search: Search) -> int:
     """The worst-case work for one message, in searches for one word. Windows shrink by it, so that they end in time."""
-    return max(
-        1,
-        sum(
-            tree.compiled(term.expression).programsize // 2 if isinstance(term, tree.Regex | tree.Wildcard) else 1
-            for term, _ in tree.terms(condition_of(search))
-        ),
-    )
+    by_subject = Counter[tree.Subject]()
+    for term, _ in tree.terms(condition_of(search)):
+        is_pattern = isinstance(term, tree.Regex | tree.Wildcard)
+        by_subject[term.subject] += tree.compiled(term.expression).programsize // 2 if is_pattern else 1
+    # Different fields are different bytes of a message, so the work on them does not add up.
+    of_fields = [by_subject.pop(subject) for subject in list(by_subject) if isinstance(subject, str)]
+    return max(1, by_subject.total() + max(of_fields, default=0) + len(of_fields) // FIELDS_PER_TEXT)
 
 
 def columns_named(batch: Batch, name: str) -> list[pa.Array]:
