@@ -14,7 +14,7 @@ import urllib3
 
 from common.telemetry.metrics import quantile
 from scripts.launcher.processes import ROOT
-from tests.bench.compare import alternate, running
+from tests.bench.compare import alternate, running, settle
 from tests.bench.load.records import NDJSON, RARE, batches, lines_of, post_all, post_latencies_ms
 from tests.bench.load.wrk import with_cpu
 from tests.support.versions import checkout_of
@@ -54,8 +54,9 @@ def main(*, commit, records, count, scale, rounds):
         for name, question in (QUESTIONS | {"one trace id": ("messages", {"field.trace_id": trace})}).items():
             alternate(name, sides, rounds, partial(timed, *question))
         alternate("resources", sides, 1, lambda side: resources(side, counts[side]))
-        alternate("POST during scans", sides, 1, posts_during_scans)
-        alternate("an empty node joins", sides, 1, join)
+        alternate("POST during scans", sides, min(rounds, 3), posts_during_scans)
+        alternate("a node starts", sides, min(rounds, 3), restart)
+        alternate("an empty node joins", sides, min(rounds, 3), join)
 
 
 def ask(route, query, side):
@@ -88,27 +89,53 @@ def resources(side, count):
 
 def posts_during_scans(side):
     """The p99 of single posts beside one busy process, and during SCANS full scans at a time."""
-    busy = f"import time\nend = time.time() + {LOAD_S}\nwhile time.time() < end: pass"
 
     def scan(ends_s):
         while time.monotonic() < ends_s:
             ask("messages", SUBSTRING, side)
 
+    fenced = fences(side)
     with ThreadPoolExecutor(SCANS) as pool:
         loads = {
-            "p99 ms beside a busy process": partial(subprocess.check_call, [sys.executable, "-c", busy]),
+            "p99 ms beside a busy process": busy_process,
             "p99 ms during scans": lambda: list(pool.map(scan, [time.monotonic() + LOAD_S] * SCANS)),
         }
-        return {name: quantile(post_latencies_ms(side.address, load), 0.99) for name, load in loads.items()}
+        figures = {name: quantile(post_latencies_ms(side.address, load), 0.99) for name, load in loads.items()}
+    return figures | {"fences": fences(side) - fenced}
+
+
+def busy_process():
+    """Occupy one core for LOAD_S."""
+    program = f"import time\nend = time.time() + {LOAD_S}\nwhile time.time() < end: pass"
+    subprocess.check_call([sys.executable, "-c", program])
+
+
+def fences(side):
+    """How often a node has asked to fence another one."""
+    logs = side.cluster.path.with_name("data").glob("logs/logging-*")
+    return sum(path.read_bytes().count(b"take replicas out") for path in logs)
+
+
+def restart(side):
+    """The time from the start of a killed node until it serves."""
+    side.cluster.kill([3])
+    return _start(side)
 
 
 def join(side):
     """The time from the start of a node with an empty disk until it serves."""
     side.cluster.kill([3])
     side.run("wipe", "3", "--yes")
+    return _start(side)
+
+
+def _start(side):
     began_s = time.perf_counter()
     side.run("start", "3")
-    return {"seconds": time.perf_counter() - began_s}
+    took_s = time.perf_counter() - began_s
+    side.up()
+    settle(side)
+    return {"seconds": took_s}
 
 
 if __name__ == "__main__":

@@ -24,18 +24,25 @@ LARGEST_BYTES = 20_000_000
 @click.command()
 @click.argument("commit")
 @click.option("--records", type=Path, help="A file of JSON lines with `log` and `time`, instead of generated ones.")
-@click.option("--count", default=100_000, show_default=True, help="Records of an NDJSON run; the others send a fifth.")
+@click.option("--count", default=300_000, show_default=True, help="Records of an NDJSON run; the others send a fifth.")
 @click.option("--rounds", default=3, show_default=True, help="Runs of each side for each format.")
 def main(*, commit, records, count, rounds):
     """Print medians as `this checkout / baseline = ratio`."""
     lines = list(lines_of(records, count))
+    with tempfile.TemporaryDirectory(prefix="threefold-ingestion-") as folder:
+        checkouts = [ROOT, checkout_of(commit, Path(folder))]
+        for name, run in workloads(lines).items():
+            alternate(name, checkouts, rounds, partial(_on_empty_cluster, run))
+
+
+def _on_empty_cluster(run, checkout):
+    """Each run gets a new cluster, because the background work of one run would slow the next one down."""
     with (
         tempfile.TemporaryDirectory(prefix="threefold-ingestion-") as folder,
-        running(ROOT, Path(folder, "ours"), "hazelcast") as ours,
-        running(checkout_of(commit, Path(folder)), Path(folder, "baseline"), "hazelcast") as baseline,
+        running(checkout, Path(folder, "cluster"), "hazelcast") as side,
     ):
-        for name, run in workloads(lines).items():
-            alternate(name, [ours, baseline], rounds, run)
+        settle(side)
+        return run(side)
 
 
 def workloads(lines):
@@ -75,7 +82,6 @@ def _rate(count, send, side):
     began_s = time.perf_counter()
     result, used_ms = with_cpu(side.parts, lambda: {"errors": send(side.address), "requests": count})
     took_s = time.perf_counter() - began_s
-    settle(side)
     return {
         "records a second": count / took_s,
         "facade CPU µs a record": 1_000 * used_ms["facade"],
@@ -88,7 +94,6 @@ def _fairness(body, side):
     refused = []
     resting = post_latencies_ms(side.address, partial(time.sleep, 1))
     loaded = post_latencies_ms(side.address, lambda: refused.append(post_all(side.address, [body], *OTLP)))
-    settle(side)
     return {"ms at rest": statistics.median(resting), "ms beside it": statistics.median(loaded), "errors": sum(refused)}
 
 

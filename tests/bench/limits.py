@@ -1,4 +1,4 @@
-"""`python -m tests.bench.limits`: measures an idle cluster, a flood of large messages, and the catch-up of a node."""
+"""`python -m tests.bench.limits`: measures an idle cluster, large messages, the catch-up of a node, and erasures."""
 
 import contextlib
 import json
@@ -7,9 +7,11 @@ import time
 
 import click
 import psutil
+import pyarrow.parquet as pq
 
 from common import ids
 from scripts import export
+from scripts.client import Client
 from scripts.cluster import VERIFIED_AGE_MS
 from scripts.launcher.processes import gone
 from tests.bench.load.wrk import cpu_s, processes_of
@@ -85,6 +87,37 @@ def catch_up(messages):
         click.echo(
             f"meanwhile {len(recorder.writes)} posts, {len(recorder.errors)} errors, slowest {1e3 * slowest_s:.0f} ms"
         )
+
+
+@main.command()
+@click.option("--messages", default=1_500, show_default=True, help="Messages to seal; three of five are erased.")
+def erasure(messages):
+    """Erase sealed messages; print how many of their texts the files still have, until a minute later."""
+    texts = [f"secret {number:08} of a customer" for number in range(messages)]
+    with a_cluster() as cluster, Client(cluster.settings.facade.address) as sender:
+        stored = dict(zip(texts, sender.send_many(texts), strict=True))
+        cluster.compact()
+        erased = {text for number, text in enumerate(texts) if number % 5 < 3}
+        click.echo(f"{len(erased & _sealed_texts(cluster))} of {len(erased)} texts to erase are sealed")
+        for text in erased:
+            sender.erase(stored[text].id)
+        for seconds in range(15, 61, 15):
+            time.sleep(15)
+            sealed = _sealed_texts(cluster)
+            journals = b"".join(path.read_bytes() for path in cluster.folder.glob("*.sqlite*") if path.is_file())
+            click.echo(
+                f"after {seconds} s: {len(sealed & erased)} in segments, which have {len(sealed - erased)} others; "
+                f"{sum(text.encode() in journals for text in erased)} in the SQLite files"
+            )
+
+
+def _sealed_texts(cluster):
+    """The texts in the segment files of all nodes."""
+    texts = set()
+    for path in cluster.folder.rglob("*.parquet"):
+        with contextlib.suppress(FileNotFoundError):  # it was rewritten
+            texts.update(pq.read_table(path, columns=["msg"])["msg"].to_pylist())
+    return texts
 
 
 def _send(cluster, counts, number, ends_s):
