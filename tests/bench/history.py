@@ -63,7 +63,7 @@ def ask(route, query, side):
     """Follow a question to its end, or to its first 100 messages; returns how many messages it found."""
     found, cursor = 0, {}
     while True:
-        page = urllib3.request("GET", f"http://{side.address}/v1/{route}", fields=query | cursor).json()
+        page = urllib3.request("GET", f"http://{side.address}/v1/{route}", fields=query | cursor, timeout=60).json()
         found += sum(step["messages"] for step in page["counts"]) if route == "counts" else len(page["messages"])
         if not page["next"] or (route == "messages" and found >= 100):
             return found
