@@ -33,8 +33,8 @@ def cost(search: Search) -> int:
     """The worst-case work for one message, in searches for one word. Windows shrink by it, so that they end in time."""
     by_subject = Counter[tree.Subject]()
     for term, _ in tree.terms(condition_of(search)):
-        is_pattern = isinstance(term, tree.Regex | tree.Wildcard)
-        by_subject[term.subject] += tree.compiled(term.expression).programsize // 2 if is_pattern else 1
+        work = tree.compiled(term.expression).programsize // 2 if isinstance(term, tree.Regex | tree.Wildcard) else 1
+        by_subject[term.subject] += work
     # Different fields are different bytes of a message, so the work on them does not add up.
     of_fields = [by_subject.pop(subject) for subject in list(by_subject) if isinstance(subject, str)]
     return max(1, by_subject.total() + max(of_fields, default=0) + len(of_fields) // FIELDS_PER_TEXT)
