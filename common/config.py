@@ -182,6 +182,26 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = 10.0
 
 
+class Archive(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """History in object storage, for a log that is larger than a disk."""
+
+    url: Annotated[
+        str,
+        Meta(
+            pattern="^(s3://[A-Za-z0-9._-]+(/[^?#]*)?|file:///.+)?$",
+            title="a bucket with a prefix, or a shared folder",
+            examples=["s3://logs/production or file:///mnt/archive"],
+            description="`s3://BUCKET/PREFIX`, with the usual AWS_* variables, or `file:///FOLDER`; empty: no archive",
+        ),
+    ] = ""
+    local_gb: Annotated[
+        float, Meta(ge=0, le=1_000_000, description="GB of segments that each node keeps on its disk, the newest ones")
+    ] = 20.0
+    interval_minutes: Annotated[
+        float, Meta(gt=0, le=10_080, description="minutes between uploads while too few messages arrive for a segment")
+    ] = 60.0
+
+
 class Metrics(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename="kebab"):
     """The addresses at which logging nodes serve metrics for Prometheus; a facade serves its own at `/metrics`."""
 
@@ -251,14 +271,25 @@ class Security(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = ""
 
 
+class Serve(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """`threefold serve` writes this table for the processes that it starts; leave it out of your own file."""
+
+    host: Annotated[
+        str,
+        Meta(description="host:port of this host; the addresses of the others are in hosts.json of its data folder"),
+    ] = ""
+
+
 class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The content of config.toml; what a file lacks has its default."""
 
     service_ips: ServiceIps = ServiceIps()
     hazelcast: Hazelcast = Hazelcast()
     registry: Registry = Registry()
+    serve: Serve = Serve()
     facade: Facade = Facade()
     storage: Storage = Storage()
+    archive: Archive = Archive()
     metrics: Metrics = Metrics()
     logs: Logs = Logs()
     limits: Limits = Limits()
@@ -284,6 +315,13 @@ def load(path: Path = PACKAGED, environ: Mapping[str, str] = NO_ENVIRONMENT) -> 
         return check(tables)
     except ConfigError as error:
         raise ConfigError(f"{', '.join([str(file), *(one.variable for one in found)])}: {error}") from error
+
+
+def is_set(path: Path, environ: Mapping[str, str], table: str, key: str) -> bool:
+    """True if the file or the environment sets a key, even to its default; raises ConfigError as `load` does."""
+    in_file = tables_in(readable(path, environ)).get(table)
+    in_environ = any((one.table, one.key) == (table, key) for one in overrides(environ))
+    return in_environ or (isinstance(in_file, dict) and key in in_file)
 
 
 def check(tables: Mapping[str, object]) -> Config:
@@ -330,7 +368,7 @@ def _checked(name: str, value: object, key: FieldInfo) -> object:
                 (value,) = tomli.loads(f"value = {value}").values()
     if extra.get("path") and isinstance(value, str):
         if value.startswith("$"):
-            raise ConfigError(f"{shown}: variables are not replaced, write ~ for the home folder")
+            raise ConfigError(f"{shown}: variables are not expanded; write ~ for the home folder")
         value = str(expanded(value)) if value else value
     try:
         msgspec.convert(value, key.type)
@@ -393,9 +431,7 @@ def _refuse_inconsistent(config: Config) -> None:
     nodes, members = config.service_ips.logging_service, config.hazelcast.clients
     name = config.hazelcast.cluster_name
     if name != name.strip() or not name.isprintable():
-        raise ConfigError(
-            f"[hazelcast] hazelcast-cluster-name is {name!r}: it may not have blanks at its ends or control codes"
-        )
+        raise ConfigError(f"[hazelcast] hazelcast-cluster-name is {name!r}: remove outer spaces and control characters")
     if config.hazelcast.launch and len(nodes) > len(members):
         raise ConfigError(
             f"[service_ips] logging-service has {len(nodes)} addresses and [hazelcast] hazelcast-clients has "
@@ -565,4 +601,4 @@ def without_overrides(environ: Mapping[str, str]) -> dict[str, str]:
 @functools.cache
 def _warn_once(variable: str, meant: str) -> None:
     """Log that a variable is no setting; another program may use it."""
-    log.warning("an environment variable is no setting, and is ignored", variable=variable, settings_are_like=meant)
+    log.warning("ignoring an environment variable that is not a setting", variable=variable, settings_are_like=meant)

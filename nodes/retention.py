@@ -83,9 +83,21 @@ async def expire(journal: SqliteJournal, replicator: Replicator, until: str, *, 
         await replicator.may_be_shown(dict(replicator.core.replica.pending))  # only confirmed records are removed
         if reason := (await replicator.append(cutoffs)).reason:
             raise StoreError(reason)
+        await journal.apply_cutoffs()
         last = cutoffs
     if last:
         log.info("expired", until=ids.time_text(last[0].id))
+
+
+async def follow_cutoffs(journal: SqliteJournal, *, pause_s: float = SCRUB_S) -> None:
+    """Apply the cut-offs of other nodes to a journal with an archive, until cancelled."""
+    while True:
+        await asyncio.sleep(pause_s)
+        try:
+            await journal.apply_cutoffs()
+        except StoreError as error:
+            log.warning("old messages could not be removed", reason=str(error))
+            await asyncio.sleep(EXPIRE_S / 6)
 
 
 async def scrub(journal: SqliteJournal, replicator: Replicator, *, pause_s: float = SCRUB_S) -> None:
@@ -139,8 +151,9 @@ class _AgreedClock:
         now_ms, monotonic_ms = self._now_ms(), int(1_000 * asyncio.get_running_loop().time())
         if not self._peers:
             return min(now_ms, await _time_of(self._journal, newest=True) or now_ms)
-        answers = await asyncio.gather(*(_clock_of(self._transport, peer) for peer in self._peers))
-        if clocks := [(ms, peer) for peer, ms in zip(self._peers, answers, strict=True) if ms is not None]:
+        peers = tuple(self._peers)  # `threefold serve` may change the list while they answer
+        answers = await asyncio.gather(*(_clock_of(self._transport, peer) for peer in peers))
+        if clocks := [(ms, peer) for peer, ms in zip(peers, answers, strict=True) if ms is not None]:
             slowest_ms, peer = min(clocks)
             if abs(ahead_ms := now_ms - slowest_ms) > ids.AHEAD_MS:
                 log.warning("clocks differ, and retention goes by the slowest", peer=peer, ahead_s=ahead_ms // 1_000)

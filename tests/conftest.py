@@ -25,11 +25,13 @@ MEASURED = (
     "tests/cluster/interface/test_applications.py",
     "tests/cluster/interface/test_python.py",
     "tests/cluster/interface/test_servers.py",
+    "tests/cluster/log/test_archive.py",
     "tests/cluster/log/test_erasure.py",
     "tests/cluster/log/test_positions.py",
     "tests/cluster/log/test_sealed.py",
     "tests/cluster/test_demo.py",
     "tests/cluster/test_launcher.py",
+    "tests/cluster/test_serve.py",
     "tests/cluster/test_workers.py",
 )
 

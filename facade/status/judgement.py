@@ -3,13 +3,14 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import combinations
 
-from common.protocol.admin import Report, Sealing
+from common.protocol.admin import ArchiveReport, Report, Sealing
 from common.protocol.messages import State
 from facade.client.posts import CLOCKS_MS
 from facade.status.schema import ClusterStatus, MemberStatus, NodeStatus, StatusEvent
 
 MAY_DIE = 2  # nodes that may die at once without loss
 SAFE = "any two nodes may die"
+ONE_COPY = "the cluster has one host, so every message is on one disk"
 DOWN = "down"  # the state of a node that does not answer
 CLOCKS_S = CLOCKS_MS / 1_000
 SOON_S = 30 * 86_400  # enough to order a disk
@@ -31,6 +32,17 @@ def why_not_safe(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iter
     the same in-sync set of the same term, with all nodes in it. Hazelcast members do not count, because the map is
     refilled from the journals.
     """
+    yield from _problems(nodes, registry_answers=registry_answers)
+    yield from _too_few(len(nodes))
+
+
+def is_one_copy(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> bool:
+    """True if there is exactly one logging node, and nothing is wrong with it."""
+    return len(nodes) == 1 and not any(_problems(nodes, registry_answers=registry_answers))
+
+
+def _problems(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iterator[str]:
+    """The reasons of `why_not_safe` other than the number of nodes."""
     if not registry_answers:
         yield "no registry answers"
     yield from _faults(nodes)
@@ -40,7 +52,6 @@ def why_not_safe(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iter
     named = {node.address for node in nodes}
     if strangers := sorted({address for node in nodes for address in node.in_sync} - named):
         yield f"{words(strangers)} {_be(strangers)} in the in-sync set, and no registry names the address"
-    yield from _too_few(len(nodes))
 
 
 def _faults(nodes: Sequence[NodeStatus]) -> Iterator[str]:
@@ -174,6 +185,19 @@ def sealing_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     for address, report in reports.items():
         if report.sealing in (Sealing.ON, Sealing.WAITING) and report.sealing_reason and report.state is State.READY:
             yield f"{address} cannot seal: {report.sealing_reason}"
+
+
+def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+    """Nodes that cannot use the archive: one sentence for each cause, with the largest lag."""
+    by_problem: dict[str, dict[str, ArchiveReport]] = {}
+    for address, report in reports.items():
+        if report.archive and report.archive.problem:
+            by_problem.setdefault(report.archive.problem, {})[address] = report.archive
+    for problem, archives in by_problem.items():
+        waiting, lag_s = max((archive.waiting, archive.lag_s) for archive in archives.values())
+        lacks = f"{waiting:,} messages" if waiting else "erasures"
+        lag = f"it is {_duration(lag_s)} behind, and lacks {lacks}" if waiting or lag_s else "it has all messages"
+        yield f"the archive fails at {words(sorted(archives))}: {problem}; {lag}"
 
 
 def _size(size_bytes: float) -> str:

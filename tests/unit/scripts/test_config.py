@@ -41,7 +41,7 @@ def test_an_invalid_configuration_is_the_error_of_a_start(file):
 
     assert [ConfigError] * 3 == [type(one.exception) for one in ended]
     assert str(ended[1].exception).startswith("THREEFOLD_LIMITS__QUEUED is '0': ")
-    assert f"cannot read the tokens {missing}" in str(ended[2].exception)
+    assert f"cannot read the token file {missing}" in str(ended[2].exception)
 
 
 def test_each_key_is_shown_with_its_source(file):
@@ -71,4 +71,5 @@ def test_the_packaged_file_is_a_start_for_an_own_one(tmp_path):
 
     errors = [run("init", one).exception for one in (path, path / "config.toml")]
     assert [FatalError, FatalError] == [type(error) for error in errors]
-    assert [f"{path} exists already", f"cannot write {path / 'config.toml'}: File exists"] == list(map(str, errors))
+    assert str(errors[0]).startswith(f"{path} already exists")
+    assert [f"cannot write {path / 'config.toml'}: File exists"] == list(map(str, errors[1:]))

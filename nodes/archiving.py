@@ -1,0 +1,55 @@
+"""Connects a logging node with its archive. obstore and pyarrow are imported only if one is configured."""
+
+import asyncio
+import contextlib
+import importlib
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from common.config import Archive
+from common.protocol.messages import State
+from nodes.replication.runtime import Replicator
+from nodes.retention import GB
+from nodes.service import LoggingNode
+from nodes.storage.sqlite import SqliteJournal
+
+if TYPE_CHECKING:
+    from nodes.storage.archive.bucket import Bucket
+
+CONFIRM_S = 10.0  # wait for the peers to confirm the records that are to be uploaded
+
+
+async def bucket_of(settings: Archive) -> "Bucket | None":
+    """The bucket of the configured archive, if there is one. This sends no request."""
+    if not settings.url:
+        return None
+    await asyncio.to_thread(importlib.import_module, "nodes.storage.archive.archiver")
+    from nodes.storage.archive.bucket import Bucket  # noqa: PLC0415
+
+    return Bucket(settings.url.rstrip("/"))
+
+
+async def run(
+    settings: Archive, bucket: "Bucket", journal: SqliteJournal, replicator: Replicator, node: LoggingNode
+) -> None:
+    """Keep the node in step with the archive until cancelled. The first listed node uploads."""
+    from nodes.storage.archive.archiver import ArchiveLimits, Archiver, ArchiveRole  # noqa: PLC0415
+
+    def is_in_sync() -> bool:
+        return node.state() is State.READY
+
+    def is_first() -> bool:
+        first = min((member.address for member in replicator.core.in_sync.listed), default="")
+        return is_in_sync() and first == replicator.core.replica.own
+
+    async def leads(vector: Mapping[int, int]) -> bool:
+        if is_first():
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(replicator.may_be_shown(dict(vector)), CONFIRM_S)
+                return is_first()
+        return False
+
+    limits = ArchiveLimits(local_bytes=int(settings.local_gb * GB), interval_s=60 * settings.interval_minutes)
+    archiver = Archiver(journal, bucket, limits, ArchiveRole(is_in_sync, leads))
+    node.use_archive(archiver)
+    await archiver.run()
