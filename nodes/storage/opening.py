@@ -47,8 +47,13 @@ def open_tables(
     The caller runs this in a transaction. `left` is a file whose messages are adopted; see `left_by_embedded`.
 
     Raises:
-        FatalError: the tables are damaged, belong to another cluster, or have another format.
+        FatalError: the tables are damaged or lost, belong to another cluster, or have another format.
     """
+    if not integrity.columns(connection, "messages") and files.folder.sizes():  # a new journal would delete them
+        raise FatalError(
+            f"{files.path} is missing or empty, but {files.folder.path} has segments, which may be the only copy of "
+            f"their messages: put the file back, or {ADVICE}"
+        )
     name = _identify(connection, files.path, cluster_name, address)
     segments = Segments(files.folder, catalog.listed(connection))
     segments.last_id, segments.last_archived_id = catalog.last_ids(connection)

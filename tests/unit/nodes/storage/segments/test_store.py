@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from common.errors import StoreError
+from common.errors import FatalError, StoreError
 from common.protocol.messages import ReadSince
 from common.protocol.position import BEGINNING
 from nodes.storage.segments.store import Cache
@@ -98,6 +98,16 @@ async def test_an_old_sqlite_file_does_not_delete_the_files_that_replaced_its_ow
     with sealing(path) as journal:
         await journal.sealer.compact()
         assert (3, True) == (len(journal.segments.damaged), merged.exists())
+
+
+async def test_a_missing_sqlite_file_does_not_delete_the_segments(path):
+    """The node refuses to start, however often it is tried."""
+    await fill(path)
+    path.unlink()
+    for _ in range(2):
+        with pytest.raises(FatalError, match="may be the only copy"), sealing(path):
+            pass
+    assert 3 == len(files(path))
 
 
 async def test_a_damaged_row_is_not_sealed(path):
