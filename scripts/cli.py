@@ -18,7 +18,7 @@ from common import VERSION, config, files, hostport, process
 from common.config import expanded
 from common.errors import FatalError
 from scripts import output, served
-from scripts.api import own_errors
+from scripts.api import field_options, own_errors
 from scripts.client import Client
 from scripts.client.client import TRUNCATED
 from scripts.commands.count import count, fields
@@ -35,6 +35,7 @@ __all__ = [
     "Duration",
     "Terminal",
     "configured_url",
+    "field_options",
     "form_option",
     "main",
     "query",
