@@ -69,4 +69,4 @@ def test_the_largest_messages_fit_every_frame(call):
 
     assert 200 == call("/v1/messages", JSON, json.dumps(messages)).status
     lines = call("/v1/messages?field.size=largest", NDJSON).data.splitlines()
-    assert [fields] * 40 == [json.loads(line)["fields"] for line in lines]
+    assert [fields] * 40 == [json.loads(line)["fields"] for line in lines if line]  # empty ones are keep-alives

@@ -118,16 +118,16 @@ def test_every_read_of_a_log_of_ten_times_the_disk_equals_the_input(archived, ap
     messages = list(api.read())
     exported = run_on_cluster(archived, "scripts.export").stdout.splitlines()
 
-    assert TEXTS == [message.msg for message in messages] == [json.loads(line)["msg"] for line in exported]
-    assert TEXTS[::-1] == [message.msg for message in api.read(newest_first=True)]
-    assert sorted(TEXTS) == sorted(message.msg for message in api.read(position=""))
-    assert TEXTS[7] == api.get(messages[7].id).msg
-    assert [TEXTS[9]] == [message.msg for message in api.read(TEXTS[9][-30:])]
+    assert TEXTS == [message.text for message in messages] == [json.loads(line)["msg"] for line in exported]
+    assert TEXTS[::-1] == [message.text for message in api.read(newest_first=True)]
+    assert sorted(TEXTS) == sorted(message.text for message in api.read(position=""))
+    assert TEXTS[7] == api.get(messages[7].id).text
+    assert [TEXTS[9]] == [message.text for message in api.read(TEXTS[9][-30:])]
     with client(archived.settings.facade.address) as http:
         counts = http.call("GET", "/v1/counts?step=all&q=abc").document["counts"]
         assert [sum("abc" in text for text in TEXTS)] == [step["messages"] for step in counts]
     assert 0 == run_on_cluster(archived, "scripts.import", stdin="\n".join(exported[:700])).returncode
-    assert TEXTS == [message.msg for message in api.read()]
+    assert TEXTS == [message.text for message in api.read()]
 
 
 def test_a_new_node_downloads_no_history(archived):
@@ -162,7 +162,7 @@ def test_while_the_bucket_hangs_only_old_reads_fail(archived, api, server):
             psutil.Process(server.process.pid).send_signal(signal.SIGCONT)
         wait_until_archived(archived)
         eventually(lambda: not warnings_of(http))
-    assert [*TEXTS, *texts] == [message.msg for message in api.read()]
+    assert [*TEXTS, *texts] == [message.text for message in api.read()]
 
 
 def test_the_bucket_alone_restores_the_cluster_without_erased_messages(archived, api):
@@ -172,7 +172,7 @@ def test_the_bucket_alone_restores_the_cluster_without_erased_messages(archived,
     for message in (messages.pop(10), messages.pop(-2)):
         api.erase(message.id)
     wait_until_archived(archived)
-    texts = sorted(message.msg for message in messages)
+    texts = sorted(message.text for message in messages)
     eventually(lambda: texts == texts_in_bucket(), timeout_s=WAIT_S, pause=lambda: time.sleep(2))
     archived.kill(NODES)
     runbook = (ROOT / "docs" / "archive.md").read_text().partition("## Restore")[2]

@@ -16,7 +16,7 @@ def ndjson(context, value):
 @schemathesis.deserializer("application/x-ndjson")
 def lines(_context, response):
     """The messages of an answer, one per line."""
-    return [json.loads(line) for line in response.content.splitlines()]
+    return [json.loads(line) for line in response.content.splitlines() if line]
 
 
 @schemathesis.hook("before_call")

@@ -357,7 +357,7 @@ def test_pages_and_lines_can_be_searched(http):
 
     assert ["Disk 8", "Disk 6", "Disk 4"] == [one["msg"] for one in page.json["messages"]]
     assert ["Disk 2", "Disk 0"] == [one["msg"] for one in rest.json["messages"]]
-    assert ["1", "3", "5", "7", "9"] == [json.loads(line)["msg"][-1] for line in lines.text.splitlines()]
+    assert ["1", "3", "5", "7", "9"] == [json.loads(line)["msg"][-1] for line in lines.text.splitlines() if line]
     assert [] == http.simulate_get("/v1/messages?contains=tape").json["messages"]
 
 

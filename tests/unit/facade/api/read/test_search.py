@@ -45,7 +45,7 @@ def test_the_documented_queries_find_the_same_in_every_kind_of_read(http, get):
         for q in queries.split("`, `"):
             for params in ({"q": q}, {"q": q, "position": ""}):
                 lines = http.simulate_get("/v1/messages", params=params, headers={"Accept": "application/x-ndjson"})
-                assert found == numbers(map(json.loads, lines.text.splitlines())), q
+                assert found == numbers(json.loads(line) for line in lines.text.splitlines() if line), q
                 assert found == numbers(get("messages", **params)["messages"]), q
             assert len(found.split()) == get("counts", q=q)["counts"][0]["messages"] == get("fields", q=q)["messages"]
 
