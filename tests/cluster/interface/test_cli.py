@@ -67,8 +67,9 @@ def test_sent_messages_are_read_in_every_format(embedded_cluster):
     newest = run(embedded_cluster, "-o", "ndjson", "tail", "-n", "2")
     found = run(embedded_cluster, "-o", "json", "get", sent.stdout.split()[0])
 
-    for ended in (sent, lines, printed, document, everything, newest, found):
+    for ended in (sent, lines, printed, everything, newest, found):
         assert (0, "") == (ended.returncode, ended.stderr)
+    assert (0, True) == (document.returncode, "cut at the limit of 2" in document.stderr)
     texts = ["one", "two words", "three", "four", "five"]
     assert texts == [line.partition("  ")[2] for line in printed.stdout.splitlines()]
     assert ["five", "four"] == [one["msg"] for one in json.loads(document.stdout)]
