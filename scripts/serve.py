@@ -89,7 +89,8 @@ def main(
             secret.write_keys(folder / secret.KEYS, key, own, others)
         with closing(SingleTransport(process.keyring_of(settings, folder, keyring.OPERATOR))) as transport:
             roster = HostsClient(transport, settings.hazelcast.cluster_name).enter(own, others, stored)
-        write_roster(folder, roster)
+        if not (folder / FILE).exists() or read_roster(folder) != roster:  # a restart must work on a full disk, too
+            write_roster(folder, roster)
         environ = config.without_overrides(os.environ)
         with closing(Cluster(served.write_config(folder, settings), environ=environ)) as cluster:
             _run(cluster, Supervisor({part.name: part.arguments for part in cluster.parts}, environ), key)

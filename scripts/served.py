@@ -3,6 +3,7 @@
 import contextlib
 import fcntl
 import json
+import stat
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -11,7 +12,7 @@ import msgspec
 
 from common import config
 from common.errors import ConfigError, FatalError
-from common.files import write_private
+from common.files import read_text, write_private
 
 CONFIG = "serve.toml"  # the effective configuration of the host, rewritten at each start
 LOCK = "serve.lock"
@@ -71,5 +72,17 @@ def write_config(folder: Path, settings: config.Config) -> Path:
             f"[{table}]",
             *(f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in keys.items()),
         ]
-    write_private(folder / CONFIG, "\n".join(lines) + "\n")
+    update(folder / CONFIG, "\n".join(lines))
     return folder / CONFIG
+
+
+def update(path: Path, text: str) -> None:
+    """Make a file private and give it a text. It is written only if it differs, so a restart works on a full disk.
+
+    Raises:
+        FatalError: it cannot be written.
+    """
+    with contextlib.suppress(OSError, ValueError):
+        if not path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO) and read_text(path).strip() == text:
+            return
+    write_private(path, text + "\n")

@@ -3,7 +3,6 @@
 Every host can compute the public key of any address, so a new host needs no change on the others.
 """
 
-import contextlib
 import hmac
 import re
 import secrets
@@ -16,6 +15,7 @@ from common.files import read_text, write_private
 from common.keyring import OPERATOR, PUBLIC, SECRET, z85
 from common.roster import ports_of
 from common.rpc.sockets import public_half
+from scripts import served
 
 FILE, TOKENS = "cluster.secret", "tokens.toml"  # in the folder of `--secrets`
 KEYS = "serve-keys"  # the derived keys, in the data folder
@@ -59,11 +59,7 @@ def write_keys(folder: Path, secret: bytes, own: str, hosts: Iterable[str]) -> N
             if host == own:
                 wanted[name + SECRET] = key
     for name, key in wanted.items():
-        with contextlib.suppress(OSError, ValueError):
-            is_private = not (folder / name).stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO)
-            if is_private and read_text(folder / name).strip() == key:
-                continue
-        write_private(folder / name, key + "\n")
+        served.update(folder / name, key)
     try:
         for file in folder.iterdir():
             if file.name not in wanted:

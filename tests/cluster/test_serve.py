@@ -83,9 +83,11 @@ def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_pa
     assert 0 == host.stop()
     assert all(map(gone, running))
 
-    assert 0 == site.run("restore", str(tmp_path / "backup"), *site.data(3)).returncode
-    site.serve(3, *site.data(3)).wait_for("ready")
-    with client(site.address(3)) as reader:
+    data = ("--data", str(tmp_path / "data" / "serve"))
+    assert 0 == site.run("cluster", "wipe", "--yes", *data).returncode
+    assert "restored 1 messages" in site.run("restore", str(tmp_path / "backup"), *data).stdout
+    site.serve(2).wait_for("ready")  # a single host may change its address
+    with client(site.address(2)) as reader:
         assert ["hello"] == reader.read()
 
 
