@@ -93,6 +93,10 @@ class Site:
         assert 0 == ended.returncode, f"{line}: {ended.stdout}{ended.stderr}"
         return ended.stdout
 
+    def repeat(self, number, line, **environ):
+        """Run a command until it succeeds; on a busy machine, a host may be out of sync for a while."""
+        eventually(lambda: self.attempt(number, line, **environ).returncode == 0, timeout_s=LONGEST_S)
+
     def power_off(self, *numbers):
         """Kill hosts at once, so that they do not even refuse connections any more."""
         self.hosts.split([[number for number in self.hosts.numbers if number not in numbers], *([n] for n in numbers)])
@@ -147,7 +151,7 @@ def test_one_command_each_and_any_host_serves_alone(site):
         for number in dead:
             site.start(number, serve[number])
 
-    eventually(lambda: site.attempt(2, "threefold status").stdout.startswith("safe"), timeout_s=LONGEST_S)
+    site.repeat(2, "threefold status")
     assert texts == site.read(1)
 
 
@@ -172,7 +176,7 @@ def grow_and_shrink(site, load=LOAD):
                 staying.enter_context(recorders[number].running())
             under_load(*hosts)
         leaving.close()  # the load balancer
-        site.run(remover, remove)
+        site.repeat(remover, remove)
         assert 0 == site.running[1].wait()
         under_load(2, 3, 4)
     return list(recorders.values())
@@ -180,12 +184,12 @@ def grow_and_shrink(site, load=LOAD):
 
 def test_one_host_grows_to_four_and_shrinks_to_three_under_load(site):
     """No request fails and nothing is lost, although the first host goes; a restart of everything changes nothing."""
-    (_, serve), *usage = commands("One host")
+    (_, serve), send, status = commands("One host")
     alone = site.start(1, serve)
     assert "no Java" in alone.wait_for("running the embedded engine")["reason"]
     assert "http://127.0.0.1:5000/" == alone.wait_for("ready")["url"]
-    for _, line in usage:
-        eventually(lambda line=line: "one disk" in (ended := site.attempt(1, line)).stdout or not ended.returncode)
+    site.run(*send)
+    eventually(lambda: "every message is on one disk" in site.attempt(*status).stdout)
     assert 0 == alone.stop()
 
     recorders = grow_and_shrink(site)
@@ -214,7 +218,7 @@ def test_a_secure_cluster_replaces_a_dead_host_which_later_joins_again(site):
     assert status_of(*site.facades(1)) is None
     (add_token,) = re.findall(r"`(threefold tokens add .*?)`", MANUAL)
     writer = site.run(1, add_token).strip()
-    eventually(lambda: site.attempt(1, "threefold send hello", FACADE_TOKEN=writer).returncode == 0)
+    site.repeat(1, "threefold send hello", FACADE_TOKEN=writer)
 
     site.power_off(3)
     (remover, remove), (new, join) = commands("Replace a dead host")
@@ -232,7 +236,7 @@ def test_a_secure_cluster_replaces_a_dead_host_which_later_joins_again(site):
     site.running[2].kill()
     shutil.rmtree(site.home(2) / "threefold")  # it loses its disk
     for number, line in serve[1:]:
-        site.start(number, line)
+        site.start(number, re.sub(r"--peers \S+", "--peers 10.0.0.1", line))
     wait_until_in_sync(*site.facades(1, 2, 3, 4), token=token)
 
 
@@ -251,7 +255,7 @@ def test_the_hazelcast_member_of_a_later_host_joins_and_takes_over_the_map(site,
     site.start(2, serve[2]).wait_for("the Hazelcast port has no authentication")
     eventually(lambda: has_map(2, members=2, entries=1), timeout_s=LONGEST_S)
     wait_until_in_sync(*site.facades(1, 2))
-    site.run(*commands("Remove a host")[0])
+    site.repeat(*commands("Remove a host")[0])
     site.post(2, "second")
 
     eventually(lambda: has_map(2, members=1, entries=2), timeout_s=LONGEST_S)
@@ -270,7 +274,9 @@ def test_a_hand_configured_cluster_takes_a_node_and_moves_to_serve(site):
     wait_until_in_sync(*site.facades(1, 2, 3))
     site.post(1, "by-hand")
     extra = site.start(4, commands("Add and remove nodes by hand")[0][1])
-    eventually(lambda: sum(node["listed"] for node in status_of(*site.facades(1))["logging_nodes"]) == 4)
+    eventually(
+        lambda: sum(node["listed"] for node in (status_of(*site.facades(1)) or {}).get("logging_nodes", ())) == 4
+    )
     assert 0 == extra.stop()
     wait_until_in_sync(*site.facades(1, 2, 3))
 
@@ -303,5 +309,6 @@ def test_a_host_of_each_example_forms_one_cluster_with_the_others(site):
 
     wait_until_in_sync(*site.facades(1, 2, 3), token=token)
     probe = shlex.join(pod["readinessProbe"]["exec"]["command"])
-    eventually(lambda: all(site.attempt(number, probe).returncode == 0 for number in (2, 3)))
+    for number in (2, 3):
+        site.repeat(number, probe)
     assert [0, 0, 0] == [site.running[number].stop() for number in lines]

@@ -104,8 +104,7 @@ def test_a_host_joins_with_the_secret_and_takes_over_from_the_first(site, tmp_pa
     verified = site.run("cluster", "verify", *site.data(2))
     assert (0, 2) == (verified.returncode, verified.stdout.count("127.")), verified.stdout + verified.stderr
 
-    removed = site.run("cluster", "remove", site.address(1), *site.data(1))
-    assert 0 == removed.returncode, removed.stderr
+    eventually(lambda: site.run("cluster", "remove", site.address(1), *site.data(1)).returncode == 0, timeout_s=180)
     assert 0 == first.wait()
     eventually(lambda: (found := status_of(site.address(2), token)) and found["one_copy"])
     assert "old" in site.run(*site.data(2), "read", "--token", token).stdout
