@@ -8,12 +8,9 @@ from typing import Annotated
 from msgspec import Meta
 
 HIGHEST_PORT = 65_535
-ADDRESS_CHARACTERS = 64
 EVERYWHERE = ("0.0.0.0", "*", "::")  # hosts to listen on, to which nobody can connect
 ADDRESS = re.compile(r"^([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\]):([1-9][0-9]{0,4})$")
-Address = Annotated[
-    str, Meta(pattern=ADDRESS.pattern, max_length=ADDRESS_CHARACTERS, title="host:port", examples=["127.0.0.1:5000"])
-]
+Address = Annotated[str, Meta(pattern=ADDRESS.pattern, max_length=64, title="host:port", examples=["127.0.0.1:5000"])]
 Addresses = Annotated[tuple[Address, ...], Meta(min_length=1, max_length=100)]
 HostName = Annotated[  # as in a Host header, without port
     str,

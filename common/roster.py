@@ -18,7 +18,7 @@ from common import hostport
 from common.config import Config
 from common.errors import FatalError
 from common.files import version_of, write_private
-from common.protocol.hosts import HOST_ENTRIES, HostEntries, HostEntry
+from common.protocol.hosts import HOST_ENTRIES, HostAddress, HostEntries, HostEntry
 from common.protocol.replication import MEMBERS
 
 log = structlog.get_logger()
@@ -57,7 +57,7 @@ class Roster:
         entries: one for each address, in the order in which the registries are asked.
     """
 
-    own: hostport.Address
+    own: HostAddress
     entries: HostEntries = ()
 
     @property

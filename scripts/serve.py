@@ -33,6 +33,7 @@ log = structlog.get_logger()
 
 LOOPBACK = "127.0.0.1"
 HIGHEST_FIRST_PORT = hostport.HIGHEST_PORT - max(OFFSETS)
+NAME_CHARACTERS = 58  # of a host name; an address on the wire has at most 64
 CHECK_S = 0.2  # interval at which the processes and the roster are checked
 HAND_OVER_S = 60.0  # how long a removed host waits until another one has all its messages
 KEYS_PAUSE_S = 2.0  # before keys that could not be written are tried again
@@ -186,9 +187,9 @@ def _address(option: str, text: str, port: int) -> str:
     host = host if is_name else str(ipaddress.ip_address(host))
     address = hostport.join(host, port)
     is_valid = hostport.ADDRESS.fullmatch(address) and not (is_name and re.fullmatch(r"[\d.]+|.*:.*", host))
-    if not is_valid or port > HIGHEST_FIRST_PORT or len(ports_of(address).member) > hostport.ADDRESS_CHARACTERS:
+    if not is_valid or port > HIGHEST_FIRST_PORT or len(host) > NAME_CHARACTERS:
         raise click.UsageError(
-            f"{option} has {text[:80]!r}: expected an IP address or a name of up to 58 characters, "
+            f"{option} has {text[:80]!r}: expected an IP address or a name of up to {NAME_CHARACTERS} characters, "
             "such as 10.0.0.1, logs1.example.org or 10.0.0.1:5000"
         )
     if host in hostport.EVERYWHERE:

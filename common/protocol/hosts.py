@@ -4,10 +4,10 @@ from typing import Annotated, NamedTuple
 
 from msgspec import Meta
 
-from common.hostport import Address
 from common.protocol.messages import Name, WireMessage, WireReply
 
 HOST_ENTRIES = 1_000  # limit on the entries of a roster, removed hosts included
+HostAddress = Annotated[str, Meta(pattern=r"^([A-Za-z0-9._-]{1,58}|\[[0-9A-Fa-f:.]{2,45}\]):[1-9][0-9]{0,4}\Z")]
 
 
 class HostEntry(NamedTuple):
@@ -19,8 +19,8 @@ class HostEntry(NamedTuple):
         removed: it was retired. The entry stays, so that an outdated roster cannot bring the host back.
     """
 
-    address: Address
-    since: Annotated[int, Meta(ge=0, lt=2**48)] = 0
+    address: HostAddress
+    since: Annotated[int, Meta(ge=0, le=2**48)] = 0
     removed: bool = False
 
 

@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from common.protocol.replication import InSyncSet
+from common.roster import Roster
 from nodes.replication.core.claims import Claims
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.machine import Core
@@ -21,6 +22,7 @@ from nodes.storage import cutoffs, erasures, feed, keys
 from nodes.storage.values import Range
 from registry.in_sync import InSyncDirectory
 from tests.simulation import test_core_schedules as core_schedules
+from tests.simulation import test_hosts as hosts
 from tests.simulation import test_schedules as schedules
 from tests.simulation import test_storage_schedules as storage_schedules
 from tests.simulation.cluster import SimulatedJournal, Simulation
@@ -339,6 +341,39 @@ def _breaks_a_promise(seed):
     problems = run(seed).problems
     assert [] == [problem for problem in problems if problem.startswith("defect")]
     return bool(problems)
+
+
+# Changing the hosts
+
+
+@mutant(
+    "a node keeps its first registries",
+    Replicator,
+    "use_roster",
+    hosts.test_hosts_that_join_on_both_sides_of_a_split_end_in_one_order,
+)
+def _deaf(*_arguments):
+    pass
+
+
+@mutant(
+    "a newcomer serves alone",
+    Membership,
+    "_knows_any_set",
+    hosts.test_a_new_host_that_loses_its_peers_does_not_serve_an_empty_log,
+)
+def _knows_a_set(*_arguments):
+    return True
+
+
+@mutant(
+    "a merge ignores removals",
+    Roster,
+    "merged",
+    hosts.test_a_host_that_is_removed_while_it_is_cut_off_hands_over_its_messages,
+)
+def _without_removals(merged, roster, entries):
+    return merged(roster, [entry._replace(removed=False) for entry in entries])
 
 
 @pytest.mark.parametrize(("kind", "method", "wrong", "shown_by"), MUTANTS)
