@@ -180,6 +180,7 @@ class InSyncRegistries:
     ) -> None:
         self._transport = transport
         self._addresses = tuple(addresses)
+        self._may_disagree = False  # the replicas may have different lists of registries
         self._renewal = renewal
         self._answer_s = answer_s
         self.wire = OLDEST_WIRE
@@ -190,8 +191,13 @@ class InSyncRegistries:
         self._failing: set[str] = set()  # registries that did not answer the last request
 
     def use_registries(self, addresses: Sequence[str]) -> None:
-        """Ask these registries from the next request on."""
+        """Ask these registries from the next request on.
+
+        Other replicas may still use another list, in which another registry decides. So a registry that was dropped
+        gets new sets for one more lease, and from now on the answers to a published set are passed on, too.
+        """
         self._addresses = tuple(addresses)
+        self._may_disagree = True
 
     @property
     def renewed_s(self) -> float:
@@ -215,12 +221,11 @@ class InSyncRegistries:
                 since_s = asyncio.get_running_loop().time() - LEASE_S
                 others = [
                     other
-                    for other in self._addresses
+                    for other in dict.fromkeys((*self._addresses, *self._answered_s))
                     if other != address and self._answered_s.get(other, float("inf")) > since_s
                 ]
-                if others and reply.in_sync.term > 0:
-                    await self._publish(others, reply.in_sync)
-                return reply, []
+                answers = await self._publish(others, reply.in_sync) if others and reply.in_sync.term > 0 else []
+                return reply, answers if self._may_disagree else []
         return starting, []
 
     async def _renew_all(self, request: Renew) -> tuple[Renewed | None, list[Renewed]]:
@@ -250,19 +255,22 @@ class InSyncRegistries:
             self._starts[address] = reply.registry
         return None, sent
 
-    async def _publish(self, others: Sequence[str], in_sync: InSyncSet) -> None:
-        """Send a new set to the other registries, and return when each has it or its leases have lapsed."""
+    async def _publish(self, others: Sequence[str], in_sync: InSyncSet) -> list[Renewed]:
+        """Send a new set to the other registries; return their answers when each has it or its leases have lapsed."""
         renewal = self._renewal(in_sync)
-        if in_sync.find(Identity(renewal.node, renewal.incarnation)):
-            await asyncio.gather(*(self._publish_to(address, renewal) for address in others))
+        if not in_sync.find(Identity(renewal.node, renewal.incarnation)):
+            return []
+        answers = await asyncio.gather(*(self._publish_to(address, renewal) for address in others))
+        return [answer for answer in answers if answer]
 
-    async def _publish_to(self, address: str, renewal: Renew) -> None:
+    async def _publish_to(self, address: str, renewal: Renew) -> Renewed | None:
         ends_s = asyncio.get_running_loop().time() + PUBLISH_S
         while asyncio.get_running_loop().time() < ends_s:
             reply, sent = await self._renew(address, renewal)
             if reply is not None or not sent:  # it has the set, or it cannot be reached and so lists nobody
-                return
+                return reply
             await asyncio.sleep(PUBLISH_PAUSE_S)
+        return None
 
     async def _ask(self, address: str, request: RegistryRequest) -> tuple[Renewed | None, bool]:
         try:

@@ -18,6 +18,7 @@ from registry.directory import Directory
 log = structlog.get_logger()
 
 GOSSIP_S = 1.0  # interval between two rounds; a change starts one at once
+NOTIFY_S = 60.0  # how long a removed host is told about it; later its address may belong to another cluster
 SHARE_S = 1.0  # timeout of one exchange, which may include a flush
 
 
@@ -47,6 +48,7 @@ class Gossip:
         self._store = store
         self._changed = asyncio.Event()
         self._last_error = ""
+        self._unaware_s: dict[str, float] = {}  # removed hosts that may not know it yet, and since when
         directory.use_roster(roster)
 
     async def handle(self, request: Request) -> Reply:
@@ -65,7 +67,10 @@ class Gossip:
         """Exchange the roster until cancelled."""
         while True:
             self._changed.clear()
-            await asyncio.gather(*(self._share(host) for host in self.roster.active if host != self.roster.own))
+            since_s = asyncio.get_running_loop().time() - NOTIFY_S
+            self._unaware_s = {host: at_s for host, at_s in self._unaware_s.items() if at_s > since_s}
+            hosts = dict.fromkeys((*self.roster.active, *self._unaware_s))
+            await asyncio.gather(*(self._share(host) for host in hosts if host != self.roster.own))
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(GOSSIP_S):
                     await self._changed.wait()
@@ -74,7 +79,10 @@ class Gossip:
         registry, request = ports_of(host).registry, ShareHosts(cluster=self._cluster, hosts=self.roster.entries)
         with contextlib.suppress(PeerError):  # the status reports hosts that do not answer
             reply = await self._transport.call(registry, request, timeout_s=SHARE_S)
-            self._merge(expected(registry, reply, HostsShared).hosts)
+            theirs = expected(registry, reply, HostsShared).hosts
+            self._merge(theirs)
+            if any(entry.removed and entry.address == host for entry in theirs):
+                self._unaware_s.pop(host, None)
 
     def _merge(self, entries: Sequence[HostEntry]) -> str:
         """Merge entries into the roster, and store it; returns why that failed, or an empty string."""
@@ -88,6 +96,8 @@ class Gossip:
             self._last_error = str(error)
             return str(error)
         log.info("the hosts have changed", hosts=roster.active)
+        removed = [host for host in self.roster.active if host not in roster.active]
+        self._unaware_s |= dict.fromkeys(removed, asyncio.get_running_loop().time())
         self.roster, self._last_error = roster, ""
         self._directory.use_roster(roster)
         self._changed.set()

@@ -100,6 +100,38 @@ def test_a_new_host_that_loses_its_peers_does_not_serve_an_empty_log():
     assert {"old"} == simulation.read(facade=1, within_s=10.0)
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_two_deciding_registries_do_not_let_two_replicas_serve_apart(seed):
+    """One node has heard that the first host is removed, the other has not, and their connection breaks."""
+    served = ServedRun(seed, founders=(1, 2))
+    one, two = served.members
+    served.simulation.pass_time(2.0)
+    two.roster = two.roster.without(one.address)  # only its node reads this; its registry spreads nothing
+    served.members.remove(two)
+    served.simulation.until(lambda: len(two.registries) == 1, 1.0, 0.01)
+    served.network.reconnect(one.node.address, two.node.address)
+
+    def serve_apart():
+        return all(machine.node.ready and len(machine.node.core.in_sync.members) == 1 for machine in (one, two))
+
+    assert not served.simulation.until(serve_apart, 2.0, 0.001)
+
+
+def test_a_removed_host_is_told_although_it_knows_no_remaining_one():
+    """It would not ask anybody, and serve alone for good."""
+    served = ServedRun(7, founders=(1,))
+    one, two = served.machines[1], served.machines[2]
+    served.network.cut([(two.registry.address, one.registry.address)])
+    served.join(two, one)
+    assert served.simulation.until(lambda: two.node.ready, 20.0)
+    assert "" == served.remove(one, two)
+    served.simulation.pass_time(2.0)
+    served.network.heal()
+
+    assert served.settles()
+    assert [two] == served.members
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("survivor", [1, 2, 3])
 def test_any_host_serves_alone_after_its_restart(survivor):
