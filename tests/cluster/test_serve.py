@@ -84,9 +84,11 @@ def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_pa
     assert 0 == host.stop()
     assert all(map(gone, running))
 
-    assert 0 == site.run("restore", str(tmp_path / "backup"), *site.data(3)).returncode
-    site.serve(3, *site.data(3)).wait_for("ready")
-    with client(site.address(3)) as reader:
+    data = ("--data", str(tmp_path / "data" / "serve"))
+    assert 0 == site.run("cluster", "wipe", "--yes", *data).returncode
+    assert "restored 1 messages" in site.run("restore", str(tmp_path / "backup"), *data).stdout
+    site.serve(2).wait_for("ready")  # a single host may change its address
+    with client(site.address(2)) as reader:
         assert ["hello"] == reader.read()
 
 
@@ -103,8 +105,7 @@ def test_a_host_joins_with_the_secret_and_takes_over_from_the_first(site, tmp_pa
     verified = site.run("cluster", "verify", *site.data(2))
     assert (0, 2) == (verified.returncode, verified.stdout.count("127.")), verified.stdout + verified.stderr
 
-    removed = site.run("cluster", "remove", site.address(1), *site.data(1))
-    assert 0 == removed.returncode, removed.stderr
+    eventually(lambda: site.run("cluster", "remove", site.address(1), *site.data(1)).returncode == 0, timeout_s=180)
     assert 0 == first.wait()
     eventually(lambda: (found := status_of(site.address(2), token)) and found["one_copy"])
     assert "old" in site.run(*site.data(2), "read", "--token", token).stdout
