@@ -18,6 +18,7 @@ from msgspec import structs
 from common import ids
 from common.errors import (
     DisconnectedError,
+    FailedError,
     OverloadError,
     PeerError,
     RefusedError,
@@ -417,7 +418,9 @@ class Client:
                         if isinstance(error, RefusedError) and error.code == Code.AHEAD:
                             self._refused_ends_s[error.address] = self._clock() + REFUSAL_S
                         log.warning("trying the next node", service=service, node=step.address, reason=error.reason)
-        raise UnavailableError(service, str(failures[-1]) if failures else "it has no address")
+        # The deadline may cut the last attempt short, so a node's own explanation says more than a timeout.
+        causes = [error for error in failures if isinstance(error, FailedError)] or failures
+        raise UnavailableError(service, str(causes[-1]) if causes else "it has no address")
 
     def addresses(self, service: str, timing: Timing) -> tuple[str, ...]:
         """The addresses of a service; requests that ask in the same turn of the loop share one lookup.
