@@ -8,6 +8,7 @@ import msgspec
 from hypothesis import strategies as st
 from msgspec import inspect
 
+from common import ids
 from common.protocol import codec, content, messages
 from common.protocol.codec import Reply, Request
 from common.telemetry.request_context import RequestContext
@@ -57,8 +58,9 @@ _HOSTILE = (
     b"\xde\x00\x21" + b"\xa1v\x03" * 33,
 )
 
-# Requests that a registry grants; in generated examples a name that it knows is rare.
-KNOWN_NAMES = (
+# Requests that a registry or a node grants; among generated examples they are rare.
+GRANTED = (
+    codec.encode(messages.Append(entries=(content.Message(ids.first_id(1), "fuzzed"),))),
     codec.encode(messages.Lookup(name="messages-service")),
     codec.encode(messages.Deregister(name="messages-service", address=LOOPBACK[0])),
 )
