@@ -5,12 +5,14 @@ from xdist.scheduler import LoadScopeScheduling
 # (start of a path, group). The tests of a group share clusters, and there are never more clusters at a time than two
 # cores can take. Tests without a group are spread file by file.
 GROUPS = (
-    *(
-        (f"tests/cluster/test_{name}.py", "own clusters")
-        for name in ("demo", "hosts", "launcher", "host_runbooks", "serve")
-    ),
-    ("tests/cluster/hazelcast/test_split.py", "own clusters"),
-    ("tests/cluster/chaos/", "own clusters"),
+    # Chromium aborts its requests when a network interface comes or goes, so it never runs beside the tests that make
+    # network namespaces.
+    *((f"tests/cluster/test_{name}.py", "networks") for name in ("hosts", "host_runbooks")),
+    ("tests/cluster/hazelcast/test_split.py", "networks"),
+    ("tests/cluster/chaos/test_torture.py", "networks"),
+    ("tests/cluster/interface/test_page", "networks"),
+    *((f"tests/cluster/test_{name}.py", "interface") for name in ("demo", "launcher", "serve")),
+    ("tests/cluster/chaos/", "interface"),
     *((f"tests/cluster/hazelcast/test_{name}.py", "nodes") for name in ("budget", "map")),
     ("tests/cluster/test_", "nodes"),
     ("tests/cluster/interface/", "interface"),
