@@ -35,6 +35,8 @@ def main(source: str, node: int, path: Path) -> None:
             _restore_backup(expanded(source), journal, settings.hazelcast.cluster_name)
     except (StoreError, OSError, sqlite3.Error) as error:
         raise FatalError(f"cannot restore {source} to {journal}: {error}") from error
+    if not settings.serve.host:
+        click.echo(f"note: `threefold serve` finds this journal with --data {journal.parent}", err=True)
 
 
 def _restore_backup(folder: Path, journal: Path, name: str) -> None:

@@ -197,7 +197,7 @@ class Archiver:
             # A flush adopts whatever has arrived, but uploads only up to its start, so that it ends under load.
             is_in_step = await self._follow(head, settled if flushed is None else sample.vector)
             is_trimmed = await self._trim()
-        except StoreError as error:  # one missing object must not keep erasures and new messages from the bucket
+        except StoreError as error:  # erasures are still published, and uploads go on if only the trim failed
             failure = error
         if not self._is_probed:
             await asyncio.to_thread(self._bucket.probe)

@@ -70,10 +70,11 @@ class Bucket:
             return [entry["path"] for page in store.list(folder, chunk_size=1_000) for entry in page]
 
     def create(self, name: str, data: bytes, *, draft: str = "") -> bool:
-        """Store a new object durably; False if the name is taken. In a folder, a crash may leave the file `draft`."""
+        """Store a new object durably; False if the name is taken. In a folder, a crash may leave `draft`.*."""
         with self._request(LONG_S, is_read=False) as store:
             if self._folder:
-                return _create_file(self._folder / name, self._folder / (draft or f"{name}.partial"), data)
+                draft = f"{draft or name}.{os.urandom(4).hex()}.partial"  # several nodes may write at once
+                return _create_file(self._folder / name, self._folder / draft, data)
             try:
                 store.put(name, data, mode="create")
             except AlreadyExistsError:
@@ -87,8 +88,7 @@ class Bucket:
 
     def probe(self) -> None:
         """Check that objects can be created, and that the store refuses to overwrite them."""
-        drafts = (f"{PROBE}.{os.urandom(4).hex()}" for _ in range(2))  # nodes probe at the same time
-        if all(self.create(PROBE, b"", draft=draft) for draft in drafts):
+        if all(self.create(PROBE, b"") for _ in range(2)):
             raise StoreError(f"{self.url} ignores conditional puts (If-None-Match), which the archive needs")
 
     @contextlib.contextmanager

@@ -6,12 +6,13 @@ import structlog
 
 from common.errors import StoreError
 from nodes.storage import keys
+from nodes.storage.archive import slots
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.archive.manifest import download
+from nodes.storage.archive.manifest import download, read
 from nodes.storage.log import Log
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, KEYS
-from nodes.storage.tables import IN_LIST, as_list
+from nodes.storage.tables import IN_LIST, as_list, meta
 
 logger = structlog.get_logger()
 
@@ -47,8 +48,8 @@ def trim(log: Log, bucket: Bucket, limit_bytes: int) -> bool:
     for name, size_bytes in copies.items():
         if excess <= 0:
             break
-        if bucket.size(name) != size_bytes:
-            _put_back(log, bucket, name)
+        if bucket.size(name) != size_bytes and not _put_back(log, bucket, name):
+            continue
         if name in with_keys and name + KEYS not in files:
             excess += save_keys(name)
         excess -= remove(name)
@@ -64,12 +65,17 @@ def trim(log: Log, bucket: Bucket, limit_bytes: int) -> bool:
     return len(lacking) <= KEY_FILES
 
 
-def _put_back(log: Log, bucket: Bucket, name: str) -> None:
-    """Upload the copy of an object that the bucket has lost."""
+def _put_back(log: Log, bucket: Bucket, name: str) -> bool:
+    """Upload the copy of a missing object; False if a later manifest may have replaced it, to erase messages."""
+    if read(bucket, meta(log.sql)["cluster"], slots.head(log.sql).number + 1) or name not in slots.names(log.sql):
+        return False
     data = log.segments.folder.read(name)
-    if not (catalog.is_intact(name, data) and bucket.create(name, data)):
+    if not catalog.is_intact(name, data):
+        raise log.segments.report(name, "its checksum is wrong")
+    if not bucket.create(name, data) and bucket.size(name) != len(data):  # another node may have been faster
         raise StoreError(f"{bucket.url}/{name} is damaged: delete it, and a node that has a copy puts it back")
     logger.warning("an object was missing from the archive, and was uploaded again", name=name)
+    return True
 
 
 def keep(log: Log, name: str, data: bytes) -> None:

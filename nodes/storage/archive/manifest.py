@@ -102,7 +102,7 @@ def commit(bucket: Bucket, manifest: ArchiveManifest) -> bool:
     """Create a manifest; False if one with its number exists."""
     number, token = manifest.head.number, manifest.head.token
     data = gzip.compress(msgspec.json.encode(manifest))
-    return bucket.create(_name(number), data, draft=f"{HISTORY}/{number:012}_{token}.partial")
+    return bucket.create(_name(number), data, draft=f"{HISTORY}/{number:012}_{token}")
 
 
 def read(bucket: Bucket, cluster: str, number: int) -> ArchiveManifest | None:

@@ -14,7 +14,7 @@ from common.errors import StoreError
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Count
 from nodes.storage import backup
-from nodes.storage.archive import manifest
+from nodes.storage.archive import copies, manifest
 from nodes.storage.archive.archiver import BEHIND_S
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.restore import restore
@@ -310,6 +310,16 @@ async def test_damage_is_never_served(node, tmp_path):
     objects(tmp_path)[1].unlink()
     await second.archiver.flush()
     assert (0, [*IDS, messages(51)[50].id]) == (second.local_bytes(), archived_ids(tmp_path))
+
+
+async def test_a_copy_with_an_erased_message_is_not_put_back(node, tmp_path):
+    """Its object is missing because a manifest that the node has not read yet replaced it."""
+    first, second = await archived(node, local_bytes=10**9)
+    await erase(first.journal, ENTRIES[:1])
+    await first.settle()
+    await second.journal.in_archiver(lambda log: copies.trim(log, second.bucket, 0))
+
+    assert IDS[1:] == archived_ids(tmp_path)
 
 
 async def test_retention_holds_up_no_commit_while_it_waits_for_the_bucket(node):
