@@ -13,11 +13,11 @@ COLUMNS = 120  # of a line of a document
 
 _HEAD = """# Configuration
 
-`make docs` writes this file from [common/config.py](../common/config.py): do not edit it.
+`make docs` generates this page from [common/config.py](../common/config.py); do not edit it.
 
-A program does not start when config.toml has an unknown key, a value of the wrong type or over its limit, or two keys
-that contradict each other. The error names the key. `threefold config check` says the same without a start, and
-`threefold config show` prints each key, its value, and where it comes from ([cli.md](cli.md#the-configuration)).
+An unknown key, an invalid value or two contradicting keys prevent startup, with an error that names the key.
+[`threefold config check`](cli.md#the-configuration) validates a file without starting anything, and `threefold config
+show` prints each key with its value and its source.
 
 ## The file
 
@@ -26,14 +26,15 @@ Without `--config` and without `THREEFOLD_CONFIG` in the environment, every prog
 1. `config.toml` of the checkout from which it runs. An installed package has none.
 2. `config.toml` in the current folder.
 3. `$XDG_STATE_HOME/threefold/config.toml`, by default in `~/.local/state`. If it is missing, the file that came with
-   the package is read instead. Data, keys and tokens lie beside the missing file, in the same folder.
+   the package is read instead. Data, keys and tokens are stored in that folder either way.
 
-What the file lacks has its default. It is UTF-8, or UTF-16 with a byte order mark. In a path, `~` is the home folder.
+Missing keys have their defaults. The file is UTF-8, or UTF-16 with a byte order mark. In a path, `~` is the home
+folder.
 
 ## The environment
 
-A variable overrides each key. Its name is `THREEFOLD_`, the table, two underscores, and the key. A `-` is written `_`.
-Upper and lower case are the same.
+Each key can be overridden by a variable named `THREEFOLD_TABLE__KEY`, with two underscores, and `_` for `-`. Case is
+ignored.
 
 ```sh
 THREEFOLD_FACADE__ADDRESS=0.0.0.0:8080
@@ -43,13 +44,13 @@ THREEFOLD_STORAGE__RETENTION_DAYS=7.5
 THREEFOLD_HAZELCAST__LAUNCH=false
 ```
 
-Text is written as it is, without quotes. Numbers and booleans are those of TOML. A list has commas between its values,
-or is an array of TOML. A wrong value is an error that names the variable and what is right.
+Write text without quotes, numbers and booleans as in TOML, and a list with commas or as a TOML array.
 
-A variable that begins with `THREEFOLD_`, has two underscores in a row and is none of these stops a start. Others, such
-as `THREEFOLD_HOME`, are ignored with a warning. `THREEFOLD_CONFIG` names the file, and `THREEFOLD_ADDRESS` the process
-that a [probe](cli.md#the-programs) asks. `scripts.cluster` hands its environment on to the processes that it starts.
-The demo ignores these variables. Those of Hazelcast (`HZ_…`), Java and Python change nothing.
+An unknown variable of that form prevents startup. Other variables that begin with `THREEFOLD_`, such as
+`THREEFOLD_HOME`, are ignored with a warning. The exceptions are `THREEFOLD_CONFIG`, which names the file, and
+`THREEFOLD_ADDRESS`, which names the process that a [probe](cli.md#the-programs) checks. `threefold cluster` passes its
+environment to the processes that it starts; the demo ignores these variables. The variables of Hazelcast (`HZ_…`), Java
+and Python have no effect.
 """
 _LIMITS = {"minimum": "at least", "exclusiveMinimum": "over", "maximum": "at most"}
 
