@@ -5,6 +5,7 @@ import contextlib
 import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Generic, Protocol, TypeVar
 
 from common import hostport
@@ -203,10 +204,20 @@ class PipelinedTransport(LoopTransport[Pipeline]):
         return pipeline.send(codec.encode(request), timeout_s)
 
     def watch(self, address: str, watcher: Watcher) -> None:
-        """See Network.watch."""
+        """See Network.watch. An earlier request may have connected already; then the watcher is told that first."""
+
+        def report(pipeline: Pipeline, *, up: bool) -> None:
+            if pipeline.up is up:  # else the watcher has had a later change
+                watcher(address, up)
+
         self._watchers[address] = watcher
         with contextlib.suppress(PeerError):
-            self._link_to(address)
+            if (pipeline := self._link_to(address)).up is not None:
+                self._loop.call_soon(partial(report, pipeline, up=pipeline.up))
+
+    def _report(self, address: str, up: bool) -> None:
+        if watcher := self._watchers.get(address):
+            watcher(address, up)
 
     async def refuses(self, address: str) -> bool:
         """See Network.refuses; False also if the host does not answer within PROBE_S."""
@@ -236,7 +247,7 @@ class PipelinedTransport(LoopTransport[Pipeline]):
             address,
             self._dialer.keyring,
             in_flight=self._dialer.in_flight,
-            watch=self._watchers.get(address, lambda _address, _up: None),
+            watch=self._report,
             replace=self._replace,
             resolver=self._dialer.resolver,
         )

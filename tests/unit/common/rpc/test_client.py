@@ -268,6 +268,21 @@ async def test_a_request_to_an_abandoned_address_fails_at_once():
             assert READY == await transport.call(address, Ping(), timeout_s=1.0)
 
 
+async def test_a_watcher_learns_of_a_connection_that_a_request_made_before():
+    """Otherwise a node that has asked a peer for its status would not notice the death of that peer."""
+    (address,), changes = free_addresses(1), []
+
+    async def all_changes():
+        return [up for _, up in changes]
+
+    with pipelined() as transport:
+        async with serving_in_loop(ready, address):
+            await until_connected(transport, address)
+            transport.watch(address, lambda *change: changes.append(change))
+            await becomes([True], all_changes)
+        await becomes([True, False], all_changes)
+
+
 async def test_a_watcher_learns_of_each_connection():
     """Requests in flight fail at once when the server dies; later ones are not sent until there is a server again."""
     changes = []
