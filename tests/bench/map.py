@@ -41,9 +41,12 @@ def main(rounds, seconds):
         wait_for_members(cluster, 3)
         the_map = stack.enter_context(stock_map(cluster))
         for _ in range(rounds):
-            without, with_map = (_flood(side, 100, seconds) for side in (embedded, cluster))
+            without = _flood(embedded, 100, seconds)
+            embedded.compact()  # else it would seal during the other flood
+            with_map = _flood(cluster, 100, seconds)
             ratios.append(with_map / without)
             _catch_up(cluster, the_map)
+            cluster.compact()
         click.echo(f"ingestion with the map / without: {statistics.median(ratios):.2f}")
         _flood(cluster, 65_536, 4 * seconds)
         _catch_up(cluster, the_map)
