@@ -85,7 +85,7 @@ def _too_few(count: int) -> Iterator[str]:
         yield "no logging node is known"
     elif count <= MAY_DIE:
         subject = "is only 1 logging node" if count == 1 else f"are only {count} logging nodes"
-        yield f"there {subject}, and any two may die only of three"
+        yield f"there {subject}, but three are needed to survive the loss of two"
 
 
 def words(addresses: Sequence[str]) -> str:

@@ -106,9 +106,12 @@ WITHOUT_FENCED = [node_status(address, in_sync=[A, B], term=13) for address in (
         ),
         (
             [node_status(address, in_sync=[A, B]) for address in (A, B)],
-            ["there are only 2 logging nodes, and any two may die only of three"],
+            ["there are only 2 logging nodes, but three are needed to survive the loss of two"],
         ),
-        ([node_status(A, in_sync=[A])], ["there is only 1 logging node, and any two may die only of three"]),
+        (
+            [node_status(A, in_sync=[A])],
+            ["there is only 1 logging node, but three are needed to survive the loss of two"],
+        ),
         ([], ["no logging node is known"]),
     ],
 )
