@@ -52,12 +52,13 @@ from nodes import forecast, retention
 from nodes.hazelcast.map import MessageMap
 from nodes.replication.anti_entropy import ANSWER_S, AntiEntropy
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
-from nodes.replication.core.state import Phase, covers
+from nodes.replication.core.state import Phase
 from nodes.replication.repair import FETCH_S, damage_of
 from nodes.replication.runtime import Part, Replicator
 from nodes.replication.sealing import SealingGate
 from nodes.replication.transfer import CHUNK_S, TAKE_S, SnapshotSource
 from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.values import covers
 
 if TYPE_CHECKING:
     from nodes.storage.archive.archiver import Archiver

@@ -204,7 +204,7 @@ class PipelinedTransport(LoopTransport[Pipeline]):
         return pipeline.send(codec.encode(request), timeout_s)
 
     def watch(self, address: str, watcher: Watcher) -> None:
-        """See Network.watch. An earlier request may have connected already; then the watcher is told that first."""
+        """See Network.watch. If an earlier request has opened the connection, the watcher first gets its state."""
 
         def report(pipeline: Pipeline, *, up: bool) -> None:
             if pipeline.up is up:  # else the watcher has had a later change

@@ -22,13 +22,14 @@ from common.protocol.codec import Reply, Request
 from common.protocol.messages import WIRE, Code, Ping, State, Status, failure
 from common.protocol.transfer import CHUNK_BYTES, Chunk, ReadSnapshot, SnapshotTaken, TakeSnapshot
 from common.rpc.client import Network, expected
-from nodes.replication.core.state import Phase, Replica, covers
+from nodes.replication.core.state import Phase, Replica
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
 from nodes.storage import backup
 from nodes.storage.database import exclusive
 from nodes.storage.files import segments_of
 from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.values import covers
 
 log = structlog.get_logger()
 

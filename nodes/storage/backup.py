@@ -21,6 +21,7 @@ from nodes.storage.database import UnusableError, exclusive, snapshot
 from nodes.storage.files import segments_of
 from nodes.storage.segments import catalog
 from nodes.storage.segments.folder import Folder, flush_folder
+from nodes.storage.values import covers
 
 DATABASE = "journal.sqlite"  # the name of the database in the folder of a snapshot
 LATE_SEGMENTS = 8  # may be copied inside the read transaction, during which the node's write-ahead log grows
@@ -42,8 +43,7 @@ class Manifest(NamedTuple):
 
     def includes(self, other: "Manifest") -> bool:
         """True if this is a later state of the same log."""
-        is_later = all(self.vector.get(origin, 0) >= upto for origin, upto in other.vector.items())
-        return is_later and self.cluster == other.cluster
+        return covers(self.vector, other.vector) and self.cluster == other.cluster
 
 
 def manifest_of(database: Path) -> Manifest:
@@ -191,7 +191,7 @@ def _manifest(connection: sqlite3.Connection) -> Manifest:
     meta = tables.meta(connection)
     if "damage" in meta:
         raise StoreError(meta["damage"])
-    vector = dict(connection.execute("SELECT incarnation, upto FROM incarnations WHERE upto"))
+    vector = tables.vector(connection)
     segments = [segment.name for segment in catalog.listed(connection)]
     archived = catalog.totals(connection, catalog.ARCHIVED)[1] if integrity.columns(connection, "segments") else 0
     return Manifest(meta.get("cluster", ""), vector, hours.message_count(connection), segments, archived)

@@ -214,7 +214,7 @@ class Log:
         return catalog.select(self.sql, f"last_id > ? AND first_id < ? AND messages ORDER BY {order}", after, before)
 
     def reader(self, segment: Segment) -> "Reader":
-        """The reader of a segment. Without a source it fails whatever is cached, so that all nodes behave alike."""
+        """The reader of a segment. Raises if it needs a failed bucket, even if cached, so that all nodes fail alike."""
         self.segments.require_source(segment)
         return self._unchecked_reader(segment)
 

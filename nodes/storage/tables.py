@@ -126,6 +126,11 @@ def in_sync_set(connection: sqlite3.Connection) -> InSyncSet | None:
     return _IN_SYNC.decode(text) if text else None
 
 
+def vector(connection: sqlite3.Connection) -> dict[int, int]:
+    """Read the version vector."""
+    return dict(connection.execute("SELECT incarnation, upto FROM incarnations WHERE upto"))
+
+
 def add_incarnation(connection: sqlite3.Connection, incarnation: int, address: str = "") -> Version:
     """Add an incarnation if it is missing; return its number and entry of the version vector."""
     connection.execute(

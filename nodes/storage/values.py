@@ -101,6 +101,11 @@ class Stored(NamedTuple):
     arrival: int
 
 
+def covers(versions: Mapping[int, int], other: Mapping[int, int]) -> bool:
+    """True if the first version vector has everything that the second one has."""
+    return all(versions.get(origin, 0) >= upto for origin, upto in other.items())
+
+
 def key_time_ms(record: Record) -> int:
     """The time from which the idempotency key of a record counts, in milliseconds since 1970."""
     return record.arrived_ms or time_ms(record.id)

@@ -10,8 +10,8 @@ from common.protocol.content import Message
 from common.protocol.replication import Record
 from nodes.replication.core.effects import AppendOutcome, FindKeys, FinishAppend, Forward, Token
 from nodes.replication.core.records import Records
-from nodes.replication.core.state import Replica, covers
-from nodes.storage.values import KEY_S, Claim, digest, key_time_ms
+from nodes.replication.core.state import Replica
+from nodes.storage.values import KEY_S, Claim, covers, digest, key_time_ms
 
 WAITING_KEYS = 20_000  # limit of messages that wait for a lookup, to bound memory; further ones are refused
 FAILED_KEYS = 10_000  # limit of keys remembered after failed commits, to bound memory; the oldest are dropped

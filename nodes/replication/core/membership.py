@@ -21,7 +21,8 @@ from common.protocol.replication import (
 )
 from nodes.replication.core.effects import AppendOutcome, AskRegistries
 from nodes.replication.core.records import Records
-from nodes.replication.core.state import Peer, Phase, Replica, Versions, covers, merge
+from nodes.replication.core.state import Peer, Phase, Replica, Versions, merge
+from nodes.storage.values import covers
 
 FLAPPING_S = 60.0  # only failures within this time lengthen the hold-down
 FAILURES = 10  # limit of remembered failures per replica; the hold-down is at its maximum after six

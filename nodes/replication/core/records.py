@@ -9,8 +9,8 @@ from typing import NamedTuple
 from common.protocol.content import Message, content_bytes
 from common.protocol.replication import Identity, Record, Replicate, Replicated
 from nodes.replication.core.effects import AnswerPeer, AppendOutcome, FinishAppend, LoadRecords, Token
-from nodes.replication.core.state import Peer, Phase, Replica, covers, merge
-from nodes.storage.values import Range
+from nodes.replication.core.state import Peer, Phase, Replica, merge
+from nodes.storage.values import Range, covers
 
 # Limit of own records kept in memory for peers, to bound memory. A peer that lacks older ones gets them from the disk.
 RECENT_RECORDS = 16_000

@@ -355,8 +355,3 @@ def merge(versions: Versions, more: Iterable[tuple[int, int]]) -> None:
     for origin, upto in more:
         if upto > versions.get(origin, 0):
             versions[origin] = upto
-
-
-def covers(versions: Mapping[int, int], other: Mapping[int, int]) -> bool:
-    """True if the first vector has everything that the second one has."""
-    return all(versions.get(origin, 0) >= upto for origin, upto in other.items())

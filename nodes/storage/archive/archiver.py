@@ -15,6 +15,7 @@ from common import ids
 from common.errors import StoreError
 from common.protocol.admin import ArchiveReport
 from common.protocol.messages import REASON_CHARACTERS
+from nodes.storage import tables
 from nodes.storage.archive import copies, manifest, slots, uploads
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head, Slot
@@ -26,7 +27,7 @@ from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.pace import Pace
 from nodes.storage.segments.steps import STEP_BYTES
 from nodes.storage.sqlite import SqliteJournal
-from nodes.storage.values import Size, Stored
+from nodes.storage.values import Size, Stored, covers
 
 logger = structlog.get_logger()
 
@@ -204,7 +205,7 @@ class Archiver:
             self._is_probed = True
         if not await self._role.leads(sample.vector):
             self._uploader.step_down()
-        elif slots.covers(sample.vector, head.vector) and self._journal.sealing:
+        elif covers(sample.vector, head.vector) and self._journal.sealing:
             jobs = [partial(self._uploader.publish, head)]
             if is_in_step:
                 jobs += [partial(self._uploader.rewrite, head), partial(self._uploader.sweep, head)]
@@ -221,7 +222,7 @@ class Archiver:
 
     async def _sample(self) -> _Sample:
         taken_s, taken_ms, was_in_sync = self._clock(), self._now_ms(), self._role.is_in_sync()
-        vector = await self._journal.in_archiver(lambda log: slots.vector(log.sql))
+        vector = await self._journal.in_archiver(lambda log: tables.vector(log.sql))
         sample = _Sample(taken_s, taken_ms if was_in_sync and self._role.is_in_sync() else 0, vector)
         if self._samples and vector == self._samples[-1].vector:  # keep its age, and note that it still holds
             last = self._samples.pop()
@@ -237,9 +238,9 @@ class Archiver:
         elif self._unpublished_since_s is None:
             self._unpublished_since_s = self._clock()
         self._current_ms = max(head.until_ms, self._time_of(head.vector)) or self._current_ms
-        if slots.covers(sample.vector, self._unexplained):
+        if covers(sample.vector, self._unexplained):
             self._unexplained = {}
-        if slots.covers(sample.vector, head.vector) and not self._unexplained:
+        if covers(sample.vector, head.vector) and not self._unexplained:
             self._covered_s = self._clock()
 
     def _settled(self) -> dict[int, int]:
@@ -250,7 +251,7 @@ class Archiver:
     def _time_of(self, vector: Mapping[int, int]) -> int:
         """The last time at which a vector covered the whole log; 0 if it is unknown."""
         complete = (sample for sample in reversed(self._samples) if sample.complete_ms)
-        return next((sample.complete_ms for sample in complete if slots.covers(vector, sample.vector)), 0)
+        return next((sample.complete_ms for sample in complete if covers(vector, sample.vector)), 0)
 
     async def _is_due(self, head: Head) -> bool:
         """True if the segments outside the archive would fill an object or half of the disk, or have waited long."""

@@ -16,7 +16,7 @@ from nodes.storage.tables import IN_LIST, as_list, meta
 
 logger = structlog.get_logger()
 
-KEY_FILES = 8  # that one call of `trim` fetches, so that a new node is not busy with them for long
+KEY_FILES = 8  # limit on the key files that one `trim` fetches, so that a round on a new node stays short
 
 _COPIES = f"SELECT name, size_bytes FROM segments WHERE name {IN_LIST} ORDER BY last_id"  # noqa: S608 (a constant)
 
@@ -24,7 +24,7 @@ _COPIES = f"SELECT name, size_bytes FROM segments WHERE name {IN_LIST} ORDER BY 
 def trim(log: Log, bucket: Bucket, limit_bytes: int) -> bool:
     """Delete the oldest copies while all segment files exceed a size; False if there is more to do.
 
-    The keys of a segment stay on the disk for as long as they count, so that keyed posts do not need the bucket.
+    The keys of a segment stay on the disk until they expire, so that keyed posts do not need the bucket.
 
     Raises:
         StoreError: the bucket cannot be used, or has a damaged object.

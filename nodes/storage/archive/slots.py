@@ -7,7 +7,7 @@ node's own copy of that message. So a node shows the same messages before and af
 import itertools
 import sqlite3
 import zlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -45,16 +45,6 @@ class PendingSlot(NamedTuple):
 def head(connection: sqlite3.Connection) -> Head:
     """The head of the last manifest that was read."""
     return msgspec.json.decode(meta(connection).get(_HEAD, "{}"), type=Head)
-
-
-def vector(connection: sqlite3.Connection) -> dict[int, int]:
-    """The version vector of the journal."""
-    return dict(connection.execute("SELECT incarnation, upto FROM incarnations WHERE upto"))
-
-
-def covers(ours: Mapping[int, int], theirs: Mapping[int, int]) -> bool:
-    """True if the first version vector includes the second."""
-    return all(ours.get(origin, 0) >= upto for origin, upto in theirs.items())
 
 
 def note(log: Log, manifest: ArchiveManifest) -> list[str]:
@@ -127,7 +117,7 @@ def move(log: Log, name: str, rows: Sequence[int], archived: Sequence[Stored]) -
 
 
 def _takes_over(log: Log, ours: Stored, theirs: Stored) -> bool:
-    """True if an archived message can stand for ours. If one of our aliases holds it there, the two change places."""
+    """True if the archived row can replace the local message. If its record is a local alias, swap the two records."""
     record = ours.record
     if (ours.origin, record) == (theirs.origin, theirs.record):
         return True

@@ -9,6 +9,7 @@ from functools import partial
 import structlog
 from msgspec.structs import replace
 
+from nodes.storage import tables
 from nodes.storage.archive import manifest, slots, uploads
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head, NewObject, Slot
@@ -20,11 +21,11 @@ from nodes.storage.sqlite import SqliteJournal
 
 logger = structlog.get_logger()
 
-LIST_S = 3_600.0  # between two listings of the bucket, which find objects that a failed upload has left
+LIST_S = 3_600.0  # interval for listing the bucket, which finds the orphans of failed uploads
 
 
 class Uploader:
-    """Creates manifests. Each job needs a catalog that agrees with `head`, and raises StoreError if it fails.
+    """Creates manifests. All jobs raise StoreError; all but `publish` need a catalog that matches `head`.
 
     Args:
         journal, bucket: where the messages are, and where they go.
@@ -118,7 +119,7 @@ class Uploader:
         """Create the manifest after `head`. If another node was faster, the caller reads that node's manifest next."""
         vector, removals, twins = await self._journal.in_archiver(
             lambda log: (
-                now := slots.vector(log.sql),
+                now := tables.vector(log.sql),
                 uploads.removals(log.sql, head.removals, now),
                 uploads.twins(log.sql),
             )

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from common.protocol.content import content_bytes
 from common.protocol.replication import Record
-from nodes.storage import cutoffs, erasures, hours, reads
+from nodes.storage import cutoffs, erasures, hours, reads, tables
 from nodes.storage.archive import slots
 from nodes.storage.archive.manifest import NewObject, Slot, object_name
 from nodes.storage.log import Log
@@ -100,7 +100,7 @@ def removals(connection: sqlite3.Connection, after: Mapping[int, int], upto: Map
 def has_erasures(log: Log, after: Mapping[int, int]) -> bool:
     """True if the journal has erasures that a vector does not cover."""
     query = f"SELECT 1 {_NEWER.format('erasures')}"
-    return any(log.sql.execute(query, bounds).fetchone() for bounds in _between(after, slots.vector(log.sql)))
+    return any(log.sql.execute(query, bounds).fetchone() for bounds in _between(after, tables.vector(log.sql)))
 
 
 def twins(connection: sqlite3.Connection) -> dict[str, str]:

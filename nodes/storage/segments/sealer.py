@@ -21,7 +21,7 @@ logger = structlog.get_logger()
 
 TICK_S = 1.0  # pause between two looks at the rows
 TIDY_S = 5.0  # and at the segments; erasures within this time share a rewrite
-LISTED = 2_000  # for each so many segments, one more look skips the checks that read the whole list
+LISTED = 2_000  # sweeps and merges read the whole list, so they skip one tidy pass per this many segments
 RETRY_S = 10.0  # pause after a failure
 PAUSE_S = 3.0  # MANY rows are sealed when writes pause for so long,
 BUSY_S = 60.0  # or after this time if they do not
@@ -76,7 +76,7 @@ class Sealer:
         self._rest = Pace(journal.last_arrival, sleep).rest
         self._job = asyncio.Lock()
         self._has_freed = bool(journal.segments.last_id)  # SQLite may have free pages
-        self._skips = 0  # looks until the whole list is read again
+        self._skips = 0  # tidy passes left before the next sweep and merge
         self.error = ""
 
     async def run(self) -> None:
@@ -165,7 +165,7 @@ class Sealer:
             return bool(due)
 
     def paused(self) -> asyncio.Lock:
-        """A lock during which no job runs."""
+        """Return a lock; no job runs while the caller holds it."""
         return self._job
 
     async def drop_empty(self) -> None:

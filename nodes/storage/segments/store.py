@@ -23,7 +23,7 @@ DECODED_BYTES = 32_000_000  # a whole segment: a read by position may need all o
 HASH_BYTES = 48_000_000  # 12 million ids and keys
 FETCHED_BYTES = 48_000_000  # of column chunks from the bucket
 PART_BYTES = 300  # memory for one of them, besides its content
-LOST_S = 60.0
+LOST_S = 60.0  # how long the status reports an unreadable object in the bucket
 
 _SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # these say nothing about the file
 
@@ -167,12 +167,12 @@ class Segments:
         return (self.folder.path / name).exists()
 
     def write_copy(self, name: str, data: bytes) -> None:
-        """Store such a file; raises OSError."""
+        """Store a copy of an archived segment, or its key file; raises OSError."""
         self.folder.path.mkdir(mode=0o700, exist_ok=True)
         self.history.write(name.removeprefix(f"{HISTORY}/"), data)
 
     def remove_copy(self, name: str) -> None:
-        """Delete such a file; raises OSError. Reads that have opened it go on."""
+        """Delete a copy or a key file; raises OSError. Reads that have opened it continue."""
         self.folder.remove(name)
 
     def require_source(self, segment: Segment) -> None:

@@ -5,8 +5,8 @@ import pytest
 from common.protocol.content import VectorEntry
 from common.protocol.replication import Replicate
 from nodes.replication.core.machine import DEFAULT
-from nodes.replication.core.state import Replica, covers, merge, to_wire
-from nodes.storage.values import Opened
+from nodes.replication.core.state import Replica, merge, to_wire
+from nodes.storage.values import Opened, covers
 from tests.support.nodes.driven_core import INCARNATION, A, B, C, set_of
 
 DEAD = 9  # an incarnation whose process has ended
