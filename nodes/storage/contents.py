@@ -3,7 +3,7 @@
 import sqlite3
 from dataclasses import dataclass, field
 
-from nodes.storage.tables import Version, meta
+from nodes.storage.tables import Version, last_arrival, meta
 
 
 @dataclass(slots=True)
@@ -69,12 +69,11 @@ class Contents:
 def contents(connection: sqlite3.Connection) -> Contents:
     """Read the part of the tables that the writer caches."""
     rows = connection.execute("SELECT incarnation, number, upto FROM incarnations")
-    last = connection.execute("SELECT seq FROM sqlite_sequence WHERE name = 'messages'").fetchone()
     announced = {message_id for (message_id,) in connection.execute("SELECT id FROM erasures")}
     keyed = {message_id for (message_id,) in connection.execute("SELECT id FROM erased_keys")}
     return Contents(
         versions={incarnation: Version(number, upto) for incarnation, number, upto in rows},
-        last_arrival=last[0] if last else 0,
+        last_arrival=last_arrival(connection),
         last_twin=connection.execute("SELECT coalesce(max(id), '') FROM twins").fetchone()[0],
         expired=dict(connection.execute("SELECT target, max(upto) FROM cutoffs GROUP BY target")),
         expiring=bool(connection.execute("SELECT 1 FROM cutoffs WHERE pending").fetchone()),

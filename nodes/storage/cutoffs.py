@@ -28,9 +28,10 @@ ROW_BYTES = 120  # what a message takes in the file besides its text, fields and
 
 _BYTES = f"{ROW_BYTES} + length(CAST(msg || fields AS BLOB)) + 2 * length(coalesce(key, ''))"
 _OLDEST = f"SELECT id, {_BYTES} FROM messages WHERE id <= ? ORDER BY id"  # noqa: S608 (made of constants, also below)
-_USED_BYTES = """SELECT (page_count - freelist_count) * page_size
+_USED_BYTES = f"""SELECT (page_count - freelist_count) * page_size
     + (SELECT total(size_bytes * messages / length) FROM segments)
-    FROM pragma_page_count, pragma_freelist_count, pragma_page_size"""
+    - (SELECT total(size_bytes) FROM segments WHERE {catalog.BLOCKS})
+    FROM pragma_page_count, pragma_freelist_count, pragma_page_size"""  # noqa: S608
 # Each record whose own id is not above a bound, with the id of its message.
 _UP_TO = """SELECT id, origin, sequence FROM messages WHERE id > :after AND id <= :bound UNION ALL
     SELECT a.id, origin, sequence FROM aliases AS a LEFT JOIN twins USING (origin, sequence)

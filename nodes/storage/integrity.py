@@ -14,6 +14,7 @@ import msgspec
 from common.ids import first_id, text_of_ms
 from common.protocol.replication import Record
 from nodes.storage.database import UnusableError, snapshot
+from nodes.storage.segments import blocks, catalog
 from nodes.storage.tables import RECORD, checked
 from nodes.storage.values import ABOVE_ALL, HOUR_MS, hour_of
 
@@ -39,19 +40,29 @@ _RULES = {  # queries that find a row only in a damaged journal
 
 
 class Check:
-    """Compares the messages with their checksums in short steps, the newest first.
+    """Compares the messages with their checksums in short steps: blocks, then rows, the newest of each first.
 
     Attributes:
-        messages: the number of messages that were read.
+        messages: the number of rows that were read.
     """
 
     def __init__(self) -> None:
-        self._before = 2**63 - 1  # the arrival number of the last message that was read
+        self._before_block = "0"  # the name of the last block that was read
+        self._before = 2**63 - 1  # the arrival number of the last row that was read
         self.messages = 0
 
     def step(self, connection: sqlite3.Connection) -> bool:
         """Read messages for STEP_S; False if all have been read."""
+        with snapshot(connection):
+            return self._step(connection)
+
+    def _step(self, connection: sqlite3.Connection) -> bool:
         ends_s = time.perf_counter() + STEP_S
+        for block in catalog.select(connection, "name < ? ORDER BY name DESC", self._before_block):
+            blocks.data_of(connection, block)
+            self._before_block = block.name
+            if time.perf_counter() > ends_s:
+                return True
         for row in connection.execute(_NEWEST, (self._before,)):
             record, self._before = checked(Record._make(row[:-2]), row[-2]), row[-1]
             if record.key is None and (record.term, record.arrived_ms) != (0, 0):  # with a key, an index has both

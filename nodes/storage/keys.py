@@ -81,6 +81,13 @@ def store(log: Log, change: Change, new: Sequence[rows.Numbered], now_s: float, 
         _merge(log, change, claims, first_ms - SAME_USE_MS)
 
 
+def are_unused(log: Log, keyed: Sequence[Record], now_s: float) -> bool:
+    """True if the keys of arriving records are distinct and unknown, so that their messages may imply the claims."""
+    first_ms, keys = min(map(key_time_ms, keyed)), {str(record.key) for record in keyed}
+    forget(log.sql, min(now_s, first_ms / 1_000))
+    return len(keys) == len(keyed) and not _written(log, keys) and not log.with_keys(keys, first_ms - SAME_USE_MS)
+
+
 def uses(log: Log, key: str, made_ms: int) -> list[list[rows.Numbered]]:
     """The records of each unsealed message that arrived with a key within its lifetime around `made_ms`."""
     candidates = log.sql.execute("SELECT id, arrived_ms FROM messages WHERE key = ?", (key,)).fetchall()

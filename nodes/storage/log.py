@@ -1,7 +1,8 @@
 """The one interface to a journal's messages: by id, by key, by origin and sequence, by arrival, and as a scan.
 
-A message is either a row in SQLite or a visible row of one segment. Segments overlap, so ordered reads merge lazily: a
-file is opened only when the read reaches its bound, and only the rows that are returned are decoded.
+A message is either a row in SQLite or a visible row of one segment; here, a block counts as a segment. Segments
+overlap, so ordered reads merge lazily: one is opened only when the read reaches its bound, and only the rows that are
+returned are decoded.
 """
 
 import bisect
@@ -16,6 +17,7 @@ from common.protocol.content import Message
 from common.protocol.replication import Record
 from nodes.storage import hours
 from nodes.storage.segments import catalog
+from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment, Span
 from nodes.storage.segments.store import Segments
 from nodes.storage.tables import IN_LIST, RECORD, as_list, checked
@@ -24,6 +26,8 @@ from nodes.storage.values import ABOVE_ALL, LOAD_BYTES, Stored, checksum
 if TYPE_CHECKING:
     from nodes.storage.segments.reader import Reader
     from nodes.storage.windows import ScanWindow
+
+    AnyReader = Reader | BlockReader
 
 READ_AHEAD = 501  # sealed records that an iterator decodes at once: twice that is a full page and a look beyond it
 
@@ -35,12 +39,12 @@ _new = tuple.__new__  # makes a named tuple in half the time of its constructor
 class Place(NamedTuple):
     """Where a sealed message is."""
 
-    reader: "Reader"
+    reader: "AnyReader"
     row: int
 
     def content_bytes(self) -> int:
         """Estimate the uncompressed size of the message."""
-        return self.reader.footer.row_bytes[self.reader.group_of(self.row)]
+        return self.reader.row_bytes(self.row)
 
 
 Entry = tuple[Any, Stored | Place]  # a message with the value by which it is ordered
@@ -103,10 +107,15 @@ class Log:
         """Look up values of the column "id" or "key" in some segments."""
         if not (segments := list(segments)):
             return []
-        from nodes.storage.segments.reader import Probe  # noqa: PLC0415 (see `reader`)
+        wanted, blocks = set(values), [BlockReader(self.sql, self.segments, one) for one in segments if one.is_block]
+        found = [(value, Place(block, row)) for block in blocks for value, row in block.find(column, wanted)]
+        if files := [segment for segment in segments if not segment.is_block]:
+            from nodes.storage.segments.reader import Probe  # noqa: PLC0415 (see `reader`)
 
-        probe, readers = Probe(list(values)), map(self.reader if column == "id" else self._unchecked_reader, segments)
-        return [(value, Place(reader, row)) for reader in readers for value, row in reader.find(column, probe)]
+            probe = Probe(list(values))
+            for reader in map(self.file_reader if column == "id" else self._unchecked_reader, files):
+                found += [(value, Place(reader, row)) for value, row in reader.find(column, probe)]
+        return found
 
     # Ordered reads
 
@@ -213,8 +222,12 @@ class Log:
         order = "last_id DESC" if newest_first else "first_id"
         return catalog.select(self.sql, f"last_id > ? AND first_id < ? AND messages ORDER BY {order}", after, before)
 
-    def reader(self, segment: Segment) -> "Reader":
-        """The reader of a segment. Raises if it needs a failed bucket, even if cached, so that all nodes fail alike."""
+    def reader(self, segment: Segment) -> "AnyReader":
+        """The reader of a block or a file."""
+        return BlockReader(self.sql, self.segments, segment) if segment.is_block else self.file_reader(segment)
+
+    def file_reader(self, segment: Segment) -> "Reader":
+        """The reader of a file. Raises if it needs a failed bucket, even if cached, so that all nodes fail alike."""
         self.segments.require_source(segment)
         return self._unchecked_reader(segment)
 
@@ -233,7 +246,7 @@ class Log:
         for row in self.sql.execute(_ROWS + condition, values):
             yield _new(Stored, (checked(_new(Record, row[:-3]), row[-3]), row[-2], row[-1]))
 
-    def _places(self, segment: Segment, find: "Callable[[Reader], Iterable[tuple[Any, int]]]") -> Iterator[Entry]:
+    def _places(self, segment: Segment, find: "Callable[[AnyReader], Iterable[tuple[Any, int]]]") -> Iterator[Entry]:
         reader = self.reader(segment)
         for value, row in find(reader):
             yield value, Place(reader, row)
@@ -294,7 +307,7 @@ def decoded(messages: Iterable[Stored | Place], read_ahead: int = READ_AHEAD) ->
         yield from [next(records[message.reader]) if isinstance(message, Place) else message for message in chunk]
 
 
-def _by_reader(places: Iterable[Place]) -> "dict[Reader, list[int]]":
+def _by_reader(places: Iterable[Place]) -> "dict[AnyReader, list[int]]":
     rows = defaultdict(list)
     for reader, row in places:
         rows[reader].append(row)

@@ -17,6 +17,7 @@ from nodes.storage.log import Log
 from nodes.storage.segments import catalog
 from nodes.storage.segments.store import Segments
 from nodes.storage.tables import (
+    BLOCK_FORMAT,
     ERASURE_FORMAT,
     FORMAT,
     SEGMENT_FORMAT,
@@ -71,8 +72,8 @@ def open_tables(
 def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, address: str) -> str:
     """Create missing tables and store whose journal this is; return the name of the journal."""
     found_format, found = migrations.format_of(connection)
-    if found_format not in (migrations.FORMAT_1, FORMAT, ERASURE_FORMAT, SEGMENT_FORMAT):
-        raise FatalError(f"{path} is a journal of format {found_format!r}, not {FORMAT!r} to {SEGMENT_FORMAT!r}")
+    if found_format not in (migrations.FORMAT_1, FORMAT, ERASURE_FORMAT, SEGMENT_FORMAT, BLOCK_FORMAT):
+        raise FatalError(f"{path} is a journal of format {found_format!r}, not {FORMAT!r} to {BLOCK_FORMAT!r}")
     if found.get("cluster", cluster_name) != cluster_name:
         raise FatalError(f"{path} is a journal of cluster {found['cluster']!r}, not {cluster_name!r}")
     if "damage" in found:
@@ -82,7 +83,10 @@ def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, add
     if found_format == migrations.FORMAT_1:
         migrations.convert(connection, name)
         found_format = FORMAT
-    if has_checksums:
+    if has_checksums and not integrity.columns(connection, "blocks"):
+        integrity.check_tables(connection, integrity.SUMMED)  # the upgrade computes the checksums again
+        migrations.upgrade(connection)
+    elif has_checksums:
         integrity.check_tables(connection, integrity.REMOVING)
     else:
         is_new = not integrity.columns(connection, "messages")

@@ -1,6 +1,7 @@
 """Stores and loads ranges of records, the unit of replication."""
 
 import heapq
+import itertools
 from collections.abc import Sequence
 
 import msgspec
@@ -8,12 +9,13 @@ import msgspec
 from common.protocol.content import content_bytes
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.replication import CUTOFF, ERASURE, InSyncSet, Record
-from nodes.storage import cutoffs, erasures, keys, rows
+from nodes.storage import cutoffs, erasures, keys, reads, rows
 from nodes.storage.contents import Change, Contents
 from nodes.storage.log import Log
-from nodes.storage.segments import catalog
+from nodes.storage.segments import blocks, catalog
+from nodes.storage.segments.blocks import Columns
 from nodes.storage.tables import Version, add_incarnation, advance, set_meta
-from nodes.storage.values import LOAD_BYTES, Range
+from nodes.storage.values import LOAD_BYTES, Range, Sizes
 
 SHORT_RECORDS = 64  # limit on the records of a commit in the event loop's thread
 SHORT_CHARACTERS = 65_536  # limit on their texts and fields
@@ -31,38 +33,93 @@ _CUTOFFS = f"""SELECT sequence, target, upto, bound FROM cutoffs AS r WHERE {_IN
 
 
 def store(
-    log: Log, cache: Contents, ranges: Sequence[Range], in_sync: InSyncSet | None, now_s: float, *, imply: bool = False
+    log: Log,
+    cache: Contents,
+    ranges: Sequence[Range],
+    in_sync: InSyncSet | None,
+    now_s: float,
+    *,
+    sizes: Sizes | None = None,
 ) -> Change:
     """Insert records, advance the version vector, and write the in-sync set. The caller provides the transaction.
 
-    With `imply`, the claims of new keys are not written; see nodes.storage.keys.
+    A journal that seals passes its `sizes`. Then a long range of new messages is stored as a block, and the claims of
+    new keys are not written; see nodes.storage.keys.
     """
-    change = Change(cache.last_arrival, cache.expiring)
-    new: list[rows.Numbered] = []
+    commit = _Commit(log, cache, now_s, sizes)
     for part in ranges:
+        commit.add(part)
+    commit.store_rows()
+    change = commit.change
+    advance(log.sql, change.versions.values())
+    _store_in_sync(log, in_sync)
+    if change.erased:
+        catalog.mark_urgent(log.sql, change.erased)
+    if change.expired and not log.segments.last_archived_id:  # see SqliteJournal.apply_cutoffs
+        cutoffs.apply(log, change)
+    return change
+
+
+class _Commit:
+    """Stores the records of one transaction. Messages that get rows are collected, and inserted together."""
+
+    def __init__(self, log: Log, cache: Contents, now_s: float, sizes: Sizes | None) -> None:
+        self._log, self._cache, self._now_s, self._sizes = log, cache, now_s, sizes
+        self._new: list[rows.Numbered] = []
+        self.change = Change(cache.last_arrival, cache.expiring)
+
+    def add(self, part: Range) -> None:
+        """Take the records of a range that the journal lacks."""
+        log, cache, change = self._log, self._cache, self.change
         known = change.versions.get(part.origin) or cache.versions.get(part.origin)
         number, upto = known or add_incarnation(log.sql, part.origin)
-        is_cut = upto < cache.expired.get(part.origin, 0)
+        change.versions[part.origin] = Version(number, max(upto, part.upto))
         unseen = [record for record in part.records if record.sequence > upto]
+        if upto < cache.expired.get(part.origin, 0):
+            unseen = cutoffs.surviving(log.sql, part.origin, unseen)
+        if self._store_block(part.origin, unseen):
+            return
         if len(erased := [record.id for record in unseen if record.term == ERASURE]) > 1:
             log.unseal(erased)
-        for record in cutoffs.surviving(log.sql, part.origin, unseen) if is_cut else unseen:
+        for record in unseen:
             if record.term == ERASURE:
                 erasures.store(log, change, number, record)
             elif record.term == CUTOFF:
                 cutoffs.store(log.sql, change, number, record)
             elif record.id not in cache.superseded or _can_merge(log, record):
-                new.append((number, record if record.key else _keyless(log, cache, record)))
-        change.versions[part.origin] = Version(number, max(upto, part.upto))
-    advance(log.sql, change.versions.values())
-    _store_in_sync(log, in_sync)
-    if change.erased or cache.erased:
-        new = _not_erased(log, cache, change, new)
-        catalog.mark_urgent(log.sql, change.erased)
-    keys.store(log, change, new, now_s, imply=imply)
-    if change.expired and not log.segments.last_archived_id:  # see SqliteJournal.apply_cutoffs
-        cutoffs.apply(log, change)
-    return change
+                self._new.append((number, record if record.key else _keyless(log, cache, record)))
+
+    def store_rows(self) -> None:
+        """Insert the messages that were collected."""
+        new, self._new = self._new, []
+        if new and (self.change.erased or self._cache.erased):
+            new = _not_erased(self._log, self._cache, self.change, new)
+        if new:
+            keys.store(self._log, self.change, new, self._now_s, imply=self._sizes is not None)
+
+    def _store_block(self, origin: int, records: list[Record]) -> bool:
+        """Store enough records as a block if all are new messages with unused keys, or none; else return False."""
+        if not (self._sizes and self._sizes.block_rows <= len(records) <= self._sizes.segment_rows):
+            return False
+        log, columns = self._log, Columns.of(records)
+        if (any(columns.term) or any(columns.arrived_ms)) and not all(map(_is_message, records)):
+            return False
+        self.store_rows()  # an origin's records must arrive in their order, and the checks must see these messages
+        new_ids = reads.unknown(log, columns.id) - self._cache.erased - self.change.erased
+        if len(new_ids) < len(records):
+            return False
+        keyed = list(itertools.compress(records, columns.key))
+        if keyed and (not keys.are_unused(log, keyed, self._now_s) or erasures.traced(log, filter(None, columns.key))):
+            return False
+        block = blocks.write(log.sql, origin, records, columns)
+        log.segments.note(block)
+        self.change.last_arrival = block.last_arrival
+        return True
+
+
+def _is_message(record: Record) -> bool:
+    """False for erasures and cut-offs, and for what `_keyless` has to correct."""
+    return record.term >= 0 if record.key else not (record.term or record.arrived_ms)
 
 
 def _store_in_sync(log: Log, in_sync: InSyncSet | None) -> None:

@@ -166,7 +166,7 @@ class SqliteJournal:
         writer.execute("PRAGMA temp_store = MEMORY")
         integrity.maintain(writer)
         meta = tables.meta(writer)
-        self.inherited, self._had_sealed = INHERITED in meta, meta["format"] == tables.SEGMENT_FORMAT
+        self.inherited, self._had_sealed = INHERITED in meta, meta["format"] >= tables.SEGMENT_FORMAT
         if files.is_outdated():
             last = self.opened.in_sync or InSyncSet(1, ())
             self.opened = replace(self.opened, in_sync=last._replace(members=()))
@@ -236,9 +236,10 @@ class SqliteJournal:
         return done
 
     def _store(self, connection: sqlite3.Connection, ranges: Sequence[Range], in_sync: InSyncSet | None) -> None:
+        sizes = self.sizes if self.sealing else None
         try:
             self._change(
-                connection, lambda log: store(log, self._contents, ranges, in_sync, self._clock(), imply=self.sealing)
+                connection, lambda log: store(log, self._contents, ranges, in_sync, self._clock(), sizes=sizes)
             )
         except sqlite3.Error as error:
             if ranges or not in_sync or not is_full(error) or not self._files.mark_outdated():
@@ -412,7 +413,7 @@ class SqliteJournal:
         """The size of the journal."""
 
         def measure(log: Log) -> Size:
-            segments, sealed, sealed_bytes = catalog.totals(log.sql, catalog.LOCAL)
+            segments, sealed, sealed_bytes = catalog.totals(log.sql, catalog.FILES)
             objects, archived, archived_bytes = catalog.totals(log.sql, catalog.ARCHIVED)
             sealed_bytes += self.segments.history_bytes
             return Size(

@@ -18,6 +18,7 @@ from nodes.storage.values import checksum_of
 FORMAT = "3"
 ERASURE_FORMAT = "4"  # of a journal with an erasure: programs of format 3 would store its message again
 SEGMENT_FORMAT = "5"  # of one with segments or implied claims: earlier programs would miss messages or keys
+BLOCK_FORMAT = "6"  # of one with blocks, which earlier programs would take for missing segments
 
 SCHEMA = (
     "CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID",
@@ -74,6 +75,7 @@ SCHEMA = (
     """CREATE TABLE IF NOT EXISTS segment_hours (segment TEXT, hour INTEGER, messages INTEGER, digest INTEGER,
         PRIMARY KEY (segment, hour)) WITHOUT ROWID""",
     "CREATE INDEX IF NOT EXISTS segment_hours_by_hour ON segment_hours (hour)",
+    "CREATE TABLE IF NOT EXISTS blocks (name TEXT PRIMARY KEY, data BLOB)",  # see nodes.storage.segments.blocks
     # See nodes.storage.archive.slots. `name` is the object in the last manifest, and `listed` the one in `segments`.
     """CREATE TABLE IF NOT EXISTS slots (number INTEGER PRIMARY KEY, name TEXT NOT NULL, pending BLOB,
         listed TEXT NOT NULL DEFAULT '', kept BLOB, moving INTEGER NOT NULL DEFAULT 0)""",
@@ -153,6 +155,20 @@ def new_incarnation(connection: sqlite3.Connection, address: str, draw: Callable
 def advance(connection: sqlite3.Connection, versions: Iterable[Version]) -> None:
     """Write entries of the version vector."""
     connection.executemany(_ADVANCE, [(upto, upto, number) for number, upto in versions])
+
+
+def last_arrival(connection: sqlite3.Connection) -> int:
+    """Read the highest arrival number that was given."""
+    row = connection.execute("SELECT seq FROM sqlite_sequence WHERE name = 'messages'").fetchone()
+    return int(row[0]) if row else 0
+
+
+def draw_arrivals(connection: sqlite3.Connection, count: int) -> range:
+    """Take the next arrival numbers for messages that get no rows."""
+    last = last_arrival(connection) + count
+    if not connection.execute("UPDATE sqlite_sequence SET seq = ? WHERE name = 'messages'", (last,)).rowcount:
+        connection.execute("INSERT INTO sqlite_sequence VALUES ('messages', ?)", (last,))
+    return range(last - count + 1, last + 1)
 
 
 def checked(content: Content, crc: int) -> Content:

@@ -2,7 +2,7 @@
 
 import hashlib
 import zlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -82,12 +82,14 @@ class Sizes(NamedTuple):
             about four times these bytes in memory.
         group_rows: limit on a row group, which is decoded to read one message.
         step_rows: limit on the rows that one transaction moves into a segment; commits wait for it.
+        block_rows: the fewest records that are stored as a block. A scan pays for each block, however short it is.
     """
 
     segment_rows: int = 65_536
     segment_bytes: int = 20_000_000
     group_rows: int = 8_192
     step_rows: int = 512
+    block_rows: int = 200
 
 
 DEFAULT_SIZES = Sizes()
@@ -150,6 +152,14 @@ def checksum(message: Message | Record) -> int:
 def checksum_of(message_id: str, text: str, fields: str) -> int:
     """CRC-32 of a message that is given in parts."""
     return zlib.crc32((f"{message_id} {text} {fields}" if fields else f"{message_id} {text}").encode())
+
+
+def checksums_of(message_ids: Sequence[str], texts: Sequence[str], fields: Sequence[str]) -> Iterable[int]:
+    """`checksum_of` each of many messages; quicker if all have fields, or none."""
+    if any(fields) and not all(fields):
+        return map(checksum_of, message_ids, texts, fields)
+    parts = zip(message_ids, texts, fields, strict=True) if any(fields) else zip(message_ids, texts, strict=True)
+    return map(zlib.crc32, map(str.encode, map(" ".join, parts)))
 
 
 @dataclass(frozen=True, slots=True)

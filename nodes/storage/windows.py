@@ -88,13 +88,12 @@ def _end_of_groups(log: Log, after: str, before: str, limit: float, newest_first
         nonlocal unfinished
         unfinished += 1
         reader = log.reader(segment)
-        footer = reader.footer
         if limit < 1:
-            rows = int(limit * ROW_BYTES / max(footer.row_bytes))
+            rows = int(limit * ROW_BYTES / reader.row_bytes())
             places = itertools.islice(reader.by_id(after, before, newest_first=newest_first), rows, rows + 1)
             yield from ((end, False) for end, _ in places)
             return
-        group_ends = footer.first_ids[::-1] if newest_first else footer.last_ids
+        group_ends = reader.group_ends(newest_first=newest_first)
         for end in group_ends:
             if end < before if newest_first else end > after:
                 yield end, end == group_ends[-1]

@@ -65,7 +65,7 @@ BYTES_A_SECOND = 100_000_000  # of a commit
 SHORT_S = 0.002  # a shorter commit takes place in the thread of the event loop
 READ_S = 0.0005  # duration of a read of the disk
 LEAVE_S = 3.0  # as in nodes.__main__
-TINY_SEGMENTS = Sizes(segment_rows=60, group_rows=25, step_rows=20)
+TINY_SEGMENTS = Sizes(segment_rows=60, group_rows=25, step_rows=20, block_rows=2)
 RETENTION_DAYS = 7  # less than clocks may be wrong
 RETENTION_S = 0.3  # between two removals; the shorter, the less a clock must be wrong to do harm
 

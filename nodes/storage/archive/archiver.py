@@ -305,7 +305,7 @@ class Archiver:
         async with journal.sealer.paused():  # it would rewrite the segments that are being emptied
             if not is_listed:
                 await journal.in_transaction(partial(slots.list_hidden, slot=slot, segment=segment))
-            row_bytes = await journal.in_archiver(lambda log: max(log.reader(segment).footer.row_bytes))
+            row_bytes = await journal.in_archiver(lambda log: log.reader(segment).row_bytes())
             step = max(1, min(journal.sizes.step_rows, STEP_BYTES // row_bytes))
             for start in range(0, segment.length, step):
                 rows = range(start, min(start + step, segment.length))
@@ -335,7 +335,7 @@ class Archiver:
             if journal.segments.has_copy(listed):
                 await self._download(segment.name)
             if lacking:
-                checksums = await journal.in_archiver(lambda log: uploads.checksums(log.reader(segment)))
+                checksums = await journal.in_archiver(lambda log: uploads.checksums(log.file_reader(segment)))
         await journal.in_transaction(partial(slots.replace, listed=listed, slot=slot, checksums=checksums))
         if lacking:
             logger.warning("the archive has removed messages before this node learned why", messages=lacking)

@@ -41,7 +41,7 @@ def trim(log: Log, bucket: Bucket, limit_bytes: int) -> bool:
         return files.pop(name)
 
     def save_keys(name: str) -> int:
-        segments.write_copy(name + KEYS, data := log.reader(with_keys[name]).key_file())
+        segments.write_copy(name + KEYS, data := log.file_reader(with_keys[name]).key_file())
         return files.setdefault(name + KEYS, len(data))
 
     excess -= sum(map(remove, files.keys() - copies.keys() - {name + KEYS for name in with_keys}))

@@ -67,7 +67,7 @@ def rewritten(
 
     A row that is hidden for another reason stays, because other nodes may have no other copy of its message.
     """
-    keep, reader = bytearray(b"\1" * segment.length), log.reader(segment)
+    keep, reader = bytearray(b"\1" * segment.length), log.file_reader(segment)
     hidden = [row for row, is_visible in enumerate(segment.visible()) if not is_visible]
     for start in range(0, len(hidden), sizes.step_rows):
         rows = hidden[start : start + sizes.step_rows]

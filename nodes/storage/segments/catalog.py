@@ -1,5 +1,7 @@
 """The list of segments, in the journal's tables. A file that is not listed is garbage.
 
+It also lists the blocks, which are like small segments inside of SQLite; see nodes.storage.segments.blocks.
+
 A segment never changes, but its rows can be hidden: when they are erased or expired, or while SQLite holds them.
 """
 
@@ -14,7 +16,9 @@ from nodes.storage.tables import SEGMENT_FORMAT, raise_format
 
 HISTORY = "history"  # the folder of archived segments in the bucket and on the disk; their names begin with it
 KEYS = ".keys"  # added to the name of an archived segment for the file with only its idempotency keys
-LOCAL, ARCHIVED = "name < 'a'", "name > 'a'"  # SQL conditions; the names of local segments begin with a digit
+BLOCK = "+"  # begins the name of a block; the name of a local file begins with a digit
+# SQL conditions. LOCAL are the BLOCKS and the FILES.
+BLOCKS, FILES, LOCAL, ARCHIVED = "name < '0'", "name BETWEEN '0' AND 'a'", "name < 'a'", "name > 'a'"
 
 
 class Segment(NamedTuple):
@@ -22,7 +26,7 @@ class Segment(NamedTuple):
 
     Attributes:
         name, size_bytes: of the file.
-        footer_crc: the checksum of its footer, which Parquet's page checksums do not cover.
+        footer_crc: the checksum of its footer, which Parquet's page checksums do not cover; of a block, of all of it.
         length, content_bytes: the number of its rows, and their uncompressed size.
         first_id, last_id, first_arrival, last_arrival, first_key, last_key: bounds for pruning.
         keyed, last_key_ms: the number of rows with an idempotency key, and when the last key arrived.
@@ -52,6 +56,11 @@ class Segment(NamedTuple):
     def is_archived(self) -> bool:
         """True if the file is in the bucket; the disk may have a copy."""
         return self.name.startswith(HISTORY)
+
+    @property
+    def is_block(self) -> bool:
+        """True if its records are in the table `blocks`, and not in a file."""
+        return self.name.startswith(BLOCK)
 
     def visible(self) -> bytes:
         """One byte for each row: 1 if it is visible, else 0."""
@@ -87,9 +96,9 @@ def is_intact(name: str, data: bytes) -> bool:
 
 
 def listed(connection: sqlite3.Connection) -> list[Segment]:
-    """The local segments in the order of their arrival; none in the journal of an earlier version."""
+    """The local segment files in the order of their arrival; none in the journal of an earlier version."""
     has_table = connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'segments'").fetchone()
-    return list(select(connection, f"{LOCAL} ORDER BY +last_arrival")) if has_table else []
+    return list(select(connection, f"{FILES} ORDER BY +last_arrival")) if has_table else []
 
 
 def select(connection: sqlite3.Connection, condition: str, *values: object) -> Iterator[Segment]:
@@ -118,7 +127,7 @@ def spans(connection: sqlite3.Connection, name: str) -> list[Span]:
 
 
 def totals(connection: sqlite3.Connection, scope: str) -> tuple[int, int, int]:
-    """The number of LOCAL or ARCHIVED segments, of their visible messages, and of their bytes."""
+    """The number of segments that meet a condition, of their visible messages, and of their bytes."""
     query = f"SELECT count(*), sum(messages), sum(size_bytes) FROM segments WHERE {scope}"  # noqa: S608
     count, messages, size = connection.execute(query).fetchone()
     return count, messages or 0, size or 0
@@ -139,10 +148,11 @@ def add(connection: sqlite3.Connection, segment: Segment, covered: Iterable[Span
 
 
 def drop(connection: sqlite3.Connection, name: str) -> list[Sums]:
-    """Remove a segment from the list; returns the hourly sums of its visible messages."""
+    """Remove a segment from the list, or delete a block; returns the hourly sums of its visible messages."""
     query = "SELECT hour, messages, digest FROM segment_hours WHERE segment = ? AND messages"
     sums = connection.execute(query, (name,)).fetchall()
     connection.execute("DELETE FROM segments WHERE name = ?", (name,))
+    connection.execute("DELETE FROM blocks WHERE name = ?", (name,))
     connection.execute("DELETE FROM spans WHERE segment = ?", (name,))
     connection.execute("DELETE FROM segment_hours WHERE segment = ?", (name,))
     return sums

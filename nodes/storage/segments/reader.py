@@ -192,6 +192,14 @@ class Reader:
         """The description of the file."""
         return self._metadata.footer
 
+    def row_bytes(self, row: int | None = None) -> int:
+        """The average uncompressed size of a row in the row group of `row`; without one, the largest such average."""
+        return max(self.footer.row_bytes) if row is None else self.footer.row_bytes[self.group_of(row)]
+
+    def group_ends(self, *, newest_first: bool) -> Sequence[str]:
+        """The ids at which the row groups end, in the direction of a read."""
+        return self.footer.first_ids[::-1] if newest_first else self.footer.last_ids
+
     def group_of(self, row: int) -> int:
         """The row group of a row."""
         return bisect.bisect_right(self.footer.starts, row) - 1

@@ -35,6 +35,10 @@ RELEASE_S = 30.0  # time for which `compact` waits for reads that keep space in 
 
 _BACKLOG = """SELECT count(*), (SELECT avg(length(msg) + length(fields))
     FROM (SELECT msg, fields FROM messages ORDER BY arrival DESC LIMIT 100)) FROM (SELECT 1 FROM messages LIMIT ?)"""
+_BLOCK_BACKLOG = f"""SELECT total(messages), total(content_bytes * messages / length)
+    FROM segments WHERE {catalog.BLOCKS}"""  # noqa: S608 (made of constants, also below)
+_UNSEALED = f"""SELECT 1 FROM messages WHERE arrival <= :last
+    UNION ALL SELECT 1 FROM segments WHERE {catalog.BLOCKS} AND messages AND +first_arrival <= :last"""  # noqa: S608
 
 T = TypeVar("T")
 
@@ -43,6 +47,7 @@ class Journal(Protocol):
     """What the sealer needs of SqliteJournal."""
 
     sealing: bool
+    needs_scrub: bool
     segments: Segments
 
     def last_arrival(self) -> int:
@@ -118,32 +123,35 @@ class Sealer:
         raise StoreError("a long read, such as a backup, keeps the space in use; it is freed when that read ends")
 
     async def seal_all(self) -> None:
-        """Seal the rows that are present now, if `sealing` is set."""
-        query, last = "SELECT 1 FROM messages WHERE arrival <= ?", (self._journal.last_arrival(),)
-        while await self._journal.in_background(lambda log: log.sql.execute(query, last).fetchone()):
+        """Seal the rows and blocks that are present now, if `sealing` is set."""
+        last = {"last": self._journal.last_arrival()}
+        while await self._journal.in_background(lambda log: log.sql.execute(_UNSEALED, last).fetchone()):
             if not await self.seal():
                 break
             await self._journal.scrub()  # so that a conversion needs little room
 
     async def seal(self) -> bool:
-        """Move the oldest rows into a new segment; False if there are none, or if `sealing` is not set."""
+        """Move the oldest rows and blocks into a new segment; False if there are none, or if `sealing` is not set."""
         if not self._journal.sealing:
             return False
         async with self._job:
             await self._load_pyarrow()
             from nodes.storage.segments import steps  # noqa: PLC0415
 
-            parts, moves = await self._journal.in_background(lambda log: steps.read_rows(log, self._sizes, self._rest))
-            if moves:
-                encoded = await self._journal.in_background(
-                    lambda log: steps.write(log, parts, self._sizes, self._rest)
-                )
-                await self._journal.in_transaction(partial(steps.list_hidden, encoded=encoded))
-                for move in moves:
-                    await self._journal.in_transaction(partial(steps.move_rows, encoded=encoded, move=move))
-                    await self._journal.in_thread(self._rest)
-                self._has_freed = True
-            return bool(moves)
+            journal, sizes, rest = self._journal, self._sizes, self._rest
+            parts, row_moves, block_moves = await journal.in_background(lambda log: steps.read(log, sizes, rest))
+            if not parts:
+                return False
+            encoded = await journal.in_background(lambda log: steps.write(log, parts, sizes, rest))
+            await journal.in_transaction(partial(steps.list_hidden, encoded=encoded))
+            transactions = [partial(steps.move_rows, encoded=encoded, move=move) for move in row_moves]
+            transactions += [partial(steps.move_blocks, encoded=encoded, moves=moves) for moves in block_moves]
+            for transaction in transactions:
+                await journal.in_transaction(transaction)
+                await journal.in_thread(rest)
+            self._dropped([move.block for moves in block_moves for move in moves])
+            self._has_freed = True
+            return True
 
     async def merge(self, *, eager: bool = False) -> bool:
         """Merge one run of small segments; False if none is worth it. With `eager`, any two that fit are."""
@@ -202,10 +210,10 @@ class Sealer:
 
     async def _is_due(self, paused_s: float, waited_s: float) -> bool:
         limit = self._sizes.segment_rows
-        rows, row_bytes = await self._journal.in_background(lambda log: log.sql.execute(_BACKLOG, (limit,)).fetchone())
+        rows, size = await self._journal.in_background(partial(_backlog, limit=limit))
         if not rows:
             return False
-        is_full = rows == limit or rows * row_bytes >= self._sizes.segment_bytes
+        is_full = rows >= limit or size >= self._sizes.segment_bytes
         return bool(is_full or paused_s >= QUIET_S or (rows >= MANY and (paused_s >= PAUSE_S or waited_s >= BUSY_S)))
 
     async def _tidy(self, waste: float) -> None:
@@ -251,7 +259,13 @@ class Sealer:
             await self._journal.in_transaction(lambda log: steps.swap(log, old, encoded))
         else:
             await self._journal.in_transaction(lambda log: [catalog.drop(log.sql, segment.name) for segment in old])
+        self._dropped([segment for segment in old if segment.is_block])
         await self._sweep()
+
+    def _dropped(self, blocks: Sequence[Segment]) -> None:
+        """Note that blocks were deleted. The write-ahead log may still have erased messages of theirs."""
+        if any(block.messages < block.length for block in blocks):
+            self._journal.needs_scrub = True
 
     async def _sweep(self) -> bool:
         await self._journal.in_writer(lambda _: None)  # waits for any transaction of a job that was cancelled
@@ -272,6 +286,13 @@ class Sealer:
         """Import the modules that need pyarrow, outside the event loop."""
         for module in ("steps", "reader"):
             await self._journal.in_thread(partial(importlib.import_module, f"{__package__}.{module}"))
+
+
+def _backlog(log: Log, limit: int) -> tuple[float, float]:
+    """The number of unsealed messages, of which at most `limit` rows are counted, and an estimate of their bytes."""
+    rows, row_bytes = log.sql.execute(_BACKLOG, (limit,)).fetchone()
+    in_blocks, block_bytes = log.sql.execute(_BLOCK_BACKLOG).fetchone()
+    return rows + in_blocks, rows * (row_bytes or 0) + block_bytes
 
 
 def _verify(log: Log, name: str) -> None:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 import msgspec
 import pyarrow as pa
 
+from common.batches import batched
 from common.errors import StoreError
 from common.protocol.replication import Record
 from nodes.storage import cutoffs, hours, keys
@@ -24,6 +25,7 @@ from nodes.storage.tables import as_list
 from nodes.storage.values import BEFORE_ARRIVALS, Range, Sizes, checksum, checksum_of
 
 STEP_BYTES = 1_000_000  # limit on the texts and fields that one transaction deletes
+STEP_BLOCKS = 16  # and on the blocks
 
 _EXTENT = """SELECT count(*), total(size), max(arrival) FROM (
     SELECT arrival, length(CAST(msg AS BLOB)) + length(CAST(fields AS BLOB)) AS size FROM messages
@@ -54,11 +56,31 @@ class Move(NamedTuple):
     sums: list[Sums]
 
 
+class BlockMove(NamedTuple):
+    """A block that is handed over to a new segment, and the indices of its visible rows among the encoded records."""
+
+    block: Segment
+    records: range
+
+
 # Sealing
 
 
-def read_rows(log: Log, sizes: Sizes, rest: Callable[[], None]) -> tuple[list[pa.RecordBatch], list[Move]]:
-    """The oldest rows that fill a segment. Raises UnusableError if one is damaged."""
+def read(
+    log: Log, sizes: Sizes, rest: Callable[[], None]
+) -> tuple[list[pa.RecordBatch], list[Move], list[list[BlockMove]]]:
+    """The records for a segment: the oldest rows, and the oldest blocks that fit beside them.
+
+    Returns: the records, and the moves of rows and of blocks, each with one element for a transaction.
+
+    Raises:
+        UnusableError: a row or a block is damaged.
+    """
+    parts, moves = _read_rows(log, sizes, rest)
+    return parts, moves, _add_blocks(log, parts, sizes, rest)
+
+
+def _read_rows(log: Log, sizes: Sizes, rest: Callable[[], None]) -> tuple[list[pa.RecordBatch], list[Move]]:
     parts, moves, after, total, total_bytes, limit = [], [], BEFORE_ARRIVALS, 0, 0, sizes.step_rows
     while total < sizes.segment_rows and total_bytes < sizes.segment_bytes:
         count, size, upto = log.sql.execute(_EXTENT, (after, min(limit, sizes.segment_rows - total))).fetchone()
@@ -81,6 +103,19 @@ def read_rows(log: Log, sizes: Sizes, rest: Callable[[], None]) -> tuple[list[pa
         after, total, total_bytes = upto, total + count, total_bytes + size
         rest()
     return parts, moves
+
+
+def _add_blocks(log: Log, parts: list[pa.RecordBatch], sizes: Sizes, rest: Callable[[], None]) -> list[list[BlockMove]]:
+    moves, total = [], sum(map(len, parts))
+    total_bytes = sum(part["msg"].nbytes + part["fields"].nbytes for part in parts)
+    for block in catalog.select(log.sql, f"{catalog.BLOCKS} AND messages ORDER BY name"):
+        if total and (total + block.messages > sizes.segment_rows or total_bytes >= sizes.segment_bytes):
+            break
+        parts += log.reader(block).records()
+        moves.append(BlockMove(block, range(total, total + block.messages)))
+        total, total_bytes = total + block.messages, total_bytes + block.content_bytes
+        rest()
+    return list(batched(moves, lambda move: move.block.size_bytes, max_bytes=STEP_BYTES, max_items=STEP_BLOCKS))
 
 
 def write(log: Log, parts: list[pa.RecordBatch], sizes: Sizes, rest: Callable[[], None]) -> Encoded:
@@ -108,13 +143,25 @@ def move_rows(log: Log, encoded: Encoded, move: Move) -> None:
         catalog.add_hours(log.sql, encoded.segment.name, move.sums)
 
 
+def move_blocks(log: Log, encoded: Encoded, moves: Sequence[BlockMove]) -> None:
+    """Delete some blocks and show their sealed copies. One that has changed stays for the next segment."""
+    rows, sums = list[int](), list[Sums]()
+    for block, records in moves:
+        if catalog.find(log.sql, block.name) == block:
+            rows += encoded.rows[records.start : records.stop]
+            sums += catalog.drop(log.sql, block.name)
+    catalog.set_visible(log.sql, encoded.segment.name, rows, visible=True)
+    catalog.add_hours(log.sql, encoded.segment.name, sums)
+
+
 # Merging and rewriting
 
 
 def write_merged(log: Log, old: Sequence[Segment], sizes: Sizes, rest: Callable[[], None]) -> Encoded:
     """Write the visible rows of some segments to a new file."""
     for segment in old:
-        log.segments.verify(segment.name)  # damage must not be copied under a new checksum
+        if not segment.is_block:
+            log.segments.verify(segment.name)  # damage must not be copied under a new checksum
     return write(log, [part for segment in old for part in log.reader(segment).records()], sizes, rest)
 
 

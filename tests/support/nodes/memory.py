@@ -135,8 +135,8 @@ class MemoryTables:
     def entries(self):
         """All messages by id, in the order of their arrival."""
         with self.changed:
-            if listed := catalog.listed(self.connection):
-                log = Log(self.connection, Segments(self.folder, listed))
+            if self.query("SELECT 1 FROM segments"):
+                log = Log(self.connection, Segments(self.folder, catalog.listed(self.connection)))
                 return {r.id: Message(r.id, r.msg, r.fields) for r, *_ in log.arrivals(0, 2**62)}
         return {row[0]: Message(*row) for row in self.query("SELECT id, msg, fields FROM messages ORDER BY arrival")}
 

@@ -179,7 +179,7 @@ def checked(batch):
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 7))])
 async def test_every_read_equals_that_of_a_list(seed):
     """With odd texts, mixed field types, overlapping segments and repeated records."""
-    model = Model(seed, Sizes(segment_rows=40, group_rows=9, step_rows=7))
+    model = Model(seed, Sizes(segment_rows=40, group_rows=9, step_rows=7, block_rows=3))
     names = ["append", "back_date", "seal"] * 2 + ["repeat", "erase", "expire", "merge", "rewrite", "restart"]
     for _ in range(5):
         for name in model.rng.sample(names, len(names)):

@@ -1,0 +1,215 @@
+"""Blocks: batches of records that are stored as one compressed SQLite value each, until they are sealed.
+
+A block takes a fifth of the time of a row for each record. The catalog lists it like a segment, so that reads, erasure
+and retention treat both alike. Its rows are numbered in the order of their ids, as those of a segment are.
+"""
+
+import bisect
+import itertools
+import sqlite3
+import zlib
+from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING, NamedTuple, Self
+
+import cramjam
+import msgspec
+
+from common.protocol.content import Message
+from common.protocol.replication import Record
+from nodes.storage import hours
+from nodes.storage.database import UnusableError
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Segment, Span
+from nodes.storage.segments.store import Segments
+from nodes.storage.tables import BLOCK_FORMAT, draw_arrivals, raise_format
+from nodes.storage.values import Stored, checksum_of, checksums_of, key_time_ms
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+    from nodes.storage.batch import Batch
+
+RECORD_BYTES = 400  # memory for a decoded record, besides its content
+INDEX_BYTES = 180  # memory for an id or a key in a cached index
+
+
+class Columns(NamedTuple):
+    """Records as one sequence for each member of Record."""
+
+    sequence: Sequence[int]
+    id: Sequence[str]
+    msg: Sequence[str]
+    key: Sequence[str | None]
+    term: Sequence[int]
+    fields: Sequence[str]
+    arrived_ms: Sequence[int]
+
+    @classmethod
+    def of(cls, records: Sequence[Record]) -> Self:
+        """The columns of at least one record."""
+        return cls(*zip(*records, strict=True))
+
+
+def write(connection: sqlite3.Connection, origin: int, records: Sequence[Record], columns: Columns) -> Segment:
+    """Store and list records of one origin, in ascending order, whose ids and keys are new and distinct."""
+    data = bytes(cramjam.lz4.compress_block(msgspec.msgpack.encode((origin, *columns))))
+    arrivals, crc = draw_arrivals(connection, len(records)), zlib.crc32(data)
+    keys = list(filter(None, columns.key))
+    block = Segment(
+        name=f"{catalog.BLOCK}{arrivals[0]:012}-{crc:08x}",
+        size_bytes=len(data),
+        footer_crc=crc,
+        length=len(records),
+        content_bytes=sum(map(len, columns.msg)) + sum(map(len, columns.fields)),
+        first_id=min(columns.id),
+        last_id=max(columns.id),
+        first_arrival=arrivals[0],
+        last_arrival=arrivals[-1],
+        first_key=min(keys, default=""),
+        last_key=max(keys, default=""),
+        keyed=len(keys),
+        last_key_ms=max(map(key_time_ms, itertools.compress(records, columns.key))) if keys else 0,
+        messages=len(records),
+    )
+    raise_format(connection, BLOCK_FORMAT)
+    connection.execute("INSERT INTO blocks VALUES (?, ?)", (block.name, data))
+    catalog.add(connection, block, [Span(origin, min(columns.sequence) - 1, max(columns.sequence))])
+    sums = hours.sums_of(zip(columns.id, checksums_of(columns.id, columns.msg, columns.fields), strict=True))
+    catalog.add_hours(connection, block.name, sums)
+    hours.add(connection, sums)
+    return block
+
+
+def data_of(connection: sqlite3.Connection, block: Segment) -> bytes:
+    """The compressed records of a block; raises UnusableError if they are missing or damaged."""
+    (data,) = connection.execute("SELECT data FROM blocks WHERE name = ?", (block.name,)).fetchone() or (None,)
+    if type(data) is not bytes or zlib.crc32(data) != block.footer_crc:
+        raise UnusableError(f"the messages that arrived as {block.first_arrival} to {block.last_arrival} are damaged")
+    return data
+
+
+class _Content(NamedTuple):
+    """A decoded block. The columns are in the order of arrival; `order` has the index in them of each row."""
+
+    origin: int
+    columns: Columns
+    order: list[int]
+
+
+class BlockReader:
+    """A block as one snapshot lists it. The methods are those of `nodes.storage.segments.reader.Reader`."""
+
+    def __init__(self, connection: sqlite3.Connection, segments: Segments, block: Segment) -> None:
+        self._connection, self._segments, self.segment = connection, segments, block
+
+    # Finding visible rows
+
+    def by_id(self, after: str, before: str, *, newest_first: bool) -> Iterator[tuple[str, int]]:
+        """The ids between two exclusive bounds, each with its row."""
+        rows = self._between(after, before)
+        return ((self._ids[row], row) for row in (reversed(rows) if newest_first else rows))
+
+    def by_number(self, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, int]]:
+        """An origin's sequence numbers in (after, upto], each with its row; without an origin, the arrival numbers."""
+        content = self._content
+        if origin not in (None, content.origin):
+            return iter(())
+        numbers = self._arrivals if origin is None else content.columns.sequence
+        pairs = itertools.compress(zip(map(numbers.__getitem__, content.order), itertools.count()), self._visible)
+        return iter(sorted(pair for pair in pairs if after < pair[0] <= upto))
+
+    def covered(self, origin: int, upto: int, before: str) -> Iterator[tuple[str, int]]:
+        """The ids below `before` of an origin's records up to a sequence number, each with its row."""
+        rows = sorted(row for _, row in self.by_number(origin, -1, upto))
+        return ((self._ids[row], row) for row in rows if self._ids[row] < before)
+
+    def find(self, name: str, wanted: Collection[str]) -> list[tuple[str, int]]:
+        """Those wanted values that the column "id" or "key" has, each with its row."""
+        rows = self._index(name)
+        return [(value, rows[value]) for value in rows.keys() & wanted if self._visible[rows[value]]]
+
+    # Reading rows
+
+    def stored(self, rows: Sequence[int]) -> list[Stored]:
+        """The records in some rows."""
+        origin, columns, order = self._content
+        indices = list(map(order.__getitem__, rows))
+        records = map(Record._make, zip(*(map(column.__getitem__, indices) for column in columns), strict=True))
+        return list(map(Stored, records, itertools.repeat(origin), map(self._arrivals.__getitem__, indices)))
+
+    def checksums(self, after: str, before: str) -> Iterator[tuple[int, int]]:
+        """The number of messages between two exclusive ids, and the sum of their checksums."""
+        records = [stored.record for stored in self.stored(self._between(after, before))]
+        yield len(records), sum(checksum_of(record.id, record.msg, record.fields) for record in records)
+
+    def records(self) -> "Iterator[pa.RecordBatch]":
+        """All visible rows as RECORDS."""
+        from nodes.storage.segments.writer import records_of  # noqa: PLC0415 (imports pyarrow)
+
+        origin, columns, order = self._decode()  # the block is about to be dropped, so it is not cached
+        records = records_of([*columns, [origin] * len(order), self._arrivals])
+        is_unchanged = not self.segment.mask and order == list(range(len(order)))
+        if self.segment.messages:
+            yield records if is_unchanged else records.take(list(itertools.compress(order, self._visible)))
+
+    def batch(self, after: str, before: str, message: Callable[[Stored], Message]) -> "Batch":
+        """The visible rows between two exclusive ids, for a scan."""
+        import pyarrow as pa  # noqa: PLC0415
+
+        from nodes.storage.batch import JsonBatch  # noqa: PLC0415
+
+        def strings(name: str) -> pa.Array:
+            _, columns, order = self._content
+            return pa.array(map(getattr(columns, name).__getitem__, map(order.__getitem__, rows)), pa.string())
+
+        rows = self._between(after, before)
+        return JsonBatch(len(rows), strings, lambda some: list(map(message, self.stored([rows[i] for i in some]))))
+
+    # Sizes and bounds
+
+    def row_bytes(self, _row: int | None = None) -> int:
+        """The average uncompressed size of a row."""
+        return 1 + self.segment.content_bytes // self.segment.length
+
+    def group_ends(self, *, newest_first: bool) -> Sequence[str]:
+        """The id at which a read of the block ends: it is like one row group."""
+        return [self.segment.first_id if newest_first else self.segment.last_id]
+
+    # Internals
+
+    @cached_property
+    def _visible(self) -> bytes:
+        return self.segment.visible()
+
+    @cached_property
+    def _arrivals(self) -> range:
+        return range(self.segment.first_arrival, self.segment.last_arrival + 1)
+
+    @cached_property
+    def _ids(self) -> list[str]:
+        return list(self._index("id"))
+
+    @cached_property
+    def _content(self) -> _Content:
+        size = self.segment.content_bytes + RECORD_BYTES * self.segment.length
+        return self._segments.decoded.get(self.segment.name, lambda: (self._decode(), size))
+
+    def _index(self, name: str) -> dict[str, int]:
+        """The row of each id or key, in the order of the rows."""
+
+        def load() -> tuple[dict[str, int], int]:
+            _, columns, order = self._content
+            rows = dict(zip(map(getattr(columns, name).__getitem__, order), itertools.count()))
+            return rows, INDEX_BYTES * len(rows)
+
+        return self._segments.hashes.get((self.segment.name, name), load)
+
+    def _between(self, after: str, before: str) -> list[int]:
+        start, stop = bisect.bisect_right(self._ids, after), bisect.bisect_left(self._ids, before)
+        return list(itertools.compress(range(start, stop), self._visible[start:stop]))
+
+    def _decode(self) -> _Content:
+        origin, *lists = msgspec.msgpack.decode(cramjam.lz4.decompress_block(data_of(self._connection, self.segment)))
+        columns = Columns(*lists)
+        return _Content(origin, columns, sorted(range(len(columns.id)), key=columns.id.__getitem__))
