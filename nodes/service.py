@@ -43,6 +43,7 @@ from common.protocol.messages import (
     Tailed,
     failure,
 )
+from common.protocol.packed import ids_of
 from common.protocol.replication import CUTOFF_WIRE, ERASURE_WIRE, Digest, ListEntries, Verify
 from common.protocol.transfer import FetchRecords, ReadSnapshot, TakeSnapshot
 from common.protocol.versions import LARGE_FIELDS_WIRE, OLD_FIELDS_LIMIT, for_sender
@@ -79,7 +80,7 @@ def ahead(entries: Sequence[Message], now_ms: int, address: str) -> Failure | No
 
     Such a message would stay the newest one until the clock reaches its time.
     """
-    highest = max([entry.id for entry in entries], default="")
+    highest = max(ids_of(entries), default="")
     if not highest or (ahead_ms := ids.time_ms(highest) - now_ms) <= ids.AHEAD_MS:
         return None
     return Failure(
@@ -87,6 +88,15 @@ def ahead(entries: Sequence[Message], now_ms: int, address: str) -> Failure | No
         reason=f"the time of id {highest} is {ahead_ms // 1_000} s ahead of the clock of {address}, "
         f"over the limit of {ids.AHEAD_MS // 1_000} s: set the clocks, or import with UUIDv7 ids",
     )
+
+
+def check_all_fields(request: Append) -> None:
+    """Raise InvalidMessageError if the fields of a message are not valid."""
+    if request.packed:
+        request.packed.check_fields()
+    for entry in request.entries:
+        if entry.fields:
+            check_fields(entry.fields)
 
 
 def not_stored(finishes: Iterable[FinishAppend]) -> Failure | None:
@@ -131,7 +141,7 @@ def appended(node: str, entries: Sequence[Message], parts: Sequence[Part]) -> Ap
 
 def stored_places(request: Append, reply: Appended) -> Sequence[int]:
     """The indexes of the messages of a request that the reply confirms."""
-    places, refused = range(len(request.entries)), {*reply.conflicts, *reply.expired}
+    places, refused = range(len(request.messages)), {*reply.conflicts, *reply.expired}
     return [place for place in places if place not in refused] if refused else places
 
 
@@ -266,10 +276,8 @@ class LoggingNode:
 
     async def _append(self, request: Append) -> Reply:
         began_s = time.perf_counter()
-        entries = request.entries
-        for entry in entries:
-            if entry.fields:
-                check_fields(entry.fields)
+        check_all_fields(request)
+        entries = request.messages
         if self._replicator.wire < LARGE_FIELDS_WIRE and not request.forwarded and any(map(has_large_fields, entries)):
             await self._replicator.until(lambda: self._replicator.wire > 0)
             if self._replicator.wire < LARGE_FIELDS_WIRE:
@@ -277,6 +285,8 @@ class LoggingNode:
         # The node that forwards the message of a key has compared its id with its clock; two clocks may disagree.
         if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
             return refusal
+        if request.is_batch and not request.forwarded:
+            await self._journal.sealer.make_room()
         await self._prefetch(entries)
         is_upgrading = 0 < self._replicator.wire < CUTOFF_WIRE  # older replicas cannot store a time of arrival
         arrived_ms = 0 if is_upgrading else min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS)
@@ -299,7 +309,7 @@ class LoggingNode:
         """Raise RefusedError if ids lie in archived history that cannot be read: every node's commit would fail."""
         if self._journal.segments.last_archived_id:
             try:
-                await self._journal.prefetch([entry.id for entry in entries])
+                await self._journal.prefetch(ids_of(entries))
             except StoreError as error:
                 reason = f"old ids cannot be checked for duplicates: {error}"
                 raise RefusedError(self._address, reason, Code.STARTING) from error
@@ -307,11 +317,11 @@ class LoggingNode:
     def _log_stored(self, request: Append, reply: Appended) -> None:
         """Log each message; for several without request contexts, such as an import, log only their number."""
         places = stored_places(request, reply)
-        stored_as = reply.stored_as or [entry.id for entry in request.entries]
+        stored_as = reply.stored_as or ids_of(request.messages)
         if request.contexts or len(places) == 1:
             with logs.in_one_write():
                 for place in places:
-                    text = {"msg": request.entries[place].msg[:LOGGED_CHARACTERS]} if self._logs_texts else {}
+                    text = {"msg": request.messages[place].msg[:LOGGED_CHARACTERS]} if self._logs_texts else {}
                     context = request.contexts[place].fields() if request.contexts else {}
                     log.info("stored", id=stored_as[place], node=self._address, **text, **context)
         elif places:

@@ -5,6 +5,7 @@ a request may also have `context`: the context of the client request for which i
 """
 
 from collections.abc import Mapping
+from operator import attrgetter
 from typing import TypeVar, get_args
 
 import msgpack
@@ -47,6 +48,7 @@ from common.protocol.messages import (
     Tailed,
     WireMessage,
 )
+from common.protocol.packed import Packed
 from common.protocol.replication import (
     Admit,
     Bootstrap,
@@ -142,11 +144,19 @@ ADDED_DEFAULTS = {
 _REQUEST_TYPES, _REPLY_TYPES = (
     {kind.__struct_config__.tag: kind for kind in get_args(kinds)} for kinds in (Request, Reply)
 )
+
+
+def _packed_of(_kind: type, data: object) -> Packed:
+    if not isinstance(data, bytes):
+        raise TypeError(f"expected `bytes`, got `{type(data).__name__}`")
+    return Packed.checked(data)
+
+
 # msgspec 0.22 inspects the types of a struct at their first use, and crashes the process if two threads trigger that at
 # once. These decoders make it inspect all types at import.
-_request_decoder: "msgspec.msgpack.Decoder[Request]" = msgspec.msgpack.Decoder(Request)
+_request_decoder: "msgspec.msgpack.Decoder[Request]" = msgspec.msgpack.Decoder(Request, dec_hook=_packed_of)
 _reply_decoder: "msgspec.msgpack.Decoder[Reply]" = msgspec.msgpack.Decoder(Reply)
-_encoder = msgspec.msgpack.Encoder()
+_encoder = msgspec.msgpack.Encoder(enc_hook=attrgetter("data"))
 
 
 def encode(message: Request | Reply, context: RequestContext | None = None) -> bytes:

@@ -7,6 +7,7 @@ involve two fields or the length of a text in bytes, and raises InvalidMessageEr
 """
 
 import enum
+from collections.abc import Sequence
 from typing import Annotated, ClassVar, NamedTuple
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -21,6 +22,7 @@ from common.protocol.content import (
     Vector,
     text_bytes,
 )
+from common.protocol.packed import Packed
 from common.protocol.position import PositionText
 from common.protocol.search import NAME_CHARACTERS, NO_SEARCH, FieldName, Search, Wanted
 from common.protocol.summaries import SentSummary
@@ -40,6 +42,7 @@ TAIL_S = 1.0  # duration of the long poll of a Tail when there are no new messag
 COUNTED_VALUES = 20  # limit on the values that are counted for each step; levels have ten
 PAGE_BYTES = 1_048_576  # limit on the texts and fields of one page; a page ends after the message that reaches it
 REQUEST_BYTES = 1_048_576  # limit on one frame to a server; fits a batch of PAGE_MESSAGES
+LIST_BYTES = 524_288  # of texts and fields in a list of messages; with ids and keys it stays below REQUEST_BYTES
 REPLY_BYTES = 4_194_304  # limit on one frame to a client: PAGE_BYTES, one more message, 128 bytes for each message
 
 Name = Annotated[str, Meta(min_length=1, max_length=64)]
@@ -117,21 +120,30 @@ class Append(WireMessage, frozen=True, kw_only=True):
         forwarded: another logging node forwards the request, because the receiver decides about its key.
         contexts: the request context of each message, if the batch has messages of several client requests.
         arrived_ms: the time from which the idempotency keys count; 0: the times in the ids.
+        packed: a batch without keys, instead of `entries`.
     """
 
-    ADDED = ("arrived_ms",)
+    ADDED = ("arrived_ms", "packed")
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     forwarded: bool = False
     contexts: Annotated[tuple[RequestContext, ...], Meta(max_length=PAGE_MESSAGES)] = ()
     arrived_ms: Timestamp = 0
+    packed: Packed | None = None
+
+    @property
+    def messages(self) -> Sequence[Message]:
+        """The messages, packed or not."""
+        return self.packed or self.entries
 
     @property
     def is_batch(self) -> bool:
         """True if a client sent these messages together; False for single posts, also if they share this request."""
-        return len(self.entries) > 1 and not self.contexts
+        return len(self.messages) > 1 and not self.contexts
 
     def __post_init__(self) -> None:
+        if self.packed and self.entries:
+            raise InvalidMessageError("Append: give either entries or packed")
         if self.contexts and len(self.contexts) != len(self.entries):
             raise InvalidMessageError(f"Append: {len(self.contexts)} contexts for {len(self.entries)} entries")
         for entry in self.entries:

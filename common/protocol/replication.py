@@ -1,10 +1,14 @@
 """The messages with which logging nodes replicate records, and agree with the registries on the in-sync set."""
 
 import enum
-from typing import Annotated, NamedTuple
+import itertools
+from collections import abc
+from dataclasses import dataclass
+from typing import Annotated, NamedTuple, overload
 
 from msgspec import UNSET, Meta
 
+from common.errors import InvalidMessageError
 from common.protocol.content import (
     Cursor,
     Fields,
@@ -18,6 +22,7 @@ from common.protocol.content import (
     Vector,
 )
 from common.protocol.messages import PAGE_MESSAGES, Name, Timestamp, Wire, WireMessage, WireReply
+from common.protocol.packed import Packed
 
 MEMBERS = 100  # limit on the replicas in an in-sync set
 # The term of a record which says that the message with its id is erased. Version 4 of the protocol refuses such a
@@ -107,6 +112,30 @@ class Record(NamedTuple):
         return cls(sequence, message.id, message.msg, message.key or None, term, message.fields, arrived_ms)
 
 
+@dataclass(frozen=True, slots=True)
+class PackedRecords(abc.Sequence[Record]):
+    """The messages of a packed batch as records with consecutive numbers, from `first` on."""
+
+    first: int
+    packed: Packed
+
+    def __len__(self) -> int:
+        return len(self.packed)
+
+    def __iter__(self) -> abc.Iterator[Record]:
+        return map(Record.of, self.packed, itertools.count(self.first))
+
+    @overload
+    def __getitem__(self, index: int) -> Record: ...
+    @overload
+    def __getitem__(self, index: slice) -> tuple[Record, ...]: ...
+    def __getitem__(self, index: int | slice) -> Record | tuple[Record, ...]:
+        numbers = range(self.first, self.first + len(self))
+        if isinstance(index, slice):
+            return tuple(map(Record.of, self.packed[index], numbers[index]))
+        return Record.of(self.packed[index], numbers[index])
+
+
 class Join(WireMessage, frozen=True, kw_only=True):
     """Tells a logging node that `node` is not in sync and wants to join. Answered by ReplicaState.
 
@@ -181,9 +210,10 @@ class Replicate(WireMessage, frozen=True, kw_only=True):
         records: the records of the range, in ascending order.
         watermark: as in Heartbeat.
         arrivals: the `arrived_ms` of each record, if any has one; empty outside of a frame.
+        packed: instead of `records`, a message without a key for each number of the range.
     """
 
-    ADDED = ("arrivals",)
+    ADDED = ("arrivals", "packed")
 
     node: Name
     incarnation: Incarnation
@@ -194,6 +224,16 @@ class Replicate(WireMessage, frozen=True, kw_only=True):
     records: Annotated[tuple[Record, ...], Meta(max_length=PAGE_MESSAGES)]
     watermark: Sequence
     arrivals: Annotated[tuple[Timestamp, ...], Meta(max_length=PAGE_MESSAGES)] = ()
+    packed: Packed | None = None
+
+    @property
+    def all_records(self) -> abc.Sequence[Record]:
+        """The records, packed or not."""
+        return PackedRecords(self.after + 1, self.packed) if self.packed else self.records
+
+    def __post_init__(self) -> None:
+        if self.packed and (self.records or len(self.packed) != self.upto - self.after):
+            raise InvalidMessageError("Replicate: packed must have a message for each number, and records none")
 
 
 class Replicated(WireReply, frozen=True, kw_only=True):

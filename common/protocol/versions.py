@@ -10,10 +10,11 @@ from typing import TypeVar
 
 from msgspec import UNSET, structs
 
+from common.batches import batched
 from common.errors import RefusedError
 from common.protocol.codec import ADDED_DEFAULTS, Reply, Request
-from common.protocol.content import OLD_FIELDS_BYTES
-from common.protocol.messages import WIRE
+from common.protocol.content import OLD_FIELDS_BYTES, content_bytes
+from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, WIRE
 from common.protocol.replication import CUTOFF, Replicate
 
 # Fields that a sender can do without: an older peer then gives the guarantees of its own version. A field that selects
@@ -46,6 +47,19 @@ def older_form(request: Request, reason: str) -> Request | None:
         return None
     defaults = ADDED_DEFAULTS[type(request)] | ({"wire": UNSET} if "wire" in request.__struct_fields__ else {})
     return structs.replace(request, **{name: defaults[name] for name in DISPENSABLE if name in defaults})
+
+
+def refuses_packed(reason: str) -> bool:
+    """True if this is why an older node refuses an Append or a Replicate: it has a packed batch."""
+    return "unknown field `packed`" in reason
+
+
+def unpacked(request: Replicate) -> Replicate:
+    """The first records of a request that fit a list. The peer's answer shows the sender where to continue."""
+    if not request.packed:
+        return request
+    records = next(batched(request.all_records, content_bytes, max_bytes=LIST_BYTES, max_items=PAGE_MESSAGES))
+    return structs.replace(request, records=tuple(records), upto=records[-1].sequence, packed=None)
 
 
 def refuses_version_6(reason: str) -> bool:

@@ -41,7 +41,7 @@ class SegmentRepair:
         if upto <= request.after:
             return failure(Code.BEHIND, "this node has not received these records")
         loaded = await self._journal.load(request.origin, request.after, upto)
-        return FetchedRecords(upto=loaded.upto, records=loaded.records)
+        return FetchedRecords(upto=loaded.upto, records=tuple(loaded.records))
 
     async def run(self) -> None:
         """Repair segments as soon as they are found damaged, until cancelled."""

@@ -17,8 +17,9 @@ from common.errors import DisconnectedError, PeerError, StoreError, TimedOutErro
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message
 from common.protocol.messages import BATCH_S, Append, Appended, Code, Failure, failure
+from common.protocol.packed import PACKED_WIRE
 from common.protocol.replication import Fence, InSyncSet, Record, Renew, Replicate, Standing
-from common.protocol.versions import for_version_5, older_form, refuses_version_6
+from common.protocol.versions import for_version_5, older_form, refuses_packed, refuses_version_6, unpacked
 from common.registry_client import InSyncRegistries
 from common.roster import Roster
 from common.rpc.client import Network, decoded
@@ -80,6 +81,7 @@ class Replicator:
         self._watched: set[str] = set()  # peers whose connections are reported to the core
         self._refusing: set[str] = set()  # peers that have refused this version on their present connection
         self._older: set[str] = set()  # those among them that need records in the form of wire version 5
+        self._unpacking: set[str] = set()  # peers that have refused a packed batch on their present connection
         self._forwards: dict[str, asyncio.Semaphore] = {}  # by the owners of the keys
         self._waiting: list[tuple[Callable[[], bool], asyncio.Future[None]]] = []
         self._tasks: set[asyncio.Task[None]] = set()
@@ -126,6 +128,8 @@ class Replicator:
 
     async def append_request(self, request: Append) -> list[Part]:
         """Append the messages of a client: those without keys here, and the others at the owners of their keys."""
+        if request.packed:
+            return [((), await self.append(request.packed if self.wire >= PACKED_WIRE else list(request.packed)))]
         entries = request.entries
         keyed = [place for place, entry in enumerate(entries) if entry.key]
         if not keyed:
@@ -345,6 +349,8 @@ class Replicator:
             self._watched.add(effect.address)
             self._network.watch(effect.address, self._connection)
         message = effect.message
+        if isinstance(message, Replicate) and effect.address in self._unpacking:
+            message = unpacked(message)
         # Records of version 6 meet an older peer if that was down when they were made, or was downgraded.
         if isinstance(message, Replicate) and effect.address in self._older:
             message = for_version_5(message)
@@ -362,6 +368,10 @@ class Replicator:
                 reply = decoded(effect.address, done.result())
             except PeerError as error:  # of another version of the protocol, for example
                 reply = failure(Code.INVALID, error.reason)
+        if isinstance(reply, Failure) and refuses_packed(reply.reason) and not self._stopped:
+            self._unpacking.add(effect.address)
+            self._send(effect)  # the core need not know: it would count the refusal against the peer
+            return
         if isinstance(reply, Failure) and reply.code is Code.INVALID and effect.address not in self._refusing:
             self._refusing.add(effect.address)
             log.warning("a peer runs another version: upgrade the older one", peer=effect.address, reason=reply.reason)
@@ -375,6 +385,7 @@ class Replicator:
         if not up:
             self._refusing.discard(address)
             self._older.discard(address)
+            self._unpacking.discard(address)
             self._start(self._probe(address))
         self._wake()
 

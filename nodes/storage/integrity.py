@@ -59,7 +59,7 @@ class Check:
     def _step(self, connection: sqlite3.Connection) -> bool:
         ends_s = time.perf_counter() + STEP_S
         for block in catalog.select(connection, "name < ? ORDER BY name DESC", self._before_block):
-            blocks.data_of(connection, block)
+            blocks.read(connection, block)
             self._before_block = block.name
             if time.perf_counter() > ends_s:
                 return True

@@ -46,7 +46,8 @@ class Members(NamedTuple):
 def split(fields: pa.Array) -> tuple[Members, list[int]]:
     """The members of JSON objects, and the indices of the texts that `join` would not restore exactly."""
     is_object = pc.and_(pc.starts_with(fields, '{"'), pc.ends_with(fields, "}"))
-    lists = pc.split_pattern(pc.utf8_slice_codeunits(pc.if_else(is_object, fields, None), 2, -1), ',"')
+    objects = pc.if_else(is_object, fields, None) if is_object.false_count else fields
+    lists = pc.split_pattern(pc.utf8_slice_codeunits(objects, 2, -1), ',"')
     members = lists.flatten().dictionary_encode()
     is_invalid = pc.invert(pc.match_substring_regex(members.dictionary, _MEMBER))
     odd = set(pc.indices_nonzero(pc.and_not(pc.not_equal(fields, ""), is_object)).to_pylist())

@@ -3,23 +3,24 @@
 import heapq
 import itertools
 from collections.abc import Sequence
+from operator import attrgetter
 
 import msgspec
 
 from common.protocol.content import content_bytes
 from common.protocol.messages import PAGE_MESSAGES
-from common.protocol.replication import CUTOFF, ERASURE, InSyncSet, Record
+from common.protocol.replication import CUTOFF, ERASURE, InSyncSet, PackedRecords, Record
 from nodes.storage import cutoffs, erasures, keys, reads, rows
 from nodes.storage.contents import Change, Contents
 from nodes.storage.log import Log
 from nodes.storage.segments import blocks, catalog
-from nodes.storage.segments.blocks import Columns
 from nodes.storage.tables import Version, add_incarnation, advance, set_meta
-from nodes.storage.values import LOAD_BYTES, Range, Sizes
+from nodes.storage.values import LOAD_BYTES, Range, Sizes, key_time_ms, records_after
 
 SHORT_RECORDS = 64  # limit on the records of a commit in the event loop's thread
 SHORT_CHARACTERS = 65_536  # limit on their texts and fields
 
+_KEY = attrgetter("key")
 _NAME_NODE = """INSERT INTO incarnations (address, incarnation, guard) VALUES (?, ?, ?)
     ON CONFLICT (incarnation) DO UPDATE SET address = excluded.address"""
 _IN_RANGE = """r.origin = (SELECT number FROM incarnations WHERE incarnation = :origin)
@@ -74,7 +75,7 @@ class _Commit:
         known = change.versions.get(part.origin) or cache.versions.get(part.origin)
         number, upto = known or add_incarnation(log.sql, part.origin)
         change.versions[part.origin] = Version(number, max(upto, part.upto))
-        unseen = [record for record in part.records if record.sequence > upto]
+        unseen = records_after(part.records, upto)
         if upto < cache.expired.get(part.origin, 0):
             unseen = cutoffs.surviving(log.sql, part.origin, unseen)
         if self._store_block(part.origin, unseen):
@@ -97,21 +98,21 @@ class _Commit:
         if new:
             keys.store(self._log, self.change, new, self._now_s, imply=self._sizes is not None)
 
-    def _store_block(self, origin: int, records: list[Record]) -> bool:
+    def _store_block(self, origin: int, records: Sequence[Record]) -> bool:
         """Store enough records as a block if all are new messages with unused keys, or none; else return False."""
         if not (self._sizes and self._sizes.block_rows <= len(records) <= self._sizes.segment_rows):
             return False
-        log, columns = self._log, Columns.of(records)
-        if (any(columns.term) or any(columns.arrived_ms)) and not all(map(_is_message, records)):
+        if not isinstance(records, PackedRecords) and not all(map(_is_message, records)):
             return False
         self.store_rows()  # an origin's records must arrive in their order, and the checks must see these messages
-        new_ids = reads.unknown(log, columns.id) - self._cache.erased - self.change.erased
-        if len(new_ids) < len(records):
+        log, (packed, numbers) = self._log, blocks.split(origin, records)
+        new_ids = reads.unknown(log, packed.columns.ids)
+        if len(new_ids) < len(records) or new_ids & self._cache.erased or new_ids & self.change.erased:
             return False
-        keyed = list(itertools.compress(records, columns.key))
-        if keyed and (not keys.are_unused(log, keyed, self._now_s) or erasures.traced(log, filter(None, columns.key))):
+        keyed = list(itertools.compress(records, numbers.keys)) if numbers.keys else []
+        if keyed and (not keys.are_unused(log, keyed, self._now_s) or erasures.traced(log, map(_KEY, keyed))):
             return False
-        block = blocks.write(log.sql, origin, records, columns)
+        block = blocks.write(log.sql, packed, numbers, max(map(key_time_ms, keyed), default=0))
         log.segments.note(block)
         self.change.last_arrival = block.last_arrival
         return True
@@ -155,10 +156,10 @@ def _not_erased(log: Log, cache: Contents, change: Change, new: list[rows.Number
 
 def is_short(ranges: Sequence[Range], last_sealed_id: str = "") -> bool:
     """True for a few small, plain records. Keys and removals may delete many rows; old ids read segments."""
+    if sum(len(part.records) for part in ranges) > SHORT_RECORDS:
+        return False
     records = [record for part in ranges for record in part.records]
-    if len(records) > SHORT_RECORDS or any(
-        record.key or record.term or record.id <= last_sealed_id for record in records
-    ):
+    if any(record.key or record.term or record.id <= last_sealed_id for record in records):
         return False
     return sum(len(record.msg) + len(record.fields) for record in records) <= SHORT_CHARACTERS
 

@@ -75,7 +75,8 @@ SCHEMA = (
     """CREATE TABLE IF NOT EXISTS segment_hours (segment TEXT, hour INTEGER, messages INTEGER, digest INTEGER,
         PRIMARY KEY (segment, hour)) WITHOUT ROWID""",
     "CREATE INDEX IF NOT EXISTS segment_hours_by_hour ON segment_hours (hour)",
-    "CREATE TABLE IF NOT EXISTS blocks (name TEXT PRIMARY KEY, data BLOB)",  # see nodes.storage.segments.blocks
+    # See nodes.storage.segments.blocks.
+    "CREATE TABLE IF NOT EXISTS blocks (name TEXT PRIMARY KEY, numbers BLOB, packed BLOB)",
     # See nodes.storage.archive.slots. `name` is the object in the last manifest, and `listed` the one in `segments`.
     """CREATE TABLE IF NOT EXISTS slots (number INTEGER PRIMARY KEY, name TEXT NOT NULL, pending BLOB,
         listed TEXT NOT NULL DEFAULT '', kept BLOB, moving INTEGER NOT NULL DEFAULT 0)""",

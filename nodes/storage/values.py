@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from common.ids import AHEAD_MS, time_ms
 from common.protocol.content import Content, Message
-from common.protocol.replication import InSyncSet, Record
+from common.protocol.replication import InSyncSet, PackedRecords, Record
 from common.protocol.search import fields_of
 
 ABOVE_ALL = "g"  # greater than every id, because ids are hexadecimal
@@ -108,6 +108,13 @@ def covers(versions: Mapping[int, int], other: Mapping[int, int]) -> bool:
     return all(versions.get(origin, 0) >= upto for origin, upto in other.items())
 
 
+def records_after(records: Sequence[Record], sequence: int) -> Sequence[Record]:
+    """The records above a sequence number. A packed batch stays packed if all of its records are."""
+    if isinstance(records, PackedRecords) and records.first > sequence:
+        return records
+    return tuple([record for record in records if record.sequence > sequence])
+
+
 def key_time_ms(record: Record) -> int:
     """The time from which the idempotency key of a record counts, in milliseconds since 1970."""
     return record.arrived_ms or time_ms(record.id)
@@ -185,4 +192,4 @@ class Range:
     origin: int
     after: int
     upto: int
-    records: tuple[Record, ...]
+    records: Sequence[Record]

@@ -36,6 +36,7 @@ from common.protocol.messages import (
     State,
     Status,
 )
+from common.protocol.packed import Packed
 from common.registry_client import ANSWER_S, RegistryLookup
 from common.rpc.client import expected
 from common.rpc.server import answer_request
@@ -410,7 +411,10 @@ class Facade(Host):
         world, history = self.world, self.simulation.history
         began_s, message_id, failures = world.now_s, self.simulation.new_id(), []
         try:
-            reply = await self.ask(Append(entries=(Message(message_id, text, key=key),)), Appended, failures)
+            request = Append(entries=(Message(message_id, text, key=key),))
+            if not key and text.endswith(("0", "5")):
+                request = Append(entries=(), packed=Packed.of([message_id], [text], [""]))
+            reply = await self.ask(request, Appended, failures)
             outcome = WriteOutcome.FAIL if reply.expired or reply.conflicts else WriteOutcome.OK
             message_id = next(iter(reply.stored_as), message_id)
             if outcome is WriteOutcome.OK:

@@ -7,10 +7,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from common.protocol.content import Message, content_bytes
-from common.protocol.replication import Identity, Record, Replicate, Replicated
+from common.protocol.packed import Packed
+from common.protocol.replication import Identity, PackedRecords, Record, Replicate, Replicated
 from nodes.replication.core.effects import AnswerPeer, AppendOutcome, FinishAppend, LoadRecords, Token
 from nodes.replication.core.state import Peer, Phase, Replica, merge
-from nodes.storage.values import Range, covers
+from nodes.storage.values import Range, covers, records_after
 
 # Limit of own records kept in memory for peers, to bound memory. A peer that lacks older ones gets them from the disk.
 RECENT_RECORDS = 16_000
@@ -30,15 +31,15 @@ class Records:
         replica: the state of this replica.
 
     Attributes:
-        recent: the newest own records, for sending without a read of the journal.
+        recent: the newest own records, as they were accepted, for sending without a read of the journal.
         pending_bytes: bytes of the messages of appends that wait for confirmations.
     """
 
     def __init__(self, replica: Replica) -> None:
         self.replica = replica
         self._writes: list[Range] = []
-        self._own_writes: list[Record] = []
-        self.recent: deque[Record] = deque()
+        self._own_writes: deque[Range] = deque()
+        self.recent: deque[Range] = deque()
         self._appends: deque[_Append] = deque()
         self._answers: list[tuple[int, int, Token, Replicate]] = []  # answered when the origin's number is stored
         self._unstable: set[int] = set()  # origins with records that are not stable yet
@@ -55,6 +56,9 @@ class Records:
 
     def append(self, token: Token, entries: Sequence[Message | Record]) -> None:
         """Number and accept messages without keys, or prepared records."""
+        if isinstance(entries, Packed):
+            self.accept(token, PackedRecords(self.next_sequence, entries))
+            return
         records = [
             Record.of(entry, number) if isinstance(entry, Message) else entry._replace(sequence=number)
             for number, entry in enumerate(entries, self.next_sequence)
@@ -66,8 +70,8 @@ class Records:
     ) -> None:
         """Commit and send records numbered from `next_sequence`; FinishAppend follows when all members have them."""
         own, upto, size = self.replica.incarnation, records[-1].sequence, total_bytes(records)
-        self._own_writes += records
-        self.recent += records
+        self._own_writes.append(Range(own, upto - len(records), upto, records))
+        self.recent.append(self._own_writes[-1])
         self.replica.pending[own] = upto
         self._unstable.add(own)
         self.pending_bytes += size
@@ -90,9 +94,11 @@ class Records:
     def take_writes(self) -> tuple[Range, ...]:
         """The ranges for the next commit: at most `commit_records` and `commit_bytes`, and at least one range."""
         replica, settings = self.replica, self.replica.settings
-        if own := within(self._own_writes, settings.commit_records, settings.commit_bytes):
-            del self._own_writes[: len(own)]
-            self._writes.append(Range(replica.incarnation, own[0].sequence - 1, own[-1].sequence, own))
+        if self._own_writes:
+            after = self._own_writes[0].after
+            own = leading(self._own_writes, after, settings.commit_records, settings.commit_bytes)
+            self._writes.append(Range(replica.incarnation, after, after + len(own), own))
+            drop_upto(self._own_writes, after + len(own))
         if len(self._writes) == 1:  # the usual case needs no sizes
             return (self._writes.pop(),)
         taken = records = size = 0
@@ -129,7 +135,8 @@ class Records:
     def discard(self) -> None:
         """Drop all uncommitted records after a failed commit."""
         replica = self.replica
-        self._writes, self._own_writes = [], []
+        self._writes = []
+        self._own_writes.clear()
         self.recent.clear()
         replica.pending = dict(replica.vector)
         for *_, token, request in self._answers:
@@ -156,7 +163,7 @@ class Records:
             return
         have = replica.pending.get(request.origin, 0)
         if request.after <= have < request.upto:
-            new = tuple([record for record in request.records if record.sequence > have])
+            new = records_after(request.all_records, have)
             self._writes.append(Range(request.origin, have, request.upto, new))
             have = replica.pending[request.origin] = request.upto
             replica.changed.add(request.origin)
@@ -224,8 +231,7 @@ class Records:
             finish, size = self._appends.popleft()
             self.pending_bytes -= size
             replica.effects.append(FinishAppend(finish.token, AppendOutcome.UNKNOWN, reason=few) if few else finish)
-        for _ in range(len(self.recent) - min(self.next_sequence - 1 - confirmed, RECENT_RECORDS)):
-            self.recent.popleft()
+        drop_upto(self.recent, max(confirmed, self.next_sequence - 1 - RECENT_RECORDS))
 
     def _advance_stable(self) -> None:
         """Raise the stable number of each origin to its watermark, or to the lowest number that a member reports."""
@@ -262,8 +268,9 @@ class Records:
         while len(peer.window) < replica.settings.window and not peer.loading:
             after = peer.sent.get(own, peer.vector.get(own, 0))
             if after < replica.pending.get(own, 0):
-                if self.recent and self.recent[0].sequence <= after + 1:
-                    self._replicate(peer, own, after, self._recent_after(after))
+                if self.recent and self.recent[0].after <= after:
+                    records = leading(self.recent, after, replica.settings.batch_records, replica.settings.batch_bytes)
+                    self._replicate(peer, Range(own, after, after + len(records), records))
                 elif after < replica.vector.get(own, 0):
                     self._load(peer, own, after)
                 else:
@@ -291,20 +298,12 @@ class Records:
         """Send a peer records that were read from the journal, unless others were sent meanwhile."""
         peer.loading = False
         if peer.sent.get(found.origin, peer.vector.get(found.origin, 0)) == found.after:
-            self._replicate(peer, found.origin, found.after, found.records, found.upto)
+            self._replicate(peer, found)
 
-    def _recent_after(self, after: int) -> tuple[Record, ...]:
-        """The next own records after a number, as many as fit one Replicate."""
-        settings, first = self.replica.settings, self.recent[0].sequence
-        following = itertools.islice(self.recent, after + 1 - first, None)
-        return within(following, settings.batch_records, settings.batch_bytes)
-
-    def _replicate(
-        self, peer: Peer, origin: int, after: int, records: tuple[Record, ...], upto: int | None = None
-    ) -> None:
+    def _replicate(self, peer: Peer, part: Range) -> None:
         replica = self.replica
-        upto = records[-1].sequence if upto is None else upto
-        peer.sent[origin] = upto
+        packed = part.records.packed if isinstance(part.records, PackedRecords) else None
+        peer.sent[part.origin] = part.upto
         peer.watermark_sent = replica.watermark
         member = replica.in_sync.find(peer.identity)
         replica.send(
@@ -313,10 +312,11 @@ class Records:
                 node=replica.own,
                 incarnation=replica.incarnation,
                 term=replica.in_sync.term if member else 0,
-                origin=origin,
-                after=after,
-                upto=upto,
-                records=records,
+                origin=part.origin,
+                after=part.after,
+                upto=part.upto,
+                records=() if packed else tuple(part.records),
+                packed=packed,
                 watermark=replica.watermark,
             ),
         )
@@ -360,6 +360,26 @@ class Records:
         return self._advanced_s + self.replica.settings.watermark_s if waits else None
 
 
+def leading(ranges: Iterable[Range], after: int, most: int, most_bytes: int) -> Sequence[Record]:
+    """The first records after a number in consecutive ranges: one whole packed batch, or others `within` the limits."""
+    records: list[Record] = []
+    for part in itertools.dropwhile(lambda part: part.upto <= after, ranges):
+        if isinstance(part.records, PackedRecords) and part.after >= after:
+            return within(records, most, most_bytes) if records else part.records
+        records += part.records[max(after - part.after, 0) :]
+        if len(records) >= most:
+            break
+    return within(records, most, most_bytes)
+
+
+def drop_upto(ranges: deque[Range], upto: int) -> None:
+    """Remove the records up to a number from consecutive ranges."""
+    while ranges and ranges[0].upto <= upto:
+        ranges.popleft()
+    if ranges and (first := ranges[0]).after < upto:
+        ranges[0] = Range(first.origin, upto, first.upto, first.records[upto - first.after :])
+
+
 def within(records: Iterable[Record], most: int, most_bytes: int) -> tuple[Record, ...]:
     """The first records, at most `most` with at most `most_bytes` of content in total; at least one, however large."""
     first = tuple(itertools.islice(records, most))
@@ -369,7 +389,7 @@ def within(records: Iterable[Record], most: int, most_bytes: int) -> tuple[Recor
 
 def total_bytes(records: Iterable[Record]) -> int:
     """The size of the texts and fields of some records."""
-    return sum(_sizes(records))
+    return records.packed.content_bytes if isinstance(records, PackedRecords) else sum(_sizes(records))
 
 
 def _sizes(records: Iterable[Record]) -> list[int]:

@@ -10,20 +10,20 @@ import sqlite3
 import zlib
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-import cramjam
 import msgspec
 
 from common.protocol.content import Message
-from common.protocol.replication import Record
+from common.protocol.packed import Packed
+from common.protocol.replication import PackedRecords, Record
 from nodes.storage import hours
 from nodes.storage.database import UnusableError
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Span
 from nodes.storage.segments.store import Segments
 from nodes.storage.tables import BLOCK_FORMAT, draw_arrivals, raise_format
-from nodes.storage.values import Stored, checksum_of, checksums_of, key_time_ms
+from nodes.storage.values import Stored, checksum_of, checksums_of
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -34,66 +34,84 @@ RECORD_BYTES = 400  # memory for a decoded record, besides its content
 INDEX_BYTES = 180  # memory for an id or a key in a cached index
 
 
-class Columns(NamedTuple):
-    """Records as one sequence for each member of Record."""
+class Numbers(NamedTuple):
+    """The members of a block's records that a packed batch lacks, as columns. None stands for the usual values.
 
-    sequence: Sequence[int]
-    id: Sequence[str]
-    msg: Sequence[str]
-    key: Sequence[str | None]
-    term: Sequence[int]
-    fields: Sequence[str]
-    arrived_ms: Sequence[int]
+    Attributes:
+        origin, first: the incarnation of all records, and the sequence number of the first one.
+        sequences: None if they are consecutive.
+        keys, terms, arrivals_ms: None if no record has a key.
+    """
 
-    @classmethod
-    def of(cls, records: Sequence[Record]) -> Self:
-        """The columns of at least one record."""
-        return cls(*zip(*records, strict=True))
+    origin: int
+    first: int
+    sequences: Sequence[int] | None = None
+    keys: Sequence[str | None] | None = None
+    terms: Sequence[int] | None = None
+    arrivals_ms: Sequence[int] | None = None
 
 
-def write(connection: sqlite3.Connection, origin: int, records: Sequence[Record], columns: Columns) -> Segment:
-    """Store and list records of one origin, in ascending order, whose ids and keys are new and distinct."""
-    data = bytes(cramjam.lz4.compress_block(msgspec.msgpack.encode((origin, *columns))))
-    arrivals, crc = draw_arrivals(connection, len(records)), zlib.crc32(data)
-    keys = list(filter(None, columns.key))
+def split(origin: int, records: Sequence[Record]) -> tuple[Packed, Numbers]:
+    """The two parts of a block, for at least one record."""
+    if isinstance(records, PackedRecords):
+        return records.packed, Numbers(origin, records.first)
+    sequences, message_ids, texts, keys, terms, fields, arrivals_ms = zip(*records, strict=True)
+    keyed = (keys, terms, arrivals_ms) if any(keys) else ()
+    return Packed.of(message_ids, texts, fields), Numbers(origin, sequences[0], sequences, *keyed)
+
+
+def write(connection: sqlite3.Connection, packed: Packed, numbers: Numbers, last_key_ms: int) -> Segment:
+    """Store and list records whose ids and keys are new and distinct."""
+    message_ids, texts, fields = packed.columns
+    encoded, keys = msgspec.msgpack.encode(numbers), list(filter(None, numbers.keys or ()))
+    arrivals, crc = draw_arrivals(connection, len(packed)), zlib.crc32(packed.data, zlib.crc32(encoded))
     block = Segment(
         name=f"{catalog.BLOCK}{arrivals[0]:012}-{crc:08x}",
-        size_bytes=len(data),
+        size_bytes=len(packed.data) + len(encoded),
         footer_crc=crc,
-        length=len(records),
-        content_bytes=sum(map(len, columns.msg)) + sum(map(len, columns.fields)),
-        first_id=min(columns.id),
-        last_id=max(columns.id),
+        length=len(packed),
+        content_bytes=packed.content_bytes,
+        first_id=min(message_ids),
+        last_id=max(message_ids),
         first_arrival=arrivals[0],
         last_arrival=arrivals[-1],
         first_key=min(keys, default=""),
         last_key=max(keys, default=""),
         keyed=len(keys),
-        last_key_ms=max(map(key_time_ms, itertools.compress(records, columns.key))) if keys else 0,
-        messages=len(records),
+        last_key_ms=last_key_ms,
+        messages=len(packed),
     )
     raise_format(connection, BLOCK_FORMAT)
-    connection.execute("INSERT INTO blocks VALUES (?, ?)", (block.name, data))
-    catalog.add(connection, block, [Span(origin, min(columns.sequence) - 1, max(columns.sequence))])
-    sums = hours.sums_of(zip(columns.id, checksums_of(columns.id, columns.msg, columns.fields), strict=True))
+    connection.execute("INSERT INTO blocks VALUES (?, ?, ?)", (block.name, encoded, packed.data))
+    sequences = numbers.sequences or (numbers.first, numbers.first + len(packed) - 1)
+    catalog.add(connection, block, [Span(numbers.origin, min(sequences) - 1, max(sequences))])
+    sums = hours.sums_of(zip(message_ids, checksums_of(message_ids, texts, fields), strict=True))
     catalog.add_hours(connection, block.name, sums)
     hours.add(connection, sums)
     return block
 
 
-def data_of(connection: sqlite3.Connection, block: Segment) -> bytes:
-    """The compressed records of a block; raises UnusableError if they are missing or damaged."""
-    (data,) = connection.execute("SELECT data FROM blocks WHERE name = ?", (block.name,)).fetchone() or (None,)
-    if type(data) is not bytes or zlib.crc32(data) != block.footer_crc:
-        raise UnusableError(f"the messages that arrived as {block.first_arrival} to {block.last_arrival} are damaged")
-    return data
+def read(connection: sqlite3.Connection, block: Segment) -> tuple[Packed, Numbers]:
+    """The two parts of a block; raises UnusableError if they are missing or damaged."""
+    query = "SELECT numbers, packed FROM blocks WHERE name = ?"
+    numbers, data = connection.execute(query, (block.name,)).fetchone() or (None, None)
+    if type(numbers) is bytes and type(data) is bytes and zlib.crc32(data, zlib.crc32(numbers)) == block.footer_crc:
+        return Packed(data), Numbers(*msgspec.msgpack.decode(numbers))
+    raise UnusableError(
+        f"a message with an arrival number from {block.first_arrival} to {block.last_arrival} is damaged"
+    )
 
 
 class _Content(NamedTuple):
-    """A decoded block. The columns are in the order of arrival; `order` has the index in them of each row."""
+    """A decoded block.
+
+    Attributes:
+        columns: one for each member of Record, by name, in the order of arrival.
+        order: the index in the columns of each row.
+    """
 
     origin: int
-    columns: Columns
+    columns: dict[str, Sequence[Any]]
     order: list[int]
 
 
@@ -115,7 +133,7 @@ class BlockReader:
         content = self._content
         if origin not in (None, content.origin):
             return iter(())
-        numbers = self._arrivals if origin is None else content.columns.sequence
+        numbers = self._arrivals if origin is None else content.columns["sequence"]
         pairs = itertools.compress(zip(map(numbers.__getitem__, content.order), itertools.count()), self._visible)
         return iter(sorted(pair for pair in pairs if after < pair[0] <= upto))
 
@@ -135,7 +153,9 @@ class BlockReader:
         """The records in some rows."""
         origin, columns, order = self._content
         indices = list(map(order.__getitem__, rows))
-        records = map(Record._make, zip(*(map(column.__getitem__, indices) for column in columns), strict=True))
+        records = map(
+            Record._make, zip(*(map(column.__getitem__, indices) for column in columns.values()), strict=True)
+        )
         return list(map(Stored, records, itertools.repeat(origin), map(self._arrivals.__getitem__, indices)))
 
     def checksums(self, after: str, before: str) -> Iterator[tuple[int, int]]:
@@ -148,7 +168,7 @@ class BlockReader:
         from nodes.storage.segments.writer import records_of  # noqa: PLC0415 (imports pyarrow)
 
         origin, columns, order = self._decode()  # the block is about to be dropped, so it is not cached
-        records = records_of([*columns, [origin] * len(order), self._arrivals])
+        records = records_of([*columns.values(), [origin] * len(order), self._arrivals])
         is_unchanged = not self.segment.mask and order == list(range(len(order)))
         if self.segment.messages:
             yield records if is_unchanged else records.take(list(itertools.compress(order, self._visible)))
@@ -161,7 +181,7 @@ class BlockReader:
 
         def strings(name: str) -> pa.Array:
             _, columns, order = self._content
-            return pa.array(map(getattr(columns, name).__getitem__, map(order.__getitem__, rows)), pa.string())
+            return pa.array(map(columns[name].__getitem__, map(order.__getitem__, rows)), pa.string())
 
         rows = self._between(after, before)
         return JsonBatch(len(rows), strings, lambda some: list(map(message, self.stored([rows[i] for i in some]))))
@@ -200,7 +220,7 @@ class BlockReader:
 
         def load() -> tuple[dict[str, int], int]:
             _, columns, order = self._content
-            rows = dict(zip(map(getattr(columns, name).__getitem__, order), itertools.count()))
+            rows = dict(zip(map(columns[name].__getitem__, order), itertools.count()))
             return rows, INDEX_BYTES * len(rows)
 
         return self._segments.hashes.get((self.segment.name, name), load)
@@ -210,6 +230,15 @@ class BlockReader:
         return list(itertools.compress(range(start, stop), self._visible[start:stop]))
 
     def _decode(self) -> _Content:
-        origin, *lists = msgspec.msgpack.decode(cramjam.lz4.decompress_block(data_of(self._connection, self.segment)))
-        columns = Columns(*lists)
-        return _Content(origin, columns, sorted(range(len(columns.id)), key=columns.id.__getitem__))
+        packed, numbers = read(self._connection, self.segment)
+        (message_ids, texts, fields), count = packed.columns, self.segment.length
+        columns: dict[str, Sequence[Any]] = {
+            "sequence": numbers.sequences or range(numbers.first, numbers.first + count),
+            "id": message_ids,
+            "msg": texts,
+            "key": numbers.keys or [None] * count,
+            "term": numbers.terms or [0] * count,
+            "fields": fields,
+            "arrived_ms": numbers.arrivals_ms or [0] * count,
+        }
+        return _Content(numbers.origin, columns, sorted(range(count), key=message_ids.__getitem__))

@@ -66,6 +66,10 @@ class Segment(NamedTuple):
         """One byte for each row: 1 if it is visible, else 0."""
         return zlib.decompress(self.mask) if self.mask else b"\1" * self.length
 
+    def hidden(self) -> "Segment":
+        """The same segment with all rows hidden, to be rewritten soon unless they are shown."""
+        return self._replace(messages=0, mask=zlib.compress(bytes(self.length), 1), urgent=True)
+
 
 class Span(NamedTuple):
     """A range (after, upto] of an origin's sequence numbers, in which a segment has records."""

@@ -1,6 +1,7 @@
 """Decides when to seal, merge and rewrite, and runs one such job at a time beside the commits."""
 
 import asyncio
+import contextlib
 import importlib
 import math
 from collections.abc import Callable, Sequence
@@ -28,6 +29,8 @@ BUSY_S = 60.0  # or after this time if they do not
 QUIET_S = 30.0  # fewer rows are sealed when writes pause for so long
 SHRINK_S = 30.0  # interval in which SQLite returns free pages while writes go on, which would reuse them
 MANY = 1_000
+BEHIND = 8  # segments that the blocks would fill when new batches begin to wait,
+WAIT_S = 1.0  # and the limit on that wait, far below a facade's timeout
 MERGED = 4  # small segments that are merged at the least
 WASTE = 1 / 8  # share of expired rows at which a segment is rewritten,
 EXPIRED_S = 3_600.0  # and the interval in which all others with expired rows are
@@ -82,7 +85,16 @@ class Sealer:
         self._job = asyncio.Lock()
         self._has_freed = bool(journal.segments.last_id)  # SQLite may have free pages
         self._skips = 0  # tidy passes left before the next sweep and merge
+        self._keeps_up = asyncio.Event()
+        self._keeps_up.set()
         self.error = ""
+
+    async def make_room(self) -> None:
+        """Wait up to WAIT_S while sealing is far behind. Called before each batch, this slows their senders down."""
+        if not self._keeps_up.is_set() and self._journal.sealing:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(WAIT_S):
+                    await self._keeps_up.wait()
 
     async def run(self) -> None:
         """Seal while the journal's `sealing` is set, and maintain its segments in any case, until cancelled."""
@@ -107,6 +119,7 @@ class Sealer:
             except StoreError as error:
                 logger.warning("segments could not be written", reason=str(error))
                 self.error = str(error)
+                self._keeps_up.set()  # waiting would not help
                 await asyncio.sleep(RETRY_S)
 
     async def compact(self) -> None:
@@ -139,7 +152,9 @@ class Sealer:
             from nodes.storage.segments import steps  # noqa: PLC0415
 
             journal, sizes, rest = self._journal, self._sizes, self._rest
-            parts, row_moves, block_moves = await journal.in_background(lambda log: steps.read(log, sizes, rest))
+            parts, row_moves, block_moves = await journal.in_background(
+                lambda log: steps.read(log, sizes, rest, with_rows=_block_segments(log, sizes) < BEHIND)
+            )
             if not parts:
                 return False
             encoded = await journal.in_background(lambda log: steps.write(log, parts, sizes, rest))
@@ -210,6 +225,8 @@ class Sealer:
 
     async def _is_due(self, paused_s: float, waited_s: float) -> bool:
         limit = self._sizes.segment_rows
+        is_behind = await self._journal.in_background(lambda log: _block_segments(log, self._sizes)) >= BEHIND
+        (self._keeps_up.clear if is_behind else self._keeps_up.set)()
         rows, size = await self._journal.in_background(partial(_backlog, limit=limit))
         if not rows:
             return False
@@ -293,6 +310,12 @@ def _backlog(log: Log, limit: int) -> tuple[float, float]:
     rows, row_bytes = log.sql.execute(_BACKLOG, (limit,)).fetchone()
     in_blocks, block_bytes = log.sql.execute(_BLOCK_BACKLOG).fetchone()
     return rows + in_blocks, rows * (row_bytes or 0) + block_bytes
+
+
+def _block_segments(log: Log, sizes: Sizes) -> float:
+    """The number of segments that the blocks would fill."""
+    messages, size = log.sql.execute(_BLOCK_BACKLOG).fetchone()
+    return float(max(messages / sizes.segment_rows, size / sizes.segment_bytes))
 
 
 def _verify(log: Log, name: str) -> None:

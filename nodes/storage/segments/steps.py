@@ -67,16 +67,16 @@ class BlockMove(NamedTuple):
 
 
 def read(
-    log: Log, sizes: Sizes, rest: Callable[[], None]
+    log: Log, sizes: Sizes, rest: Callable[[], None], *, with_rows: bool
 ) -> tuple[list[pa.RecordBatch], list[Move], list[list[BlockMove]]]:
-    """The records for a segment: the oldest rows, and the oldest blocks that fit beside them.
+    """The records for a segment: the oldest rows if `with_rows`, and the oldest blocks that fit beside them.
 
     Returns: the records, and the moves of rows and of blocks, each with one element for a transaction.
 
     Raises:
         UnusableError: a row or a block is damaged.
     """
-    parts, moves = _read_rows(log, sizes, rest)
+    parts, moves = _read_rows(log, sizes, rest) if with_rows else ([], [])
     return parts, moves, _add_blocks(log, parts, sizes, rest)
 
 
@@ -129,8 +129,7 @@ def write(log: Log, parts: list[pa.RecordBatch], sizes: Sizes, rest: Callable[[]
 def list_hidden(log: Log, encoded: Encoded) -> None:
     """List a new segment with all rows hidden, because SQLite still has them."""
     if not catalog.find(log.sql, encoded.segment.name):  # else an interrupted attempt has listed the same rows
-        catalog.add(log.sql, encoded.segment, encoded.spans)
-        catalog.set_visible(log.sql, encoded.segment.name, encoded.rows, visible=False, urgent=True)
+        catalog.add(log.sql, encoded.segment.hidden(), encoded.spans)
 
 
 def move_rows(log: Log, encoded: Encoded, move: Move) -> None:

@@ -84,7 +84,16 @@ class _Group(Batch):
 
 def records_of(lists: Iterable[Sequence[Any]]) -> pa.RecordBatch:
     """One list for each column of RECORDS, as Arrow arrays."""
-    return pa.record_batch(list(map(pa.array, lists, RECORDS.types)), schema=RECORDS)
+    return pa.record_batch(list(map(_array_of, lists, RECORDS.types)), schema=RECORDS)
+
+
+def _array_of(values: Sequence[Any], kind: pa.DataType) -> pa.Array:
+    """A column as an array; quickly if it is a range, or has one value throughout."""
+    if isinstance(values, range):
+        return pa.arange(values.start, values.stop)
+    if values and values[0] is values[-1] and values.count(values[0]) == len(values):
+        return pa.repeat(pa.scalar(values[0], kind), len(values))
+    return pa.array(values, kind)
 
 
 def encode_all(parts: list[pa.RecordBatch], group_rows: int, rest: Callable[[], None]) -> Encoded:

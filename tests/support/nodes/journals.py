@@ -7,7 +7,8 @@ from pyarrow import parquet
 
 from common.ids import new_id
 from common.protocol.content import Message
-from common.protocol.replication import Record
+from common.protocol.packed import Packed
+from common.protocol.replication import PackedRecords, Record
 from nodes.storage import backup
 from nodes.storage.files import segments_of
 from nodes.storage.segments.catalog import is_intact
@@ -37,6 +38,16 @@ def range_of(entries, *, origin=ORIGIN, after=0, key=None):
     """The messages as records of an origin, numbered from `after` + 1 on."""
     records = tuple(Record.of(entry._replace(key=key or ""), number) for number, entry in enumerate(entries, after + 1))
     return Range(origin, after, after + len(records), records)
+
+
+def packed_of(entries):
+    """At least one message as a packed batch."""
+    return Packed.of(*list(zip(*entries, strict=True))[:3])
+
+
+def packed_range(entries, *, origin=ORIGIN, after=0):
+    """Like `range_of`, but packed."""
+    return Range(origin, after, after + len(entries), PackedRecords(after + 1, packed_of(entries)))
 
 
 async def commit_own(journal, records):

@@ -1,5 +1,7 @@
 """Tests of nodes.replication.core.records: what is stored, sent, confirmed and shown, and who decides about keys."""
 
+import itertools
+
 import pytest
 
 from common.ids import time_ms
@@ -9,6 +11,7 @@ from nodes.replication.core.effects import AppendOutcome, FindKeys, Forward, Loa
 from nodes.replication.core.machine import DEFAULT
 from nodes.storage.values import Claim, Range, digest
 from tests.support.nodes.driven_core import INCARNATION, A, B, C, DrivenCore, id_of, owner_of, set_of
+from tests.support.nodes.journals import packed_of
 
 
 def test_a_record_is_acknowledged_when_the_disk_and_all_members_have_it():
@@ -338,3 +341,49 @@ def test_a_large_batch_is_committed_in_parts(count, characters, most):
     commits = [sum(len(one.records) for one in ranges) for ranges in iter(records.take_writes, ())]
 
     assert (count, most) == (sum(commits), max(commits))
+
+
+def packed(first, count):
+    """A packed batch with the ids of some numbers."""
+    return packed_of([Message(id_of(number), "x") for number in range(first, first + count)])
+
+
+def test_a_packed_batch_is_sent_and_committed_whole_and_in_its_place():
+    """Single messages before and after it are not held back, and keep their numbers."""
+    driven, batch = DrivenCore.in_sync(), packed(10, 1_500)
+    driven.disk_waits = True
+    for entries in ([Message(id_of(1), "a")], [Message(id_of(2), "b")], batch, [Message(id_of(3), "c")]):
+        driven.core.append(1, entries, driven.now_s)
+    driven.run()
+    sent = [send.message for send in driven.effects_of(Send) if send.address == A and type(send.message) is Replicate]
+    written = [*driven.commits[0].ranges, *itertools.chain(*iter(driven.core.records.take_writes, ()))]
+
+    assert [(0, 2, None), (2, 1_502, batch), (1_502, 1_503, None)] == [(r.after, r.upto, r.packed) for r in sent]
+    assert [request.all_records for request in sent] == [part.records for part in written]
+
+
+def test_a_peer_that_has_a_part_of_a_packed_batch_gets_the_rest():
+    """As an older one does, to which only the first part was sent."""
+    driven = DrivenCore.in_sync()
+    driven.core.append(1, packed(1, 1_500), driven.now_s)
+    driven.run()
+    (send,) = [send for send in driven.effects_of(Send) if send.address == A and type(send.message) is Replicate]
+    driven.clear_effects()
+    reply = Replicated(node=A, incarnation=INCARNATION[A], term=5, origin=INCARNATION[B], upto=1_000)
+    driven.core.answered(A, send.number, send.message, reply, driven.now_s)
+    driven.run()
+
+    (rest,) = [send.message for send in driven.effects_of(Send) if type(send.message) is Replicate]
+    assert [(n, id_of(n)) for n in range(1_001, 1_501)] == [record[:2] for record in rest.records]
+
+
+def test_only_the_new_part_of_a_packed_batch_is_stored():
+    """Its beginning has arrived from another replica's disk."""
+    driven = DrivenCore.in_sync()
+    driven.replicates(A, term=5, origin=A, upto=2)
+    driven.disk_waits = True
+    sender = {"node": A, "incarnation": INCARNATION[A], "term": 5, "origin": INCARNATION[A], "watermark": 0}
+    driven.core.request(9, Replicate(**sender, after=0, upto=3, records=(), packed=packed(1, 3)), driven.now_s)
+    driven.run()
+
+    assert (Range(INCARNATION[A], 2, 3, (Record(3, id_of(3), "x"),)),) == driven.commits[0].ranges

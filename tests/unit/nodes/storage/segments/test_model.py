@@ -15,7 +15,7 @@ from common.protocol.replication import Record
 from common.query.levels import level_of
 from common.query.text import as_text
 from nodes.storage.values import ABOVE_ALL, HOUR_MS, Range, Sizes, checksum, digest, hour_of
-from tests.support.nodes.journals import commit_own, expire
+from tests.support.nodes.journals import commit_own, expire, packed_range
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 NOW_MS = 497_000 * HOUR_MS
@@ -51,7 +51,10 @@ class Model:
         origin = self.rng.choice(ORIGINS)
         after = self.tables.vector.get(origin, 0)
         records = tuple(record._replace(sequence=number) for number, record in enumerate(records, after + 1))
-        await self.journal.commit([Range(origin, after, after + len(records), records)], None)
+        part = Range(origin, after, after + len(records), records)
+        if records and not any(record.key for record in records):
+            part = packed_range([Message(r.id, r.msg, r.fields) for r in records], origin=origin, after=after)
+        await self.journal.commit([part], None)
         self.records += [(origin, record) for record in records]
         self.claims |= {record.key: (record.id, digest(record)) for record in records if record.key}
 
@@ -70,6 +73,10 @@ class Model:
 
     async def back_date(self):
         await self.commit([self.new_record(self.rng.randint(NOW_MS - HOUR_MS, self.now_ms)) for _ in range(8)])
+
+    async def append_packed(self):
+        records = [self.new_record(self.now_ms - self.rng.randrange(HOUR_MS)) for _ in range(6)]
+        await self.commit([record._replace(key=None, term=0) for record in records])
 
     async def repeat(self):
         await self.commit(self.some(3))
@@ -181,6 +188,7 @@ async def test_every_read_equals_that_of_a_list(seed):
     """With odd texts, mixed field types, overlapping segments and repeated records."""
     model = Model(seed, Sizes(segment_rows=40, group_rows=9, step_rows=7, block_rows=3))
     names = ["append", "back_date", "seal"] * 2 + ["repeat", "erase", "expire", "merge", "rewrite", "restart"]
+    names.append("append_packed")
     for _ in range(5):
         for name in model.rng.sample(names, len(names)):
             await getattr(model, name)()

@@ -17,23 +17,23 @@ from nodes.storage.segments.folder import Folder
 from nodes.storage.values import ABOVE_ALL
 from tests.support.nodes.journals import range_of
 from tests.support.versions import ROOT
-from tests.unit.nodes.storage.segments.journals import erase, everything, files, messages, sealed_ids, sealing
+from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealed_ids, sealing
 
 JOBS = {
     "seal": lambda sealer: sealer.seal(),
     "merge": lambda sealer: sealer.merge(eager=True),
     "rewrite": lambda sealer: sealer.rewrite(),
 }
-ERASED, *KEPT = ALL = messages(18)
+ERASED, *KEPT = ALL = messages(21)
 
 
 async def prepare(path):
-    """A journal with work for each job: two small segments, an erased message in one of them, and eight rows."""
-    with sealing(path) as journal:
+    """A journal with work for each job: two small segments, an erased message in one of them, rows, and a block."""
+    with sealing(path, TINY._replace(block_rows=6)) as journal:
         for start in (0, 5):
             await journal.commit([range_of(ALL[start : start + 5], after=start)], None)
             await journal.sealer.seal()
-        await journal.commit([range_of(ALL[10:], after=10)], None)
+        await journal.commit([range_of(ALL[10:15], after=10), range_of(ALL[15:], after=15)], None)
         await erase(journal, [ERASED])
 
 
@@ -87,7 +87,7 @@ async def test_sigkill_at_each_step(tmp_path, job):
     assert (0, True) == (code, step >= 4)
 
 
-@pytest.mark.parametrize(("job", "step"), [*itertools.product(JOBS, (0, 1)), ("seal", 2), ("seal", 3)])
+@pytest.mark.parametrize(("job", "step"), [*itertools.product(JOBS, (0, 1)), ("seal", 2), ("seal", 3), ("seal", 4)])
 async def test_a_full_disk_at_each_step_that_writes(path, job, step):
     """The job fails, reads go on, and it succeeds without a restart when there is room again."""
     await prepare(path)
@@ -107,18 +107,18 @@ async def test_a_full_disk_at_each_step_that_writes(path, job, step):
 async def test_changes_during_a_job_are_kept(path, job):
     """Erased messages do not return from the new file, and a key that a message has gained stays with it."""
     await prepare(path)
-    loop, erased = asyncio.get_running_loop(), [ALL[2], ALL[11]]
+    loop, erased = asyncio.get_running_loop(), [ALL[2], ALL[11], ALL[17]]
 
     async def change():
         await erase(journal, erased)
-        await journal.commit([range_of([ALL[n]], origin=100 + n, key=f"k{n}") for n in (3, 16)], None)
+        await journal.commit([range_of([ALL[n]], origin=100 + n, key=f"k{n}") for n in (3, 14, 16)], None)
 
     with with_fault(path, 1, lambda: asyncio.run_coroutine_threadsafe(change(), loop).result()) as journal:
         await JOBS[job](journal.sealer)
         await journal.sealer.rewrite(waste=1)
         assert not {message.id for message in erased}.intersection(sealed_ids(path))
         await assert_whole(journal, path, [message for message in KEPT if message not in erased])
-        assert ["k3", "k16"] == [(await journal.load(100 + n, 0, 1)).records[0].key for n in (3, 16)]
+        assert ["k3", "k14", "k16"] == [(await journal.load(100 + n, 0, 1)).records[0].key for n in (3, 14, 16)]
 
 
 async def test_a_read_keeps_its_snapshot(path):

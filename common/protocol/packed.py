@@ -1,0 +1,126 @@
+"""Packed batches: messages without keys as one compressed value, which travels from a facade to the disks unchanged.
+
+Nodes check and store such a batch column by column. They make no object for each message unless somebody reads it.
+"""
+
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+from typing import NamedTuple, Self, overload
+
+import cramjam
+import msgspec
+import re2
+
+from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES, Message, check_fields
+
+PACKED_BYTES = 1_000_000  # limit on a batch before compression, so that it fits a frame even if it does not shrink
+PACKED_MESSAGES = 4_000  # limit on its messages
+PACKED_WIRE = 6  # the version that all processes must speak before nodes replicate a batch in this form
+WORTH_PACKING = 200  # messages; nodes replicate and commit shorter batches together, which they cannot do if packed
+
+_ID_SHAPE = b"00000000-0000-0000-0000-000000000000"
+_DIGITS_AS_ZERO = bytes.maketrans(b"123456789abcdef", b"0" * 15)
+# The fields of many messages, separated by a byte that UTF-8 does not use. Escapes are those that `canonical` writes.
+_STRING = rb'"(?:[^"\\\x00-\x1f\xff]|\\["\\bfnrt]|\\u00(?:0[0-7bef]|1[0-9a-f]))*"'
+_MEMBER = rb"%b:(?:%b|-?(?:0|[1-9][0-9]{0,19})(?:\.[0-9]{1,20})?|true|false)" % (_STRING, _STRING)
+_OBJECT = rb"(?:\{%b(?:,%b)*\})?" % (_MEMBER, _MEMBER)
+_BYTES = re2.Options()
+_BYTES.encoding = re2.Options.Encoding.LATIN1
+_ORDINARY_FIELDS = re2.compile(rb"%b(?:\xff%b)*" % (_OBJECT, _OBJECT), _BYTES)
+
+
+class Columns(NamedTuple):
+    """The ids, texts and fields of some messages."""
+
+    ids: Sequence[str]
+    texts: Sequence[str]
+    fields: Sequence[str]
+
+
+_decode = msgspec.msgpack.Decoder(Columns).decode
+
+
+class Packed(Sequence[Message]):
+    """At least one message. The constructor trusts its argument: use `checked` for what a peer has sent.
+
+    Attributes:
+        data: the Columns as msgpack, in an LZ4 block that follows their size in 4 bytes.
+    """
+
+    def __init__(self, data: bytes) -> None:
+        self.data = data
+
+    @classmethod
+    def of(cls, message_ids: Sequence[str], texts: Sequence[str], fields: Sequence[str]) -> Self:
+        """Pack three lists or tuples of equal length."""
+        columns = Columns(message_ids, texts, fields)
+        packed = cls(bytes(cramjam.lz4.compress_block(msgspec.msgpack.encode(columns))))
+        packed.columns = columns
+        return packed
+
+    @classmethod
+    def checked(cls, data: bytes) -> Self:
+        """The batch in some bytes; raises ValueError unless it has valid ids, and is within all limits."""
+        packed = cls(data)
+        if packed.unpacked_bytes > PACKED_BYTES:
+            raise ValueError(f"a packed batch is over the limit of {PACKED_BYTES} bytes")
+        try:
+            message_ids, texts, fields = packed.columns
+        except (cramjam.DecompressionError, msgspec.DecodeError) as error:
+            raise ValueError(f"a packed batch is not valid: {error}") from error
+        if not 1 <= len(message_ids) == len(texts) == len(fields) <= PACKED_MESSAGES:
+            raise ValueError(f"the columns of a packed batch must have one length, from 1 to {PACKED_MESSAGES}")
+        if " ".join(message_ids).encode().translate(_DIGITS_AS_ZERO) != b" ".join([_ID_SHAPE] * len(message_ids)):
+            raise ValueError("the ids of a packed batch must be lower-case UUIDs")
+        for name, values, limit in (("msg", texts, MESSAGE_BYTES), ("fields", fields, FIELDS_BYTES)):
+            if max(map(len, values)) > limit // 4 and max(map(len, map(str.encode, values))) > limit:
+                raise ValueError(f"{name} is over {limit} bytes of UTF-8")
+        return packed
+
+    def check_fields(self) -> None:
+        """Raise InvalidMessageError unless the fields of each message are a flat object in compact JSON, or empty."""
+        if not _ORDINARY_FIELDS.fullmatch(b"\xff".join(map(str.encode, self.columns.fields))):
+            for fields in filter(None, self.columns.fields):
+                check_fields(fields)
+
+    @cached_property
+    def columns(self) -> Columns:
+        """The messages, column by column."""
+        return _decode(cramjam.lz4.decompress_block(self.data))
+
+    @property
+    def content_bytes(self) -> int:
+        """The size of the texts and fields, with up to 6 bytes more for each message."""
+        return self.unpacked_bytes - len(self) * (len(_ID_SHAPE) + 2)
+
+    @property
+    def unpacked_bytes(self) -> int:
+        """The size before compression."""
+        return int.from_bytes(self.data[:4], "little")
+
+    def __len__(self) -> int:
+        return len(self.columns.ids)
+
+    def __iter__(self) -> Iterator[Message]:
+        return map(Message, *self.columns)
+
+    @overload
+    def __getitem__(self, index: int) -> Message: ...
+    @overload
+    def __getitem__(self, index: slice) -> list[Message]: ...
+    def __getitem__(self, index: int | slice) -> Message | list[Message]:
+        message_ids, texts, fields = self.columns
+        if isinstance(index, slice):
+            return list(map(Message, message_ids[index], texts[index], fields[index]))
+        return Message(message_ids[index], texts[index], fields[index])
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Packed) and self.data == other.data
+
+    def __hash__(self) -> int:
+        return hash(self.data)
+
+
+def ids_of(messages: Sequence[Message]) -> Sequence[str]:
+    """The ids of some messages, without unpacking a batch."""
+    return messages.columns.ids if isinstance(messages, Packed) else [message.id for message in messages]

@@ -1,0 +1,114 @@
+"""Tests of common.protocol.packed: a packed batch is its messages, and is checked as strictly as a list of them."""
+
+import random
+
+import cramjam
+import msgpack
+import pytest
+
+from common.errors import InvalidMessageError
+from common.ids import new_id
+from common.protocol import codec
+from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES, Message, canonical, check_fields
+from common.protocol.messages import Append
+from common.protocol.packed import PACKED_BYTES, PACKED_MESSAGES, Packed
+from common.protocol.replication import Record, Replicate
+from common.protocol.versions import unpacked
+from tests.support.nodes.journals import packed_of
+
+ID = "01900000-0000-7000-8000-00000000000a"
+MESSAGES = [Message(new_id(), text, fields) for text, fields in [("", ""), ("é\0\n😀", '{"a":1}'), ("x" * 99, "")]]
+
+
+def block(*columns):
+    """The bytes of a batch, as docs/wire.md describes them."""
+    content = msgpack.packb(columns)
+    return len(content).to_bytes(4, "little") + bytes(cramjam.lz4.compress_block(content, store_size=False))
+
+
+def decoded(**fields):
+    """The Append in a frame with these fields."""
+    return codec.decode_request(msgpack.packb({"v": 4, "type": "append", "entries": [], **fields}))[0]
+
+
+def replicate(packed, upto):
+    """A Replicate of the records from 8 on."""
+    return Replicate(
+        node="a", incarnation=1, term=1, origin=1, after=7, upto=upto, records=(), watermark=0, packed=packed
+    )
+
+
+def test_a_batch_arrives_as_its_messages():
+    """In an Append, and with numbers in a Replicate."""
+    request = decoded(packed=block(*list(zip(*MESSAGES, strict=True))[:3]))
+    assert request == codec.decode_request(codec.encode(Append(entries=(), packed=packed_of(MESSAGES))))[0]
+    assert (MESSAGES, MESSAGES[1:], MESSAGES[-1]) == (list(request.messages), request.packed[1:], request.packed[-1])
+
+    records = codec.decode_request(codec.encode(replicate(request.packed, 10)))[0].all_records
+    expected = tuple(map(Record.of, MESSAGES, (8, 9, 10)))
+    assert (expected, expected[1:], expected[-1]) == (tuple(records), records[1:], records[-1])
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        "text",
+        b"",
+        b"\5\0\0\0junk",
+        block([ID], ["a"], [""])[:-3],
+        block([], [], []),
+        block([ID], ["a"]),
+        block([ID], ["a", "b"], [""]),
+        block([ID], [b"a"], [""]),
+        block([ID.upper()], ["a"], [""]),
+        block([ID[:-1], f"0{ID}"], ["a", "b"], ["", ""]),
+        block([f"{ID} {ID[:20]}", ID[21:]], ["a", "b"], ["", ""]),
+        block([ID], ["é" * (MESSAGE_BYTES // 2 + 1)], [""]),
+        block([ID], ["a"], ["x" * (FIELDS_BYTES + 1)]),
+        block(*[[ID] * (PACKED_MESSAGES + 1)] * 3),
+        block([ID] * 20, ["x" * (PACKED_BYTES // 20)] * 20, [""] * 20),
+    ],
+    ids=range(15),
+)
+def test_an_invalid_batch_is_refused(data):
+    """It never reaches a disk, where it could not be read again."""
+    with pytest.raises(InvalidMessageError):
+        decoded(packed=data)
+
+
+def test_a_batch_stands_alone_and_fills_its_range():
+    """Else messages would be dropped, or get the numbers of others."""
+    with pytest.raises(InvalidMessageError):
+        decoded(packed=block([ID], ["a"], [""]), entries=[[ID, "b"]])
+    with pytest.raises(InvalidMessageError):
+        replicate(packed_of(MESSAGES), 11)
+
+
+def test_fields_are_checked_as_those_of_single_messages():
+    """For canonical fields, and for the same with one character changed."""
+    chance, values = random.Random(0), ["", 'é"\\\n\x1f\x7f', 0, -17, 2**70, 1.25, 1e-9, True, False]
+
+    def is_valid(check):
+        try:
+            check()
+        except InvalidMessageError:
+            return False
+        return True
+
+    for _ in range(500):
+        fields = canonical({name: chance.choice(values) for name in chance.sample(["first", 'se"cond', "é"], 2)})
+        assert is_valid(Packed.of([ID] * 3, ["x"] * 3, ["", fields, fields]).check_fields)
+        place = chance.randrange(len(fields))
+        fields = fields[:place] + chance.choice(' \n{}[]",:\\x') + fields[place + 1 :]
+        packed = Packed.of([ID] * 2, ["x"] * 2, [fields, ""])
+        assert is_valid(lambda: check_fields(fields)) == is_valid(packed.check_fields), fields  # noqa: B023
+
+
+@pytest.mark.parametrize(("count", "characters", "first"), [(1_500, 1, 1_000), (12, 65_536, 8)])
+def test_an_older_replica_gets_as_much_as_fits_a_list(count, characters, first):
+    """The request is valid, and its range ends where its records do."""
+    messages = [Message(new_id(), "x" * characters) for _ in range(count)]
+    request = codec.decode_request(codec.encode(unpacked(replicate(packed_of(messages), 7 + count))))[0]
+
+    assert (7 + first, None) == (request.upto, request.packed)
+    assert tuple(map(Record.of, messages, range(8, 8 + first))) == request.records

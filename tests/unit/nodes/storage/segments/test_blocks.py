@@ -1,0 +1,166 @@
+"""Batches that are stored as blocks. test_model.py compares their reads, and test_steps.py interrupts their sealing."""
+
+import asyncio
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from common.errors import FatalError, StoreError
+from common.protocol.replication import Record
+from nodes.storage import backup, integrity
+from nodes.storage.segments import sealer
+from nodes.storage.values import ABOVE_ALL, Range, Sizes
+from tests.support.nodes.journals import ORIGIN, execute, expire, packed_range, range_of
+from tests.support.virtual_time import in_virtual_time
+from tests.unit.nodes.storage.segments.journals import erase, everything, files, messages, sealing
+from tests.unit.nodes.storage.segments.test_sealer import meta, running, with_keys
+
+SIZES = Sizes(segment_rows=20, block_rows=5)
+ALL = messages(30)
+
+
+def rows_and_blocks(path):
+    """The numbers of both in a journal."""
+    with closing(sqlite3.connect(path)) as connection:
+        return connection.execute("SELECT (SELECT count(*) FROM messages), count(*) FROM blocks").fetchone()
+
+
+@pytest.mark.parametrize("make", [packed_range, range_of, with_keys])
+async def test_a_batch_is_one_block_until_it_is_sealed(path, make):
+    """Packed or not, with keys or without. Earlier versions refuse the journal from then on."""
+    with sealing(path, SIZES) as journal:
+        await journal.commit([batch := make(ALL[:10])], None)
+        assert ((0, 1), "6") == (rows_and_blocks(path), meta(path)["format"])
+        await journal.commit([range_of(ALL[10:12], after=10)], None)
+        for _ in range(2):
+            assert (ALL[:12], 12) == (await everything(journal), journal.last_arrival())
+            assert tuple(batch.records) == (await journal.load(ORIGIN, 0, 10)).records
+            await journal.sealer.seal()
+    assert ((0, 0), 1) == (rows_and_blocks(path), len(files(path)))
+
+
+async def test_a_journal_that_does_not_seal_has_rows(path):
+    """So the way back to an earlier version stays open."""
+    with sealing(path, SIZES) as journal:
+        journal.sealing = False
+        await journal.commit([packed_range(ALL[:10])], None)
+        assert ALL[:10] == await everything(journal)
+    assert ((10, 0), "3") == (rows_and_blocks(path), meta(path)["format"])
+
+
+@pytest.mark.parametrize("earlier", ["row", "block", "segment", "same commit", "same batch", "erased"])
+@pytest.mark.parametrize("neighbours", [0, 150])
+async def test_a_known_id_is_not_stored_again(path, earlier, neighbours):
+    """Wherever the first copy is, and however many rows lie between the ids of the batch."""
+    first, *between, last = messages(neighbours + 7)
+    batch, others = [first, *between[:5], last], between[5:]
+    known = packed_range(batch[-5:] if earlier == "block" else [last], origin=12)
+    with sealing(path, SIZES) as journal:
+        await journal.commit([range_of(others, origin=13), *([] if earlier.startswith("same") else [known])], None)
+        if earlier == "segment":
+            await journal.sealer.seal_all()
+        if earlier == "erased":
+            await erase(journal, [last])
+        ranges = [packed_range([*batch, last] if earlier == "same batch" else batch)]
+        await journal.commit([known, *ranges] if earlier == "same commit" else ranges, None)
+
+        assert [first, *between, last][: -1 if earlier == "erased" else None] == await everything(journal)
+        await journal.check()
+
+
+async def test_a_known_key_makes_one_message(path):
+    """Two replicas that were apart have stored one keyed batch under different ids."""
+    again = [old._replace(id=new.id) for old, new in zip(ALL[:10], ALL[10:], strict=False)]
+    with sealing(path, SIZES) as journal:
+        await journal.commit([with_keys(ALL[:10]), Range(12, 0, 10, with_keys(again).records)], None)
+        assert ALL[:10] == await everything(journal)
+
+
+@pytest.mark.parametrize("job", ["rewrite", "seal"])
+async def test_an_erased_text_leaves_the_files(path, job):
+    """The block is dropped, and the write-ahead log is emptied again after that."""
+    secret = ALL[3]._replace(msg="zq8Xk2Vw")
+    with sealing(path, SIZES) as journal:
+        await journal.commit([packed_range([*ALL[:3], secret, *ALL[4:10]])], None)
+        await erase(journal, [secret])
+        await journal.scrub()
+        assert secret.msg.encode() in path.read_bytes()  # so the text can be seen although it is compressed
+        await getattr(journal.sealer, job)()
+        assert journal.needs_scrub
+        await journal.scrub()
+
+        assert ALL[:3] + ALL[4:10] == await everything(journal)
+        assert not any(secret.msg.encode() in file.read_bytes() for file in path.parent.glob("*") if file.is_file())
+
+
+async def test_retention_by_size_removes_only_what_is_too_much(path):
+    """An expired row counts as free although its block still has it."""
+    with sealing(path, Sizes()) as journal:
+        await journal.commit([packed_range(messages(2_000))], None)
+        await journal.scrub()
+        assert 50 < await expire(journal, ABOVE_ALL, above_bytes=path.stat().st_size - 10_000) < 1_500
+
+
+@pytest.mark.parametrize("damage", ["UPDATE blocks SET packed = zeroblob(length(packed))", "DELETE FROM blocks"])
+async def test_damage_is_found(path, tmp_path, damage):
+    """By a read, at the next start, and by a backup."""
+    with sealing(path, SIZES) as journal:
+        await journal.commit([packed_range(ALL[:10])], None)
+        execute(path, damage)
+        with pytest.raises(StoreError, match="damaged"):
+            backup.back_up(path, tmp_path / "backup")
+        with pytest.raises(StoreError, match="damaged"):
+            await everything(journal)
+    execute(path, "DELETE FROM meta WHERE name = 'damage'")
+    with pytest.raises(FatalError, match="damaged"), sealing(path):
+        pass
+
+
+async def test_a_backup_has_the_blocks(path, tmp_path):
+    """With their arrival numbers, which the restored journal continues."""
+    with sealing(path, SIZES) as journal:
+        await journal.commit([packed_range(ALL[:10])], None)
+        assert 10 == backup.back_up(path, tmp_path / "backup")[0].messages
+    backup.restore(tmp_path / "backup", restored := tmp_path / "restored.sqlite")
+    with sealing(restored, SIZES) as journal:
+        await journal.commit([Range(12, 0, 1, (Record.of(ALL[10], 1),))], None)
+        assert ([message.id for message in ALL[9:11]], 11) == (
+            [message.id for message in (await journal.arrivals(9, 11))[0]],
+            journal.last_arrival(),
+        )
+
+
+async def test_a_journal_from_before_blocks_gets_their_table(path):
+    """It keeps its segments, and is not taken for one of an earlier release."""
+    with sealing(path, SIZES) as journal:
+        await journal.commit([range_of(ALL[:3])], None)
+        await journal.sealer.seal()
+    with closing(sqlite3.connect(path, isolation_level=None)) as connection:
+        connection.execute("DROP TABLE blocks")
+        integrity.compute_checksums(connection)
+    with sealing(path, SIZES) as journal:
+        await journal.commit([packed_range(ALL[3:10], after=3)], None)
+        await journal.check()
+        assert (ALL[:10], False) == (await everything(journal), journal.inherited)
+
+
+@in_virtual_time
+async def test_batches_wait_while_sealing_is_far_behind():
+    """For a limited time each, and no longer once it has caught up."""
+    entries, clock = messages(10 * (2 * sealer.BEHIND + 1)), asyncio.get_running_loop().time
+
+    async def waited_s():
+        began_s = clock()
+        await journal.sealer.make_room()
+        return clock() - began_s
+
+    with running(sizes=SIZES) as journal:
+        assert 0 == await waited_s()
+        await asyncio.sleep(0.1)
+        async with journal.sealer.paused():
+            await journal.commit([packed_range(entries[n : n + 10], after=n) for n in range(0, len(entries), 10)], None)
+            await asyncio.sleep(2 * sealer.TICK_S)
+            assert sealer.WAIT_S == pytest.approx(await waited_s())
+        assert sealer.WAIT_S > await waited_s()
+        assert entries == await everything(journal)
