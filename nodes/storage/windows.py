@@ -4,23 +4,29 @@ Windows start small, so that a search with many hits reads little, and grow so t
 end where a row group ends, which saves reading ids.
 """
 
+import bisect
 import itertools
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cache
+from operator import attrgetter
 from typing import NamedTuple
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from common import ids
+from common.batches import batched
 from common.protocol.content import Message
 from nodes.storage.batch import Batch, JsonBatch
 from nodes.storage.database import UnusableError
-from nodes.storage.log import Log, descending_id, merge
+from nodes.storage.log import Log, Place, decoded, descending_id, merge
+from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment
 
 FIRST_ROWS, MOST_ROWS = 256, 8_192  # SQLite rows in a window
 ROW_BYTES = 3_000_000  # limit on their texts and fields
+BLOCK_BYTES = 3_000_000  # limit on the texts and fields of the blocks in one batch
 MOST_GROUPS = 16  # row groups that end in a window, unless more segments than that overlap
 GROWTH = 4
 
@@ -126,6 +132,34 @@ def _batches(log: Log, after: str, before: str) -> Iterator[Batch]:
 
     if count := log.sql.execute("SELECT count(*) FROM messages WHERE id > ? AND id < ?", (after, before)).fetchone()[0]:
         yield JsonBatch(count, strings, messages)
-    for segment in log.overlapping(after, before):
-        if batch := log.reader(segment).batch(after, before, log.message):
+    blocks = []
+    for reader in map(log.reader, log.overlapping(after, before)):
+        if isinstance(reader, BlockReader):
+            blocks.append(reader.segment)
+        elif batch := reader.batch(after, before, log.message):
             yield batch
+    for some in batched(blocks, attrgetter("content_bytes"), max_bytes=BLOCK_BYTES, max_items=len(blocks)):
+        if batch := _block_batch(log, some, after, before):
+            yield batch
+
+
+def _block_batch(log: Log, blocks: Sequence[Segment], after: str, before: str) -> Batch:
+    """Several blocks as one batch, because each batch costs a scan as much as some hundred messages."""
+    readers = [BlockReader(log.sql, log.segments, block) for block in blocks]
+    parts = [(reader, reader.visible_between(after, before)) for reader in readers]
+    starts = list(itertools.accumulate((len(rows) for _, rows in parts), initial=0))
+
+    def unsorted(name: str) -> pa.Array:
+        values = itertools.chain.from_iterable(reader.values(name, rows) for reader, rows in parts if rows)
+        return pa.array(list(values), pa.string())
+
+    def place(index: int) -> Place:
+        number = bisect.bisect(starts, index) - 1
+        reader, rows = parts[number]
+        return Place(reader, rows[index - starts[number]])
+
+    def messages(rows: Sequence[int]) -> list[Message]:
+        return list(map(log.message, decoded(map(place, order.take(pa.array(rows, pa.int64())).to_pylist()))))
+
+    order = pc.sort_indices(unsorted("id"))
+    return JsonBatch(len(order), lambda name: unsorted(name).take(order), messages)

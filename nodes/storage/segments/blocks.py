@@ -8,13 +8,12 @@ import bisect
 import itertools
 import sqlite3
 import zlib
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from common.protocol.content import Message
 from common.protocol.packed import Packed
 from common.protocol.replication import PackedRecords, Record
 from nodes.storage import hours
@@ -28,9 +27,7 @@ from nodes.storage.values import Stored, checksum_of, checksums_of
 if TYPE_CHECKING:
     import pyarrow as pa
 
-    from nodes.storage.batch import Batch
-
-RECORD_BYTES = 400  # memory for a decoded record, besides its content
+RECORD_BYTES = 280  # memory for a decoded record, besides its content
 INDEX_BYTES = 180  # memory for an id or a key in a cached index
 
 
@@ -116,16 +113,21 @@ class _Content(NamedTuple):
 
 
 class BlockReader:
-    """A block as one snapshot lists it. The methods are those of `nodes.storage.segments.reader.Reader`."""
+    """A block as one snapshot lists it. It can stand in for a `nodes.storage.segments.reader.Reader` in a `Log`."""
 
     def __init__(self, connection: sqlite3.Connection, segments: Segments, block: Segment) -> None:
         self._connection, self._segments, self.segment = connection, segments, block
 
     # Finding visible rows
 
+    def visible_between(self, after: str, before: str) -> list[int]:
+        """The rows with ids between two exclusive bounds."""
+        start, stop = bisect.bisect_right(self._ids, after), bisect.bisect_left(self._ids, before)
+        return list(itertools.compress(range(start, stop), self._visible[start:stop]))
+
     def by_id(self, after: str, before: str, *, newest_first: bool) -> Iterator[tuple[str, int]]:
         """The ids between two exclusive bounds, each with its row."""
-        rows = self._between(after, before)
+        rows = self.visible_between(after, before)
         return ((self._ids[row], row) for row in (reversed(rows) if newest_first else rows))
 
     def by_number(self, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, int]]:
@@ -160,7 +162,7 @@ class BlockReader:
 
     def checksums(self, after: str, before: str) -> Iterator[tuple[int, int]]:
         """The number of messages between two exclusive ids, and the sum of their checksums."""
-        records = [stored.record for stored in self.stored(self._between(after, before))]
+        records = [stored.record for stored in self.stored(self.visible_between(after, before))]
         yield len(records), sum(checksum_of(record.id, record.msg, record.fields) for record in records)
 
     def records(self) -> "Iterator[pa.RecordBatch]":
@@ -173,18 +175,10 @@ class BlockReader:
         if self.segment.messages:
             yield records if is_unchanged else records.take(list(itertools.compress(order, self._visible)))
 
-    def batch(self, after: str, before: str, message: Callable[[Stored], Message]) -> "Batch":
-        """The visible rows between two exclusive ids, for a scan."""
-        import pyarrow as pa  # noqa: PLC0415
-
-        from nodes.storage.batch import JsonBatch  # noqa: PLC0415
-
-        def strings(name: str) -> pa.Array:
-            _, columns, order = self._content
-            return pa.array(map(columns[name].__getitem__, map(order.__getitem__, rows)), pa.string())
-
-        rows = self._between(after, before)
-        return JsonBatch(len(rows), strings, lambda some: list(map(message, self.stored([rows[i] for i in some]))))
+    def values(self, name: str, rows: Sequence[int]) -> Iterator[Any]:
+        """One member of the records in some rows."""
+        _, columns, order = self._content
+        return map(columns[name].__getitem__, map(order.__getitem__, rows))
 
     # Sizes and bounds
 
@@ -224,10 +218,6 @@ class BlockReader:
             return rows, INDEX_BYTES * len(rows)
 
         return self._segments.hashes.get((self.segment.name, name), load)
-
-    def _between(self, after: str, before: str) -> list[int]:
-        start, stop = bisect.bisect_right(self._ids, after), bisect.bisect_left(self._ids, before)
-        return list(itertools.compress(range(start, stop), self._visible[start:stop]))
 
     def _decode(self) -> _Content:
         packed, numbers = read(self._connection, self.segment)
