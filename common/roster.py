@@ -5,7 +5,6 @@ changes have the same roster, without a leader or a majority. See nodes/replicat
 """
 
 import asyncio
-import os
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,7 +16,7 @@ import structlog
 from common import hostport
 from common.config import Config
 from common.errors import FatalError
-from common.files import version_of, write_private
+from common.files import flush_folder, version_of, write_private
 from common.protocol.hosts import HOST_ENTRIES, HostAddress, HostEntries, HostEntry
 from common.protocol.replication import MEMBERS
 
@@ -137,11 +136,7 @@ def write_roster(folder: Path, roster: Roster) -> None:
     """Replace the roster in a data folder atomically and durably; raises FatalError if that fails."""
     write_private(folder / FILE, msgspec.json.encode(roster).decode() + "\n")
     try:
-        descriptor = os.open(folder, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        flush_folder(folder)
     except OSError as error:
         raise FatalError(f"cannot flush {folder}: {error.strerror}") from error
 

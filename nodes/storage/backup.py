@@ -16,11 +16,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from common.errors import StoreError
+from common.files import flush_folder
 from nodes.storage import hours, integrity, tables
 from nodes.storage.database import UnusableError, exclusive, snapshot
 from nodes.storage.files import segments_of
 from nodes.storage.segments import catalog
-from nodes.storage.segments.folder import Folder, flush_folder
+from nodes.storage.segments.folder import Folder
 from nodes.storage.values import covers
 
 DATABASE = "journal.sqlite"  # the name of the database in the folder of a snapshot

@@ -6,8 +6,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from common.files import flush_folder
 from nodes.storage.database import Database, WriteAheadLog, exclusive
-from nodes.storage.segments.folder import Folder, flush_folder
+from nodes.storage.segments.folder import Folder
 
 WRITER_CACHE_KB = 8_000  # holds the index pages that a commit of random keys changes, so that each is written once
 

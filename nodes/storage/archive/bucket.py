@@ -12,7 +12,7 @@ from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedEr
 from obstore.store import LocalStore, S3Store
 
 from common.errors import StoreError
-from nodes.storage.segments.folder import flush_folder
+from common.files import flush_folder
 
 SHORT_S = 4.0  # timeout for a manifest, or for parts of a segment
 LONG_S = 20.0  # timeout for a whole segment or a page of a listing; a node that stops waits this long at most

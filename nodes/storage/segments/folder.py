@@ -4,6 +4,8 @@ import contextlib
 import os
 from pathlib import Path
 
+from common.files import flush_folder
+
 _PARTIAL = ".partial"  # suffix of a file that is being written, so that readers of *.parquet do not see it
 
 
@@ -47,12 +49,3 @@ class Folder:
     def remove(self, name: str) -> None:
         """Delete a file if it exists."""
         (self.path / name).unlink(missing_ok=True)
-
-
-def flush_folder(path: Path) -> None:
-    """Make the names in a folder durable."""
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
