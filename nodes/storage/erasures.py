@@ -16,7 +16,7 @@ from common.protocol.search import fields_of
 from nodes.storage import keys, rows
 from nodes.storage.contents import Change
 from nodes.storage.log import Log
-from nodes.storage.tables import ERASURE_FORMAT, IN_LIST, as_list, raise_format
+from nodes.storage.tables import ERASURE_FORMAT, IN_LIST, as_list, raise_format, select_among
 from nodes.storage.values import KEY_S, SAME_USE_MS, Claim, is_same_use, key_time_ms
 
 _TRACES = "SELECT key, made_ms, fingerprint FROM erased_keys WHERE "
@@ -92,7 +92,7 @@ def among(connection: sqlite3.Connection, message_ids: Iterable[str]) -> set[str
 
 def traced(log: Log, wanted: Iterable[str]) -> set[str]:
     """Those keys that an erased message had."""
-    return {row[0] for row in log.sql.execute(f"{_TRACES} key {IN_LIST}", (as_list(wanted),))}
+    return {row[0] for row in select_among(log.sql, f"{_TRACES} key", list(wanted))}
 
 
 def absorbs(log: Log, change: Change, record: Record, *, is_erased: bool) -> bool:

@@ -14,8 +14,8 @@ from common.protocol.replication import Record
 from nodes.storage import rows
 from nodes.storage.contents import Change
 from nodes.storage.log import Log
-from nodes.storage.tables import IN_LIST, SEGMENT_FORMAT, as_list, insert_many, raise_format, set_meta
-from nodes.storage.values import KEY_S, SAME_USE_MS, Claim, decide, digest, is_same_use, key_time_ms
+from nodes.storage.tables import SEGMENT_FORMAT, insert_many, raise_format, select_among, set_meta
+from nodes.storage.values import KEY_S, SAME_USE_MS, Claim, decide, digest, is_same_use, key_time_bounds, key_time_ms
 
 FORGOTTEN = 1_000  # limit on the keys that one transaction removes, so that commits get in between
 CLAIM_BYTES = 220  # of a typical row of `keys` with its index
@@ -65,7 +65,7 @@ def store(log: Log, change: Change, new: Sequence[rows.Numbered], now_s: float, 
     if not (keyed := [(record.key, record) for _, record in new if record.key]):
         rows.insert(log, change, new)
         return
-    first_ms = min(key_time_ms(record) for _, record in keyed)
+    first_ms, _ = key_time_bounds([record for _, record in keyed])
     forget(log.sql, min(now_s, first_ms / 1_000))
     counts = Counter(key for key, _ in keyed)
     shared = {stored.record.key for stored in log.with_keys(counts, first_ms - SAME_USE_MS)}
@@ -81,11 +81,10 @@ def store(log: Log, change: Change, new: Sequence[rows.Numbered], now_s: float, 
         _merge(log, change, claims, first_ms - SAME_USE_MS)
 
 
-def are_unused(log: Log, keyed: Sequence[Record], now_s: float) -> bool:
-    """True if the keys of arriving records are distinct and unknown, so that their messages may imply the claims."""
-    first_ms, keys = min(map(key_time_ms, keyed)), {str(record.key) for record in keyed}
+def are_unused(log: Log, keys: Sequence[str], first_ms: int, now_s: float) -> bool:
+    """True if keys that arrived from `first_ms` on are distinct and unknown, so that they need no written claims."""
     forget(log.sql, min(now_s, first_ms / 1_000))
-    return len(keys) == len(keyed) and not _written(log, keys) and not log.with_keys(keys, first_ms - SAME_USE_MS)
+    return len(set(keys)) == len(keys) and not _written(log, keys) and not log.with_keys(keys, first_ms - SAME_USE_MS)
 
 
 def uses(log: Log, key: str, made_ms: int) -> list[list[rows.Numbered]]:
@@ -151,7 +150,7 @@ def _claim_of(record: Record) -> Claim:
 
 
 def _written(log: Log, keys: Collection[str]) -> dict[str, Claim]:
-    found = log.sql.execute(f"SELECT key, id, digest, term, made_s FROM keys WHERE key {IN_LIST}", (as_list(keys),))  # noqa: S608
+    found = select_among(log.sql, "SELECT key, id, digest, term, made_s FROM keys WHERE key", keys)
     return {row[0]: Claim(row[1], row[2], row[3], round(1_000 * row[4])) for row in found}
 
 

@@ -20,7 +20,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment, Span
 from nodes.storage.segments.store import Segments
-from nodes.storage.tables import IN_LIST, RECORD, as_list, checked
+from nodes.storage.tables import IN_LIST, RECORD, as_list, checked, select_among
 from nodes.storage.values import ABOVE_ALL, LOAD_BYTES, Stored, checksum
 
 if TYPE_CHECKING:
@@ -95,7 +95,8 @@ class Log:
 
         Those whose keys arrived before `since_ms`, and those from the id `before` on, may be left out.
         """
-        found = list(self._rows(f"key {IN_LIST}", as_list(keys)))
+        in_rows = [key for (key,) in select_among(self.sql, "SELECT key FROM messages WHERE key", keys)]
+        found = list(self._rows(f"key {IN_LIST}", as_list(in_rows))) if in_rows else []
         if keys and self.segments.last_id:
             condition = "last_key_ms >= ? AND last_key >= ? AND first_key <= ? AND +first_id < ?"
             condition += f" AND {self._scope}"

@@ -1,9 +1,7 @@
 """Stores and loads ranges of records, the unit of replication."""
 
 import heapq
-import itertools
 from collections.abc import Sequence
-from operator import attrgetter
 
 import msgspec
 
@@ -15,12 +13,11 @@ from nodes.storage.contents import Change, Contents
 from nodes.storage.log import Log
 from nodes.storage.segments import blocks, catalog
 from nodes.storage.tables import Version, add_incarnation, advance, set_meta
-from nodes.storage.values import LOAD_BYTES, Range, Sizes, key_time_ms, records_after
+from nodes.storage.values import LOAD_BYTES, Range, Sizes, key_time_bounds, records_after
 
 SHORT_RECORDS = 64  # limit on the records of a commit in the event loop's thread
 SHORT_CHARACTERS = 65_536  # limit on their texts and fields
 
-_KEY = attrgetter("key")
 _NAME_NODE = """INSERT INTO incarnations (address, incarnation, guard) VALUES (?, ?, ?)
     ON CONFLICT (incarnation) DO UPDATE SET address = excluded.address"""
 _IN_RANGE = """r.origin = (SELECT number FROM incarnations WHERE incarnation = :origin)
@@ -109,10 +106,12 @@ class _Commit:
         new_ids = reads.unknown(log, packed.columns.ids)
         if len(new_ids) < len(records) or new_ids & self._cache.erased or new_ids & self.change.erased:
             return False
-        keyed = list(itertools.compress(records, numbers.keys)) if numbers.keys else []
-        if keyed and (not keys.are_unused(log, keyed, self._now_s) or erasures.traced(log, map(_KEY, keyed))):
-            return False
-        block = blocks.write(log.sql, packed, numbers, max(map(key_time_ms, keyed), default=0))
+        last_ms = 0
+        if new_keys := list(filter(None, numbers.keys or ())):
+            first_ms, last_ms = key_time_bounds([record for record in records if record.key])
+            if not keys.are_unused(log, new_keys, first_ms, self._now_s) or erasures.traced(log, new_keys):
+                return False
+        block = blocks.write(log.sql, packed, numbers, last_ms)
         log.segments.note(block)
         self.change.last_arrival = block.last_arrival
         return True

@@ -9,14 +9,12 @@ from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, Read, Survey, Su
 from common.protocol.replication import HourDigest
 from nodes.storage.hours import last_id_of
 from nodes.storage.log import Log
-from nodes.storage.tables import ARCHIVED_ARRIVAL, IN_LIST, as_list, meta
+from nodes.storage.tables import ARCHIVED_ARRIVAL, meta, select_among
 from nodes.storage.values import ABOVE_ALL, Matches, Stored, hour_of
-
-NEAR_IDS = 100  # limit on the rows that are read from a range of ids, which is quicker than a lookup of each id
 
 _SHARE = "SELECT messages, digest FROM segment_hours WHERE segment = ? AND hour = ?"
 _KNOWN = """SELECT id FROM (SELECT id FROM messages UNION ALL SELECT id FROM superseded UNION ALL SELECT id FROM twins)
-    WHERE id """
+    WHERE id"""
 
 
 def page(log: Log, after: str, before: str, limit: int, *, newest_first: bool) -> Matches:
@@ -81,10 +79,8 @@ def lacking(log: Log, entries: Sequence[Message]) -> list[Message]:
 
 def unknown(log: Log, message_ids: Collection[str]) -> set[str]:
     """Those ids whose messages are neither stored nor merged into others."""
-    bounds = (min(message_ids, default=""), max(message_ids, default=""), NEAR_IDS)
-    if len(known := log.sql.execute(f"{_KNOWN} BETWEEN ? AND ? LIMIT ?", bounds).fetchall()) == NEAR_IDS:
-        known = log.sql.execute(_KNOWN + IN_LIST, (as_list(message_ids),)).fetchall()
-    missing = set(message_ids).difference(message_id for (message_id,) in known)
+    missing, known = set(message_ids), select_among(log.sql, _KNOWN, message_ids)
+    missing.difference_update(message_id for (message_id,) in known)
     missing.difference_update(log.sealed(missing if known else message_ids))  # these are often sorted already
     return missing
 

@@ -4,7 +4,7 @@ import functools
 import itertools
 import sqlite3
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
@@ -91,6 +91,7 @@ ADDED_COLUMNS = (("messages", "arrived_ms", "INTEGER NOT NULL DEFAULT 0"), ("inc
 ARCHIVED_ARRIVAL = "archived_arrival"  # in `meta`: the highest arrival number of a message that moved to the archive
 RECORD = ", ".join(Record._fields)  # columns in the order of the members of Record
 IN_LIST = "IN (SELECT value FROM json_each(?))"  # for any number of values; see `as_list`
+NEAR_ROWS = 50  # see `select_among`
 
 _SET_META = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
 _ADVANCE = "UPDATE incarnations SET upto = ?, guard = incarnation - ? WHERE number = ?"
@@ -183,6 +184,19 @@ def checked(content: Content, crc: int) -> Content:
 def as_list(values: Iterable[str]) -> str:
     """The parameter of IN_LIST."""
     return msgspec.json.encode(list(values)).decode()
+
+
+def select_among(connection: sqlite3.Connection, query: str, values: Collection[str]) -> list[Any]:
+    """Complete a query that ends with `WHERE column`, and selects that column first, for the rows with some values.
+
+    New ids and keys ascend, so few rows lie within their range. Reading those is quicker than a lookup of each value.
+    """
+    if len(values) > NEAR_ROWS:
+        near = connection.execute(f"{query} BETWEEN ? AND ? LIMIT ?", (min(values), max(values), NEAR_ROWS)).fetchall()
+        if len(near) < NEAR_ROWS:
+            wanted = set(values) if near else ()
+            return [row for row in near if row[0] in wanted]
+    return connection.execute(f"{query} {IN_LIST}", (as_list(values),)).fetchall()
 
 
 def insert_many(connection: sqlite3.Connection, insert: str, rows: Sequence[Sequence[object]]) -> int:

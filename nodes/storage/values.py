@@ -120,6 +120,14 @@ def key_time_ms(record: Record) -> int:
     return record.arrived_ms or time_ms(record.id)
 
 
+def key_time_bounds(records: Sequence[Record]) -> tuple[int, int]:
+    """The lowest and the highest `key_time_ms` of at least one record."""
+    times_ms = [record.arrived_ms for record in records if record.arrived_ms]
+    if message_ids := [record.id for record in records if not record.arrived_ms]:
+        times_ms += time_ms(min(message_ids)), time_ms(max(message_ids))
+    return min(times_ms), max(times_ms)
+
+
 def is_same_use(first_ms: int, second_ms: int) -> bool:
     """True if a key that arrived at both times was retried, and False if it was reused after its lifetime."""
     return abs(first_ms - second_ms) <= SAME_USE_MS
