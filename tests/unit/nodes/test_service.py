@@ -32,7 +32,7 @@ from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.service import CLIENT_REQUESTS, not_stored
 from scripts.launcher.ports import free_addresses
 from tests.support.nodes.entries import bare
-from tests.support.nodes.journals import messages_in
+from tests.support.nodes.journals import messages_in, numbered_entries, packed_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.nodes.replicas import SETTINGS, new_journal, running, serving_registry
 from tests.support.waiting import becomes
@@ -208,7 +208,8 @@ async def test_an_id_from_the_future_is_refused():
             Message(ids.first_id(now_ms + ids.AHEAD_MS + 30_000), "x"),
             Message(ids.first_id(now_ms + 50_000), "x"),
         )
-        for request in (Append(entries=(Message(ahead.id, "x"),)), Append(entries=(near, ahead))):
+        packed = Append(entries=(), packed=packed_of([near, ahead]))
+        for request in (Append(entries=(Message(ahead.id, "x"),)), Append(entries=(near, ahead)), packed):
             refused = await one.node.handle(request)
             assert isinstance(refused, Failure)
             assert Code.AHEAD is refused.code
@@ -216,6 +217,19 @@ async def test_an_id_from_the_future_is_refused():
             assert f"ahead of the clock of {one.address}, over the limit of 60 s: set the clocks" in refused.reason
         assert isinstance(await one.node.handle(Append(entries=(Message(near.id, "x"),))), Appended)
         assert [near] == await messages_in(one.journal)
+
+
+async def test_only_batches_wait_for_the_sealer():
+    """A single post is not held up when sealing is behind."""
+    async with on() as one:
+        room = asyncio.Event()
+        one.journal.sealer.make_room = room.wait
+        batch = asyncio.create_task(one.node.handle(Append(entries=(), packed=packed_of(numbered_entries(2)))))
+        await one.node.handle(Append(entries=(Message(ids.new_id(), "single"),)))
+        assert ["single"] == await one.texts()
+        room.set()
+        await batch
+        assert ["0 text", "1 text", "single"] == sorted(await one.texts())
 
 
 async def test_the_owner_of_a_key_does_not_check_the_time_again():
@@ -249,6 +263,9 @@ async def test_fields_that_are_not_compact_json_are_refused(fields):
     async with on() as one:
         with pytest.raises(InvalidMessageError, match="fields"):
             await one.node.handle(Append(entries=(Message(ids.new_id(), "a", fields),)))
+        if len(fields) < 100:  # the codec limits the size of a packed one
+            with pytest.raises(InvalidMessageError, match="fields"):
+                await one.node.handle(Append(entries=(), packed=packed_of([Message(ids.new_id(), "a", fields)])))
         assert [] == await one.texts()
 
 
