@@ -14,6 +14,7 @@ import pyarrow.parquet as pq
 import urllib3
 
 from common.telemetry.metrics import quantile
+from nodes.storage.segments.catalog import BLOCKS, totals
 from nodes.storage.values import DEFAULT_SIZES
 from scripts.client import Client
 from scripts.launcher.processes import ROOT
@@ -96,16 +97,16 @@ def reads(side):
 def posts_during_sealing(side, records):
     """The p99 of single posts beside one busy process, and while all nodes seal a full segment."""
 
-    def rows():
+    def unsealed():
         for number in range(1, len(side.parts["logging"]) + 1):
             with closing(sqlite3.connect(f"file:{side.cluster.journal(number)}?mode=ro", uri=True)) as journal:
-                yield journal.execute("SELECT count(*) FROM messages").fetchone()[0]
+                yield journal.execute("SELECT count(*) FROM messages").fetchone()[0] + totals(journal, BLOCKS)[1]
 
     def send(count):
         post_all(side.address, map(b"".join, batches(lines_of(records, count))), NDJSON[0].split("&")[0], NDJSON[1])
 
     def until_sealed():
-        while max(rows()) > DEFAULT_SIZES.segment_rows // 10:
+        while max(unsealed()) > DEFAULT_SIZES.segment_rows // 10:
             time.sleep(0.5)
 
     fenced, busy = fences(side), post_latencies_ms(side.address, busy_process)

@@ -49,6 +49,7 @@ from nodes.replication.core.state import Phase
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
 from nodes.service import LoggingNode
+from nodes.storage.segments import catalog
 from nodes.storage.values import Retention, Sizes
 from registry.directory import Directory
 from tests.chaos.checker import FullRead, Write, WriteOutcome
@@ -593,9 +594,8 @@ class Simulation:
     def has_damage(self):
         """True if a disk lacks the file of a segment, whether or not its node has noticed."""
         disks = [node.disk.tables for node in self.nodes.values() if node.seal]
-        return any(
-            name not in disk.folder.files for disk in disks for (name,) in disk.query("SELECT name FROM segments")
-        )
+        listed = f"SELECT name FROM segments WHERE {catalog.FILES}"  # noqa: S608 (a constant)
+        return any(name not in disk.folder.files for disk in disks for (name,) in disk.query(listed))
 
     def listed(self):
         """The addresses that the first registry lists."""
