@@ -8,10 +8,10 @@ After a failure it is safe to send a message to the next node, because a node ig
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import repeat
-from operator import ne
+from operator import attrgetter, ne
 
 import structlog
 from msgspec import Struct, structs
@@ -48,6 +48,8 @@ CLOCKS_MS = 5_000  # clocks that differ by more are wrong: the order of messages
 REFUSAL_S = 10.0  # for which a refusal by a clock is remembered: load balancers notice it, and clocks are set again
 EXPIRED = "the time of the message is older than what retention has removed"
 KEY_CONFLICT = "the idempotency key was sent with another message before"
+
+_key = attrgetter("key")
 
 # Sends messages to any logging node within some seconds. Appends failed attempts to the list, and raises AheadError if
 # the clocks of all nodes are behind a message, UnavailableError if none gives a good answer.
@@ -94,6 +96,18 @@ class Acknowledgement(Struct, frozen=True, gc=False):
 
 
 Outcome = Acknowledgement | RequestError | ServiceError  # of one message; the errors are those of Posts.append
+
+
+class Acknowledgements(Struct, frozen=True):
+    """All `entries` of a request are stored. Most responses only count them, so each one's own is made on demand."""
+
+    entries: Sequence[Message]
+    appended: Appended
+
+    def __iter__(self) -> Iterator[Acknowledgement]:
+        sent_as = [entry.id for entry in self.entries]
+        stored_as = self.appended.stored_as or sent_as
+        return map(Acknowledgement, stored_as, repeat(self.appended.node), map(ne, stored_as, sent_as))
 
 
 @dataclass(slots=True, eq=False)
@@ -180,10 +194,14 @@ class Posts:
         acknowledgement, or the error that `append` would raise for it. After an OutcomeUnknownError all may be sent
         again.
         """
-        now_ms, oldest = self._now_ms(), min([entry.id for entry in entries if entry.key], default="")
+        return list(self.outcomes_of(entries, timing or Timing()))
+
+    def outcomes_of(self, entries: Sequence[Message], timing: Timing) -> Iterable[Outcome]:
+        """Like `append_all`, but returns `Acknowledgements` if one node has stored all messages."""
+        now_ms, oldest = self._now_ms(), min([entry.id for entry in filter(_key, entries)], default="")
         is_late = oldest and now_ms - ids.time_ms(oldest) > CLOCKS_MS  # a key counts from its arrival
         request = Append(entries=tuple(entries), arrived_ms=now_ms if is_late else 0)
-        return self._store(request, self._clock(), timing or Timing())
+        return self._store(request, self._clock(), timing)
 
     # Batches
 
@@ -240,7 +258,7 @@ class Posts:
 
     # Requests
 
-    def _store(self, request: Append, began_s: float, timing: Timing) -> list[Outcome]:
+    def _store(self, request: Append, began_s: float, timing: Timing) -> Iterable[Outcome]:
         """Store the messages of a request that began at `began_s`; returns the outcome of each.
 
         A node refuses a request as a whole if one of its messages is ahead of its clock. If all nodes do, the older
@@ -249,7 +267,8 @@ class Posts:
         entries = request.entries
         outcomes: dict[int, Outcome] = {}
         failures: list[PeerError] = []
-        left, count = list(range(len(entries))), len(entries)
+        left: Sequence[int] = range(len(entries))
+        count = len(entries)
         while left:
             sent = left[:count]
             part = request if len(sent) == len(entries) else _only(request, sent)
@@ -262,7 +281,7 @@ class Posts:
                 continue
             except AheadError as error:
                 if len(sent) > 1:
-                    left.sort(key=lambda place: entries[place].id)
+                    left = sorted(left, key=lambda place: entries[place].id)
                     count = len(sent) // 2
                     continue
                 outcomes |= {place: self._refused(entries[place], failures, error) for place in left}
@@ -318,15 +337,15 @@ def _only(request: Append, places: Sequence[int]) -> Append:
     return structs.replace(request, entries=tuple(request.entries[place] for place in places), contexts=contexts)
 
 
-def _outcomes(entries: Sequence[Message], appended: Appended) -> list[Outcome]:
+def _outcomes(entries: Sequence[Message], appended: Appended) -> Iterable[Outcome]:
     """What a node answered about each message of a request."""
-    sent_as = [entry.id for entry in entries]
-    stored_as = appended.stored_as or sent_as
-    outcomes: list[Outcome] = list(map(Acknowledgement, stored_as, repeat(appended.node), map(ne, stored_as, sent_as)))
+    if not appended.expired and not appended.conflicts:
+        return Acknowledgements(entries, appended)
+    outcomes: list[Outcome] = list(Acknowledgements(entries, appended))
     for index in appended.expired:
         outcomes[index] = RequestError(EXPIRED)
     for index in appended.conflicts:
-        outcomes[index] = KeyTakenError(stored_as[index])
+        outcomes[index] = KeyTakenError(appended.stored_as[index] if appended.stored_as else entries[index].id)
     return outcomes
 
 

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC
 from functools import partial
+from itertools import chain
 from typing import Annotated
 
 import falcon
@@ -122,7 +123,7 @@ def _of_objects(body: bytes, inference: Inference) -> Iterator[Item]:
                 del wrapper[name]
                 yield from inference.of_batch(LENIENT.array(array), wrapper)
                 return
-    for value in LENIENT.values(body):
+    for value in chain.from_iterable(LENIENT.values(body)):
         yield from inference.of_value(value)
 
 

@@ -1,28 +1,26 @@
-"""Flattens the fields of a record, and encodes them within the limits.
+"""Encodes the fields of records within the limits.
 
-Nested members get names like `kubernetes.pod`, lists become JSON text, and null is left out. Ordinary records are
-encoded together. Only an odd one is repaired; the fields CUT and DROPPED then say what it lost. Both ways give the
-same bytes for a record that loses nothing, because idempotency keys compare them.
+Ordinary records are flattened and encoded together. Only an odd one is repaired; the fields CUT and DROPPED then say
+what it lost. Both ways give the same bytes for a record that loses nothing, because idempotency keys compare them.
 """
 
-import json
 import math
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any
 
 import msgspec
 
 from common.config import Limits
-from common.protocol.content import canonical, is_plain_float
+from common.protocol.content import canonical
 from common.protocol.search import NAME_CHARACTERS
+from facade.api.ingest import flattening
+from facade.api.ingest.flattening import Flat, json_of
 from facade.api.ingest.turns import checkpoint
 
 CUT, DROPPED = "threefold.cut", "threefold.dropped"  # the names of truncated values; the number of dropped fields
 NOTES_BYTES = 160  # of JSON for both
 GAP = "[...]"  # replaces the middle of a truncated value
-TOO_DEEP = "nested too deeply"  # replaces such a value
 SHORTEST_BYTES = 48  # values are not truncated below this, so that ids stay whole; fields are dropped instead
 
 # The fields that are dropped last: level, service and trace ids, under the names that loggers and shippers use.
@@ -33,9 +31,6 @@ _IMPORTANT = re.compile(
     re.IGNORECASE,
 )
 _encode_lines = msgspec.json.Encoder().encode_lines
-_encode_any = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode  # also NaN and Infinity
-
-Flat = dict[str, Any]
 
 
 class FieldEncoder:
@@ -72,19 +67,21 @@ class FieldEncoder:
     def _ordinary(self, texts: list[str], members: list[Mapping[str, object]]) -> list[str]:
         """The JSON of each record's fields; raises ValueError if any record needs repair."""
         limits, shared = self._limits, self._shared
-        flats = _flattened(members)
-        names = set[str]().union(*flats)
-        if "" in names or max(map(len, names), default=0) > NAME_CHARACTERS:
+        flat = flattening.by_column(members)
+        if not flat or flat.width + len(shared) > limits.fields or not shared.keys().isdisjoint(flat.names):
+            flat = flattening.by_record(members)
+        if "" in flat.names or max(map(len, flat.names), default=0) > NAME_CHARACTERS:
             raise ValueError("invalid name")
-        if names.isdisjoint(shared):
-            encoded = _encode_lines(flats).decode().split("\n")[:-1]
-            if shared or not all(flats):
+        if shared.keys().isdisjoint(flat.names):
+            encoded = _encode_lines(flat.rows).decode().split("\n")
+            del encoded[-1]
+            if shared or "{}" in encoded:
                 end = f",{self.shared_json[1:]}" if shared else "}"
                 encoded = [self.shared_json if own == "{}" else own[:-1] + end for own in encoded]
         else:
-            encoded = [canonical(flat | shared | flat) for flat in flats]
+            encoded = [canonical(own | shared | own) for own in flat.rows]
         if (
-            max(map(len, flats)) + len(shared) > limits.fields
+            flat.width + len(shared) > limits.fields
             or _exceeds(encoded, limits.fields_bytes)
             or _exceeds(texts, limits.message_bytes)
         ):
@@ -101,58 +98,11 @@ def as_unicode(text: str) -> str:
     return text
 
 
-def json_of(value: object) -> str:
-    """Any decoded value as compact JSON."""
-    try:
-        return _encode_any(value)
-    except RecursionError:
-        return TOO_DEEP
-
-
 def _exceeds(texts: list[str], most_bytes: int) -> bool:
     """True if a text is too long; raises ValueError for a lone surrogate."""
-    return len("".join(texts).encode()) > most_bytes and max(map(len, map(str.encode, texts))) > most_bytes
-
-
-def _flattened(records: list[Mapping[str, Any]]) -> list[Flat]:
-    """The fields of each record; raises ValueError if one needs repair. This is the hottest loop of a facade."""
-    flats, count = [], sum(map(len, records))
-    for members in records:
-        flat: Flat = {}
-        for name, value in members.items():
-            if type(value) is str:
-                flat[name] = value
-            elif type(value) is dict and 0 < len(name) < NAME_CHARACTERS:  # `_add` could do this, but a call is slow
-                prefix, count = name + ".", count + len(value) - 1
-                for inner, member in value.items():
-                    if type(member) is str:
-                        flat[prefix + inner] = member
-                    else:
-                        count += _add(flat, prefix + inner, member) - 1
-            elif type(value) is int or (type(value) is float and is_plain_float(value)):
-                flat[name] = value
-            else:
-                count += _add(flat, name, value) - 1
-        flats.append(flat)
-    if count != sum(map(len, flats)):
-        raise ValueError("two fields have one name")
-    return flats
-
-
-def _add(flat: Flat, name: str, value: Any) -> int:
-    """Add the fields of any value, and return their number; raises ValueError if it needs repair."""
-    kind = type(value)
-    if kind is str or kind is int or kind is bool or (kind is float and is_plain_float(value)):
-        flat[name] = value
-    elif kind is dict and 0 < len(name) < NAME_CHARACTERS:
-        return sum([_add(flat, f"{name}.{inner}", member) for inner, member in value.items()])
-    elif kind is list:
-        flat[name] = json_of(value)
-    elif value is None:
-        return 0
-    else:
-        raise ValueError("unusual value")
-    return 1
+    if (joined := "".join(texts)).isascii():
+        return len(joined) > most_bytes and max(map(len, texts)) > most_bytes
+    return max(map(len, map(str.encode, texts))) > most_bytes
 
 
 def _fitted(

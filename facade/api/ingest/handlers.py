@@ -67,11 +67,11 @@ def post_otlp(services: Services, request: falcon.Request, response: falcon.Resp
 
 def _summary(batch: BatchOutcome) -> dict[str, Any]:
     """All results if they are short; else the number of stored messages, and the first results of the others."""
-    if len(batch.outcomes) <= RESULTS_THAT_FIT:
+    if batch.count <= RESULTS_THAT_FIT:
         results = list(_results(batch))
         if len(msgspec.json.encode(results)) <= RESULTS_BYTES:
             return {"results": results}
-    if batch.stored == len(batch.outcomes):
+    if batch.stored == batch.count:
         return {"stored": batch.stored, "results": []}
     failed = (index for index, outcome in enumerate(batch.outcomes) if not isinstance(outcome, Acknowledgement))
     return {"stored": batch.stored, "results": [_failure(batch, index) for index in itertools.islice(failed, FAILURES)]}

@@ -7,6 +7,7 @@ import codecs
 import contextlib
 import functools
 import json
+import math
 import re
 from array import array
 from collections.abc import Callable, Iterator
@@ -17,12 +18,14 @@ import msgspec
 
 from common.errors import RequestError, TooLargeError
 from facade.api.coding import codec_of, text_of
+from facade.api.ingest.memory import SMALL_BYTES
 from facade.api.ingest.records import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
-from facade.api.ingest.turns import checkpoint
+from facade.api.ingest.turns import SLICE_ITEMS, checkpoint, has_long_turns, slices
 
 Raw = bytes | memoryview  # JSON that is not decoded yet
 
 CHUNK_BYTES = 32_768  # decoded in one call, in a fraction of a turn
+LONG_CHUNK_BYTES = 131_072  # the same for long turns and large bodies, of which few are read at once
 COUNTED_BYTES = 1_500_000  # the lines of a larger body are counted before any is decoded
 SAFE_BYTES = 2 * VALUES  # a shorter text cannot have too many values
 COMMAS = 1_200_000  # an array with fewer is split in one call, which takes up to 70 MB for a moment
@@ -73,31 +76,30 @@ class JsonDialect:
         except _ERRORS as error:
             raise _invalid(error) from error
 
-    def lines(self, body: bytes, most: int = 2 * RECORDS) -> Iterator[Any]:
-        """The values of NDJSON. An invalid line does not affect the others.
+    def lines(self, body: bytes, most: int = 2 * RECORDS) -> Iterator[list[Any]]:
+        """The values of NDJSON, in lists like those of `slices`. An invalid line does not affect the others.
 
         Raises:
             TooLargeError: the body is large, and has over `most` lines. Some formats have two lines for a record.
         """
         if len(body) > COUNTED_BYTES and body.count(b"\n") >= most and any(islice(_LINE.finditer(body), most, None)):
             raise TooLargeError(TOO_MANY_RECORDS)
-        for chunk in _chunks(body, _NEWLINE, CHUNK_BYTES):
+        for chunk in _chunks(body, _NEWLINE, _chunk_bytes(body)):
             lines = len(chunk) - len(chunk[:-1].replace(b"\n", b""))  # several times as fast as `count`
             if len(values := self._fast(chunk)) == lines:
-                yield from values
+                yield from _short_lists(values)
                 continue
             # Concatenated files have a byte order mark at the start of each.
-            for line in _LINE.finditer((b"\n" + chunk).replace(b"\n" + codecs.BOM_UTF8, b"\n")):
-                yield from self.values(line[0])
+            found = _LINE.finditer((b"\n" + chunk).replace(b"\n" + codecs.BOM_UTF8, b"\n"))
+            yield from slices(value for line in found for values in self.values(line[0]) for value in values)
 
-    def values(self, body: bytes) -> Iterator[Any]:
-        """Values that follow each other, with any white space in and between them."""
-        for chunk in _chunks(body, _BETWEEN_OBJECTS, CHUNK_BYTES):
+    def values(self, body: bytes) -> Iterator[list[Any]]:
+        """Values that follow each other, with any white space in and between them; in lists, as `lines`."""
+        for chunk in _chunks(body, _BETWEEN_OBJECTS, _chunk_bytes(body)):
             if values := self._fast(chunk):
-                yield from values
-                continue
-            for part in _chunks(chunk, _BETWEEN_OBJECTS, 0):
-                yield from self._slow(part)
+                yield from _short_lists(values)
+            else:
+                yield from slices(chain.from_iterable(map(self._slow, _chunks(chunk, _BETWEEN_OBJECTS, 0))))
 
     def array(self, raw: Raw, most: int = RECORDS) -> Iterator[Any]:
         """The items of an array, or of several that follow each other. Raises as `items`, and for a syntax error."""
@@ -202,6 +204,16 @@ def _decoder_of(names: tuple[str, ...]) -> "msgspec.json.Decoder[Any]":
     renamed = {f"member_{index}": name for index, name in enumerate(names)}
     attributes = [(attribute, msgspec.Raw, None) for attribute in renamed]
     return msgspec.json.Decoder(msgspec.defstruct("Members", attributes, rename=renamed))
+
+
+def _chunk_bytes(body: bytes) -> int:
+    return LONG_CHUNK_BYTES if len(body) > SMALL_BYTES and has_long_turns() else CHUNK_BYTES
+
+
+def _short_lists(values: list[Any]) -> Iterator[list[Any]]:
+    """The values in equal lists of at most SLICE_ITEMS."""
+    step = math.ceil(len(values) / math.ceil(len(values) / SLICE_ITEMS))
+    return (values[start : start + step] for start in range(0, len(values), step))
 
 
 def _chunks(data: bytes, boundary: re.Pattern[bytes], least_bytes: int) -> Iterator[bytes]:

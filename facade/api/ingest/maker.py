@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from functools import partial
 from itertools import groupby, islice, repeat
-from operator import attrgetter, sub
+from operator import add, attrgetter, sub
 from typing import Any, NamedTuple, Self
 
 from common import ids, times
@@ -18,8 +18,8 @@ from common.config import Limits
 from common.errors import RequestError
 from common.protocol.content import Message
 from facade.api.ingest.fields import FieldEncoder
-from facade.api.ingest.records import NO_FIELDS, ExactRecord, Item, LogRecord
-from facade.api.ingest.turns import slices
+from facade.api.ingest.records import NO_FIELDS, ExactRecord, Item, LogRecord, RecordRun
+from facade.api.ingest.turns import checkpoint, slices
 
 DAY_MS = 86_400_000
 MARGIN_MS = 60_000  # before the end of retention: a message that old could be removed before it is confirmed
@@ -52,8 +52,12 @@ class MessageRun(NamedTuple):
     ) -> Self:
         """The run of these columns; `made` has the ids."""
         rows = zip(made, texts, fields, keys, repeat(""))
-        contents = map("".join, zip(texts, fields, keys, strict=True))
-        sizes = [len(content) if content.isascii() else 4 * len(content) for content in contents]
+        sizes = list(map(add, map(len, texts), map(len, fields)))
+        if any(keys):
+            sizes = list(map(add, sizes, map(len, keys)))
+        if not ("".join(texts).isascii() and "".join(fields).isascii()):
+            contents = zip(sizes, texts, fields, strict=True)
+            sizes = [size if text.isascii() and encoded.isascii() else 4 * size for size, text, encoded in contents]
         return cls(list(map(tuple.__new__, repeat(Message), rows)), sizes, is_exact)  # `Message()` takes twice as long
 
 
@@ -85,7 +89,8 @@ class MessageMaker:
         """The message of a single record; raises RequestError if it is older than retention."""
         if isinstance(record, ExactRecord):
             return Message(self._new_id(), record.text, record.fields, _key(record.key, client))
-        (run,) = self._of_records([record], FieldEncoder(self.limits, record.shared), iter(self._new_id, None), client)
+        encoder = FieldEncoder(self.limits, record.shared)
+        (run,) = self._of_records(RecordRun.of([record]), encoder, iter(self._new_id, None), client)
         if isinstance(run, RequestError):
             raise run
         return run.messages[0]
@@ -103,23 +108,25 @@ class MessageMaker:
         new_ids = ids.consecutive(self._new_id)
         shared, encoder = NO_FIELDS, FieldEncoder(self.limits, defaults)
         for group in _groups(items):
-            if isinstance(group[0], ExactRecord):
-                texts, fields = [record.text for record in group], [record.fields for record in group]
-                yield MessageRun.of([*islice(new_ids, len(group))], texts, fields, _keys(group, client), is_exact=True)
-            elif isinstance(group[0], LogRecord):
-                if group[0].shared is not shared:
-                    shared = group[0].shared
+            if isinstance(group, RecordRun):
+                if group.shared is not shared:
+                    shared = group.shared
                     encoder = FieldEncoder(self.limits, {**defaults, **shared})
                 step = SHARED_CHARACTERS // (len(encoder.shared_json) + 1)
-                for start in range(0, len(group), step):
-                    yield from self._of_records(group[start : start + step], encoder, new_ids, client)
+                for start in range(0, len(group.texts), step):
+                    yield from self._of_records(group.part(start, start + step), encoder, new_ids, client)
+                    checkpoint()
+            elif isinstance(group[0], ExactRecord):
+                texts, fields = [record.text for record in group], [record.fields for record in group]
+                keys = _keys([record.key for record in group], client)
+                yield MessageRun.of([*islice(new_ids, len(group))], texts, fields, keys, is_exact=True)
             else:
                 yield from group
 
     def _of_records(
-        self, records: list[LogRecord], encoder: FieldEncoder, new_ids: Iterator[str], client: str
+        self, records: RecordRun, encoder: FieldEncoder, new_ids: Iterator[str], client: str
     ) -> Iterator[MessageRun | RequestError]:
-        now_ms, times_ns = self._now_ms(), _times_ns([record.time for record in records])
+        now_ms, times_ns = self._now_ms(), _times_ns(records.times)
         future_ns = (now_ms + FUTURE_MS + 1) * 1_000_000
         oldest_ns = (now_ms - self._retention_ms + MARGIN_MS) * 1_000_000 if self._retention_ms else 0
         # The times fall into five ranges, and those of a run usually into the same one.
@@ -128,32 +135,38 @@ class MessageMaker:
         is_uniform = (lowest := range_of(min(times_ns))) == range_of(max(times_ns))
         for kind, group in [(lowest, times_ns)] if is_uniform else groupby(times_ns, range_of):
             times_of_run = list(group)
-            run = records[end : (end := end + len(times_of_run))]
+            count = len(times_of_run)
+            run = records.part(end, end := end + count)
             if kind == _EXPIRED:
                 reason = f"the record is older than the {self._retention_ms / DAY_MS:g} days of retention"
-                yield from repeat(RequestError(reason), len(run))
+                yield from repeat(RequestError(reason), count)
                 continue
-            members = [record.fields for record in run]
+            members = run.fields
             if kind in (_UNREADABLE, _FUTURE):
-                members = [{record.time_field or "time": record.time, **record.fields} for record in run]
-            made = self._record_ids.ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, len(run))]
-            yield MessageRun.of(made, *encoder.encode([record.text for record in run], members), _keys(run, client))
+                given = zip(run.time_fields, run.times, members, strict=True)
+                members = [{name or "time": time, **fields} for name, time, fields in given]
+            made = self._record_ids.ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, count)]
+            yield MessageRun.of(made, *encoder.encode(run.texts, members), _keys(run.keys, client))
 
 
-def _groups(items: Iterable[Item]) -> Iterator[list[Any]]:
-    """Short lists of consecutive items that have the same type, and the same shared fields."""
-    taken: list[Any]
-    for taken in slices(items):
-        for kind, same_kind in groupby(taken, type):
-            group = list(same_kind)
-            if kind is LogRecord and any(map(_shared, group)):
-                yield from (list(same) for _, same in groupby(group, lambda record: id(_shared(record))))
-            else:
-                yield group
+def _groups(items: Iterable[Item]) -> Iterator[RecordRun | list[Any]]:
+    """The records of shippers in runs, and short lists of the other consecutive items that have the same type."""
+    same_kind: Iterator[Any]
+    for kind, same_kind in groupby(items, type):
+        if kind is RecordRun:
+            yield from same_kind
+        elif kind is LogRecord:
+            for records in slices(same_kind):
+                if any(map(_shared, records)):
+                    yield from (RecordRun.of([*same]) for _, same in groupby(records, lambda item: id(item.shared)))
+                else:
+                    yield RecordRun.of(records)
+        else:
+            yield from slices(same_kind)
 
 
-def _keys(records: list[Any], client: str) -> list[str]:
-    return [record.key and _key(record.key, client) for record in records]
+def _keys(keys: list[str], client: str) -> list[str]:
+    return [_key(key, client) for key in keys] if client and any(keys) else keys
 
 
 def _key(key: str, client: str) -> str:

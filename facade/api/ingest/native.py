@@ -12,8 +12,18 @@ from common.protocol.content import canonical, text_bytes
 from common.protocol.search import NAME_CHARACTERS
 from facade.api.coding import JSON, NDJSON, TEXT, text_of, type_and_charset
 from facade.api.ingest.jsontext import LENIENT, STRICT, JsonDialect, as_utf8, kind
-from facade.api.ingest.records import KEY, RECORDS, ExactRecord, Item, LogRecord, RecordShape, json_type, records_of
-from facade.api.ingest.turns import checkpoint
+from facade.api.ingest.records import (
+    KEY,
+    RECORDS,
+    ExactRecord,
+    Item,
+    LogRecord,
+    RecordRun,
+    RecordShape,
+    json_type,
+    records_of,
+)
+from facade.api.ingest.turns import checkpoint, slices
 
 _TYPES = {
     **{name: name for name in (JSON, NDJSON, TEXT)},
@@ -58,12 +68,12 @@ def parse(
         return LogRecord(text, {}) if shape and text else ExactRecord(_checked_text(text, limits))
     body = as_utf8(body, charset)
     if kind(body) == b"[" and (media_type == JSON or b"\n" not in body.strip() or _is_array(body, dialect)):
-        return _items(dialect.array(body, most), most, limits, shape)
+        return _items(slices(dialect.array(body, most)), most, limits, shape)
     if media_type == NDJSON:
         return _items(dialect.lines(body, most), most, limits, shape)
     items = _items(dialect.values(body), most, limits, shape)
     first, *more = itertools.islice(items, 2)
-    if more or first is None:
+    if more or first is None or isinstance(first, RecordRun):
         return itertools.chain([first], more, items)
     _within(body, limits.batch_bytes if shape else limits.body_bytes)
     if isinstance(first, RequestError):
@@ -86,22 +96,23 @@ def key_of(header: str | None, key: str, limits: Limits) -> str:
     return header
 
 
-def _items(values: Iterator[Any], most: int, limits: Limits, shape: RecordShape | None) -> Iterator[Item]:
-    """The item of each value; raises RequestError unless there are 1 to `most`."""
-    limit = f"a batch has 1 to {most} messages"
+def _items(lists: Iterator[list[Any]], most: int, limits: Limits, shape: RecordShape | None) -> Iterator[Item]:
+    """The items of the values in the lists; raises RequestError unless there are 1 to `most` values."""
+    count = 0
     try:
-        first = list(itertools.islice(values, 1))
+        for values in lists:
+            if (count := count + len(values)) > most:
+                break
+            yield from records_of(values, shape, limits.key_characters) if shape else _messages(values, limits)
     except TooLargeError as error:
-        raise RequestError(f"{limit}, not more") from error
-    if not first:
-        raise RequestError(f"{limit}, not 0")
-    allowed = itertools.chain(first, itertools.islice(values, most - 1))
-    yield from records_of(allowed, shape, limits.key_characters) if shape else _messages(allowed, limits)
-    for _ in values:
-        raise RequestError(f"{limit}, not more")
+        if count:
+            raise
+        raise RequestError(f"a batch has 1 to {most} messages, not more") from error
+    if not 1 <= count <= most:
+        raise RequestError(f"a batch has 1 to {most} messages, not {'more' if count else 0}")
 
 
-def _messages(values: Iterator[Any], limits: Limits) -> Iterator[Item]:
+def _messages(values: list[Any], limits: Limits) -> Iterator[Item]:
     for value in values:
         try:
             yield _message(value, limits)

@@ -18,7 +18,7 @@ from opentelemetry.proto.resource.v1 import resource_pb2
 from common.errors import MediaTypeError, RequestError, TooLargeError
 from facade.api.coding import JSON, PROTOBUF, type_and_charset
 from facade.api.ingest import jsontext, protobuf
-from facade.api.ingest.fields import TOO_DEEP
+from facade.api.ingest.flattening import TOO_DEEP
 from facade.api.ingest.jsontext import LENIENT, Raw
 from facade.api.ingest.records import Item, LogRecord, is_blank, json_type, line_of
 from facade.api.ingest.turns import checkpoint

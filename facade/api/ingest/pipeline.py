@@ -9,8 +9,7 @@ import bisect
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
-from functools import partial
+from functools import cached_property, partial
 from typing import Any
 
 import falcon
@@ -26,7 +25,15 @@ from facade.api.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, MemoryBudget, Re
 from facade.api.ingest.records import NO_FIELDS, RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord
 from facade.api.ingest.turns import Turns
 from facade.client.client import Client
-from facade.client.posts import BATCH_BYTES, Acknowledgement, KeyTakenError, OldLimitError, Outcome, acknowledged
+from facade.client.posts import (
+    BATCH_BYTES,
+    Acknowledgement,
+    Acknowledgements,
+    KeyTakenError,
+    OldLimitError,
+    Outcome,
+    acknowledged,
+)
 
 PARTS_AT_ONCE = 3  # of one batch; `facade.client.throttle` limits those of all batches
 ITEM_BYTES = 400  # memory of a message and its outcome, in addition to its content
@@ -37,21 +44,54 @@ NOT_SENT = ServiceError("it was not sent, because an earlier one failed")
 Format = Callable[[bytes], Iterable[Item]]
 
 
-@dataclass(slots=True)
 class BatchOutcome:
     """What became of a batch.
 
+    Args:
+        messages: the messages of its valid records.
+        parts: their outcomes, part by part.
+        skipped: the other items by index.
+
     Attributes:
-        outcomes: one for each item, in order; None for a blank line.
+        count: the number of items.
         stored: the number of stored messages.
+        nodes: the nodes that have stored them.
         refused: why items are not valid, by index.
         unconfirmed: the ids of the messages that no node has confirmed, by index.
     """
 
-    outcomes: list[Outcome | None]
-    stored: int
-    refused: dict[int, str] = field(default_factory=dict)
-    unconfirmed: dict[int, str] = field(default_factory=dict)
+    def __init__(
+        self, messages: list[Message], parts: list[Iterable[Outcome]], skipped: Mapping[int, RequestError | None]
+    ) -> None:
+        self._parts, self._skipped = parts, skipped
+        self.count, self.stored = len(messages) + len(skipped), 0
+        self.nodes: dict[str, None] = {}
+        for part in parts:
+            if isinstance(part, Acknowledgements):
+                self.stored += len(part.entries)
+                self.nodes[part.appended.node] = None
+            else:
+                nodes = [outcome.node for outcome in part if isinstance(outcome, Acknowledgement)]
+                self.stored += len(nodes)
+                self.nodes |= dict.fromkeys(nodes)
+        self.refused = {index: str(error) for index, error in skipped.items() if error}
+        self.unconfirmed: dict[int, str] = {}
+        if self.stored < len(messages):
+            indexes = itertools.filterfalse(skipped.__contains__, range(self.count))
+            for index, message in zip(indexes, messages, strict=True):
+                if isinstance(outcome := self.outcomes[index], RequestError):
+                    self.refused[index] = str(outcome)
+                elif isinstance(outcome, ServiceError):
+                    self.unconfirmed[index] = message.id
+            self.refused = dict(sorted(self.refused.items()))
+
+    @cached_property
+    def outcomes(self) -> list[Outcome | None]:
+        """One for each item, in order; None for a blank line."""
+        sent, skipped = itertools.chain.from_iterable(self._parts), self._skipped
+        if not skipped:
+            return list(sent)
+        return [skipped[index] if index in skipped else next(sent) for index in range(self.count)]
 
     @property
     def error(self) -> ThreefoldError | None:
@@ -59,7 +99,7 @@ class BatchOutcome:
         if self.unconfirmed and isinstance(first := self.outcomes[next(iter(self.unconfirmed))], ServiceError):
             return first
         if self.refused:
-            invalid = f"{len(self.refused)} of {len(self.outcomes)} messages are not valid"
+            invalid = f"{len(self.refused)} of {self.count} messages are not valid"
             return RequestError(f"{invalid}, and only they are not stored; see results")
         return None
 
@@ -145,19 +185,8 @@ class Upload:
             RequestError, OverloadError: from the format or from a limit. Nothing is stored.
         """
         messages, offsets, skipped = self._collect(items, defaults)
-        outcomes = self._send(messages, offsets)
-        nodes = [outcome.node for outcome in outcomes if type(outcome) is Acknowledgement]
-        self._response.set_header("X-Logging-Node", ", ".join(dict.fromkeys(nodes)))
-        if len(nodes) == len(messages) and not skipped:
-            return BatchOutcome([*outcomes], len(nodes))
-        batch, sent = BatchOutcome([], len(nodes)), zip(messages, outcomes, strict=True)
-        for index in range(len(messages) + len(skipped)):
-            message, outcome = (None, skipped[index]) if index in skipped else next(sent)
-            batch.outcomes.append(outcome)
-            if isinstance(outcome, RequestError):
-                batch.refused[index] = str(outcome)
-            elif message and isinstance(outcome, ServiceError):
-                batch.unconfirmed[index] = message.id
+        batch = BatchOutcome(messages, self._send(messages, offsets), skipped)
+        self._response.set_header("X-Logging-Node", ", ".join(batch.nodes))
         return batch
 
     def _collect(
@@ -180,9 +209,9 @@ class Upload:
             self._memory.grow_to(len(self.body) + offsets[-1] + count * ITEM_BYTES)
         return messages, offsets, skipped
 
-    def _send(self, messages: list[Message], offsets: list[int]) -> list[Outcome]:
+    def _send(self, messages: list[Message], offsets: list[int]) -> list[Iterable[Outcome]]:
         """Send the messages in parts. Beside single posts, a large batch sends one small part at a time."""
-        outcomes: list[Outcome] = [NOT_SENT] * len(messages)
+        parts: list[Iterable[Outcome]] = []
         is_large = offsets[-1] + len(messages) * ITEM_BYTES > MEDIUM_BYTES
         context, end = request_context.current(), 0
 
@@ -193,8 +222,9 @@ class Upload:
                 while end < len(messages) and not self._has_failed and is_polite == must_be_polite():
                     start, fitting = end, bisect.bisect(offsets, offsets[end] + BATCH_BYTES * share) - 1
                     end = min(max(fitting, start + 1), start + int(PAGE_MESSAGES * share))
-                    part = slice(start, end)
-                    outcomes[part] = self._append(messages[part])
+                    index = len(parts)
+                    parts.append(())  # keeps its place while others are sent
+                    parts[index] = self._append(messages[start:end])
 
         def must_be_polite() -> bool:
             return is_large and self._client.posts.has_single_posts()
@@ -204,11 +234,11 @@ class Upload:
                 send_parts(is_polite=True)
             else:
                 self._client.scheduler.all([partial(send_parts, is_polite=False)] * PARTS_AT_ONCE)
-        return outcomes
+        return [*parts, [NOT_SENT] * (len(messages) - end)]
 
-    def _append(self, part: list[Message]) -> list[Outcome]:
-        outcomes = self._client.append_all(part, self._context.timing)
-        if set(map(type, outcomes)) == {Acknowledgement}:
+    def _append(self, part: list[Message]) -> Iterable[Outcome]:
+        outcomes = self._client.posts.outcomes_of(part, self._context.timing)
+        if isinstance(outcomes, Acknowledgements):
             return outcomes
         self._has_failed |= all(isinstance(outcome, ServiceError) for outcome in outcomes)
         return [

@@ -1,15 +1,17 @@
 """What a format turns a body into, and how a JSON object of any shape becomes such a record."""
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from itertools import groupby, repeat
+from operator import itemgetter
 from types import MappingProxyType
-from typing import Any
+from typing import Any, Self
 
 from msgspec import Struct
 
 from common.errors import RequestError
-from facade.api.ingest.fields import json_of
+from facade.api.ingest.flattening import FEWEST_ROWS, json_of
 
 RECORDS = 200_000  # limit on the records of one request: 20 MiB of short ones
 VALUES = 100_000  # limit on the values in one record, which is decoded in one step: up to 20 MB and 50 ms
@@ -48,6 +50,41 @@ class LogRecord(Struct, gc=False):
     shared: Mapping[str, Any] = NO_FIELDS
 
 
+class RecordRun(Struct, gc=False):
+    """Consecutive records with the same `shared` fields, as a column for each other attribute of LogRecord.
+
+    A run is converted in one step, so it has at most a few hundred records.
+    """
+
+    texts: list[str]
+    fields: list[Mapping[str, Any]]
+    times: list[Any]
+    time_fields: list[str]
+    keys: list[str]
+    shared: Mapping[str, Any] = NO_FIELDS
+
+    @classmethod
+    def of(cls, records: list[LogRecord]) -> Self:
+        """The run of records that have the same shared fields."""
+        return cls(
+            [record.text for record in records],
+            [record.fields for record in records],
+            [record.time for record in records],
+            [record.time_field for record in records],
+            [record.key for record in records],
+            records[0].shared,
+        )
+
+    def part(self, start: int, end: int) -> "RecordRun":
+        """The records from index `start` to before `end`."""
+        if end - start >= len(self.texts) and not start:
+            return self
+        rows = slice(start, end)
+        return RecordRun(
+            self.texts[rows], self.fields[rows], self.times[rows], self.time_fields[rows], self.keys[rows], self.shared
+        )
+
+
 class ExactRecord(Struct, gc=False):
     """A validated message, with its fields as JSON. It is stored unchanged or refused."""
 
@@ -56,7 +93,8 @@ class ExactRecord(Struct, gc=False):
     key: str = ""
 
 
-Item = LogRecord | ExactRecord | RequestError | None  # an error rejects only its record; None is a blank line
+# An error rejects only its record; None is a blank line.
+Item = LogRecord | RecordRun | ExactRecord | RequestError | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,16 +111,25 @@ class RecordShape:
     key_field: str = ""
 
 
-def records_of(values: Iterable[Any], shape: RecordShape, key_characters: int) -> Iterator[Item]:
-    """`record_of` each value, with a shortcut for ordinary records without keys, whose objects it modifies."""
-    msg_field, time_field = shape.msg_field, shape.time_field
-    is_plain = time_field and "." not in time_field and not shape.key_field
-    for value in values:
-        if is_plain and type(value) is dict and type(text := value.get(msg_field)) is str and text.strip():
-            del value[msg_field]
-            yield LogRecord(line_of(text) if text[-1] < " " else text, value, value.pop(time_field, None), time_field)
-        else:
-            yield record_of(value, shape, key_characters)
+def records_of(values: list[Any], shape: RecordShape, key_characters: int) -> Iterator[Item]:
+    """`record_of` each value, but many consecutive ordinary records are one run. Their objects are modified."""
+    msg_field, time_field, key_field = shape.msg_field, shape.time_field, shape.key_field
+
+    def has_text(value: object) -> bool:
+        return type(value) is dict and type(text := value.get(msg_field)) is str and bool(text.strip())
+
+    try:
+        all_have_text = all(map(str.strip, map(itemgetter(msg_field), values)))
+    except (KeyError, TypeError):
+        all_have_text = False
+    for is_ordinary, group in [(True, values)] if all_have_text else groupby(values, has_text):
+        objects = list(group)
+        if not is_ordinary or len(objects) < FEWEST_ROWS or "." in time_field or key_field:
+            yield from map(record_of, objects, repeat(shape), repeat(key_characters))
+            continue
+        count, texts = len(objects), lines_of([members.pop(msg_field) for members in objects])
+        times = [members.pop(time_field, None) for members in objects] if time_field else [None] * count
+        yield RecordRun(texts, objects, times, [time_field] * count, [""] * count)
 
 
 def record_of(value: object, shape: RecordShape, key_characters: int = 255) -> LogRecord | RequestError | None:
@@ -117,6 +164,12 @@ def is_blank(text: object, fields: Mapping[str, object]) -> bool:
 def line_of(text: object) -> str:
     """A text without its final newline, or the JSON of any other value."""
     return text.removesuffix("\n").removesuffix("\r") if isinstance(text, str) else json_of(text)
+
+
+def lines_of(texts: list[str]) -> list[str]:
+    """`line_of` each text."""
+    joined = "".join(texts)
+    return [text.removesuffix("\n").removesuffix("\r") for text in texts] if "\n" in joined or "\r" in joined else texts
 
 
 def json_type(value: object) -> str:

@@ -27,8 +27,8 @@ class Turns:
     def __init__(self, scheduler: Scheduler, is_contended: Callable[[], bool]) -> None:
         self._scheduler = scheduler
         self._is_contended = is_contended
-        self.length_s = SHORT_TURN_S
-        self.ends_s = time.perf_counter() + self.length_s
+        self.length_s = SHORT_TURN_S if is_contended() else TURN_S
+        self.ends_s = time.perf_counter() + SHORT_TURN_S
         self.checkpoints = 0
 
     def pause(self) -> None:
@@ -58,6 +58,11 @@ def checkpoint() -> None:
         raise TooLargeError(f"the body is over the limit of {CHECKPOINTS} elements; send smaller batches")
     if time.perf_counter() >= turns.ends_s:
         turns.pause()
+
+
+def has_long_turns() -> bool:
+    """False while this request should work in small steps, because others wait for it."""
+    return (turns := _current.get()) is None or turns.length_s >= TURN_S
 
 
 def slices(items: Iterable[T]) -> Iterator[list[T]]:

@@ -1,6 +1,7 @@
 """Tests of facade.api.ingest.jsontext and .protobuf, which read large bodies piece by piece."""
 
 import json
+from itertools import chain
 import random
 
 import pytest
@@ -34,8 +35,8 @@ def test_pieces_have_the_values_of_the_whole(dialect, monkeypatch):
         lines = [json.dumps(value).encode() for value in values]
         wrapped = json.dumps({"other": random_value(draw), "list": values}, indent=draw.choice([None, 1])).encode()
 
-        assert repr(values) == repr(list(dialect.lines(b"\n".join(lines))))
-        assert values == list(dialect.values(b"".join(lines)))
+        assert repr(values) == repr([*chain.from_iterable(dialect.lines(b"\n".join(lines)))])
+        assert values == [*chain.from_iterable(dialect.values(b"".join(lines)))]
         assert values == list(dialect.array(jsontext.members(wrapped, "list")["list"]))
 
 
@@ -56,7 +57,7 @@ def test_a_repeated_name_rejects_only_its_message():
 def test_the_values_of_a_record_are_limited_and_not_its_text():
     """A long text is truncated later."""
     text = "[1,2]," * 110_000
-    wide, long = LENIENT.lines(f'{{"a":[{text}0]}}\n{{"a":"{text}"}}'.encode())
+    wide, long = chain.from_iterable(LENIENT.lines(f'{{"a":[{text}0]}}\n{{"a":"{text}"}}'.encode()))
 
     assert ("a record is over the limit of 100000 values", {"a": text}) == (str(wide), long)
     assert [text] == [record.text for record in otlp.parse(PROTOBUF, otlp_request({}, otlp_record(text)))]
