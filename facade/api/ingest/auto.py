@@ -21,8 +21,8 @@ from facade import problem
 from facade.api import middleware, query
 from facade.api.coding import JSON, type_and_charset
 from facade.api.ingest import forms, jsontext
-from facade.api.ingest.inference import BATCH_NAMES, Inference
-from facade.api.ingest.jsontext import CHUNK_BYTES, LENIENT
+from facade.api.ingest.inference import BATCH_NAMES, WRAPPERS, Inference, pop_path
+from facade.api.ingest.jsontext import CHUNK_BYTES, LENIENT, Raw
 from facade.api.ingest.pipeline import Format
 from facade.api.ingest.records import Item
 from facade.api.ingest.turns import checkpoint
@@ -32,6 +32,7 @@ from facade.auth.access import is_of_browser
 PARAMETERS = ("field.NAME", "tz", "msg_field", "time_field")
 LINES = 1_000_000  # limit for a log file; its stack traces make it longer than its number of records
 SYSLOG_NG = ("host", "program", "facility", "level")  # by default it sends these as headers, such as X-Syslog-Level
+WRAPPER_NAMES = ("data", "payload", "body", "result", "response")  # below other names, a batch is decoded in one step
 
 _ARRAY = re.compile(rb'\s*+\[\s*+\{\s*+["}]')
 _OBJECT = re.compile(rb'\s*+\{(\s*+)["}]')
@@ -112,19 +113,26 @@ def _is_one_value(body: bytes) -> bool:
 
 def _of_objects(body: bytes, inference: Inference) -> Iterator[Item]:
     """The records of consecutive objects. A large wrapped batch is decoded one record at a time."""
-    arrays = {}
-    if len(body) > CHUNK_BYTES:
-        with suppress(RequestError):  # there are several objects
-            arrays = jsontext.members(body, *BATCH_NAMES)
-    for name, array in arrays.items():
-        if len(array) > len(body) // 2 and jsontext.kind(array) == b"[":
-            wrapper = LENIENT.decode(body.replace(array, b"[{}]", 1))
-            if inference.batch_name(wrapper) == name:
-                del wrapper[name]
-                yield from inference.of_batch(LENIENT.array(array), wrapper)
-                return
+    path, array = _large_array(body) if len(body) > CHUNK_BYTES else ((), b"")
+    if path and inference.batch_path(wrapper := LENIENT.decode(body.replace(array, b"[{}]", 1))) == path:
+        pop_path(wrapper, path)
+        yield from inference.of_batch(LENIENT.array(array), wrapper)
+        return
     for value in chain.from_iterable(LENIENT.values(body)):
         yield from inference.of_value(value)
+
+
+def _large_array(body: bytes) -> tuple[tuple[str, ...], Raw]:
+    """The usual names that lead to an array that is most of an object, and the array; no names if there is none."""
+    path: tuple[str, ...] = ()
+    value: Raw = body
+    with suppress(RequestError):  # there are several objects
+        while len(path) < WRAPPERS and (members := jsontext.members(value, *BATCH_NAMES, *WRAPPER_NAMES)):
+            name, value = max(members.items(), key=lambda member: len(member[1]))
+            path += (name,)
+            if len(value) > len(body) // 2 and jsontext.kind(value) == b"[" and name in BATCH_NAMES:
+                return path, value
+    return (), b""
 
 
 def _entries(body: bytes, timestamps: Timestamps) -> Iterator[LogEntry]:

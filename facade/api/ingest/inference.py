@@ -5,7 +5,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC
-from functools import lru_cache
+from functools import lru_cache, reduce
+from operator import getitem
 from typing import Any
 
 from common import times
@@ -27,6 +28,7 @@ TIME_NAMES = (
     *("datetime", "date", "DATE", "Date", "created", "asctime", "dt", "t"),
 )
 BATCH_NAMES = ("logs", "records", "Records", "events", "logEvents", "entries", "messages", "lines", "batch")
+WRAPPERS = 3  # limit on the objects around a batch, such as the two of {"data":{"logs":[]}}
 
 Inferred = LogRecord | RequestError | None
 
@@ -70,8 +72,8 @@ class Inference:
         """
         if isinstance(value, list):
             yield from self.of_array(value or [""])
-        elif isinstance(value, dict) and (name := self.batch_name(value)):
-            yield from self.of_batch(value.pop(name) or [""], value)
+        elif isinstance(value, dict) and (path := self.batch_path(value)):
+            yield from self.of_batch(pop_path(value, path) or [""], value)
         else:
             yield _other_protocol(value) or self.of_object(value)
 
@@ -92,12 +94,11 @@ class Inference:
         """The record of a JSON object; an error for any other value."""
         if not isinstance(value, dict):
             return record_of(value, _shape(""))
-        if isinstance(fields := value.get("fields"), dict) and value.keys().isdisjoint(fields):
-            value |= value.pop("fields")  # as in Threefold's own messages, Filebeat and Rust's tracing
-        time_name, time = self._time(value)
-        record = record_of(value, _shape(self.text_name(value), time_name))
+        record, text_name = self._record(value)
+        if isinstance(record, LogRecord) and text_name == "log" != self.msg_field:  # of Docker and Fluent Bit
+            record = self._expanded(record)
         if isinstance(record, LogRecord):
-            record.time = time or self.timestamps.leading(record.text)
+            record.time = record.time or self.timestamps.leading(record.text)
         return record
 
     def text_name(self, members: Mapping[str, object]) -> str:
@@ -109,23 +110,50 @@ class Inference:
                 return name
         return ""
 
-    def batch_name(self, members: Mapping[str, object]) -> str:
-        """The name of the array of records that an object wraps; "" if the object is itself a record."""
+    def batch_path(self, members: Mapping[str, object], depth: int = 1, *, is_strict: bool = False) -> tuple[str, ...]:
+        """The names that lead to the array of records that an object wraps; none if the object is itself a record.
+
+        If it `is_strict`, as beside a level, the array needs both a usual name and records with a text.
+        """
         if self.text_name(members):
-            return ""
+            return ()
+        is_strict = is_strict or "level" in members
         for name, value in members.items():
             match value:
                 case [dict() as first, *_] if name in BATCH_NAMES and self.text_name(first):
-                    return name
-                case _ if "level" in members:
+                    return (name,)
+                case dict() if depth < WRAPPERS:
+                    if path := self.batch_path(value, depth + 1, is_strict=is_strict or len(members) > 1):
+                        return (name, *path)
+                case _ if is_strict:
                     pass
                 case [] if name in BATCH_NAMES and len(members) == 1:
-                    return name
-                case [dict() | str(), *_] if name in BATCH_NAMES:
-                    return name
-                case [dict() as first, *_] if self.text_name(first):
-                    return name
-        return ""
+                    return (name,)
+                case [dict() | str() as first, *_]:
+                    if name in BATCH_NAMES or (isinstance(first, dict) and self.text_name(first)):
+                        return (name,)
+        return ()
+
+    def _record(self, members: dict[str, Any]) -> tuple[Inferred, str]:
+        """The record of an object with the time that a member holds, and the name of its text."""
+        if isinstance(fields := members.get("fields"), dict) and members.keys().isdisjoint(fields):
+            members |= members.pop("fields")  # as in Threefold's own messages, Filebeat and Rust's tracing
+        (time_name, time), text_name = self._time(members), self.text_name(members)
+        record = record_of(members, _shape(text_name, time_name))
+        if isinstance(record, LogRecord):
+            record.time = time
+        return record, text_name
+
+    def _expanded(self, outer: LogRecord) -> Inferred:
+        """The record of the JSON object that is the text of a record, with the fields of both; else the same record."""
+        if not isinstance(members := json_in(outer.text), dict) or not members:
+            return outer
+        if not isinstance(record := self._record(members)[0], LogRecord):
+            return outer
+        record.fields = with_extracted(dict(outer.fields), record.fields)
+        if not record.time:
+            record.time, record.time_field = outer.time, outer.time_field
+        return record
 
     def _time(self, members: dict[str, Any]) -> tuple[str, object]:
         """The name and the time of the first member that holds one. A duration or a date of birth stays a field."""
@@ -160,6 +188,21 @@ def _other_protocol(value: object) -> RequestError | None:
             case {"streams": [{"values": list()} | {"entries": list()}, *_]}:
                 return RequestError("this is a Loki push request; post it to /loki/api/v1/push")
     return None
+
+
+def pop_path(members: dict[str, Any], path: tuple[str, ...]) -> Any:
+    """Remove and return the nested member that these names lead to."""
+    return reduce(getitem, path[:-1], members).pop(path[-1])
+
+
+def with_extracted(
+    fields: dict[str, Any], members: Mapping[str, Any], labels: Mapping[str, Any] = NO_FIELDS
+) -> dict[str, Any]:
+    """Add the members of a JSON line to the fields. One that contradicts a field or a label is named NAME_extracted."""
+    for name, value in members.items():
+        is_taken = fields.get(name, labels.get(name, value)) != value
+        fields[f"{name}_extracted" if is_taken else name] = value
+    return fields
 
 
 def json_in(line: str) -> Any:

@@ -11,7 +11,7 @@ from msgspec import Meta, Struct
 from common.errors import RequestError, ServiceError, TooLargeError
 from facade.api.coding import JSON, SNAPPY, type_and_charset
 from facade.api.ingest import jsontext, protobuf
-from facade.api.ingest.inference import Inference, json_in
+from facade.api.ingest.inference import Inference, json_in, with_extracted
 from facade.api.ingest.jsontext import LENIENT
 from facade.api.ingest.records import Item, LogRecord, line_of
 from facade.api.ingest.turns import checkpoint
@@ -107,9 +107,7 @@ def _record(time: object, line: str, metadata: dict[str, Any], labels: dict[str,
     if isinstance(members := json_in(line), dict):
         if (text_name := _INFERENCE.text_name(members)) and members[text_name].strip():
             line = members.pop(text_name)
-        for name, value in members.items():
-            is_taken = metadata.get(name, labels.get(name, value)) != value
-            metadata[f"{name}_extracted" if is_taken else name] = value
+        metadata = with_extracted(metadata, members, labels)
     return LogRecord(line_of(line), metadata, time, "timestamp", shared=labels)
 
 

@@ -9,13 +9,14 @@ from urllib.parse import urlencode
 import pytest
 
 from common.protocol.messages import PAGE_MESSAGES, Code, Failure
+from facade.api.ingest import jsontext
 from facade.api.ingest.forms import FORM_BYTES, MEDIA_TYPE
 from facade.api.ingest.maker import MessageMaker
 from tests.support.facade import MemorySystem
 from tests.support.ingest import stored
 from tests.support.memory_node import MemoryNode
 
-TIME = "2025-11-24T08:00:00.000Z"
+TIME, READ_AT = "2025-11-24T08:00:00.000Z", "2025-11-24T08:00:01.000Z"
 RECORDS = [{"message": "Grüße", "time": TIME, "n": 1}, {"msg": "b", "ts": 1763971200, "fields": {"n": 2}}]
 LINES = "".join(f"{json.dumps(record, ensure_ascii=False)}\n" for record in RECORDS)
 LOG = f"[{TIME}] Grüße 100% a+b&c=d\njava.io.IOException: x\n\tat A.b(A.java:1)"
@@ -87,7 +88,12 @@ def test_the_other_members_of_a_wrapper_are_fields_of_each_record(http, count):
 
 @pytest.mark.parametrize(
     "record",
-    [{"msg": "a", "logs": RECORDS}, {"order": 7, "items": [{"sku": 1}, {"sku": 2}]}, {"level": 50, "errors": RECORDS}],
+    [
+        {"msg": "a", "logs": RECORDS},
+        {"order": 7, "items": [{"sku": 1}, {"sku": 2}]},
+        {"level": 50, "errors": RECORDS},
+        {"user": 7, "cart": {"entries": ["a", "b"]}},
+    ],
 )
 def test_a_record_with_an_array_is_not_a_batch(http, record):
     """It stays one message."""
@@ -232,3 +238,37 @@ def test_a_wrong_request_is_explained(http, body, query, content_type, status, h
 
     assert (status, []) == (response.status_code, stored(http))
     assert hint in response.json["detail"]
+
+
+@pytest.mark.parametrize("count", [2, 900])
+@pytest.mark.parametrize("name", ["data", "unusual"])
+def test_a_batch_may_be_wrapped_twice(http, name, count):
+    """The other members of both wrappers are fields of each record."""
+    post(http, json.dumps({"app": "shop", name: {"page": 1, "logs": RECORDS[:1] * count}}))
+
+    assert [("Grüße", TIME, {"n": 1, "app": "shop", f"{name}.page": 1})] * count == stored(http)
+
+
+def test_a_batch_that_is_wrapped_twice_is_not_limited_as_one_record(http, monkeypatch):
+    """Its records are decoded one at a time."""
+    monkeypatch.setattr(jsontext, "SAFE_BYTES", 1_000)
+    monkeypatch.setattr(jsontext, "VALUES", 500)
+
+    assert {"stored": 900} == post(http, json.dumps({"data": {"logs": RECORDS[:1] * 900}})).json
+
+
+@pytest.mark.parametrize(
+    ("line", "query", "expected"),
+    [
+        ({"msg": "a", "level": "error", "time": TIME}, "", ("a", TIME, {"level": "error"})),
+        ({"message": "a", "stream": "orders"}, "", ("a", READ_AT, {"stream_extracted": "orders"})),
+        ({"status": 200}, "", ('{"status":200}', READ_AT, {"status": 200})),
+        ({"msg": "a"}, "msg_field=log", ('{"msg": "a"}', READ_AT, {})),
+    ],
+)
+def test_json_in_a_line_of_docker_is_expanded(http, line, query, expected):
+    """Docker's own members are kept, and its time counts unless the line has one."""
+    post(http, json.dumps({"log": f"{json.dumps(line)}\n", "stream": "stdout", "time": READ_AT}), query)
+    text, time, fields = expected
+
+    assert [(text, time, {"stream": "stdout", **fields})] == stored(http)
