@@ -15,6 +15,7 @@ from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
 from common.query.parser import QUERY_CHARACTERS
+from facade import problem
 from facade.api import resources
 from facade.api.coding import JSON, NDJSON, PROTOBUF, TEXT
 from facade.api.ingest import auto, elastic, loki, otlp
@@ -353,3 +354,13 @@ ROUTES: Mapping[str, Route] = {
     ),
     **dict.fromkeys((*PAGES, "/assets/{name}"), Route(get=Operation(resources.get_document, None))),
 }
+
+
+def error_response(
+    path: str, content_type: str | None, status: int, message: str
+) -> tuple[list[tuple[str, str]], bytes]:
+    """The headers and the body of an error that a server sends itself, in the format of the route with this path."""
+    headers, body = dict(problem.headers(status)), problem.body(status, message, path=path)
+    if path in ROUTES and (errors := ROUTES[path].errors):
+        headers["Content-Type"], body = errors.encode(content_type, status, message)
+    return list(headers.items()), body

@@ -11,6 +11,7 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 from common.config import Limits
 from common.telemetry import request_context
 from facade import problem
+from facade.api.routes import error_response
 from facade.scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.parser import Rejection, query_in_utf_8
 
@@ -67,9 +68,10 @@ class Bridge:
 
     def _reject(self, environ: WSGIEnvironment, start_response: StartResponse, rejection: Rejection) -> list[bytes]:
         source = request_context.from_headers(environ.get("HTTP_X_REQUEST_ID"), environ.get("HTTP_TRACEPARENT"))
+        path, content_type = environ.get("PATH_INFO", ""), environ.get("CONTENT_TYPE")
         with request_context.use(source):
-            body = problem.body(rejection.code, rejection.message(self._limits), path=environ.get("PATH_INFO", ""))
-        headers = [*problem.headers(rejection.code), *problem.SECURITY, ("X-Request-ID", source.request_id)]
+            headers, body = error_response(path, content_type, rejection.code, rejection.message(self._limits))
+        headers += [*problem.SECURITY, ("X-Request-ID", source.request_id)]
         start_response(f"{rejection.code} {rejection.reason}", [*headers, ("Content-Length", str(len(body)))])
         return [] if environ["REQUEST_METHOD"] == "HEAD" else [body]
 

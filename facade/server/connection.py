@@ -21,6 +21,7 @@ from waitress.utilities import build_http_date
 from common.config import Limits
 from common.telemetry import request_context
 from facade import problem
+from facade.api.routes import error_response
 from facade.scheduler import CONNECTION_CLOSED
 from facade.server.parser import Parser, Rejection
 
@@ -133,10 +134,10 @@ class ResponseTask(WSGITask):  # type: ignore[misc]  # waitress ships no types
 
 
 class ProblemTask(ResponseTask):
-    """Answers a rejected request with a problem document, as the application does."""
+    """Answers a rejected request in the error format of its route, as the application does."""
 
     def execute(self) -> None:
-        """Write the problem document and close the connection."""
+        """Write the error and close the connection."""
         error = self.request.error
         headers = self.request.headers
         source = request_context.from_headers(
@@ -145,9 +146,10 @@ class ProblemTask(ResponseTask):
         request_context.set_current(source)
         if error.code != HTTPStatus.SERVICE_UNAVAILABLE:  # under overload these lines would flood the log
             log.info("request refused", status=error.code, reason=error.body)
-        body = problem.body(error.code, error.message(self.channel.limits), path=self.request.path)
+        message = error.message(self.channel.limits)
+        body_headers, body = error_response(self.request.path, headers.get("CONTENT_TYPE"), error.code, message)
         self.status = f"{error.code} {error.reason}"
-        self.response_headers.extend(problem.headers(error.code))
+        self.response_headers.extend(body_headers)
         self.response_headers += [("X-Request-ID", source.request_id), *problem.SECURITY]
         self.set_close_on_finish()
         self.content_length = len(body)
@@ -208,7 +210,7 @@ class Connection(asyncio.BufferedProtocol):
             if not data:
                 break
             if self._request is None:
-                self._request, self._began_s = Parser(self.limits), self._active_s
+                self._request, self._began_s = Parser(self.limits, slots=self.server.body_slots), self._active_s
             data = data[self._request.received(data) :]
             if self._request.completed:
                 self._completed(self._request)

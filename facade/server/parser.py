@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
 from io import BytesIO
+from threading import Semaphore
 from typing import Any
 from urllib.parse import quote, unquote_to_bytes
 
@@ -19,7 +20,8 @@ from common.config import Limits
 _TOKEN = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 _REQUEST_LINE = re.compile(_TOKEN + rb" [!-~]+ HTTP/1\.[01]")
 DEFAULT = Limits()
-BODY_BYTES = 262_144  # of a body in memory; a larger one is kept in a temporary file
+BODY_BYTES = 262_144  # of a body in memory; a larger one is kept in a temporary file, unless it gets a slot
+BODY_SLOTS, SLOT_BYTES = 8, 2_097_152  # of a server; a file would add 5 % to the work for an ordinary batch
 _HEAD_END = b"\r\n\r\n"
 _LETTERS = re.compile(rb"[\x80-\xff]")  # of other alphabets than ASCII
 _ESCAPED_LETTERS = re.compile(rb"(?:%[89A-Fa-f][0-9A-Fa-f])+")
@@ -98,6 +100,7 @@ class Parser:
     Args:
         limits: the limits on URL, head and body.
         new_llhttp: makes an llhttp parser, which calls back its argument.
+        slots: shared by all parsers; with one of them, a body of up to SLOT_BYTES stays in memory until `close`.
 
     Attributes:
         headers: values by name, in capitals and with `_` for `-`; repeated headers are joined by commas. A header with
@@ -116,6 +119,7 @@ class Parser:
         limits: Limits = DEFAULT,
         *,
         new_llhttp: Callable[["Parser"], Any] = httptools.HttpRequestParser,
+        slots: Semaphore | None = None,
     ) -> None:
         self.headers: dict[str, str] = {}
         self._limits = limits
@@ -124,6 +128,7 @@ class Parser:
         self._head = self._url = b""
         self._hosts = 0
         self._body: Any = None
+        self._slots, self._has_slot = slots, False
         self._head_received = 0  # bytes, including blank lines before the request
         self._received = 0  # bytes of the body
         self._length = 0  # the Content-Length of a body that is not chunked
@@ -167,6 +172,9 @@ class Parser:
         self._llhttp = None
         if self._body:
             self._body.close()
+        if self._slots and self._has_slot:
+            self._has_slot = False
+            self._slots.release()
 
     def _take_head(self, data: bytes) -> int:
         """Feed llhttp the bytes up to the end of the head, and check their limits. Returns how many were used."""
@@ -205,7 +213,9 @@ class Parser:
         if self._length > self._limits.batch_bytes:
             self._reject(413)
         elif self._chunked or self._length:
-            self._body = OverflowableBuffer(BODY_BYTES)
+            if self._slots and BODY_BYTES <= self._length <= SLOT_BYTES:
+                self._has_slot = self._slots.acquire(blocking=False)
+            self._body = OverflowableBuffer(SLOT_BYTES + 1 if self._has_slot else BODY_BYTES)
         else:
             self.completed = True
 

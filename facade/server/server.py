@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import threading
 import time
 from collections import deque
 from collections.abc import Callable
@@ -16,7 +17,7 @@ from common.errors import FatalError
 from facade.api.routes import ROUTES
 from facade.scheduler import Event, Scheduler
 from facade.server.connection import Connection
-from facade.server.parser import DEFAULT, Rejection
+from facade.server.parser import BODY_SLOTS, DEFAULT, Rejection
 
 log = structlog.get_logger()
 
@@ -48,6 +49,7 @@ class HttpServer:
         queue: the connections whose requests wait.
         refused: the number of requests that were refused because too many waited.
         received: the buffer into which all connections read, because each takes its bytes out at once.
+        body_slots: see `Parser`.
 
     Raises:
         FatalError: waitress has a version whose private parts were not tested.
@@ -71,6 +73,7 @@ class HttpServer:
         self.queue: deque[Connection] = deque()
         self.refused = 0
         self.received = memoryview(bytearray(262_144))
+        self.body_slots = threading.Semaphore(BODY_SLOTS)
         self._listening = listening
         self._free = requests
         self._limits = limits

@@ -118,3 +118,11 @@ def test_a_request_without_a_running_loop_fails_instead_of_hanging():
         bridge.close()
         with pytest.raises(RuntimeError, match="after a fork"):
             eventually(lambda: not call(bridge))
+
+
+def test_an_oversized_otlp_request_is_answered_with_a_status():
+    """As by the built-in server."""
+    with bridged(hello) as bridge:
+        answer = call(bridge, {"PATH_INFO": "/v1/logs", "CONTENT_TYPE": "application/json", "CONTENT_LENGTH": "1025"})
+
+    assert (413, [b'{"message": "the body is over the limit of 1024 bytes"}']) == answer

@@ -341,3 +341,13 @@ def test_a_response_without_a_body_keeps_the_connection(head, stays):
             assert client.recv(65_536).startswith(b"HTTP/1.1 204")
         if not stays:
             assert b"" == client.recv(1)
+
+
+def test_an_oversized_otlp_request_is_answered_with_a_status(address):
+    """Exporters read that, in the encoding of their request."""
+    sent = b"POST /v1/logs HTTP/1.1\r\nHost: x\r\nContent-Type: application/x-protobuf\r\nContent-Length: 99999999"
+    head, _, body = exchange(address, sent, b"\r\n\r\n").partition(b"\r\n\r\n")
+
+    assert head.startswith(b"HTTP/1.1 413")
+    assert [b"Content-Type: application/x-protobuf"] == [line for line in head.split(b"\r\n") if b"t-Type:" in line]
+    assert b"\x12\x2cthe body is over the limit of 20971520 bytes" == body

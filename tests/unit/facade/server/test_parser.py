@@ -1,5 +1,7 @@
 """Tests of facade.server.parser: requests that are rejected, and where a request ends."""
 
+import io
+import threading
 from urllib.parse import unquote
 
 import httptools
@@ -213,3 +215,20 @@ def test_letters_in_a_url_are_understood(typed, coding, piece_bytes):
     if typed.isascii() or coding == "utf-8":
         assert unquote(parser.query) == unquote(typed.replace("%E9", "%C3%A9"))
     assert unquote(parser.query, errors="strict").endswith("é")
+
+
+def test_a_large_body_stays_in_memory_only_with_a_slot():
+    """The others wait in files. A slot is given back once, however often its request is closed."""
+    slots, body = threading.Semaphore(1), bytes(300_000)
+
+    def received():
+        parser = Parser(slots=slots)
+        parser.received(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 300000\r\n\r\n" + body)
+        return parser
+
+    for _ in range(2):
+        parsers = [received(), received()]
+        assert [True, False] == [isinstance(parser.get_body_stream(), io.BytesIO) for parser in parsers]
+        assert [body, body] == [parser.get_body_stream().read() for parser in parsers]
+        for parser in parsers * 2:
+            parser.close()
