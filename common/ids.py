@@ -5,8 +5,9 @@ import secrets
 import struct
 import time
 import uuid
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
+from operator import add
 
 import uuid_utils
 
@@ -50,15 +51,14 @@ class RecordIds:
         self._arrival_ns = now_ns = max(self._arrival_ns, arrival_ms * 1_000_000)  # the clock may step back
         first, self._counter = self._counter, self._counter + len(times_ns)
 
-        def lateness(made_ns: int) -> int:
-            late = (now_ns - made_ns) // _LATE_NS
-            return (_LATEST if late > _LATEST else late if late > 0 else 0) << 50
+        def lateness(times_ns: Iterable[int]) -> list[int]:
+            steps = [(now_ns - made_ns) // _LATE_NS for made_ns in times_ns]
+            return [(_LATEST if late > _LATEST else late if late > 0 else 0) << 50 for late in steps]
 
-        ends: Sequence[int]
-        if (late := lateness(min(times_ns))) == lateness(max(times_ns)):
-            ends = range(first + late, self._counter + late)
-        else:
-            ends = [count + lateness(made_ns) for count, made_ns in enumerate(times_ns, first)]
+        most, least = lateness((min(times_ns), max(times_ns)))
+        ends: Sequence[int] = range(first + most, self._counter + most)
+        if most != least:
+            ends = list(map(add, range(first, self._counter), lateness(times_ns)))
         return _texts([made_ns * 4_096 // 1_000_000 for made_ns in times_ns], ends)
 
 

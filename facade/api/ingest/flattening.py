@@ -1,17 +1,17 @@
-"""Flattens the fields of ordinary records: nested members get names like `kubernetes.pod`, lists become JSON text, and
-null is left out.
+"""Flattens the fields of ordinary records.
+
+Nested members get names like `kubernetes.pod`, lists become JSON text, and null is left out.
 
 The records of a batch usually have similar members. They are then flattened column by column, so that names are joined
 and checked once, and no Python code runs for each value.
 """
 
 import json
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from graphlib import TopologicalSorter
-from itertools import chain, pairwise
-from operator import itemgetter
+from itertools import chain, pairwise, zip_longest
 from types import NoneType
 from typing import Any, NamedTuple
 
@@ -46,11 +46,11 @@ class FlatRecords(NamedTuple):
 
 def by_column(records: list[Mapping[str, Any]]) -> FlatRecords | None:
     """The records as structs; None if they are few, differ too much, or one of them needs repair."""
-    columns: dict[str, list[Any]] = {}
+    columns: dict[str, Sequence[Any]] = {}
     if len(records) >= FEWEST_ROWS:
-        with suppress(ValueError):
+        with suppress(ValueError, TypeError):  # TypeError: a mapping that is not a dict
             _add_columns(columns, "", records, COLUMNS)
-            rows = list(map(_row_type(tuple(columns)), *columns.values())) if columns else [{}] * len(records)
+            rows: list[Any] = [*map(_row_type(tuple(columns)), *columns.values())] if columns else [{}] * len(records)
             return FlatRecords(rows, columns.keys(), len(columns))
     return None
 
@@ -71,7 +71,7 @@ def json_of(value: object) -> str:
         return TOO_DEEP
 
 
-def _add_columns(columns: dict[str, list[Any]], prefix: str, objects: list[Any], room: int) -> int:
+def _add_columns(columns: dict[str, Sequence[Any]], prefix: str, objects: Sequence[Any], room: int) -> int:
     """Add a column for each member of the objects, with None where it is missing.
 
     Returns how much is left of the `room` for members. Raises ValueError if there are more, or for an odd value.
@@ -79,12 +79,8 @@ def _add_columns(columns: dict[str, list[Any]], prefix: str, objects: list[Any],
     shapes = set(map(tuple, objects))
     if (room := room - len(set().union(*shapes))) < 0:
         raise ValueError("too many columns")
-    for member in _common_order(shapes):
-        name = prefix + member
-        try:
-            column = list(map(itemgetter(member), objects))
-        except KeyError:
-            column = [members.get(member) for members in objects]
+    for member, values in _members(objects, shapes):
+        name, column = prefix + member, values
         kinds = set(map(type, column))
         if kinds <= {dict, NoneType} and 0 < len(name) < NAME_CHARACTERS:
             nested = [value or {} for value in column] if NoneType in kinds else column
@@ -100,15 +96,15 @@ def _add_columns(columns: dict[str, list[Any]], prefix: str, objects: list[Any],
     return room
 
 
-def _common_order(shapes: set[tuple[str, ...]]) -> Collection[str]:
-    """All names, in an order that keeps that of each shape; raises ValueError if there is none."""
+def _members(objects: Sequence[Any], shapes: set[tuple[str, ...]]) -> Iterable[tuple[str, Sequence[Any]]]:
+    """Each name with its values, in an order that keeps that of each shape; raises ValueError if there is none."""
     longest = max(shapes, key=len)
     if all(shape == longest[: len(shape)] for shape in shapes):
-        return longest
+        return zip(longest, zip_longest(*map(dict.values, objects)), strict=True)
     order = TopologicalSorter[str](dict.fromkeys(chain.from_iterable(shapes), ()))
     for before, after in set(chain.from_iterable(map(pairwise, shapes))):
         order.add(after, before)
-    return list(order.static_order())
+    return ((name, [members.get(name) for members in objects]) for name in order.static_order())
 
 
 @lru_cache(maxsize=16)

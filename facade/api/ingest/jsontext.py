@@ -25,7 +25,7 @@ from facade.api.ingest.turns import SLICE_ITEMS, checkpoint, has_long_turns, sli
 Raw = bytes | memoryview  # JSON that is not decoded yet
 
 CHUNK_BYTES = 32_768  # decoded in one call, in a fraction of a turn
-LONG_CHUNK_BYTES = 131_072  # the same for long turns and large bodies, of which few are read at once
+LONG_CHUNK_BYTES = 65_536  # the same for long turns and large bodies, of which few are read at once
 COUNTED_BYTES = 1_500_000  # the lines of a larger body are counted before any is decoded
 SAFE_BYTES = 2 * VALUES  # a shorter text cannot have too many values
 COMMAS = 1_200_000  # an array with fewer is split in one call, which takes up to 70 MB for a moment
@@ -84,7 +84,7 @@ class JsonDialect:
         """
         if len(body) > COUNTED_BYTES and body.count(b"\n") >= most and any(islice(_LINE.finditer(body), most, None)):
             raise TooLargeError(TOO_MANY_RECORDS)
-        for chunk in _chunks(body, _NEWLINE, _chunk_bytes(body)):
+        for chunk in _chunks(body, _NEWLINE, chunk_bytes(body)):
             lines = len(chunk) - len(chunk[:-1].replace(b"\n", b""))  # several times as fast as `count`
             if len(values := self._fast(chunk)) == lines:
                 yield from _short_lists(values)
@@ -95,7 +95,7 @@ class JsonDialect:
 
     def values(self, body: bytes) -> Iterator[list[Any]]:
         """Values that follow each other, with any white space in and between them; in lists, as `lines`."""
-        for chunk in _chunks(body, _BETWEEN_OBJECTS, _chunk_bytes(body)):
+        for chunk in _chunks(body, _BETWEEN_OBJECTS, chunk_bytes(body)):
             if values := self._fast(chunk):
                 yield from _short_lists(values)
             else:
@@ -198,16 +198,17 @@ def as_utf8(body: bytes, charset: str) -> bytes:
     return text_of(body, codec).encode("utf-8", "surrogatepass")
 
 
+def chunk_bytes(body: Raw) -> int:
+    """How much of a body to decode in one step."""
+    return LONG_CHUNK_BYTES if len(body) > SMALL_BYTES and has_long_turns() else CHUNK_BYTES
+
+
 @functools.cache
 def _decoder_of(names: tuple[str, ...]) -> "msgspec.json.Decoder[Any]":
     """A decoder that skips all other members without allocating anything."""
     renamed = {f"member_{index}": name for index, name in enumerate(names)}
     attributes = [(attribute, msgspec.Raw, None) for attribute in renamed]
     return msgspec.json.Decoder(msgspec.defstruct("Members", attributes, rename=renamed))
-
-
-def _chunk_bytes(body: bytes) -> int:
-    return LONG_CHUNK_BYTES if len(body) > SMALL_BYTES and has_long_turns() else CHUNK_BYTES
 
 
 def _short_lists(values: list[Any]) -> Iterator[list[Any]]:

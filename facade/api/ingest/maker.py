@@ -10,8 +10,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from functools import partial
 from itertools import groupby, islice, repeat
-from operator import add, attrgetter, sub
-from typing import Any, NamedTuple, Self
+from operator import attrgetter
+from typing import Any, NamedTuple, Self, cast
+
+import msgpack
+import msgspec
 
 from common import ids, times
 from common.config import Limits
@@ -28,7 +31,7 @@ FUTURE_MS = ids.AHEAD_MS // 2  # how far a record may be ahead, so that nodes wh
 SHARED_CHARACTERS = 131_072  # limit on the copies of shared fields in one run of messages
 LARGEST_S, SMALLEST_NS = 10**10, 10**18  # the years 2286 and 2001: the unit of such numbers is clear
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_AS_NANOSECONDS = 2  # an option of `msgpack`
 _NANOSECONDS = re.compile(r":..[.,][0-9]{6}([0-9]{1,3})")  # which `datetime` drops
 _UNREADABLE, _MISSING, _EXPIRED, _VALID, _FUTURE = range(5)  # the time of a record
 _shared = attrgetter("shared")
@@ -38,12 +41,12 @@ class MessageRun(NamedTuple):
     """Consecutive messages of a batch.
 
     Attributes:
-        sizes: an upper bound on the bytes of each one's text, fields and key, in UTF-8 as well as in memory.
+        size: an upper bound on the bytes of all their texts, fields and keys, in UTF-8 as well as in memory.
         is_exact: they must not be truncated.
     """
 
     messages: list[Message]
-    sizes: list[int]
+    size: int
     is_exact: bool
 
     @classmethod
@@ -52,13 +55,8 @@ class MessageRun(NamedTuple):
     ) -> Self:
         """The run of these columns; `made` has the ids."""
         rows = zip(made, texts, fields, keys, repeat(""))
-        sizes = list(map(add, map(len, texts), map(len, fields)))
-        if any(keys):
-            sizes = list(map(add, sizes, map(len, keys)))
-        if not ("".join(texts).isascii() and "".join(fields).isascii()):
-            contents = zip(sizes, texts, fields, strict=True)
-            sizes = [size if text.isascii() and encoded.isascii() else 4 * size for size, text, encoded in contents]
-        return cls(list(map(tuple.__new__, repeat(Message), rows)), sizes, is_exact)  # `Message()` takes twice as long
+        size = _size(texts) + _size(fields) + _size(keys)
+        return cls(list(map(tuple.__new__, repeat(Message), rows)), size, is_exact)  # `Message()` takes twice as long
 
 
 class MessageMaker:
@@ -151,8 +149,7 @@ class MessageMaker:
 
 def _groups(items: Iterable[Item]) -> Iterator[RecordRun | list[Any]]:
     """The records of shippers in runs, and short lists of the other consecutive items that have the same type."""
-    same_kind: Iterator[Any]
-    for kind, same_kind in groupby(items, type):
+    for kind, same_kind in groupby(cast("Iterable[Any]", items), type):
         if kind is RecordRun:
             yield from same_kind
         elif kind is LogRecord:
@@ -163,6 +160,12 @@ def _groups(items: Iterable[Item]) -> Iterator[RecordRun | list[Any]]:
                     yield RecordRun.of(records)
         else:
             yield from slices(same_kind)
+
+
+def _size(texts: list[str]) -> int:
+    if (joined := "".join(texts)).isascii():
+        return len(joined)
+    return sum([len(text) if text.isascii() else 4 * len(text) for text in texts])
 
 
 def _keys(keys: list[str], client: str) -> list[str]:
@@ -182,15 +185,18 @@ def _times_ns(given: list[Any]) -> list[int]:
     if kinds == {float} and all(times.SINCE_S <= seconds < LARGEST_S for seconds in given):
         return [round(seconds * 1e9 / 1_000) * 1_000 for seconds in given]
     try:
-        moments = map(datetime.fromisoformat, given)
-        spans = map(sub, moments, repeat(_EPOCH))
-        times_ns = [(span.days * 86_400 + span.seconds) * 10**9 + span.microseconds * 1_000 for span in spans]
-    except (TypeError, ValueError):  # TypeError: also a time without an offset
+        # MessagePack's timestamps convert them without Python code. A time without an offset comes back as a text.
+        packed = msgspec.msgpack.encode(list(map(datetime.fromisoformat, given)))
+        times_ns: list[int] = msgpack.unpackb(packed, timestamp=_AS_NANOSECONDS)
+        is_usual = min(times_ns) >= 0
+    except (TypeError, ValueError):
+        is_usual = False
+    if not is_usual:
         return list(map(_ns_of, given))
     if max(map(len, given)) > len("2026-11-24T08:00:00.123456Z"):
         rests = zip(times_ns, map(_NANOSECONDS.search, given), strict=True)
         times_ns = [time_ns + int(rest[1].ljust(3, "0")) if rest else time_ns for time_ns, rest in rests]
-    return times_ns if min(times_ns) >= 0 else list(map(_ns_of, given))
+    return times_ns
 
 
 def _ns_of(time: object) -> int:

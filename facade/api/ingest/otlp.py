@@ -7,6 +7,8 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
+from itertools import repeat
+from operator import ior
 from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
@@ -18,14 +20,15 @@ from opentelemetry.proto.resource.v1 import resource_pb2
 from common.errors import MediaTypeError, RequestError, TooLargeError
 from facade.api.coding import JSON, PROTOBUF, type_and_charset
 from facade.api.ingest import jsontext, protobuf
-from facade.api.ingest.flattening import TOO_DEEP
+from facade.api.ingest.flattening import FEWEST_ROWS, TOO_DEEP
 from facade.api.ingest.jsontext import LENIENT, Raw
-from facade.api.ingest.records import Item, LogRecord, is_blank, json_type, line_of
+from facade.api.ingest.records import Item, LogRecord, RecordRun, is_blank, json_type, line_of, lines_of
 from facade.api.ingest.turns import checkpoint
 
 DEPTH = 32  # limit on nested values
 CACHED_ATTRIBUTES, CACHED_BYTES = 2_048, 200  # most attributes are short, and repeat from record to record
 
+_BUILT_IN = ("severity", "severity_number", "event", "trace_id", "span_id", "scope")  # the first fields of a record
 _SEVERITIES = dict(
     enumerate((name for name in ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL") for _ in range(4)), 1)
 )
@@ -116,24 +119,37 @@ def _of_protobuf(request: bytes) -> Iterator[Item]:
         resource = _resource(_attributes(protobuf.decode(_RESOURCE, encoded, resource_pb2.Resource.DESCRIPTOR)))
         for scope_logs in protobuf.fields(resource_logs, 2):
             scope = _text(b"".join(protobuf.fields(b"".join(protobuf.fields(scope_logs, 1)), 1)))
-            for raw in protobuf.fields(scope_logs, 2):
-                record = protobuf.decode(_LOG_RECORD, raw, _LOG_RECORD_DESCRIPTOR)
-                built_in = {
-                    "severity": _text(record.severity_text) or _SEVERITIES.get(record.severity_number),
-                    "severity_number": record.severity_number,
-                    "event": _text(record.event_name),
-                    "trace_id": record.trace_id.hex(),
-                    "span_id": record.span_id.hex(),
-                    "scope": scope,
-                }
-                time = record.time_unix_nano or record.observed_time_unix_nano
-                yield _record(
-                    _text((body := record.body).string_value) or _value(body),
-                    time,
-                    built_in,
-                    _attributes(record),
-                    resource,
-                )
+            for piece in protobuf.pieces(scope_logs, jsontext.chunk_bytes(request)):
+                records = protobuf.decode(_SCOPE_LOGS, piece, logs_pb2.ScopeLogs.DESCRIPTOR).log_records[:]
+                yield from _of_log_records(records, scope, resource)
+
+
+def _of_log_records(records: list[Any], scope: str, resource: dict[str, Any]) -> Iterator[Item]:
+    """Reads the records column by column. They are one run if all have a text, and no attribute needs a prefix."""
+    rows = [
+        (
+            record.severity_text.decode("utf-8", "replace") or _SEVERITIES.get(record.severity_number),
+            record.severity_number or None,
+            record.event_name.decode("utf-8", "replace") or None,
+            record.trace_id.hex() or None,
+            record.span_id.hex() or None,
+            scope or None,
+        )
+        for record in records
+    ]
+    texts = [record.body.string_value.decode("utf-8", "replace") for record in records]
+    times = [record.time_unix_nano or record.observed_time_unix_nano for record in records]
+    fields: list[Any] = list(map(_attributes, records))
+    if (count := len(records)) >= FEWEST_ROWS and all(map(str.strip, texts)):
+        used = {name: column for name, column in zip(_BUILT_IN, zip(*rows, strict=True), strict=True) if any(column)}
+        if set().union(*fields).isdisjoint([*used, *resource]):
+            if used:
+                built_in = map(dict, map(zip, repeat(used), zip(*used.values(), strict=True)))
+                fields = list(map(ior, built_in, fields))
+            yield RecordRun(lines_of(texts), fields, times, ["time"] * count, [""] * count, resource)
+            return
+    for record, text, time, row, attributes in zip(records, texts, times, rows, fields, strict=True):
+        yield _record(text or _value(record.body), time, dict(zip(_BUILT_IN, row, strict=True)), attributes, resource)
 
 
 def _attributes(owner: Any) -> dict[str, Any]:
@@ -148,7 +164,7 @@ class _AttributeCache(dict[bytes, tuple[str, Any]]):
             self.clear()
             checkpoint()
         pair = protobuf.decode(_KEY_VALUE, raw)
-        attribute = _text(pair.key) or "unnamed", _value(pair.value)
+        attribute = _text(pair.key) or "unnamed", _text((value := pair.value).string_value) or _value(value)
         if len(raw) <= CACHED_BYTES:
             self[raw] = attribute
         return attribute
@@ -195,8 +211,7 @@ def _tolerant_types(*originals: Any) -> list[Any]:
     ]
 
 
-_RESOURCE, _LOG_RECORD, _KEY_VALUE = _tolerant_types(resource_pb2.Resource, logs_pb2.LogRecord, common_pb2.KeyValue)
-_LOG_RECORD_DESCRIPTOR = logs_pb2.LogRecord.DESCRIPTOR
+_RESOURCE, _SCOPE_LOGS, _KEY_VALUE = _tolerant_types(resource_pb2.Resource, logs_pb2.ScopeLogs, common_pb2.KeyValue)
 
 
 # JSON. The library's own reader would refuse a whole request for one odd value.

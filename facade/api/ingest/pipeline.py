@@ -5,8 +5,8 @@ proved to be within the limits are the messages sent, in parts: a refused reques
 holds a reservation (`memory`), and lets other requests run (`turns`).
 """
 
-import bisect
 import itertools
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import cached_property, partial
@@ -14,8 +14,9 @@ from typing import Any
 
 import falcon
 
+from common.batches import batched
 from common.errors import RequestError, ServiceError, ThreefoldError, TooLargeError
-from common.protocol.content import OLD_FIELDS_BYTES, Message
+from common.protocol.content import OLD_FIELDS_BYTES, Message, content_bytes, has_large_fields
 from common.protocol.messages import PAGE_MESSAGES
 from common.telemetry import request_context
 from facade.api import coding as codings
@@ -44,13 +45,54 @@ NOT_SENT = ServiceError("it was not sent, because an earlier one failed")
 Format = Callable[[bytes], Iterable[Item]]
 
 
+class Batch:
+    """The messages of a request, before they are sent.
+
+    Attributes:
+        skipped: the items that are not stored, by their index among all items.
+    """
+
+    def __init__(self) -> None:
+        self.messages: list[Message] = []
+        self.skipped: dict[int, RequestError | None] = {}
+        self._counts, self._sizes = [0], [0]  # the number and the bytes of the messages up to the end of each run
+
+    @property
+    def count(self) -> int:
+        """The number of items."""
+        return len(self.messages) + len(self.skipped)
+
+    @property
+    def memory_bytes(self) -> int:
+        """An upper bound on the memory of the items and their outcomes."""
+        return self._sizes[-1] + self.count * ITEM_BYTES
+
+    def add(self, run: MessageRun | RequestError | None) -> None:
+        """Add messages, or an item that is not stored."""
+        if isinstance(run, MessageRun):
+            self.messages += run.messages
+            self._counts.append(len(self.messages))
+            self._sizes.append(self._sizes[-1] + run.size)
+        else:
+            if run:  # its frames and causes would keep the decoded record alive
+                run.__traceback__ = run.__cause__ = run.__context__ = None
+            self.skipped[self.count] = run
+
+    def part(self, start: int, share: float) -> list[Message]:
+        """The messages from index `start` on that fill this share of a request to a node; at least one."""
+        part, most_bytes = self.messages[start : start + int(PAGE_MESSAGES * share)], int(BATCH_BYTES * share)
+        before, last = bisect_right(self._counts, start) - 1, bisect_left(self._counts, start + len(part))
+        if self._sizes[last] - self._sizes[before] <= most_bytes:  # even the whole runs that it overlaps would fit
+            return part
+        return next(batched(part, content_bytes, max_bytes=most_bytes, max_items=len(part)))
+
+
 class BatchOutcome:
     """What became of a batch.
 
     Args:
-        messages: the messages of its valid records.
-        parts: their outcomes, part by part.
-        skipped: the other items by index.
+        batch: its items.
+        parts: the outcomes of its messages, part by part.
 
     Attributes:
         count: the number of items.
@@ -60,11 +102,10 @@ class BatchOutcome:
         unconfirmed: the ids of the messages that no node has confirmed, by index.
     """
 
-    def __init__(
-        self, messages: list[Message], parts: list[Iterable[Outcome]], skipped: Mapping[int, RequestError | None]
-    ) -> None:
+    def __init__(self, batch: Batch, parts: list[Iterable[Outcome]]) -> None:
+        messages, skipped = batch.messages, batch.skipped
         self._parts, self._skipped = parts, skipped
-        self.count, self.stored = len(messages) + len(skipped), 0
+        self.count, self.stored = batch.count, 0
         self.nodes: dict[str, None] = {}
         for part in parts:
             if isinstance(part, Acknowledgements):
@@ -184,35 +225,22 @@ class Upload:
         Raises:
             RequestError, OverloadError: from the format or from a limit. Nothing is stored.
         """
-        messages, offsets, skipped = self._collect(items, defaults)
-        batch = BatchOutcome(messages, self._send(messages, offsets), skipped)
-        self._response.set_header("X-Logging-Node", ", ".join(batch.nodes))
-        return batch
-
-    def _collect(
-        self, items: Iterable[Item], defaults: Mapping[str, Any]
-    ) -> tuple[list[Message], list[int], dict[int, RequestError | None]]:
-        """The messages; the bytes before each of them and after the last; and the other items by index."""
-        messages, offsets, skipped = list[Message](), [0], dict[int, RequestError | None]()
+        batch = Batch()
         for run in self._maker.runs(items, self._context.client, defaults):
-            if isinstance(run, MessageRun):
-                messages += run.messages
-                offsets += itertools.accumulate(run.sizes, initial=offsets.pop())
-                if run.is_exact and max(run.sizes) > OLD_FIELDS_BYTES:
-                    self._exact.update(message.id for message in run.messages)
-            else:
-                if run:  # its frames and causes would keep the decoded record alive
-                    run.__traceback__ = run.__cause__ = run.__context__ = None
-                skipped[len(messages) + len(skipped)] = run
-            if (count := len(messages) + len(skipped)) > RECORDS:
+            batch.add(run)
+            if isinstance(run, MessageRun) and run.is_exact and run.size > OLD_FIELDS_BYTES:
+                self._exact.update(message.id for message in filter(has_large_fields, run.messages))
+            if batch.count > RECORDS:
                 raise TooLargeError(TOO_MANY_RECORDS)
-            self._memory.grow_to(len(self.body) + offsets[-1] + count * ITEM_BYTES)
-        return messages, offsets, skipped
+            self._memory.grow_to(len(self.body) + batch.memory_bytes)
+        outcome = BatchOutcome(batch, self._send(batch))
+        self._response.set_header("X-Logging-Node", ", ".join(outcome.nodes))
+        return outcome
 
-    def _send(self, messages: list[Message], offsets: list[int]) -> list[Iterable[Outcome]]:
+    def _send(self, batch: Batch) -> list[Iterable[Outcome]]:
         """Send the messages in parts. Beside single posts, a large batch sends one small part at a time."""
         parts: list[Iterable[Outcome]] = []
-        is_large = offsets[-1] + len(messages) * ITEM_BYTES > MEDIUM_BYTES
+        messages, is_large = batch.messages, batch.memory_bytes > MEDIUM_BYTES
         context, end = request_context.current(), 0
 
         def send_parts(*, is_polite: bool) -> None:
@@ -220,11 +248,10 @@ class Upload:
             share = POLITE_SHARE if is_polite else 1
             with request_context.use(context):
                 while end < len(messages) and not self._has_failed and is_polite == must_be_polite():
-                    start, fitting = end, bisect.bisect(offsets, offsets[end] + BATCH_BYTES * share) - 1
-                    end = min(max(fitting, start + 1), start + int(PAGE_MESSAGES * share))
-                    index = len(parts)
+                    index, part = len(parts), batch.part(end, share)
+                    end += len(part)
                     parts.append(())  # keeps its place while others are sent
-                    parts[index] = self._append(messages[start:end])
+                    parts[index] = self._append(part)
 
         def must_be_polite() -> bool:
             return is_large and self._client.posts.has_single_posts()

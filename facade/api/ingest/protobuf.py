@@ -1,7 +1,7 @@
 """Reads large protobuf bodies piece by piece.
 
 The library decodes a whole message at once, and two bytes on the wire can take a hundred in memory. So the outer levels
-are split here, and the library decodes one record at a time.
+are split here, and the library decodes one record or a short list of them at a time.
 """
 
 from collections.abc import Iterator
@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError
 
 from common.errors import RequestError, TooLargeError
 from facade.api.ingest.records import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
-from facade.api.ingest.turns import checkpoint
+from facade.api.ingest.turns import SLICE_ITEMS, checkpoint
 
 SAFE_BYTES = 2 * VALUES  # a shorter message cannot have too many values
 FIELDS = RECORDS + 16  # limit on the fields of one message: its records, and a few others
@@ -27,26 +27,21 @@ def fields(raw: bytes | memoryview, number: int) -> Iterator[memoryview]:
     Raises:
         RequestError: the message is not valid, or (TooLargeError) has over FIELDS fields.
     """
-    view, position, end = memoryview(raw), 0, len(raw)
-    wanted = number << 3 | _LENGTH_DELIMITED
-    for count in range(FIELDS):
-        if not count % 32:
-            checkpoint()
-        if position == end:
-            return
-        tag, position = (tag, position + 1) if (tag := view[position]) < _MORE else _varint(view, position)
-        if tag & 7 == _LENGTH_DELIMITED:
-            length, position = _varint(view, position)
-        elif tag & 7 == _VARINT:
-            length, position = 0, _varint(view, position)[1]
-        else:
-            length = _FIXED_BYTES.get(tag & 7, end)
-        position += length
-        if position > end or not tag >> 3:
-            raise RequestError(_INVALID)
+    view, wanted = memoryview(raw), number << 3 | _LENGTH_DELIMITED
+    for tag, start, end in _fields(view):
         if tag == wanted:
-            yield view[position - length : position]
-    raise TooLargeError(TOO_MANY_RECORDS)
+            yield view[start:end]
+
+
+def pieces(raw: memoryview, most_bytes: int) -> Iterator[memoryview]:
+    """A message as shorter ones of its type: up to SLICE_ITEMS fields in `most_bytes`, or one. Raises as `fields`."""
+    start = end = count = 0
+    for _, _, next_end in _fields(raw):
+        if count == SLICE_ITEMS or (next_end - start > most_bytes and count):
+            yield raw[start:end]
+            start, count = end, 0
+        end, count = next_end, count + 1
+    yield raw[start:]
 
 
 def decode(message_type: Any, raw: bytes | memoryview, descriptor: Any = None) -> Any:
@@ -61,6 +56,28 @@ def decode(message_type: Any, raw: bytes | memoryview, descriptor: Any = None) -
         return message_type.FromString(bytes(raw))
     except DecodeError as error:
         raise RequestError(_INVALID) from error
+
+
+def _fields(view: memoryview) -> Iterator[tuple[int, int, int]]:
+    """The tag of each field of a message, and the start and end of its content."""
+    position, end = 0, len(view)
+    for count in range(FIELDS):
+        if not count % 32:
+            checkpoint()
+        if position == end:
+            return
+        tag, position = (tag, position + 1) if (tag := view[position]) < _MORE else _varint(view, position)
+        if tag & 7 == _LENGTH_DELIMITED:
+            length, position = _varint(view, position)
+        elif tag & 7 == _VARINT:
+            length, position = 0, _varint(view, position)[1]
+        else:
+            length = _FIXED_BYTES.get(tag & 7, end)
+        start, position = position, position + length
+        if position > end or not tag >> 3:
+            raise RequestError(_INVALID)
+        yield tag, start, position
+    raise TooLargeError(TOO_MANY_RECORDS)
 
 
 def _limit_nested(descriptor: Any, raw: bytes | memoryview) -> None:

@@ -8,12 +8,40 @@ import pytest
 
 from common.config import Limits
 from common.protocol.content import canonical
+from facade.api.ingest import flattening
 from facade.api.ingest.fields import CUT, DROPPED, GAP, FieldEncoder
 from scripts.client.records import line_of
 
 IMPORTANT = {"level": "error", "service.name": "shop", "trace_id": "a" * 32, "spanId": "b" * 16}
 LABELS = {f"label-{number}": "x" * 60 for number in range(300)}
 VALUES = [0, -0.0, 1.0, 1e-4, 9e-5, 1e15, 1e16, 1.5e300, 2**64, -(10**30), True, "", '\0\b\x1f\x7f\n"\\/é\u2028😀']
+NAMES = ["a", "b", "c", "a.b", "b.c.a", "é", "field_0", "level"]
+ODD_NAMES = ["", 'q"', "\\", "\n", "\ud800", "n" * 126, "n" * 128, "n" * 129]
+ODD_VALUES = [float("nan"), float("inf"), "\udc00", "x" * 400, {}, {"a": {}}, [], [1e-7, {"a": None}], None, "{}"]
+
+
+def similar_records(draw, count, depth=0):
+    """Objects of one layout, in which some members are missing, in another order, or odd."""
+    records = [{} for _ in range(count)]
+    for name in draw.sample(NAMES + ODD_NAMES * (draw.random() < 0.1), draw.randint(0, 5)):
+        if depth < 2 and draw.random() < 0.3:
+            column = similar_records(draw, count, depth + 1)
+        else:
+            column = draw.choices(draw.sample(VALUES + ODD_VALUES * (draw.random() < 0.3), 2), k=count)
+        share = draw.choice([1, 1, 0.5])
+        for record, value in zip(records, column, strict=True):
+            if draw.random() < share:
+                record[name] = value
+    if draw.random() < 0.1:
+        records[0] = dict(reversed(records[0].items()))
+    if draw.random() < 0.1:
+        records[-1][draw.choice(NAMES)] = draw.choice(VALUES + ODD_VALUES)
+    return records
+
+
+def refuse(_records):
+    """Stands for a way of flattening that takes no record."""
+    raise ValueError
 
 
 def stored(fields, shared=None, limits=None):
@@ -76,3 +104,21 @@ def test_the_logging_handler_keeps_both_ends_too(http):
     (text,) = http.simulate_get("/facade").json["logs"]
 
     assert ("first", "last", 1) == (text[:5], text[-4:], text.count(GAP))
+
+
+def test_a_record_has_the_same_bytes_by_column_alone_and_repaired(monkeypatch):
+    """A retry may be part of another batch, and idempotency keys compare the bytes."""
+    draw, by_column = random.Random(2), 0
+    monkeypatch.setattr(flattening, "FEWEST_ROWS", 2)
+    for _ in range(1_500):
+        records, texts = similar_records(draw, 6), draw.choices(["a", "é", "\ud800", "x" * 99], [50, 9, 1, 1], k=6)
+        limits = draw.choice([Limits(), Limits(fields=5, fields_bytes=400, message_bytes=60)])
+        encoder = FieldEncoder(limits, draw.choice([None, {"host": "h"}, {"a": {"b": 1}}]))
+        by_column += flattening.by_column(records) is not None
+        together = list(zip(*encoder.encode(texts, records), strict=True))
+
+        assert together == list(map(encoder.encode_one, texts, records))
+        with monkeypatch.context() as patch:
+            patch.setattr(flattening, "by_record", refuse)
+            assert together == list(map(encoder.encode_one, texts, records))
+    assert 400 < by_column < 1_400

@@ -1,6 +1,7 @@
 """Tests of facade.api.ingest.native: what is accepted as the body of a POST."""
 
 import json
+import random
 import tracemalloc
 from collections.abc import Iterator
 
@@ -261,3 +262,19 @@ def test_records_that_were_joined_are_read_as_each_alone(body):
 def test_a_text_is_read_by_its_mark(encoding):
     """That of UTF-32 begins like that of UTF-16."""
     assert ("café", "") == read(TEXT, "\ufeffcafé".encode(encoding))
+
+
+@pytest.mark.parametrize("shape", [RecordShape("log", "time"), RecordShape("log"), RecordShape("log", "k.t", "id")])
+def test_a_record_of_a_run_is_read_as_it_is_alone(shape):
+    """Also beside blank lines, odd texts and odd times."""
+    draw = random.Random(3)
+    odd = [{"log": text} for text in ("", " \n", None, 5, {"a": 1}, "a\r\n", "b\r")] + [{"time": "soon"}, {"time": 0}]
+    records = [
+        {"time": "2025-11-24T08:00:00Z", "log": f"line {number}\n", "k": {"t": 1763971200, "pod": "p"}, "id": number}
+        | (draw.choice(odd) if draw.random() < 0.03 else {})
+        for number in range(1_200)
+    ]
+    lines = [json.dumps(value).encode() for value in (*records, [], {"log": ""})]
+
+    assert [read(NDJSON, line, shape)[0] for line in lines[:-2]] == read(NDJSON, b"\n".join(lines), shape)[:-2]
+    assert ["a record must be a JSON object, not an array", None] == read(NDJSON, b"\n".join(lines), shape)[-2:]

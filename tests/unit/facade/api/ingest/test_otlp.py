@@ -241,3 +241,27 @@ def test_a_blank_line_of_a_file_is_skipped():
     attributes = [{"key": "log.file.name", "value": {"stringValue": "app.log"}}]
 
     assert [None] == read(request({"body": {"stringValue": ""}, "attributes": attributes}))
+
+
+@pytest.mark.parametrize(
+    "odd",
+    [
+        {},
+        {"body": {"intValue": "5"}},
+        {"body": {"stringValue": " "}, "attributes": []},
+        {"eventName": "login", "severityText": "", "severityNumber": 0},
+        {"attributes": [{"key": "scope", "value": {"stringValue": "mine"}}]},
+        {"attributes": [{"key": "resource.service.name", "value": {"stringValue": "mine"}}]},
+    ],
+)
+def test_a_long_list_in_protobuf_is_read_as_in_json(odd):
+    """Also around a record that is unlike the others."""
+    usual = {"timeUnixNano": str(NS), "severityNumber": 9, "attributes": RECORD["attributes"][:5]}
+    records = [usual | {"body": {"stringValue": f"line {number}\n"}} for number in range(300)]
+    records[200] |= odd
+    encoded = json_format.ParseDict(request(*records), ExportLogsServiceRequest(), ignore_unknown_fields=True)
+    of_json, of_protobuf = read(request(*records)), read(encoded.SerializeToString(), PROTOBUF)
+
+    assert [item and (item.id[:18], *item[1:]) for item in of_json] == [
+        item and (item.id[:18], *item[1:]) for item in of_protobuf
+    ]

@@ -6,10 +6,12 @@ from functools import partial
 import pytest
 
 from common.errors import OverloadError
+from common.protocol.content import content_bytes
 from common.protocol.messages import Append
 from facade.api.coding import NDJSON, PROTOBUF
 from facade.api.ingest import memory, pipeline, turns
 from facade.api.ingest.memory import MemoryBudget, Reservation
+from facade.client.posts import BATCH_BYTES
 from tests.support.ingest import otlp_record, otlp_request
 
 
@@ -54,3 +56,14 @@ def test_a_single_post_overtakes_a_large_batch(system, http, monkeypatch, has_ne
 
     assert 200 == system.scheduler.all([batch, single] if has_neighbour else [batch])[0].status_code
     assert parts == [len(request.entries) for _, request in system.transport.called if isinstance(request, Append)]
+
+
+def test_long_messages_travel_in_smaller_parts(system, http):
+    """Their bytes count, not their characters, and the order is kept."""
+    texts = [f"{number}" + "é" * 600 * (number > 700) for number in range(1_500)]
+    posted = http.simulate_post("/v1/messages?msg_field=log", json=[{"log": text} for text in texts])
+    parts = [request.entries for _, request in system.transport.called if isinstance(request, Append)]
+
+    assert 1_500 == posted.json["stored"]
+    assert texts == [message.msg for part in parts for message in part]
+    assert BATCH_BYTES - 2_000 < max(sum(map(content_bytes, part)) for part in parts) <= BATCH_BYTES

@@ -1,8 +1,8 @@
 """Tests of facade.api.ingest.jsontext and .protobuf, which read large bodies piece by piece."""
 
 import json
-from itertools import chain
 import random
+from itertools import chain
 
 import pytest
 
