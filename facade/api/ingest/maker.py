@@ -189,7 +189,7 @@ def _times_ns(given: list[Any]) -> list[int]:
         packed = msgspec.msgpack.encode(list(map(datetime.fromisoformat, given)))
         times_ns: list[int] = msgpack.unpackb(packed, timestamp=_AS_NANOSECONDS)
         is_usual = min(times_ns) >= 0
-    except (TypeError, ValueError):
+    except (TypeError, ValueError, OverflowError):
         is_usual = False
     if not is_usual:
         return list(map(_ns_of, given))

@@ -156,7 +156,9 @@ def test_every_record_becomes_a_message_that_nodes_take(text, fields, is_small):
         assert len(json.loads(message.fields)) <= limits.fields
 
 
-@pytest.mark.parametrize("made", [None, "", 0, "0", "0001-01-01T00:00:00Z", "1900-01-01T00:00:00Z"])
+@pytest.mark.parametrize(
+    "made", [None, "", 0, "0", "0001-01-01T00:00:00Z", "0001-01-01T00:00+01:00", "1900-01-01T00:00:00Z"]
+)
 def test_a_record_without_a_time_has_that_of_its_arrival(made):
     """Zero and the year 1 mean that a program had none."""
     assert Message(ids.first_id(NOW_MS), "a") == message_of(maker(), "a", {}, made, "ts")
