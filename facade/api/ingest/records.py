@@ -124,12 +124,15 @@ def records_of(values: list[Any], shape: RecordShape, key_characters: int) -> It
         all_have_text = False
     for is_ordinary, group in [(True, values)] if all_have_text else groupby(values, has_text):
         objects = list(group)
-        if not is_ordinary or len(objects) < FEWEST_ROWS or "." in time_field or key_field:
+        if not is_ordinary or "." in time_field or key_field:
             yield from map(record_of, objects, repeat(shape), repeat(key_characters))
             continue
         count, texts = len(objects), lines_of([members.pop(msg_field) for members in objects])
         times = [members.pop(time_field, None) for members in objects] if time_field else [None] * count
-        yield RecordRun(texts, objects, times, [time_field] * count, [""] * count)
+        if count < FEWEST_ROWS:  # they are converted together with the odd records around them
+            yield from map(LogRecord, texts, objects, times, repeat(time_field))
+        else:
+            yield RecordRun(texts, objects, times, [time_field] * count, [""] * count)
 
 
 def record_of(value: object, shape: RecordShape, key_characters: int = 255) -> LogRecord | RequestError | None:
