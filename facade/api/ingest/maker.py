@@ -10,16 +10,19 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from functools import partial
 from itertools import groupby, islice, repeat
-from operator import attrgetter, sub
-from typing import Any, NamedTuple, Self
+from operator import attrgetter
+from typing import Any, NamedTuple, Self, cast
+
+import msgpack
+import msgspec
 
 from common import ids, times
 from common.config import Limits
 from common.errors import RequestError
 from common.protocol.content import Message
 from facade.api.ingest.fields import FieldEncoder
-from facade.api.ingest.records import NO_FIELDS, ExactRecord, Item, LogRecord
-from facade.api.ingest.turns import slices
+from facade.api.ingest.records import NO_FIELDS, ExactRecord, Item, LogRecord, RecordRun
+from facade.api.ingest.turns import checkpoint, slices
 
 DAY_MS = 86_400_000
 MARGIN_MS = 60_000  # before the end of retention: a message that old could be removed before it is confirmed
@@ -28,7 +31,7 @@ FUTURE_MS = ids.AHEAD_MS // 2  # how far a record may be ahead, so that nodes wh
 SHARED_CHARACTERS = 131_072  # limit on the copies of shared fields in one run of messages
 LARGEST_S, SMALLEST_NS = 10**10, 10**18  # the years 2286 and 2001: the unit of such numbers is clear
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_AS_NANOSECONDS = 2  # an option of `msgpack`
 _NANOSECONDS = re.compile(r":..[.,][0-9]{6}([0-9]{1,3})")  # which `datetime` drops
 _UNREADABLE, _MISSING, _EXPIRED, _VALID, _FUTURE = range(5)  # the time of a record
 _shared = attrgetter("shared")
@@ -38,12 +41,12 @@ class MessageRun(NamedTuple):
     """Consecutive messages of a batch.
 
     Attributes:
-        sizes: an upper bound on the bytes of each one's text, fields and key, in UTF-8 as well as in memory.
+        size: an upper bound on the bytes of all their texts, fields and keys, in UTF-8 as well as in memory.
         is_exact: they must not be truncated.
     """
 
     messages: list[Message]
-    sizes: list[int]
+    size: int
     is_exact: bool
 
     @classmethod
@@ -52,9 +55,8 @@ class MessageRun(NamedTuple):
     ) -> Self:
         """The run of these columns; `made` has the ids."""
         rows = zip(made, texts, fields, keys, repeat(""))
-        contents = map("".join, zip(texts, fields, keys, strict=True))
-        sizes = [len(content) if content.isascii() else 4 * len(content) for content in contents]
-        return cls(list(map(tuple.__new__, repeat(Message), rows)), sizes, is_exact)  # `Message()` takes twice as long
+        size = _size(texts) + _size(fields) + _size(keys)
+        return cls(list(map(tuple.__new__, repeat(Message), rows)), size, is_exact)  # `Message()` takes twice as long
 
 
 class MessageMaker:
@@ -85,7 +87,8 @@ class MessageMaker:
         """The message of a single record; raises RequestError if it is older than retention."""
         if isinstance(record, ExactRecord):
             return Message(self._new_id(), record.text, record.fields, _key(record.key, client))
-        (run,) = self._of_records([record], FieldEncoder(self.limits, record.shared), iter(self._new_id, None), client)
+        encoder = FieldEncoder(self.limits, record.shared)
+        (run,) = self._of_records(RecordRun.of([record]), encoder, iter(self._new_id, None), client)
         if isinstance(run, RequestError):
             raise run
         return run.messages[0]
@@ -103,23 +106,25 @@ class MessageMaker:
         new_ids = ids.consecutive(self._new_id)
         shared, encoder = NO_FIELDS, FieldEncoder(self.limits, defaults)
         for group in _groups(items):
-            if isinstance(group[0], ExactRecord):
-                texts, fields = [record.text for record in group], [record.fields for record in group]
-                yield MessageRun.of([*islice(new_ids, len(group))], texts, fields, _keys(group, client), is_exact=True)
-            elif isinstance(group[0], LogRecord):
-                if group[0].shared is not shared:
-                    shared = group[0].shared
+            if isinstance(group, RecordRun):
+                if group.shared is not shared:
+                    shared = group.shared
                     encoder = FieldEncoder(self.limits, {**defaults, **shared})
                 step = SHARED_CHARACTERS // (len(encoder.shared_json) + 1)
-                for start in range(0, len(group), step):
-                    yield from self._of_records(group[start : start + step], encoder, new_ids, client)
+                for start in range(0, len(group.texts), step):
+                    yield from self._of_records(group.part(start, start + step), encoder, new_ids, client)
+                    checkpoint()
+            elif isinstance(group[0], ExactRecord):
+                texts, fields = [record.text for record in group], [record.fields for record in group]
+                keys = _keys([record.key for record in group], client)
+                yield MessageRun.of([*islice(new_ids, len(group))], texts, fields, keys, is_exact=True)
             else:
                 yield from group
 
     def _of_records(
-        self, records: list[LogRecord], encoder: FieldEncoder, new_ids: Iterator[str], client: str
+        self, records: RecordRun, encoder: FieldEncoder, new_ids: Iterator[str], client: str
     ) -> Iterator[MessageRun | RequestError]:
-        now_ms, times_ns = self._now_ms(), _times_ns([record.time for record in records])
+        now_ms, times_ns = self._now_ms(), _times_ns(records.times)
         future_ns = (now_ms + FUTURE_MS + 1) * 1_000_000
         oldest_ns = (now_ms - self._retention_ms + MARGIN_MS) * 1_000_000 if self._retention_ms else 0
         # The times fall into five ranges, and those of a run usually into the same one.
@@ -128,32 +133,43 @@ class MessageMaker:
         is_uniform = (lowest := range_of(min(times_ns))) == range_of(max(times_ns))
         for kind, group in [(lowest, times_ns)] if is_uniform else groupby(times_ns, range_of):
             times_of_run = list(group)
-            run = records[end : (end := end + len(times_of_run))]
+            count = len(times_of_run)
+            run = records.part(end, end := end + count)
             if kind == _EXPIRED:
                 reason = f"the record is older than the {self._retention_ms / DAY_MS:g} days of retention"
-                yield from repeat(RequestError(reason), len(run))
+                yield from repeat(RequestError(reason), count)
                 continue
-            members = [record.fields for record in run]
+            members = run.fields
             if kind in (_UNREADABLE, _FUTURE):
-                members = [{record.time_field or "time": record.time, **record.fields} for record in run]
-            made = self._record_ids.ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, len(run))]
-            yield MessageRun.of(made, *encoder.encode([record.text for record in run], members), _keys(run, client))
+                given = zip(run.time_fields, run.times, members, strict=True)
+                members = [{name or "time": time, **fields} for name, time, fields in given]
+            made = self._record_ids.ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, count)]
+            yield MessageRun.of(made, *encoder.encode(run.texts, members), _keys(run.keys, client))
 
 
-def _groups(items: Iterable[Item]) -> Iterator[list[Any]]:
-    """Short lists of consecutive items that have the same type, and the same shared fields."""
-    taken: list[Any]
-    for taken in slices(items):
-        for kind, same_kind in groupby(taken, type):
-            group = list(same_kind)
-            if kind is LogRecord and any(map(_shared, group)):
-                yield from (list(same) for _, same in groupby(group, lambda record: id(_shared(record))))
-            else:
-                yield group
+def _groups(items: Iterable[Item]) -> Iterator[RecordRun | list[Any]]:
+    """The records of shippers in runs, and short lists of the other consecutive items that have the same type."""
+    for kind, same_kind in groupby(cast("Iterable[Any]", items), type):
+        if kind is RecordRun:
+            yield from same_kind
+        elif kind is LogRecord:
+            for records in slices(same_kind):
+                if any(map(_shared, records)):
+                    yield from (RecordRun.of([*same]) for _, same in groupby(records, lambda item: id(item.shared)))
+                else:
+                    yield RecordRun.of(records)
+        else:
+            yield from slices(same_kind)
 
 
-def _keys(records: list[Any], client: str) -> list[str]:
-    return [record.key and _key(record.key, client) for record in records]
+def _size(texts: list[str]) -> int:
+    if (joined := "".join(texts)).isascii():
+        return len(joined)
+    return sum([len(text) if text.isascii() else 4 * len(text) for text in texts])
+
+
+def _keys(keys: list[str], client: str) -> list[str]:
+    return [_key(key, client) for key in keys] if client and any(keys) else keys
 
 
 def _key(key: str, client: str) -> str:
@@ -169,15 +185,18 @@ def _times_ns(given: list[Any]) -> list[int]:
     if kinds == {float} and all(times.SINCE_S <= seconds < LARGEST_S for seconds in given):
         return [round(seconds * 1e9 / 1_000) * 1_000 for seconds in given]
     try:
-        moments = map(datetime.fromisoformat, given)
-        spans = map(sub, moments, repeat(_EPOCH))
-        times_ns = [(span.days * 86_400 + span.seconds) * 10**9 + span.microseconds * 1_000 for span in spans]
-    except (TypeError, ValueError):  # TypeError: also a time without an offset
+        # MessagePack's timestamps convert them without Python code. A time without an offset comes back as a text.
+        packed = msgspec.msgpack.encode(list(map(datetime.fromisoformat, given)))
+        times_ns: list[int] = msgpack.unpackb(packed, timestamp=_AS_NANOSECONDS)
+        is_usual = min(times_ns) >= 0
+    except (TypeError, ValueError, OverflowError):
+        is_usual = False
+    if not is_usual:
         return list(map(_ns_of, given))
     if max(map(len, given)) > len("2026-11-24T08:00:00.123456Z"):
         rests = zip(times_ns, map(_NANOSECONDS.search, given), strict=True)
         times_ns = [time_ns + int(rest[1].ljust(3, "0")) if rest else time_ns for time_ns, rest in rests]
-    return times_ns if min(times_ns) >= 0 else list(map(_ns_of, given))
+    return times_ns
 
 
 def _ns_of(time: object) -> int:

@@ -5,18 +5,18 @@ proved to be within the limits are the messages sent, in parts: a refused reques
 holds a reservation (`memory`), and lets other requests run (`turns`).
 """
 
-import bisect
 import itertools
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
-from functools import partial
+from functools import cached_property, partial
 from typing import Any
 
 import falcon
 
+from common.batches import batched
 from common.errors import RequestError, ServiceError, ThreefoldError, TooLargeError
-from common.protocol.content import OLD_FIELDS_BYTES, Message
+from common.protocol.content import OLD_FIELDS_BYTES, Message, content_bytes, has_large_fields
 from common.protocol.messages import PAGE_MESSAGES
 from common.telemetry import request_context
 from facade.api import coding as codings
@@ -26,7 +26,15 @@ from facade.api.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, MemoryBudget, Re
 from facade.api.ingest.records import NO_FIELDS, RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord
 from facade.api.ingest.turns import Turns
 from facade.client.client import Client
-from facade.client.posts import BATCH_BYTES, Acknowledgement, KeyTakenError, OldLimitError, Outcome, acknowledged
+from facade.client.posts import (
+    BATCH_BYTES,
+    Acknowledgement,
+    Acknowledgements,
+    KeyTakenError,
+    OldLimitError,
+    Outcome,
+    acknowledged,
+)
 
 PARTS_AT_ONCE = 3  # of one batch; `facade.client.throttle` limits those of all batches
 ITEM_BYTES = 400  # memory of a message and its outcome, in addition to its content
@@ -37,21 +45,94 @@ NOT_SENT = ServiceError("it was not sent, because an earlier one failed")
 Format = Callable[[bytes], Iterable[Item]]
 
 
-@dataclass(slots=True)
+class Batch:
+    """The messages of a request, before they are sent.
+
+    Attributes:
+        skipped: the items that are not stored, by their index among all items.
+    """
+
+    def __init__(self) -> None:
+        self.messages: list[Message] = []
+        self.skipped: dict[int, RequestError | None] = {}
+        self._counts, self._sizes = [0], [0]  # the number and the bytes of the messages up to the end of each run
+
+    @property
+    def count(self) -> int:
+        """The number of items."""
+        return len(self.messages) + len(self.skipped)
+
+    @property
+    def memory_bytes(self) -> int:
+        """An upper bound on the memory of the items and their outcomes."""
+        return self._sizes[-1] + self.count * ITEM_BYTES
+
+    def add(self, run: MessageRun | RequestError | None) -> None:
+        """Add messages, or an item that is not stored."""
+        if isinstance(run, MessageRun):
+            self.messages += run.messages
+            self._counts.append(len(self.messages))
+            self._sizes.append(self._sizes[-1] + run.size)
+        else:
+            if run:  # its frames and causes would keep the decoded record alive
+                run.__traceback__ = run.__cause__ = run.__context__ = None
+            self.skipped[self.count] = run
+
+    def part(self, start: int, share: float) -> list[Message]:
+        """The messages from index `start` on that fill this share of a request to a node; at least one."""
+        part, most_bytes = self.messages[start : start + int(PAGE_MESSAGES * share)], int(BATCH_BYTES * share)
+        before, last = bisect_right(self._counts, start) - 1, bisect_left(self._counts, start + len(part))
+        if self._sizes[last] - self._sizes[before] <= most_bytes:  # even the whole runs that it overlaps would fit
+            return part
+        return next(batched(part, content_bytes, max_bytes=most_bytes, max_items=len(part)))
+
+
 class BatchOutcome:
     """What became of a batch.
 
+    Args:
+        batch: its items.
+        parts: the outcomes of its messages, part by part.
+
     Attributes:
-        outcomes: one for each item, in order; None for a blank line.
+        count: the number of items.
         stored: the number of stored messages.
+        nodes: the nodes that have stored them.
         refused: why items are not valid, by index.
         unconfirmed: the ids of the messages that no node has confirmed, by index.
     """
 
-    outcomes: list[Outcome | None]
-    stored: int
-    refused: dict[int, str] = field(default_factory=dict)
-    unconfirmed: dict[int, str] = field(default_factory=dict)
+    def __init__(self, batch: Batch, parts: list[Iterable[Outcome]]) -> None:
+        messages, skipped = batch.messages, batch.skipped
+        self._parts, self._skipped = parts, skipped
+        self.count, self.stored = batch.count, 0
+        self.nodes: dict[str, None] = {}
+        for part in parts:
+            if isinstance(part, Acknowledgements):
+                self.stored += len(part.entries)
+                self.nodes[part.appended.node] = None
+            else:
+                nodes = [outcome.node for outcome in part if isinstance(outcome, Acknowledgement)]
+                self.stored += len(nodes)
+                self.nodes |= dict.fromkeys(nodes)
+        self.refused = {index: str(error) for index, error in skipped.items() if error}
+        self.unconfirmed: dict[int, str] = {}
+        if self.stored < len(messages):
+            indexes = itertools.filterfalse(skipped.__contains__, range(self.count))
+            for index, message in zip(indexes, messages, strict=True):
+                if isinstance(outcome := self.outcomes[index], RequestError):
+                    self.refused[index] = str(outcome)
+                elif isinstance(outcome, ServiceError):
+                    self.unconfirmed[index] = message.id
+            self.refused = dict(sorted(self.refused.items()))
+
+    @cached_property
+    def outcomes(self) -> list[Outcome | None]:
+        """One for each item, in order; None for a blank line."""
+        sent, skipped = itertools.chain.from_iterable(self._parts), self._skipped
+        if not skipped:
+            return list(sent)
+        return [skipped[index] if index in skipped else next(sent) for index in range(self.count)]
 
     @property
     def error(self) -> ThreefoldError | None:
@@ -59,7 +140,7 @@ class BatchOutcome:
         if self.unconfirmed and isinstance(first := self.outcomes[next(iter(self.unconfirmed))], ServiceError):
             return first
         if self.refused:
-            invalid = f"{len(self.refused)} of {len(self.outcomes)} messages are not valid"
+            invalid = f"{len(self.refused)} of {self.count} messages are not valid"
             return RequestError(f"{invalid}, and only they are not stored; see results")
         return None
 
@@ -144,46 +225,22 @@ class Upload:
         Raises:
             RequestError, OverloadError: from the format or from a limit. Nothing is stored.
         """
-        messages, offsets, skipped = self._collect(items, defaults)
-        outcomes = self._send(messages, offsets)
-        nodes = [outcome.node for outcome in outcomes if type(outcome) is Acknowledgement]
-        self._response.set_header("X-Logging-Node", ", ".join(dict.fromkeys(nodes)))
-        if len(nodes) == len(messages) and not skipped:
-            return BatchOutcome([*outcomes], len(nodes))
-        batch, sent = BatchOutcome([], len(nodes)), zip(messages, outcomes, strict=True)
-        for index in range(len(messages) + len(skipped)):
-            message, outcome = (None, skipped[index]) if index in skipped else next(sent)
-            batch.outcomes.append(outcome)
-            if isinstance(outcome, RequestError):
-                batch.refused[index] = str(outcome)
-            elif message and isinstance(outcome, ServiceError):
-                batch.unconfirmed[index] = message.id
-        return batch
-
-    def _collect(
-        self, items: Iterable[Item], defaults: Mapping[str, Any]
-    ) -> tuple[list[Message], list[int], dict[int, RequestError | None]]:
-        """The messages; the bytes before each of them and after the last; and the other items by index."""
-        messages, offsets, skipped = list[Message](), [0], dict[int, RequestError | None]()
+        batch = Batch()
         for run in self._maker.runs(items, self._context.client, defaults):
-            if isinstance(run, MessageRun):
-                messages += run.messages
-                offsets += itertools.accumulate(run.sizes, initial=offsets.pop())
-                if run.is_exact and max(run.sizes) > OLD_FIELDS_BYTES:
-                    self._exact.update(message.id for message in run.messages)
-            else:
-                if run:  # its frames and causes would keep the decoded record alive
-                    run.__traceback__ = run.__cause__ = run.__context__ = None
-                skipped[len(messages) + len(skipped)] = run
-            if (count := len(messages) + len(skipped)) > RECORDS:
+            batch.add(run)
+            if isinstance(run, MessageRun) and run.is_exact and run.size > OLD_FIELDS_BYTES:
+                self._exact.update(message.id for message in filter(has_large_fields, run.messages))
+            if batch.count > RECORDS:
                 raise TooLargeError(TOO_MANY_RECORDS)
-            self._memory.grow_to(len(self.body) + offsets[-1] + count * ITEM_BYTES)
-        return messages, offsets, skipped
+            self._memory.grow_to(len(self.body) + batch.memory_bytes)
+        outcome = BatchOutcome(batch, self._send(batch))
+        self._response.set_header("X-Logging-Node", ", ".join(outcome.nodes))
+        return outcome
 
-    def _send(self, messages: list[Message], offsets: list[int]) -> list[Outcome]:
+    def _send(self, batch: Batch) -> list[Iterable[Outcome]]:
         """Send the messages in parts. Beside single posts, a large batch sends one small part at a time."""
-        outcomes: list[Outcome] = [NOT_SENT] * len(messages)
-        is_large = offsets[-1] + len(messages) * ITEM_BYTES > MEDIUM_BYTES
+        parts: list[Iterable[Outcome]] = []
+        messages, is_large = batch.messages, batch.memory_bytes > MEDIUM_BYTES
         context, end = request_context.current(), 0
 
         def send_parts(*, is_polite: bool) -> None:
@@ -191,10 +248,10 @@ class Upload:
             share = POLITE_SHARE if is_polite else 1
             with request_context.use(context):
                 while end < len(messages) and not self._has_failed and is_polite == must_be_polite():
-                    start, fitting = end, bisect.bisect(offsets, offsets[end] + BATCH_BYTES * share) - 1
-                    end = min(max(fitting, start + 1), start + int(PAGE_MESSAGES * share))
-                    part = slice(start, end)
-                    outcomes[part] = self._append(messages[part])
+                    index, part = len(parts), batch.part(end, share)
+                    end += len(part)
+                    parts.append(())  # keeps its place while others are sent
+                    parts[index] = self._append(part)
 
         def must_be_polite() -> bool:
             return is_large and self._client.posts.has_single_posts()
@@ -204,11 +261,11 @@ class Upload:
                 send_parts(is_polite=True)
             else:
                 self._client.scheduler.all([partial(send_parts, is_polite=False)] * PARTS_AT_ONCE)
-        return outcomes
+        return [*parts, [NOT_SENT] * (len(messages) - end)]
 
-    def _append(self, part: list[Message]) -> list[Outcome]:
-        outcomes = self._client.append_all(part, self._context.timing)
-        if set(map(type, outcomes)) == {Acknowledgement}:
+    def _append(self, part: list[Message]) -> Iterable[Outcome]:
+        outcomes = self._client.posts.outcomes_of(part, self._context.timing)
+        if isinstance(outcomes, Acknowledgements):
             return outcomes
         self._has_failed |= all(isinstance(outcome, ServiceError) for outcome in outcomes)
         return [
