@@ -55,13 +55,13 @@ from common.protocol.messages import (
     WireMessage,
 )
 from common.protocol.search import NO_SEARCH, Search
-from common.protocol.versions import negotiate, refuses_large_fields
+from common.protocol.versions import negotiate, refuses_large_fields, refuses_packed
 from common.registry_client import ANSWER_S, LookupOutcome, RegistryLookup
 from common.roster import Roster
 from common.rpc.client import Transport, ask
 from common.telemetry.metrics import Timing
 from facade.client.health import FailureDetector, NodeStatistics
-from facade.client.posts import BATCH_BYTES, REFUSAL_S, AheadError, OldLimitError, Posts
+from facade.client.posts import BATCH_BYTES, REFUSAL_S, AheadError, OldLimitError, PackingRefusedError, Posts
 from facade.client.throttle import Throttle
 from facade.scheduler import Scheduler, Semaphore, SingleFlight
 
@@ -386,6 +386,7 @@ class Client:
         Raises:
             AheadError: all nodes refused the request in one round, because a message is ahead of their clocks.
             OldLimitError: a node refused large fields, because an earlier release runs.
+            PackingRefusedError: a node of an earlier release refused a packed batch.
             UnavailableError: no node gave a good answer.
         """
         failures = [] if failures is None else failures
@@ -415,6 +416,8 @@ class Client:
                         failures.append(error)
                         if isinstance(request, Append) and refuses_large_fields(error.reason):
                             raise OldLimitError from error
+                        if refuses_packed(error.reason):
+                            raise PackingRefusedError(error.reason) from error
                         if isinstance(error, RefusedError) and error.code == Code.AHEAD:
                             self._refused_ends_s[error.address] = self._clock() + REFUSAL_S
                         log.warning("trying the next node", service=service, node=step.address, reason=error.reason)
@@ -545,7 +548,9 @@ class Client:
 
 
 def _fullness(request: Append) -> float:
-    """The size of a request as a share of the largest one, by messages or by text."""
+    """The size of a request as a multiple of the largest list, by messages or by text."""
+    if request.packed:
+        return max(len(request.packed) / PAGE_MESSAGES, request.packed.content_bytes / BATCH_BYTES)
     if len(request.entries) == PAGE_MESSAGES:
         return 1.0
     characters = sum(len(entry.msg) + len(entry.fields) for entry in request.entries)

@@ -29,7 +29,8 @@ from common.errors import (
     UnavailableError,
 )
 from common.protocol.content import Message, content_bytes, has_large_fields
-from common.protocol.messages import Append, Appended
+from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, Append, Appended
+from common.protocol.packed import Packed, ids_of
 from common.protocol.versions import OLD_FIELDS_LIMIT
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
@@ -40,7 +41,8 @@ log = structlog.get_logger()
 
 BATCHES_IN_FLIGHT = 2  # limit on batches in flight; the next one fills meanwhile
 BATCH_MESSAGES = 200  # limit on the posts in a batch: some milliseconds of work for a node
-BATCH_BYTES = 524_288  # of texts and fields in one request to a node; with ids and keys it stays below REQUEST_BYTES
+BATCH_BYTES = LIST_BYTES  # of texts and fields in one request to a node, unless it is packed
+UNPACKED_S = 30.0  # for which batches are sent as lists after a node has refused a packed one
 MAX_WAIT_S = 0.01  # for the loop to become idle
 RECENT_S = 0.5  # for this long after a single post, another one is expected
 AHEAD_S = ids.AHEAD_MS // 1_000  # nodes refuse a message whose time is later than that
@@ -75,6 +77,10 @@ class OldLimitError(TooLargeError):
         super().__init__(OLD_FIELDS_LIMIT)
 
 
+class PackingRefusedError(ServiceError):
+    """Raised when a node of an earlier release refuses a packed batch."""
+
+
 class KeyTakenError(KeyConflictError):
     """The outcome when an idempotency key belongs to the message `message_id`, which has another content."""
 
@@ -105,7 +111,7 @@ class Acknowledgements(Struct, frozen=True):
     appended: Appended
 
     def __iter__(self) -> Iterator[Acknowledgement]:
-        sent_as = [entry.id for entry in self.entries]
+        sent_as = ids_of(self.entries)
         stored_as = self.appended.stored_as or sent_as
         return map(Acknowledgement, stored_as, repeat(self.appended.node), map(ne, stored_as, sent_as))
 
@@ -149,7 +155,7 @@ class Posts:
         self._free = BATCHES_IN_FLIGHT
         self._scheduled = False
         self._refusal, self._refusal_ends_s = "", 0.0
-        self._single_s = float("-inf")
+        self._single_s = self._packing_refused_s = float("-inf")
 
     @property
     def refusal(self) -> str:
@@ -162,6 +168,10 @@ class Posts:
     def has_single_posts(self) -> bool:
         """True if a client has recently posted a single message. Large batches then leave room for the next one."""
         return self._clock() - self._single_s < RECENT_S
+
+    def may_pack(self) -> bool:
+        """False if a node has recently refused a packed batch."""
+        return self._clock() - self._packing_refused_s >= UNPACKED_S
 
     def append(self, entry: Message, timing: Timing | None = None) -> Acknowledgement:
         """Store a message at any logging node; its id makes it safe to try the next node after a failure.
@@ -197,7 +207,9 @@ class Posts:
         return list(self.outcomes_of(entries, timing or Timing()))
 
     def outcomes_of(self, entries: Sequence[Message], timing: Timing) -> Iterable[Outcome]:
-        """Like `append_all`, but returns `Acknowledgements` if one node has stored all messages."""
+        """Like `append_all`, but returns `Acknowledgements` if one node has stored all. They may be `Packed`."""
+        if isinstance(entries, Packed):
+            return self._store(Append(entries=(), packed=entries), self._clock(), timing)
         now_ms, oldest = self._now_ms(), min([entry.id for entry in filter(_key, entries)], default="")
         is_late = oldest and now_ms - ids.time_ms(oldest) > CLOCKS_MS  # a key counts from its arrival
         request = Append(entries=tuple(entries), arrived_ms=now_ms if is_late else 0)
@@ -264,16 +276,18 @@ class Posts:
         A node refuses a request as a whole if one of its messages is ahead of its clock. If all nodes do, the older
         half is sent alone, and so on, until only messages are left that no node accepts.
         """
-        entries = request.entries
+        entries = request.messages
         outcomes: dict[int, Outcome] = {}
         failures: list[PeerError] = []
         left: Sequence[int] = range(len(entries))
         count = len(entries)
         while left:
-            sent = left[:count]
-            part = request if len(sent) == len(entries) else _only(request, sent)
+            part, sent = self._part(request, left[:count])
             try:
                 appended = self._send(part, began_s + self._deadline_s - self._clock(), failures, timing)
+            except PackingRefusedError:
+                self._packing_refused_s = self._clock()
+                continue
             except OldLimitError:
                 large = [place for place in left if has_large_fields(entries[place])]
                 outcomes |= dict.fromkeys(large or left, OldLimitError())
@@ -289,7 +303,7 @@ class Posts:
             except UnavailableError as error:
                 outcomes |= {place: _write_error(entries[place].id, failures, error) for place in left}
                 break
-            if self._refusal and self._now_ms() - ids.time_ms(max(entry.id for entry in part.entries)) < CLOCKS_MS:
+            if self._refusal and self._now_ms() - ids.time_ms(max(ids_of(part.messages))) < CLOCKS_MS:
                 self._refusal = ""  # not for old records, which say nothing about the clock
             if part.contexts:  # it has the messages of several clients
                 log.info(
@@ -301,9 +315,23 @@ class Posts:
                 )
             if part is request:
                 return _outcomes(entries, appended)
-            outcomes.update(zip(sent, _outcomes(part.entries, appended), strict=True))
-            left = left[count:]
+            outcomes.update(zip(sent, _outcomes(part.messages, appended), strict=True))
+            left = left[len(sent) :]
         return [outcomes[place] for place in range(len(entries))]
+
+    def _part(self, request: Append, places: Sequence[int]) -> tuple[Append, Sequence[int]]:
+        """The request with the messages at some places only, or with the first ones that fit; and their places."""
+        entries = request.messages
+        if len(places) == len(entries) and (not request.packed or self.may_pack()):
+            return request, places
+        if request.packed:
+            sizes = batched(
+                places, lambda at: content_bytes(entries[at]), max_bytes=LIST_BYTES, max_items=PAGE_MESSAGES
+            )
+            places = next(sizes)
+        contexts = tuple(request.contexts[place] for place in places) if request.contexts else ()
+        listed = tuple(entries[place] for place in places)
+        return structs.replace(request, entries=listed, contexts=contexts, packed=None), places
 
     def _refused(self, entry: Message, failures: Sequence[PeerError], error: AheadError) -> RequestError | ServiceError:
         """The error of a message that is ahead of the clocks of all nodes.
@@ -329,12 +357,6 @@ def acknowledged(outcome: Outcome) -> Acknowledgement:
     if isinstance(outcome, OldLimitError):
         raise TooLargeError(OLD_FIELDS_LIMIT)
     raise KeyConflictError(KEY_CONFLICT) if isinstance(outcome, KeyTakenError) else outcome
-
-
-def _only(request: Append, places: Sequence[int]) -> Append:
-    """The request with the messages at some places only."""
-    contexts = tuple(request.contexts[place] for place in places) if request.contexts else ()
-    return structs.replace(request, entries=tuple(request.entries[place] for place in places), contexts=contexts)
 
 
 def _outcomes(entries: Sequence[Message], appended: Appended) -> Iterable[Outcome]:

@@ -6,7 +6,7 @@ from facade.api.ingest.maker import MessageMaker, MessageRun
 def converted(items, limits=None, maker=None):
     """The items of a format, with the message of each record in its place."""
     runs = (maker or MessageMaker(limits)).runs(items)
-    return [item for run in runs for item in (run.messages if isinstance(run, MessageRun) else [run])]
+    return [item for run in runs for item in (run.messages() if isinstance(run, MessageRun) else [run])]
 
 
 def field(number, data):

@@ -87,7 +87,7 @@ class MemoryNode:
             case Lookup(name=name) if name == HEALTH:
                 return Health(self._now_ms(), free_bytes=10**11).result()
             case Append():
-                ahead = service.ahead(request.entries, self._now_ms(), self.address)
+                ahead = service.ahead(request.messages, self._now_ms(), self.address)
                 return ahead or await self.append(request)
             case Read() | ReadSince() | Tail() | Count() | messages.Survey():
                 return await getattr(self, type(request).__name__.lower())(request)
@@ -110,7 +110,7 @@ class MemoryNode:
         stored_as = []
         conflicts = []
         claims = {}
-        for place, entry in enumerate(request.entries):
+        for place, entry in enumerate(request.messages):
             claim = (claims.get(entry.key) or await self.journal.find_key(entry.key)) if entry.key else None
             claims.setdefault(entry.key, claim or Claim(entry.id, digest(entry)))
             stored_as.append(claim.message_id if claim else entry.id)
@@ -119,7 +119,7 @@ class MemoryNode:
             else:
                 entries.append(entry._replace(id=stored_as[-1]))
         vector = (VectorEntry(self.incarnation, await self.store(entries)),)
-        if not any(entry.key for entry in request.entries):
+        if not any(entry.key for entry in request.messages):
             stored_as = []
         return messages.Appended(
             node=self.address, stored_as=tuple(stored_as), conflicts=tuple(conflicts), vector=vector

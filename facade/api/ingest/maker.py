@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from functools import partial
 from itertools import groupby, islice, repeat
 from operator import attrgetter
-from typing import Any, NamedTuple, Self, cast
+from typing import Any, NamedTuple, cast
 
 import msgpack
 import msgspec
@@ -38,25 +38,22 @@ _shared = attrgetter("shared")
 
 
 class MessageRun(NamedTuple):
-    """Consecutive messages of a batch.
+    """Consecutive messages of a batch, as columns; `is_exact` if they must not be truncated."""
 
-    Attributes:
-        size: an upper bound on the bytes of all their texts, fields and keys, in UTF-8 as well as in memory.
-        is_exact: they must not be truncated.
-    """
+    ids: list[str]
+    texts: list[str]
+    fields: list[str]
+    keys: list[str]
+    is_exact: bool = False
 
-    messages: list[Message]
-    size: int
-    is_exact: bool
+    def messages(self, start: int = 0, stop: int | None = None) -> list[Message]:
+        """The messages between two indices."""
+        rows = slice(start, stop)
+        return list(map(Message, self.ids[rows], self.texts[rows], self.fields[rows], self.keys[rows]))
 
-    @classmethod
-    def of(
-        cls, made: list[str], texts: list[str], fields: list[str], keys: list[str], *, is_exact: bool = False
-    ) -> Self:
-        """The run of these columns; `made` has the ids."""
-        rows = zip(made, texts, fields, keys, repeat(""))
-        size = _size(texts) + _size(fields) + _size(keys)
-        return cls(list(map(tuple.__new__, repeat(Message), rows)), size, is_exact)  # `Message()` takes twice as long
+    def size(self) -> int:
+        """An upper bound on the bytes of all texts, fields and keys, in UTF-8 as well as in memory."""
+        return _size(self.texts) + _size(self.fields) + _size(self.keys)
 
 
 class MessageMaker:
@@ -91,7 +88,7 @@ class MessageMaker:
         (run,) = self._of_records(RecordRun.of([record]), encoder, iter(self._new_id, None), client)
         if isinstance(run, RequestError):
             raise run
-        return run.messages[0]
+        return run.messages()[0]
 
     def runs(
         self, items: Iterable[Item], client: str = "", defaults: Mapping[str, Any] = NO_FIELDS
@@ -117,7 +114,7 @@ class MessageMaker:
             elif isinstance(group[0], ExactRecord):
                 texts, fields = [record.text for record in group], [record.fields for record in group]
                 keys = _keys([record.key for record in group], client)
-                yield MessageRun.of([*islice(new_ids, len(group))], texts, fields, keys, is_exact=True)
+                yield MessageRun([*islice(new_ids, len(group))], texts, fields, keys, is_exact=True)
             else:
                 yield from group
 
@@ -144,7 +141,7 @@ class MessageMaker:
                 given = zip(run.time_fields, run.times, members, strict=True)
                 members = [{name or "time": time, **fields} for name, time, fields in given]
             made = self._record_ids.ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, count)]
-            yield MessageRun.of(made, *encoder.encode(run.texts, members), _keys(run.keys, client))
+            yield MessageRun(made, *encoder.encode(run.texts, members), _keys(run.keys, client))
 
 
 def _groups(items: Iterable[Item]) -> Iterator[RecordRun | list[Any]]:

@@ -7,17 +7,18 @@ holds a reservation (`memory`), and lets other requests run (`turns`).
 
 import itertools
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import cached_property, partial
+from operator import add
 from typing import Any
 
 import falcon
 
-from common.batches import batched
 from common.errors import RequestError, ServiceError, ThreefoldError, TooLargeError
-from common.protocol.content import OLD_FIELDS_BYTES, Message, content_bytes, has_large_fields
+from common.protocol.content import OLD_FIELDS_BYTES, Message, has_large_fields, text_bytes
 from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.packed import WORTH_PACKING, Packed
 from common.telemetry import request_context
 from facade.api import coding as codings
 from facade.api.ingest import upgrade
@@ -37,6 +38,7 @@ from facade.client.posts import (
 )
 
 PARTS_AT_ONCE = 3  # of one batch; `facade.client.throttle` limits those of all batches
+PACKED_PART_MESSAGES, PACKED_PART_BYTES = 2_500, 800_000  # with its ids, a part stays below PACKED_BYTES
 ITEM_BYTES = 400  # memory of a message and its outcome, in addition to its content
 POLITE_SHARE = 0.25  # of a full part; a single post behind it takes about three times as long as usual
 GZIP_MAGIC = b"\x1f\x8b"  # no other format begins with it, so the sender has forgotten Content-Encoding
@@ -49,18 +51,19 @@ class Batch:
     """The messages of a request, before they are sent.
 
     Attributes:
+        columns: all messages.
         skipped: the items that are not stored, by their index among all items.
     """
 
     def __init__(self) -> None:
-        self.messages: list[Message] = []
+        self.columns = MessageRun([], [], [], [])
         self.skipped: dict[int, RequestError | None] = {}
         self._counts, self._sizes = [0], [0]  # the number and the bytes of the messages up to the end of each run
 
     @property
     def count(self) -> int:
         """The number of items."""
-        return len(self.messages) + len(self.skipped)
+        return len(self.columns.ids) + len(self.skipped)
 
     @property
     def memory_bytes(self) -> int:
@@ -70,21 +73,32 @@ class Batch:
     def add(self, run: MessageRun | RequestError | None) -> None:
         """Add messages, or an item that is not stored."""
         if isinstance(run, MessageRun):
-            self.messages += run.messages
-            self._counts.append(len(self.messages))
-            self._sizes.append(self._sizes[-1] + run.size)
+            for column, values in zip(self.columns[:-1], run[:-1], strict=True):
+                column.extend(values)
+            self._counts.append(len(self.columns.ids))
+            self._sizes.append(self._sizes[-1] + run.size())
         else:
             if run:  # its frames and causes would keep the decoded record alive
                 run.__traceback__ = run.__cause__ = run.__context__ = None
             self.skipped[self.count] = run
 
-    def part(self, start: int, share: float) -> list[Message]:
+    def part(self, start: int, share: float, *, may_pack: bool) -> Sequence[Message]:
         """The messages from index `start` on that fill this share of a request to a node; at least one."""
-        part, most_bytes = self.messages[start : start + int(PAGE_MESSAGES * share)], int(BATCH_BYTES * share)
-        before, last = bisect_right(self._counts, start) - 1, bisect_left(self._counts, start + len(part))
+        message_ids, texts, fields, keys, _ = self.columns
+        if may_pack and not keys[start]:
+            rows = slice(start, self._end(start, int(PACKED_PART_MESSAGES * share), int(PACKED_PART_BYTES * share)))
+            if rows.stop - start >= WORTH_PACKING and not any(keys[rows]):
+                return Packed.of(message_ids[rows], texts[rows], fields[rows])
+        return self.columns.messages(start, self._end(start, int(PAGE_MESSAGES * share), int(BATCH_BYTES * share)))
+
+    def _end(self, start: int, most: int, most_bytes: int) -> int:
+        """The index after the last message that fits a part."""
+        stop = min(start + most, len(self.columns.ids))
+        before, last = bisect_right(self._counts, start) - 1, bisect_left(self._counts, stop)
         if self._sizes[last] - self._sizes[before] <= most_bytes:  # even the whole runs that it overlaps would fit
-            return part
-        return next(batched(part, content_bytes, max_bytes=most_bytes, max_items=len(part)))
+            return stop
+        sizes = map(text_bytes, map(add, self.columns.texts[start:stop], self.columns.fields[start:stop]))
+        return start + max(1, sum(1 for _ in itertools.takewhile(most_bytes.__ge__, itertools.accumulate(sizes))))
 
 
 class BatchOutcome:
@@ -103,7 +117,7 @@ class BatchOutcome:
     """
 
     def __init__(self, batch: Batch, parts: list[Iterable[Outcome]]) -> None:
-        messages, skipped = batch.messages, batch.skipped
+        message_ids, skipped = batch.columns.ids, batch.skipped
         self._parts, self._skipped = parts, skipped
         self.count, self.stored = batch.count, 0
         self.nodes: dict[str, None] = {}
@@ -117,13 +131,13 @@ class BatchOutcome:
                 self.nodes |= dict.fromkeys(nodes)
         self.refused = {index: str(error) for index, error in skipped.items() if error}
         self.unconfirmed: dict[int, str] = {}
-        if self.stored < len(messages):
+        if self.stored < len(message_ids):
             indexes = itertools.filterfalse(skipped.__contains__, range(self.count))
-            for index, message in zip(indexes, messages, strict=True):
+            for index, message_id in zip(indexes, message_ids, strict=True):
                 if isinstance(outcome := self.outcomes[index], RequestError):
                     self.refused[index] = str(outcome)
                 elif isinstance(outcome, ServiceError):
-                    self.unconfirmed[index] = message.id
+                    self.unconfirmed[index] = message_id
             self.refused = dict(sorted(self.refused.items()))
 
     @cached_property
@@ -228,8 +242,8 @@ class Upload:
         batch = Batch()
         for run in self._maker.runs(items, self._context.client, defaults):
             batch.add(run)
-            if isinstance(run, MessageRun) and run.is_exact and run.size > OLD_FIELDS_BYTES:
-                self._exact.update(message.id for message in filter(has_large_fields, run.messages))
+            if isinstance(run, MessageRun) and run.is_exact and run.size() > OLD_FIELDS_BYTES:
+                self._exact.update(message.id for message in filter(has_large_fields, run.messages()))
             if batch.count > RECORDS:
                 raise TooLargeError(TOO_MANY_RECORDS)
             self._memory.grow_to(len(self.body) + batch.memory_bytes)
@@ -240,15 +254,15 @@ class Upload:
     def _send(self, batch: Batch) -> list[Iterable[Outcome]]:
         """Send the messages in parts. Beside single posts, a large batch sends one small part at a time."""
         parts: list[Iterable[Outcome]] = []
-        messages, is_large = batch.messages, batch.memory_bytes > MEDIUM_BYTES
+        count, is_large = len(batch.columns.ids), batch.memory_bytes > MEDIUM_BYTES
         context, end = request_context.current(), 0
 
         def send_parts(*, is_polite: bool) -> None:
             nonlocal end
             share = POLITE_SHARE if is_polite else 1
             with request_context.use(context):
-                while end < len(messages) and not self._has_failed and is_polite == must_be_polite():
-                    index, part = len(parts), batch.part(end, share)
+                while end < count and not self._has_failed and is_polite == must_be_polite():
+                    index, part = len(parts), batch.part(end, share, may_pack=self._client.posts.may_pack())
                     end += len(part)
                     parts.append(())  # keeps its place while others are sent
                     parts[index] = self._append(part)
@@ -256,14 +270,14 @@ class Upload:
         def must_be_polite() -> bool:
             return is_large and self._client.posts.has_single_posts()
 
-        while end < len(messages) and not self._has_failed:
+        while end < count and not self._has_failed:
             if must_be_polite():
                 send_parts(is_polite=True)
             else:
                 self._client.scheduler.all([partial(send_parts, is_polite=False)] * PARTS_AT_ONCE)
-        return [*parts, [NOT_SENT] * (len(messages) - end)]
+        return [*parts, [NOT_SENT] * (count - end)]
 
-    def _append(self, part: list[Message]) -> Iterable[Outcome]:
+    def _append(self, part: Sequence[Message]) -> Iterable[Outcome]:
         outcomes = self._client.posts.outcomes_of(part, self._context.timing)
         if isinstance(outcomes, Acknowledgements):
             return outcomes

@@ -17,6 +17,7 @@ from scripts.launcher import processes
 from scripts.launcher.ports import free_addresses, write_config
 from tests.chaos import checker, convergence
 from tests.chaos.recorder import FULL, Recorder
+from tests.cluster.log.test_batches import post_batch
 from tests.cluster.log.test_retention import query, ship
 from tests.support.clusters import fill, quiet, up_until_killed
 from tests.support.http_client import client
@@ -134,6 +135,21 @@ def test_large_fields_wait_for_the_last_process_of_an_earlier_version(tmp_path):
         mixed.switch("facade")
         eventually(lambda: post(new, "/v1/messages", fields={"trace": "x" * 30_000}).status == 201)
         assert first == post(new, shipped, **keyed).document
+
+
+def test_large_batches_are_stored_by_old_and_new_nodes(tmp_path):
+    """An old node refuses a packed batch from a facade or a peer, and gets it as lists."""
+    mixed, sent = MixedCluster(tmp_path, "b5032b9", "embedded"), []
+    mixed.new.add("facade-2")
+    with up_until_killed(mixed), client(mixed.parts[-1].address) as http:
+        for step, switched in enumerate([(), ("logging-1",), (*ORDER[:2], *ORDER[3:-1], "facade"), ("logging-3",)]):
+            mixed.switch(*switched)
+            for number in range(3):
+                status, texts = post_batch(http, f"{step}-{number}", 2_500)
+                assert 200 == status
+                sent += texts
+        assert sorted(sent) == sorted(http.read())
+        assert 0 == convergence.differing(mixed, set(sent))
 
 
 def test_an_erased_text_leaves_the_map_after_an_upgrade_from_another_key_form(runtime, tmp_path):

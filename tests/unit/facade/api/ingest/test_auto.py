@@ -8,10 +8,11 @@ from urllib.parse import urlencode
 
 import pytest
 
-from common.protocol.messages import PAGE_MESSAGES, Code, Failure
+from common.protocol.messages import Code, Failure
 from facade.api.ingest import jsontext
 from facade.api.ingest.forms import FORM_BYTES, MEDIA_TYPE
 from facade.api.ingest.maker import MessageMaker
+from facade.api.ingest.pipeline import PACKED_PART_MESSAGES
 from tests.support.facade import MemorySystem
 from tests.support.ingest import stored
 from tests.support.memory_node import MemoryNode
@@ -155,16 +156,16 @@ def test_a_503_says_how_much_is_stored():
 
     class FailingNode(MemoryNode):
         async def append(self, request):
-            if request.entries[0].msg == "late":
+            if request.messages[0].msg == "late":
                 return Failure(code=Code.OVERLOADED, reason="too many requests are in flight")
             return await super().append(request)
 
     system = MemorySystem(FailingNode)
-    response = post(system.http(), "early\n" * PAGE_MESSAGES + "late")
+    response = post(system.http(), "early\n" * PACKED_PART_MESSAGES + "late")
     system.scheduler.close()
 
-    assert (503, PAGE_MESSAGES) == (response.status_code, response.json["stored"])
-    assert f"{PAGE_MESSAGES} records are stored" in response.json["detail"]
+    assert (503, PACKED_PART_MESSAGES) == (response.status_code, response.json["stored"])
+    assert f"{PACKED_PART_MESSAGES} records are stored" in response.json["detail"]
 
 
 @pytest.mark.parametrize(

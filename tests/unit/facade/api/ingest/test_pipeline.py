@@ -5,8 +5,10 @@ import time
 
 import pytest
 
+from common.protocol.messages import Append, Code, Failure
 from facade.api import coding
-from tests.support.facade import NODES
+from tests.support.facade import NODES, MemorySystem
+from tests.support.memory_node import MemoryNode
 
 
 @pytest.mark.parametrize("content_type", [coding.JSON, coding.NDJSON])
@@ -49,14 +51,33 @@ def test_a_batch_that_no_node_confirmed_has_an_unknown_outcome(system, http):
     """The response is 503: the messages that were sent may be stored, the others were not sent; each has its id."""
     for node in NODES:
         system.transport.cut(node)
-    posted = http.simulate_post("/v1/messages", body='{"msg":"x"}\n' * 4_001, content_type=coding.NDJSON)
+    posted = http.simulate_post("/v1/messages", body='{"msg":"x"}\n' * 8_001, content_type=coding.NDJSON)
     results = posted.json["results"]
 
     assert (503, "1") == (posted.status_code, posted.headers["retry-after"])
-    assert 4_001 == len(results)
+    assert 8_001 == len(results)
     assert "it may still be stored" in results[0]["message"]
     assert "it was not sent, because an earlier one failed" == results[-1]["message"]
     assert 36 == len(results[0]["id"])
+
+
+def test_nodes_that_refuse_a_packed_batch_get_lists():
+    """Later batches are not packed, so they are sent only once."""
+
+    class OlderNode(MemoryNode):
+        async def append(self, request):
+            if request.packed:
+                return Failure(code=Code.INVALID, reason="Append: Object contains unknown field `packed`")
+            return await super().append(request)
+
+    system, texts = MemorySystem(OlderNode), list(map(str, range(2_300)))
+    http = system.http()
+    statuses = [http.simulate_post("/v1/messages", json=[{"msg": text} for text in texts]).status_code for _ in "ab"]
+    sizes = [len(request.messages) for _, request in system.transport.called if isinstance(request, Append)]
+
+    assert ([200, 200], [2_300, *[1_000, 1_000, 300] * 2]) == (statuses, sizes)
+    assert texts * 2 == http.simulate_get("/facade").json["logs"]
+    system.scheduler.close()
 
 
 def test_a_batch_with_keys_can_be_sent_again(http):

@@ -46,24 +46,26 @@ def test_a_body_over_a_limit_stores_nothing(system, monkeypatch, module, limit, 
     assert [] == http.simulate_get("/facade").json["logs"]
 
 
-@pytest.mark.parametrize(("has_neighbour", "parts"), [(False, [1_000, 200]), (True, [1, 250, 250, 250, 250, 200])])
+@pytest.mark.parametrize(("has_neighbour", "parts"), [(False, [2_500, 200]), (True, [1, 625, 625, 625, 625, 200])])
 def test_a_single_post_overtakes_a_large_batch(system, http, monkeypatch, has_neighbour, parts):
     """It is stored while the batch is decoded, and the batch then leaves room at the nodes for more."""
     monkeypatch.setattr(pipeline, "MEDIUM_BYTES", 100_000)
     monkeypatch.setattr(turns, "SHORT_TURN_S", 0)
-    batch = partial(http.simulate_post, "/v1/messages", body='{"msg":"x"}\n' * 1_200, content_type=NDJSON)
+    batch = partial(http.simulate_post, "/v1/messages", body='{"msg":"x"}\n' * 2_700, content_type=NDJSON)
     single = partial(http.simulate_post, "/v1/messages", json={"msg": "y"})
 
     assert 200 == system.scheduler.all([batch, single] if has_neighbour else [batch])[0].status_code
-    assert parts == [len(request.entries) for _, request in system.transport.called if isinstance(request, Append)]
+    assert parts == [len(request.messages) for _, request in system.transport.called if isinstance(request, Append)]
 
 
-def test_long_messages_travel_in_smaller_parts(system, http):
-    """Their bytes count, not their characters, and the order is kept."""
+@pytest.mark.parametrize(("key", "limit"), [("id", BATCH_BYTES), ("none", pipeline.PACKED_PART_BYTES)])
+def test_long_messages_travel_in_smaller_parts(system, http, key, limit):
+    """Their bytes count, not their characters, and the order is kept. Messages with keys are not packed."""
     texts = [f"{number}" + "é" * 600 * (number > 700) for number in range(1_500)]
-    posted = http.simulate_post("/v1/messages?msg_field=log", json=[{"log": text} for text in texts])
-    parts = [request.entries for _, request in system.transport.called if isinstance(request, Append)]
+    records = [{"log": text, "id": number} for number, text in enumerate(texts)]
+    posted = http.simulate_post(f"/v1/messages?msg_field=log&key_field={key}", json=records)
+    parts = [request.messages for _, request in system.transport.called if isinstance(request, Append)]
 
     assert 1_500 == posted.json["stored"]
     assert texts == [message.msg for part in parts for message in part]
-    assert BATCH_BYTES - 2_000 < max(sum(map(content_bytes, part)) for part in parts) <= BATCH_BYTES
+    assert limit - 2_000 < max(sum(map(content_bytes, part)) for part in parts) <= limit

@@ -58,7 +58,7 @@ def test_large_fields_are_truncated_or_refused_until_the_upgrade_ends():
 
     class UpgradingNode(MemoryNode):
         async def handle(self, request):
-            if is_upgrading and isinstance(request, Append) and any(map(has_large_fields, request.entries)):
+            if is_upgrading and isinstance(request, Append) and any(map(has_large_fields, request.messages)):
                 return failure(Code.INVALID, OLD_FIELDS_LIMIT)
             return await super().handle(request)
 
