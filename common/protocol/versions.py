@@ -14,7 +14,7 @@ from common.batches import batched
 from common.errors import RefusedError
 from common.protocol.codec import ADDED_DEFAULTS, Reply, Request
 from common.protocol.content import OLD_FIELDS_BYTES, content_bytes
-from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, WIRE
+from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, WIRE, Append
 from common.protocol.replication import CUTOFF, Replicate
 
 # Fields that a sender can do without: an older peer then gives the guarantees of its own version. A field that selects
@@ -49,9 +49,10 @@ def older_form(request: Request, reason: str) -> Request | None:
     return structs.replace(request, **{name: defaults[name] for name in DISPENSABLE if name in defaults})
 
 
-def refuses_packed(reason: str) -> bool:
-    """True if this is why an older node refuses an Append or a Replicate: it has a packed batch."""
-    return "unknown field `packed`" in reason
+def refuses_packed(request: Request, reason: str) -> bool:
+    """True if an older node has refused a request for its packed batch. Versions 4 and 5 take no binary value."""
+    is_packed = isinstance(request, Append | Replicate) and request.packed is not None
+    return is_packed and ("max_bin_len(0)" in reason or "unknown field `packed`" in reason)
 
 
 def unpacked(request: Replicate) -> Replicate:

@@ -416,7 +416,7 @@ class Client:
                         failures.append(error)
                         if isinstance(request, Append) and refuses_large_fields(error.reason):
                             raise OldLimitError from error
-                        if refuses_packed(error.reason):
+                        if refuses_packed(request, error.reason):
                             raise PackingRefusedError(error.reason) from error
                         if isinstance(error, RefusedError) and error.code == Code.AHEAD:
                             self._refused_ends_s[error.address] = self._clock() + REFUSAL_S

@@ -368,7 +368,7 @@ class Replicator:
                 reply = decoded(effect.address, done.result())
             except PeerError as error:  # of another version of the protocol, for example
                 reply = failure(Code.INVALID, error.reason)
-        if isinstance(reply, Failure) and refuses_packed(reply.reason) and not self._stopped:
+        if isinstance(reply, Failure) and refuses_packed(effect.message, reply.reason) and not self._stopped:
             self._unpacking.add(effect.address)
             self._send(effect)  # the core need not know: it would count the refusal against the peer
             return

@@ -76,7 +76,7 @@ class OlderCore(Core):
     def request(self, token, message, now_s):
         if getattr(message, "packed", None):
             self.refusals += 1
-            reason = "Replicate: Object contains unknown field `packed`"
+            reason = "a frame is not msgpack of ours: 33182 exceeds max_bin_len(0)"
             self.replica.effects.append(AnswerPeer(token, Failure(code=Code.INVALID, reason=reason)))
         else:
             super().request(token, message, now_s)
