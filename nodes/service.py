@@ -286,7 +286,7 @@ class LoggingNode:
         if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
             return refusal
         if request.is_batch and not request.forwarded:
-            await self._journal.sealer.make_room()
+            await self._journal.sealer.wait_if_behind()
         await self._prefetch(entries)
         is_upgrading = 0 < self._replicator.wire < CUTOFF_WIRE  # older replicas cannot store a time of arrival
         arrived_ms = 0 if is_upgrading else min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS)

@@ -78,7 +78,10 @@ class Packed(Sequence[Message]):
         return packed
 
     def check_fields(self) -> None:
-        """Raise InvalidMessageError unless the fields of each message are a flat object in compact JSON, or empty."""
+        """Raise InvalidMessageError unless the fields of each message are a flat object in compact JSON, or empty.
+
+        Unlike the check of a single message, this one tolerates a repeated name, and a number such as 1.50.
+        """
         if not _ORDINARY_FIELDS.fullmatch(b"\xff".join(map(str.encode, self.columns.fields))):
             for fields in filter(None, self.columns.fields):
                 check_fields(fields)

@@ -1,8 +1,9 @@
 """The one interface to a journal's messages: by id, by key, by origin and sequence, by arrival, and as a scan.
 
-A message is either a row in SQLite or a visible row of one segment; here, a block counts as a segment. Segments
-overlap, so ordered reads merge lazily: one is opened only when the read reaches its bound, and only the rows that are
-returned are decoded.
+A message is either a row in SQLite or a visible row of one segment. Segments overlap, so ordered reads merge lazily:
+one is opened only when the read reaches its bound, and only the rows that are returned are decoded.
+
+In this module, a block counts as a segment, and its messages as sealed.
 """
 
 import bisect
@@ -108,10 +109,13 @@ class Log:
         """Look up values of the column "id" or "key" in some segments."""
         if not (segments := list(segments)):
             return []
-        wanted, blocks = set(values), [BlockReader(self.sql, self.segments, one) for one in segments if one.is_block]
-        found = [(value, Place(block, row)) for block in blocks for value, row in block.find(column, wanted)]
+        found: list[tuple[str, Place]] = []
+        if blocks := [BlockReader(self.sql, self.segments, one) for one in segments if one.is_block]:
+            wanted, hashes = set(values), set(map(hash, values))
+            for block in blocks:
+                found += [(value, Place(block, row)) for value, row in block.find(column, hashes) if value in wanted]
         if files := [segment for segment in segments if not segment.is_block]:
-            from nodes.storage.segments.reader import Probe  # noqa: PLC0415 (see `reader`)
+            from nodes.storage.segments.reader import Probe  # noqa: PLC0415 (imports pyarrow)
 
             probe = Probe(list(values))
             for reader in map(self.file_reader if column == "id" else self._unchecked_reader, files):
@@ -171,7 +175,7 @@ class Log:
 
     def windows(self, after: str, before: str, *, newest_first: bool = False, cost: int = 1) -> "Iterator[ScanWindow]":
         """The messages between two exclusive ids as Arrow batches, in ranges of ids that shrink with `cost`."""
-        from nodes.storage.windows import windows  # noqa: PLC0415 (see `reader`)
+        from nodes.storage.windows import windows  # noqa: PLC0415 (imports pyarrow)
 
         return windows(self, after, before, newest_first=newest_first, cost=cost)
 

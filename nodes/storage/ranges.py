@@ -79,13 +79,14 @@ class _Commit:
             return
         if len(erased := [record.id for record in unseen if record.term == ERASURE]) > 1:
             log.unseal(erased)
+        last_twin = max(cache.last_twin, change.last_twin)
         for record in unseen:
             if record.term == ERASURE:
                 erasures.store(log, change, number, record)
             elif record.term == CUTOFF:
                 cutoffs.store(log.sql, change, number, record)
             elif record.id not in cache.superseded or _can_merge(log, record):
-                self._new.append((number, record if record.key else _keyless(log, cache, record)))
+                self._new.append((number, record if record.key else _keyless(log, record, last_twin)))
 
     def store_rows(self) -> None:
         """Insert the messages that were collected."""
@@ -102,16 +103,16 @@ class _Commit:
         if not isinstance(records, PackedRecords) and not all(map(_is_message, records)):
             return False
         self.store_rows()  # an origin's records must arrive in their order, and the checks must see these messages
-        log, (packed, numbers) = self._log, blocks.split(origin, records)
+        log, (packed, header) = self._log, blocks.split(origin, records)
         new_ids = reads.unknown(log, packed.columns.ids)
         if len(new_ids) < len(records) or new_ids & self._cache.erased or new_ids & self.change.erased:
             return False
         last_ms = 0
-        if new_keys := list(filter(None, numbers.keys or ())):
+        if new_keys := list(filter(None, header.keys or ())):
             first_ms, last_ms = key_time_bounds([record for record in records if record.key])
             if not keys.are_unused(log, new_keys, first_ms, self._now_s) or erasures.traced(log, new_keys):
                 return False
-        block = blocks.write(log.sql, packed, numbers, last_ms)
+        block = blocks.write(log.sql, packed, header, last_ms)
         log.segments.note(block)
         self.change.last_arrival = block.last_arrival
         return True
@@ -133,11 +134,11 @@ def _can_merge(log: Log, record: Record) -> bool:
     return bool(record.key and (log.with_keys([record.key], 0) or erasures.traced(log, [record.key])))
 
 
-def _keyless(log: Log, cache: Contents, record: Record) -> Record:
+def _keyless(log: Log, record: Record, last_twin: str) -> Record:
     """The form in which a record without a key is stored."""
     if record.term or record.arrived_ms:  # from a broken peer; a check would take them for damage
         record = record._replace(term=0, arrived_ms=0)
-    return keys.restored(log, record) if record.id <= cache.last_twin else record
+    return keys.restored(log, record) if record.id <= last_twin else record
 
 
 def _not_erased(log: Log, cache: Contents, change: Change, new: list[rows.Numbered]) -> list[rows.Numbered]:

@@ -76,7 +76,7 @@ SCHEMA = (
         PRIMARY KEY (segment, hour)) WITHOUT ROWID""",
     "CREATE INDEX IF NOT EXISTS segment_hours_by_hour ON segment_hours (hour)",
     # See nodes.storage.segments.blocks.
-    "CREATE TABLE IF NOT EXISTS blocks (name TEXT PRIMARY KEY, numbers BLOB, packed BLOB)",
+    "CREATE TABLE IF NOT EXISTS blocks (name TEXT PRIMARY KEY, header BLOB, packed BLOB)",
     # See nodes.storage.archive.slots. `name` is the object in the last manifest, and `listed` the one in `segments`.
     """CREATE TABLE IF NOT EXISTS slots (number INTEGER PRIMARY KEY, name TEXT NOT NULL, pending BLOB,
         listed TEXT NOT NULL DEFAULT '', kept BLOB, moving INTEGER NOT NULL DEFAULT 0)""",

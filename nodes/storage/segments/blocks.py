@@ -8,7 +8,8 @@ import bisect
 import itertools
 import sqlite3
 import zlib
-from collections.abc import Collection, Iterator, Sequence
+from array import array
+from collections.abc import Iterator, Sequence, Set
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -28,10 +29,11 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 RECORD_BYTES = 280  # memory for a decoded record, besides its content
-INDEX_BYTES = 180  # memory for an id or a key in a cached index
+ID_CHARACTERS = 36
+FEW = 50  # values, up to which a binary search for each is quicker than a pass over all hashes of a block
 
 
-class Numbers(NamedTuple):
+class Header(NamedTuple):
     """The members of a block's records that a packed batch lacks, as columns. None stands for the usual values.
 
     Attributes:
@@ -48,19 +50,19 @@ class Numbers(NamedTuple):
     arrivals_ms: Sequence[int] | None = None
 
 
-def split(origin: int, records: Sequence[Record]) -> tuple[Packed, Numbers]:
+def split(origin: int, records: Sequence[Record]) -> tuple[Packed, Header]:
     """The two parts of a block, for at least one record."""
     if isinstance(records, PackedRecords):
-        return records.packed, Numbers(origin, records.first)
+        return records.packed, Header(origin, records.first)
     sequences, message_ids, texts, keys, terms, fields, arrivals_ms = zip(*records, strict=True)
     keyed = (keys, terms, arrivals_ms) if any(keys) else ()
-    return Packed.of(message_ids, texts, fields), Numbers(origin, sequences[0], sequences, *keyed)
+    return Packed.of(message_ids, texts, fields), Header(origin, sequences[0], sequences, *keyed)
 
 
-def write(connection: sqlite3.Connection, packed: Packed, numbers: Numbers, last_key_ms: int) -> Segment:
+def write(connection: sqlite3.Connection, packed: Packed, header: Header, last_key_ms: int) -> Segment:
     """Store and list records whose ids and keys are new and distinct."""
     message_ids, texts, fields = packed.columns
-    encoded, keys = msgspec.msgpack.encode(numbers), list(filter(None, numbers.keys or ()))
+    encoded, keys = msgspec.msgpack.encode(header), list(filter(None, header.keys or ()))
     arrivals, crc = draw_arrivals(connection, len(packed)), zlib.crc32(packed.data, zlib.crc32(encoded))
     block = Segment(
         name=f"{catalog.BLOCK}{arrivals[0]:012}-{crc:08x}",
@@ -80,20 +82,20 @@ def write(connection: sqlite3.Connection, packed: Packed, numbers: Numbers, last
     )
     raise_format(connection, BLOCK_FORMAT)
     connection.execute("INSERT INTO blocks VALUES (?, ?, ?)", (block.name, encoded, packed.data))
-    sequences = numbers.sequences or (numbers.first, numbers.first + len(packed) - 1)
-    catalog.add(connection, block, [Span(numbers.origin, min(sequences) - 1, max(sequences))])
+    sequences = header.sequences or (header.first, header.first + len(packed) - 1)
+    catalog.add(connection, block, [Span(header.origin, min(sequences) - 1, max(sequences))])
     sums = hours.sums_of(zip(message_ids, checksums_of(message_ids, texts, fields), strict=True))
     catalog.add_hours(connection, block.name, sums)
     hours.add(connection, sums)
     return block
 
 
-def read(connection: sqlite3.Connection, block: Segment) -> tuple[Packed, Numbers]:
+def read(connection: sqlite3.Connection, block: Segment) -> tuple[Packed, Header]:
     """The two parts of a block; raises UnusableError if they are missing or damaged."""
-    query = "SELECT numbers, packed FROM blocks WHERE name = ?"
-    numbers, data = connection.execute(query, (block.name,)).fetchone() or (None, None)
-    if type(numbers) is bytes and type(data) is bytes and zlib.crc32(data, zlib.crc32(numbers)) == block.footer_crc:
-        return Packed(data), Numbers(*msgspec.msgpack.decode(numbers))
+    query = "SELECT header, packed FROM blocks WHERE name = ?"
+    header, data = connection.execute(query, (block.name,)).fetchone() or (None, None)
+    if type(header) is bytes and type(data) is bytes and zlib.crc32(data, zlib.crc32(header)) == block.footer_crc:
+        return Packed(data), Header(*msgspec.msgpack.decode(header))
     raise UnusableError(
         f"a message with an arrival number from {block.first_arrival} to {block.last_arrival} is damaged"
     )
@@ -122,13 +124,14 @@ class BlockReader:
 
     def visible_between(self, after: str, before: str) -> list[int]:
         """The rows with ids between two exclusive bounds."""
-        start, stop = bisect.bisect_right(self._ids, after), bisect.bisect_left(self._ids, before)
-        return list(itertools.compress(range(start, stop), self._visible[start:stop]))
+        rows = range(self.segment.length)
+        start, stop = bisect.bisect_right(rows, after, key=self._id), bisect.bisect_left(rows, before, key=self._id)
+        return list(itertools.compress(rows[start:stop], self._visible[start:stop]))
 
     def by_id(self, after: str, before: str, *, newest_first: bool) -> Iterator[tuple[str, int]]:
         """The ids between two exclusive bounds, each with its row."""
         rows = self.visible_between(after, before)
-        return ((self._ids[row], row) for row in (reversed(rows) if newest_first else rows))
+        return ((self._id(row), row) for row in (reversed(rows) if newest_first else rows))
 
     def by_number(self, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, int]]:
         """An origin's sequence numbers in (after, upto], each with its row; without an origin, the arrival numbers."""
@@ -142,12 +145,19 @@ class BlockReader:
     def covered(self, origin: int, upto: int, before: str) -> Iterator[tuple[str, int]]:
         """The ids below `before` of an origin's records up to a sequence number, each with its row."""
         rows = sorted(row for _, row in self.by_number(origin, -1, upto))
-        return ((self._ids[row], row) for row in rows if self._ids[row] < before)
+        return ((self._id(row), row) for row in rows if self._id(row) < before)
 
-    def find(self, name: str, wanted: Collection[str]) -> list[tuple[str, int]]:
-        """Those wanted values that the column "id" or "key" has, each with its row."""
-        rows = self._index(name)
-        return [(value, rows[value]) for value in rows.keys() & wanted if self._visible[rows[value]]]
+    def find(self, name: str, wanted: Set[int]) -> list[tuple[str, int]]:
+        """The values in the column "id" or "key" whose `hash` is wanted, each with its row."""
+        known = self._hashes(name)
+        if len(wanted) > FEW:
+            is_absent = wanted.isdisjoint(known)
+        else:
+            is_absent = all(known[bisect.bisect(known, number) - 1] != number for number in wanted)
+        if is_absent:
+            return []
+        pairs = zip(self.values(name, range(self.segment.length)), itertools.count())
+        return [(value, row) for value, row in pairs if hash(value) in wanted and self._visible[row]]
 
     # Reading rows
 
@@ -200,35 +210,42 @@ class BlockReader:
     def _arrivals(self) -> range:
         return range(self.segment.first_arrival, self.segment.last_arrival + 1)
 
-    @cached_property
-    def _ids(self) -> list[str]:
-        return list(self._index("id"))
+    def _id(self, row: int) -> str:
+        return self._ids[row * ID_CHARACTERS : (row + 1) * ID_CHARACTERS]
+
+    # Hundreds of blocks may overlap, so what a search needs of each is cached in a compact form.
 
     @cached_property
+    def _ids(self) -> str:
+        """The ids of all rows as one text."""
+        size = ID_CHARACTERS * self.segment.length
+        rows = range(self.segment.length)
+        return self._segments.hashes.get(self.segment.name, lambda: ("".join(self.values("id", rows)), size))
+
+    def _hashes(self, name: str) -> Sequence[int]:
+        """The hashes of a column, in ascending order."""
+
+        def load() -> tuple[Sequence[int], int]:
+            hashes = array("q", sorted(map(hash, self._content.columns[name])))
+            return hashes, hashes.itemsize * len(hashes)
+
+        return self._segments.hashes.get((self.segment.name, name), load)
+
+    @property
     def _content(self) -> _Content:
         size = self.segment.content_bytes + RECORD_BYTES * self.segment.length
         return self._segments.decoded.get(self.segment.name, lambda: (self._decode(), size))
 
-    def _index(self, name: str) -> dict[str, int]:
-        """The row of each id or key, in the order of the rows."""
-
-        def load() -> tuple[dict[str, int], int]:
-            _, columns, order = self._content
-            rows = dict(zip(map(columns[name].__getitem__, order), itertools.count()))
-            return rows, INDEX_BYTES * len(rows)
-
-        return self._segments.hashes.get((self.segment.name, name), load)
-
     def _decode(self) -> _Content:
-        packed, numbers = read(self._connection, self.segment)
+        packed, header = read(self._connection, self.segment)
         (message_ids, texts, fields), count = packed.columns, self.segment.length
         columns: dict[str, Sequence[Any]] = {
-            "sequence": numbers.sequences or range(numbers.first, numbers.first + count),
+            "sequence": header.sequences or range(header.first, header.first + count),
             "id": message_ids,
             "msg": texts,
-            "key": numbers.keys or [None] * count,
-            "term": numbers.terms or [0] * count,
+            "key": header.keys or [None] * count,
+            "term": header.terms or [0] * count,
             "fields": fields,
-            "arrived_ms": numbers.arrivals_ms or [0] * count,
+            "arrived_ms": header.arrivals_ms or [0] * count,
         }
-        return _Content(numbers.origin, columns, sorted(range(count), key=message_ids.__getitem__))
+        return _Content(header.origin, columns, sorted(range(count), key=message_ids.__getitem__))

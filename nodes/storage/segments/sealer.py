@@ -10,6 +10,7 @@ from typing import Protocol, TypeVar
 
 import structlog
 
+from common.batches import batched
 from common.errors import StoreError
 from nodes.storage.log import Log
 from nodes.storage.segments import catalog
@@ -29,8 +30,9 @@ BUSY_S = 60.0  # or after this time if they do not
 QUIET_S = 30.0  # fewer rows are sealed when writes pause for so long
 SHRINK_S = 30.0  # interval in which SQLite returns free pages while writes go on, which would reuse them
 MANY = 1_000
-BEHIND = 8  # segments that the blocks would fill when new batches begin to wait,
-WAIT_S = 1.0  # and the limit on that wait, far below a facade's timeout
+BEHIND = 4  # new batches wait while the blocks would fill this many segments
+WAIT_S = 1.0  # limit on that wait, far below a facade's timeout
+REWRITTEN_BLOCKS = 32  # limit on the blocks that are rewritten into one segment, and deleted in one transaction
 MERGED = 4  # small segments that are merged at the least
 WASTE = 1 / 8  # share of expired rows at which a segment is rewritten,
 EXPIRED_S = 3_600.0  # and the interval in which all others with expired rows are
@@ -89,7 +91,7 @@ class Sealer:
         self._keeps_up.set()
         self.error = ""
 
-    async def make_room(self) -> None:
+    async def wait_if_behind(self) -> None:
         """Wait up to WAIT_S while sealing is far behind. Called before each batch, this slows their senders down."""
         if not self._keeps_up.is_set() and self._journal.sealing:
             with contextlib.suppress(TimeoutError):
@@ -152,20 +154,20 @@ class Sealer:
             from nodes.storage.segments import steps  # noqa: PLC0415
 
             journal, sizes, rest = self._journal, self._sizes, self._rest
-            parts, row_moves, block_moves = await journal.in_background(
-                lambda log: steps.read(log, sizes, rest, with_rows=_block_segments(log, sizes) < BEHIND)
-            )
+            parts, row_moves, block_moves = await journal.in_background(lambda log: steps.read(log, sizes, rest))
             if not parts:
                 return False
             encoded = await journal.in_background(lambda log: steps.write(log, parts, sizes, rest))
             await journal.in_transaction(partial(steps.list_hidden, encoded=encoded))
             transactions = [partial(steps.move_rows, encoded=encoded, move=move) for move in row_moves]
             transactions += [partial(steps.move_blocks, encoded=encoded, moves=moves) for moves in block_moves]
-            for transaction in transactions:
-                await journal.in_transaction(transaction)
-                await journal.in_thread(rest)
-            self._dropped([move.block for moves in block_moves for move in moves])
-            self._has_freed = True
+            try:
+                for transaction in transactions:
+                    await journal.in_transaction(transaction)
+                    await journal.in_thread(rest)
+            finally:
+                self._dropped([move.block for moves in block_moves for move in moves])
+                self._has_freed = True
             return True
 
     async def merge(self, *, eager: bool = False) -> bool:
@@ -183,8 +185,15 @@ class Sealer:
             )
             due = await self._journal.in_background(lambda log: list(catalog.select(log.sql, condition, waste)))
             due = [segment for segment in due if not segment.messages or segment.name not in self._segments.damaged]
-            for segment in due:
-                await self._replace([await self._find(segment.name)])  # more may have been hidden meanwhile
+            rows, size = self._sizes.segment_rows, self._sizes.segment_bytes
+            runs = batched(
+                (segment for segment in due if segment.is_block),
+                lambda block: max(block.messages, block.content_bytes * rows // size),
+                max_bytes=rows,
+                max_items=REWRITTEN_BLOCKS,
+            )
+            for run in [*runs, *([segment] for segment in due if not segment.is_block)]:
+                await self._replace([await self._find(one.name) for one in run])  # more may have been hidden meanwhile
             return bool(due)
 
     def paused(self) -> asyncio.Lock:

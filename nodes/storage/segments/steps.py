@@ -22,14 +22,15 @@ from nodes.storage.segments import catalog, writer
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.writer import Encoded
 from nodes.storage.tables import as_list
-from nodes.storage.values import BEFORE_ARRIVALS, Range, Sizes, checksum, checksum_of
+from nodes.storage.values import AFTER_ARRIVALS, BEFORE_ARRIVALS, Range, Sizes, checksum, checksum_of
 
 STEP_BYTES = 1_000_000  # limit on the texts and fields that one transaction deletes
 STEP_BLOCKS = 16  # and on the blocks
 
 _EXTENT = """SELECT count(*), total(size), max(arrival) FROM (
     SELECT arrival, length(CAST(msg AS BLOB)) + length(CAST(fields AS BLOB)) AS size FROM messages
-    WHERE arrival > ? ORDER BY arrival LIMIT ?)"""
+    WHERE arrival > ? AND arrival < ? ORDER BY arrival LIMIT ?)"""
+_COUNT = "SELECT count(*) FROM (SELECT 1 FROM messages WHERE arrival > ? AND arrival < ? LIMIT ?)"
 _STEP = "FROM messages WHERE arrival > ? AND arrival <= ?"
 _INCARNATION = "coalesce((SELECT incarnation FROM incarnations WHERE number = origin), 0)"
 # A JSON array for each column instead of many rows: Python would take the interpreter lock again for each row.
@@ -67,23 +68,48 @@ class BlockMove(NamedTuple):
 
 
 def read(
-    log: Log, sizes: Sizes, rest: Callable[[], None], *, with_rows: bool
+    log: Log, sizes: Sizes, rest: Callable[[], None]
 ) -> tuple[list[pa.RecordBatch], list[Move], list[list[BlockMove]]]:
-    """The records for a segment: the oldest rows if `with_rows`, and the oldest blocks that fit beside them.
+    """The records of the oldest rows and blocks that fill a segment.
 
     Returns: the records, and the moves of rows and of blocks, each with one element for a transaction.
 
     Raises:
         UnusableError: a row or a block is damaged.
     """
-    parts, moves = _read_rows(log, sizes, rest) if with_rows else ([], [])
-    return parts, moves, _add_blocks(log, parts, sizes, rest)
+    blocks, before = _oldest_blocks(log, sizes)
+    room = sizes._replace(
+        segment_rows=sizes.segment_rows - sum(block.messages for block in blocks),
+        segment_bytes=max(sizes.segment_bytes - sum(block.content_bytes for block in blocks), 1),
+    )
+    parts, row_moves = _read_rows(log, room, before, rest)
+    moves, total = [], sum(map(len, parts))
+    for block in blocks:
+        parts += log.reader(block).records()
+        moves.append(BlockMove(block, range(total, total := total + block.messages)))
+        rest()
+    steps = batched(moves, lambda move: move.block.size_bytes, max_bytes=STEP_BYTES, max_items=STEP_BLOCKS)
+    return parts, row_moves, list(steps)
 
 
-def _read_rows(log: Log, sizes: Sizes, rest: Callable[[], None]) -> tuple[list[pa.RecordBatch], list[Move]]:
+def _oldest_blocks(log: Log, sizes: Sizes) -> tuple[list[Segment], int]:
+    """The oldest blocks that fit a segment with the rows before them, and the arrival number of the next block."""
+    blocks, after, total, total_bytes = list[Segment](), BEFORE_ARRIVALS, 0, 0
+    for block in catalog.select(log.sql, f"{catalog.BLOCKS} AND messages ORDER BY name"):
+        total += log.sql.execute(_COUNT, (after, block.first_arrival, sizes.segment_rows)).fetchone()[0]
+        if total and (total + block.messages > sizes.segment_rows or total_bytes >= sizes.segment_bytes):
+            return blocks, block.first_arrival
+        blocks.append(block)
+        after, total, total_bytes = block.first_arrival, total + block.messages, total_bytes + block.content_bytes
+    return blocks, AFTER_ARRIVALS
+
+
+def _read_rows(
+    log: Log, sizes: Sizes, before: int, rest: Callable[[], None]
+) -> tuple[list[pa.RecordBatch], list[Move]]:
     parts, moves, after, total, total_bytes, limit = [], [], BEFORE_ARRIVALS, 0, 0, sizes.step_rows
     while total < sizes.segment_rows and total_bytes < sizes.segment_bytes:
-        count, size, upto = log.sql.execute(_EXTENT, (after, min(limit, sizes.segment_rows - total))).fetchone()
+        count, size, upto = log.sql.execute(_EXTENT, (after, before, min(limit, sizes.segment_rows - total))).fetchone()
         if not count:
             break
         limit = min(max(1, int(0.8 * count * STEP_BYTES / (size + 1))), sizes.step_rows)
@@ -103,19 +129,6 @@ def _read_rows(log: Log, sizes: Sizes, rest: Callable[[], None]) -> tuple[list[p
         after, total, total_bytes = upto, total + count, total_bytes + size
         rest()
     return parts, moves
-
-
-def _add_blocks(log: Log, parts: list[pa.RecordBatch], sizes: Sizes, rest: Callable[[], None]) -> list[list[BlockMove]]:
-    moves, total = [], sum(map(len, parts))
-    total_bytes = sum(part["msg"].nbytes + part["fields"].nbytes for part in parts)
-    for block in catalog.select(log.sql, f"{catalog.BLOCKS} AND messages ORDER BY name"):
-        if total and (total + block.messages > sizes.segment_rows or total_bytes >= sizes.segment_bytes):
-            break
-        parts += log.reader(block).records()
-        moves.append(BlockMove(block, range(total, total + block.messages)))
-        total, total_bytes = total + block.messages, total_bytes + block.content_bytes
-        rest()
-    return list(batched(moves, lambda move: move.block.size_bytes, max_bytes=STEP_BYTES, max_items=STEP_BLOCKS))
 
 
 def write(log: Log, parts: list[pa.RecordBatch], sizes: Sizes, rest: Callable[[], None]) -> Encoded:

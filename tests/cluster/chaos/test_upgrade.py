@@ -9,7 +9,7 @@ import pytest
 
 from common.errors import PeerError
 from common.protocol.admin import Compact
-from common.protocol.messages import Ping
+from common.protocol.messages import Append, Appended, Ping
 from nodes.storage.migrations import must_be_converted
 from scripts.client import Client
 from scripts.cluster import Cluster, Part
@@ -21,7 +21,7 @@ from tests.cluster.log.test_batches import post_batch
 from tests.cluster.log.test_retention import query, ship
 from tests.support.clusters import fill, quiet, up_until_killed
 from tests.support.http_client import client
-from tests.support.nodes.journals import execute
+from tests.support.nodes.journals import execute, numbered_entries, packed_of
 from tests.support.processes import run_program
 from tests.support.stock_client import stock_map, wait_for_members
 from tests.support.versions import checkout_of, unpack
@@ -137,17 +137,22 @@ def test_large_fields_wait_for_the_last_process_of_an_earlier_version(tmp_path):
         assert first == post(new, shipped, **keyed).document
 
 
-def test_large_batches_are_stored_by_old_and_new_nodes(tmp_path):
-    """An old node refuses a packed batch from a facade or a peer, and gets it as lists."""
-    mixed, sent = MixedCluster(tmp_path, "b5032b9", "embedded"), []
+@pytest.mark.parametrize("earlier", ["b5032b9", "50c0d90"])
+def test_large_batches_are_stored_by_old_and_new_nodes(tmp_path, earlier):
+    """An old node refuses a packed batch, and gets lists from the facade. A new node unpacks one for old peers."""
+    mixed, sent = MixedCluster(tmp_path, earlier, "embedded"), []
     mixed.new.add("facade-2")
     with up_until_killed(mixed), client(mixed.parts[-1].address) as http:
-        for step, switched in enumerate([(), ("logging-1",), (*ORDER[:2], *ORDER[3:-1], "facade"), ("logging-3",)]):
-            mixed.switch(*switched)
-            for number in range(3):
-                status, texts = post_batch(http, f"{step}-{number}", 2_500)
-                assert 200 == status
-                sent += texts
+        for name in ("first", "second"):
+            status, texts = post_batch(http, name, 2_500)
+            assert 200 == status
+            sent += texts
+        mixed.switch("logging-1")
+        batch, new_node = numbered_entries(2_500), mixed.settings.service_ips.logging_service[0]
+        request = Append(entries=(), packed=packed_of(batch))
+        eventually(lambda: isinstance(mixed.transport.call(new_node, request, timeout_s=30.0), Appended))
+        sent += [message.msg for message in batch]
+
         assert sorted(sent) == sorted(http.read())
         assert 0 == convergence.differing(mixed, set(sent))
 

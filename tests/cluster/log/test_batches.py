@@ -5,6 +5,7 @@ import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+from nodes.storage.backup import manifest_of
 from tests.chaos.convergence import converge, differing
 from tests.cluster.log.test_retention import query
 from tests.support.clusters import quiet, running_cluster
@@ -21,7 +22,7 @@ def post_batch(http, name, count):
 
 
 def test_batches_survive_the_death_of_two_nodes(tmp_path):
-    """Every acknowledged record is stored once, also at the nodes that return, and all of them seal meanwhile."""
+    """Every acknowledged record is stored once, also at the nodes that return, and all nodes seal."""
     with running_cluster(tmp_path, engine="embedded", more="[storage]\nsegment_records = 3000\n") as cluster:
         address, acknowledged, done = cluster.settings.facade.address, [], threading.Event()
 
@@ -54,3 +55,4 @@ def test_batches_survive_the_death_of_two_nodes(tmp_path):
         assert len(texts) == len(set(texts))
         assert set(texts) >= set(itertools.chain(*acknowledged))
         assert 0 == differing(cluster, set(texts))
+        eventually(lambda: all(manifest_of(cluster.journal(number)).segments for number in (1, 2, 3)))

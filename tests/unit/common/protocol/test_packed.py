@@ -1,4 +1,4 @@
-"""Tests of common.protocol.packed: a packed batch is its messages, and is checked as strictly as a list of them."""
+"""Tests of common.protocol.packed: a packed batch is its messages, and one that nodes cannot read is refused."""
 
 import random
 

@@ -1,6 +1,7 @@
 """Batches that are stored as blocks. test_model.py compares their reads, and test_steps.py interrupts their sealing."""
 
 import asyncio
+import itertools
 import sqlite3
 from contextlib import closing
 
@@ -9,11 +10,11 @@ import pytest
 from common.errors import FatalError, StoreError
 from common.protocol.replication import Record
 from nodes.storage import backup, integrity
-from nodes.storage.segments import sealer
+from nodes.storage.segments import blocks, sealer
 from nodes.storage.values import ABOVE_ALL, Range, Sizes
 from tests.support.nodes.journals import ORIGIN, execute, expire, packed_range, range_of
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.storage.segments.journals import erase, everything, files, messages, sealing
+from tests.unit.nodes.storage.segments.journals import erase, everything, files, messages, sealed_ids, sealing
 from tests.unit.nodes.storage.segments.test_sealer import meta, running, with_keys
 
 SIZES = Sizes(segment_rows=20, block_rows=5)
@@ -69,12 +70,53 @@ async def test_a_known_id_is_not_stored_again(path, earlier, neighbours):
         await journal.check()
 
 
+@pytest.mark.parametrize("count", [1, 2 * blocks.FEW])
+async def test_few_and_many_ids_are_found_in_overlapping_blocks(path, count):
+    """They are searched in different ways."""
+    entries = messages(400)
+    with sealing(path, Sizes(block_rows=5)) as journal:
+        await journal.commit([packed_range(entries[start::4], origin=20 + start) for start in range(3)], None)
+        for start in range(0, 400, count):
+            wanted = entries[start : start + count]
+            assert [one for one in wanted if one in entries[3::4]] == await journal.lacking(wanted)
+
+
 async def test_a_known_key_makes_one_message(path):
     """Two replicas that were apart have stored one keyed batch under different ids."""
     again = [old._replace(id=new.id) for old, new in zip(ALL[:10], ALL[10:], strict=False)]
     with sealing(path, SIZES) as journal:
         await journal.commit([with_keys(ALL[:10]), Range(12, 0, 10, with_keys(again).records)], None)
         assert ALL[:10] == await everything(journal)
+
+
+async def test_an_import_finds_a_twin_of_the_same_commit(path):
+    """The imported record has the twin's id, and no key."""
+    first, twin = ALL[0], ALL[0]._replace(id=ALL[1].id)
+    with sealing(path, SIZES) as journal:
+        await journal.commit([range_of([first], origin=12, key="k")], None)
+        await journal.commit([range_of([twin], origin=13, key="k"), packed_range([twin, *ALL[2:10]])], None)
+        assert [first, *ALL[2:10]] == await everything(journal)
+
+
+async def test_rows_and_blocks_are_sealed_in_the_order_of_their_arrival(path):
+    """So neither waits for ever behind the other."""
+    entries, bounds = messages(70), [0, 3, 13, 23, 26, 30, 34, 38, 42, 46, 56, 60, 70]
+    with sealing(path, SIZES) as journal:
+        for start, stop in itertools.pairwise(bounds):
+            await journal.commit([range_of(entries[start:stop], after=start)], None)
+        for count in (13, 33, 46, 60, 70):
+            await journal.sealer.seal()
+            assert [entry.id for entry in entries[:count]] == sealed_ids(path)
+
+
+async def test_blocks_with_erased_messages_are_rewritten_together(path):
+    """Else each would become a file of its own."""
+    with sealing(path, SIZES) as journal:
+        await journal.commit([packed_range(ALL[start : start + 5], after=start) for start in range(0, 30, 5)], None)
+        await erase(journal, ALL[::5])
+        await journal.sealer.rewrite()
+    assert ((0, 0), 2) == (rows_and_blocks(path), len(files(path)))
+    assert [message.id for message in ALL if message not in ALL[::5]] == sealed_ids(path)
 
 
 @pytest.mark.parametrize("job", ["rewrite", "seal"])
@@ -91,6 +133,7 @@ async def test_an_erased_text_leaves_the_files(path, job):
         await journal.scrub()
 
         assert ALL[:3] + ALL[4:10] == await everything(journal)
+        assert secret.id not in sealed_ids(path)
         assert not any(secret.msg.encode() in file.read_bytes() for file in path.parent.glob("*") if file.is_file())
 
 
@@ -152,7 +195,7 @@ async def test_batches_wait_while_sealing_is_far_behind():
 
     async def waited_s():
         began_s = clock()
-        await journal.sealer.make_room()
+        await journal.sealer.wait_if_behind()
         return clock() - began_s
 
     with running(sizes=SIZES) as journal:
