@@ -361,6 +361,7 @@ def error_response(
 ) -> tuple[list[tuple[str, str]], bytes]:
     """The headers and the body of an error that a server sends itself, in the format of the route with this path."""
     headers, body = dict(problem.headers(status)), problem.body(status, message, path=path)
-    if path in ROUTES and (errors := ROUTES[path].errors):
+    route = ROUTES.get("/elastic/" if path.startswith("/elastic/") else path)  # those with an index are templates
+    if route and (errors := route.errors):
         headers["Content-Type"], body = errors.encode(content_type, status, message)
     return list(headers.items()), body

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from facade.scheduler import Event, Scheduler
 
-SMALLEST_WINDOW, LARGEST_WINDOW = 1.0, 4.0  # in full requests; four keep three nodes and a facade busy
+SMALLEST_WINDOW, LARGEST_WINDOW = 1.0, 4.0  # in full lists of messages; four keep three nodes and a facade busy
 GROWTH = 0.25  # the window grows by this share of each request that was answered promptly
 SLOW_S = 0.5  # a slower answer halves the window; replicas fence a peer that is usually this slow
 
@@ -43,7 +43,7 @@ class Throttle:
         """Run the block, which stores a batch or raises, when the window has room.
 
         Args:
-            size: the size of the batch, as a share of a full request.
+            size: the size of the batch, as a multiple of a full list of messages; a packed batch may be larger.
 
         Yields:
             The seconds that the batch has waited while the nodes made no progress. Only these count for its deadline.

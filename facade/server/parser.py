@@ -21,7 +21,8 @@ _TOKEN = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 _REQUEST_LINE = re.compile(_TOKEN + rb" [!-~]+ HTTP/1\.[01]")
 DEFAULT = Limits()
 BODY_BYTES = 262_144  # of a body in memory; a larger one is kept in a temporary file, unless it gets a slot
-BODY_SLOTS, SLOT_BYTES = 8, 2_097_152  # of a server; a file would add 5 % to the work for an ordinary batch
+# A server keeps this many bodies of up to this size in memory. A file would add 5 % to the work for an ordinary batch.
+BODY_SLOTS, SLOT_BYTES = 8, 2_097_152
 _HEAD_END = b"\r\n\r\n"
 _LETTERS = re.compile(rb"[\x80-\xff]")  # of other alphabets than ASCII
 _ESCAPED_LETTERS = re.compile(rb"(?:%[89A-Fa-f][0-9A-Fa-f])+")

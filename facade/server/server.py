@@ -156,6 +156,8 @@ class HttpServer:
             self.refused += 1
             if connection.unread:
                 connection.abort()
+                for dropped in connection.requests:  # nothing answers them, so their bodies are released here
+                    dropped.close()
             elif connection.spare or not connection.refuse_at_once(TOO_MANY_REQUESTS):
                 request.error = Rejection(503, TOO_MANY_CONNECTIONS if connection.spare else TOO_MANY_REQUESTS)
                 self.scheduler.spawn(connection.answer)

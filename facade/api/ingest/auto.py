@@ -4,8 +4,9 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC
-from functools import partial
-from itertools import chain
+from functools import partial, reduce
+from itertools import chain, islice
+from operator import getitem
 from typing import Annotated
 
 import falcon
@@ -21,7 +22,7 @@ from facade import problem
 from facade.api import middleware, query
 from facade.api.coding import JSON, type_and_charset
 from facade.api.ingest import forms, jsontext
-from facade.api.ingest.inference import BATCH_NAMES, WRAPPERS, Inference, pop_path
+from facade.api.ingest.inference import BATCH_NAMES, WRAPPER_NAMES, WRAPPERS, Inference, pop_path
 from facade.api.ingest.jsontext import CHUNK_BYTES, LENIENT, Raw
 from facade.api.ingest.pipeline import Format
 from facade.api.ingest.records import Item
@@ -32,7 +33,6 @@ from facade.auth.access import is_of_browser
 PARAMETERS = ("field.NAME", "tz", "msg_field", "time_field")
 LINES = 1_000_000  # limit for a log file; its stack traces make it longer than its number of records
 SYSLOG_NG = ("host", "program", "facility", "level")  # by default it sends these as headers, such as X-Syslog-Level
-WRAPPER_NAMES = ("data", "payload", "body", "result", "response")  # below other names, a batch is decoded in one step
 
 _ARRAY = re.compile(rb'\s*+\[\s*+\{\s*+["}]')
 _OBJECT = re.compile(rb'\s*+\{(\s*+)["}]')
@@ -114,10 +114,16 @@ def _is_one_value(body: bytes) -> bool:
 def _of_objects(body: bytes, inference: Inference) -> Iterator[Item]:
     """The records of consecutive objects. A large wrapped batch is decoded one record at a time."""
     path, array = _large_array(body) if len(body) > CHUNK_BYTES else ((), b"")
-    if path and inference.batch_path(wrapper := LENIENT.decode(body.replace(array, b"[{}]", 1))) == path:
-        pop_path(wrapper, path)
-        yield from inference.of_batch(LENIENT.array(array), wrapper)
-        return
+    if path:
+        values = LENIENT.array(array)
+        first = list(islice(values, 1))
+        wrapper = LENIENT.decode(body.replace(array, b"[]", 1))
+        # The first item decides whether this is a batch. One that cannot be decoded counts as a record without a text.
+        reduce(getitem, path, wrapper).extend({} if isinstance(item, RequestError) else item for item in first)
+        if inference.batch_path(wrapper) == path:
+            pop_path(wrapper, path)
+            yield from inference.of_batch(chain(first, values), wrapper)
+            return
     for value in chain.from_iterable(LENIENT.values(body)):
         yield from inference.of_value(value)
 

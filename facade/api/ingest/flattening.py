@@ -22,7 +22,7 @@ from common.protocol.search import NAME_CHARACTERS
 
 TOO_DEEP = "nested too deeply"  # replaces such a value
 FEWEST_ROWS = 24  # fewer records are flattened faster one by one
-COLUMNS = 64  # the same for records with more different members, each of which takes time in all records
+COLUMNS = 64  # limit on the different members of records that are flattened by column; each takes time in all records
 
 Flat = dict[str, Any]
 
@@ -80,7 +80,9 @@ def _add_columns(columns: dict[str, Sequence[Any]], prefix: str, objects: Sequen
     if (room := room - len(set().union(*shapes))) < 0:
         raise ValueError("too many columns")
     for member, values in _members(objects, shapes):
-        name, column = prefix + member, values
+        if len(name := prefix + member) > NAME_CHARACTERS:  # `_row_type` would keep it in its cache
+            raise ValueError("long name")
+        column = values
         kinds = set(map(type, column))
         if kinds <= {dict, NoneType} and 0 < len(name) < NAME_CHARACTERS:
             nested = [value or {} for value in column] if NoneType in kinds else column

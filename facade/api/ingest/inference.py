@@ -28,6 +28,7 @@ TIME_NAMES = (
     *("datetime", "date", "DATE", "Date", "created", "asctime", "dt", "t"),
 )
 BATCH_NAMES = ("logs", "records", "Records", "events", "logEvents", "entries", "messages", "lines", "batch")
+WRAPPER_NAMES = ("data", "payload", "body", "result", "response")  # of an object that may wrap a batch
 WRAPPERS = 3  # limit on the objects around a batch, such as the two of {"data":{"logs":[]}}
 
 Inferred = LogRecord | RequestError | None
@@ -95,7 +96,7 @@ class Inference:
         if not isinstance(value, dict):
             return record_of(value, _shape(""))
         record, text_name = self._record(value)
-        if isinstance(record, LogRecord) and text_name == "log" != self.msg_field:  # of Docker and Fluent Bit
+        if isinstance(record, LogRecord) and text_name == "log" and self.msg_field != "log":  # as Docker writes it
             record = self._expanded(record)
         if isinstance(record, LogRecord):
             record.time = record.time or self.timestamps.leading(record.text)
@@ -117,41 +118,51 @@ class Inference:
         """
         if self.text_name(members):
             return ()
-        is_strict = is_strict or "level" in members
+        if name := self._batch_name(members, is_strict=is_strict or "level" in members):
+            return (name,)
+        if depth < WRAPPERS and members.keys().isdisjoint(("level", *TIME_NAMES)):
+            for name, inner in members.items():
+                if name in WRAPPER_NAMES and isinstance(inner, dict):
+                    path = self.batch_path(inner, depth + 1, is_strict=is_strict or len(members) > 1)
+                    if path:
+                        return (name, *path)
+        return ()
+
+    def _batch_name(self, members: Mapping[str, object], *, is_strict: bool) -> str:
         for name, value in members.items():
             match value:
                 case [dict() as first, *_] if name in BATCH_NAMES and self.text_name(first):
-                    return (name,)
-                case dict() if depth < WRAPPERS:
-                    if path := self.batch_path(value, depth + 1, is_strict=is_strict or len(members) > 1):
-                        return (name, *path)
+                    return name
                 case _ if is_strict:
                     pass
                 case [] if name in BATCH_NAMES and len(members) == 1:
-                    return (name,)
+                    return name
                 case [dict() | str() as first, *_]:
                     if name in BATCH_NAMES or (isinstance(first, dict) and self.text_name(first)):
-                        return (name,)
-        return ()
+                        return name
+        return ""
 
-    def _record(self, members: dict[str, Any]) -> tuple[Inferred, str]:
+    def _record(self, members: dict[str, Any], *, finds_time: bool = True) -> tuple[Inferred, str]:
         """The record of an object with the time that a member holds, and the name of its text."""
         if isinstance(fields := members.get("fields"), dict) and members.keys().isdisjoint(fields):
             members |= members.pop("fields")  # as in Threefold's own messages, Filebeat and Rust's tracing
-        (time_name, time), text_name = self._time(members), self.text_name(members)
+        (time_name, time), text_name = self._time(members) if finds_time else ("", None), self.text_name(members)
         record = record_of(members, _shape(text_name, time_name))
         if isinstance(record, LogRecord):
             record.time = time
         return record, text_name
 
     def _expanded(self, outer: LogRecord) -> Inferred:
-        """The record of the JSON object that is the text of a record, with the fields of both; else the same record."""
+        """The record of the JSON object that is the text of a record, with the fields of both; else the same record.
+
+        The outer time wins, because an inner one may lack its zone, or be the date of something else.
+        """
         if not isinstance(members := json_in(outer.text), dict) or not members:
             return outer
-        if not isinstance(record := self._record(members)[0], LogRecord):
+        if not isinstance(record := self._record(members, finds_time=not outer.time)[0], LogRecord):
             return outer
         record.fields = with_extracted(dict(outer.fields), record.fields)
-        if not record.time:
+        if outer.time:
             record.time, record.time_field = outer.time, outer.time_field
         return record
 

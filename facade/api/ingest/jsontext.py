@@ -86,7 +86,7 @@ class JsonDialect:
             raise TooLargeError(TOO_MANY_RECORDS)
         for chunk in _chunks(body, _NEWLINE, chunk_bytes(body)):
             lines = len(chunk) - len(chunk[:-1].replace(b"\n", b""))  # several times as fast as `count`
-            if len(values := self._fast(chunk)) == lines:
+            if (values := self._fast(chunk)) and len(values) == lines:
                 yield from _short_lists(values)
                 continue
             # Concatenated files have a byte order mark at the start of each.

@@ -73,8 +73,10 @@ class Batch:
     def add(self, run: MessageRun | RequestError | None) -> None:
         """Add messages, or an item that is not stored."""
         if isinstance(run, MessageRun):
-            for column, values in zip(self.columns[:-1], run[:-1], strict=True):
-                column.extend(values)
+            self.columns.ids.extend(run.ids)
+            self.columns.texts.extend(run.texts)
+            self.columns.fields.extend(run.fields)
+            self.columns.keys.extend(run.keys)
             self._counts.append(len(self.columns.ids))
             self._sizes.append(self._sizes[-1] + run.size())
         else:

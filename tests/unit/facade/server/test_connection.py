@@ -351,3 +351,10 @@ def test_an_oversized_otlp_request_is_answered_with_a_status(address):
     assert head.startswith(b"HTTP/1.1 413")
     assert [b"Content-Type: application/x-protobuf"] == [line for line in head.split(b"\r\n") if b"t-Type:" in line]
     assert b"\x12\x2cthe body is over the limit of 20971520 bytes" == body
+
+
+def test_an_oversized_bulk_request_is_answered_as_by_elasticsearch(address):
+    """Also with an index in its path."""
+    sent = b"POST /elastic/logs/_bulk HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999"
+
+    assert "error" in json.loads(exchange(address, sent, b"\r\n\r\n").partition(b"\r\n\r\n")[2])

@@ -242,7 +242,7 @@ def test_a_wrong_request_is_explained(http, body, query, content_type, status, h
 
 
 @pytest.mark.parametrize("count", [2, 900])
-@pytest.mark.parametrize("name", ["data", "unusual"])
+@pytest.mark.parametrize("name", ["data", "result"])
 def test_a_batch_may_be_wrapped_twice(http, name, count):
     """The other members of both wrappers are fields of each record."""
     post(http, json.dumps({"app": "shop", name: {"page": 1, "logs": RECORDS[:1] * count}}))
@@ -255,20 +255,34 @@ def test_a_batch_that_is_wrapped_twice_is_not_limited_as_one_record(http, monkey
     monkeypatch.setattr(jsontext, "SAFE_BYTES", 1_000)
     monkeypatch.setattr(jsontext, "VALUES", 500)
 
-    assert {"stored": 900} == post(http, json.dumps({"data": {"logs": RECORDS[:1] * 900}})).json
+    assert {"stored": 900} == post(http, json.dumps({"status": "ok", "data": {"logs": RECORDS[:1] * 900}})).json
+
+
+@pytest.mark.parametrize(
+    ("body", "count"),
+    [
+        ({"data": {"events": [{"message": "started"}]}, "logs": [{"msg": "a"}, {"msg": "b"}]}, 2),
+        ({"time": TIME, "data": {"messages": [{"text": "hi"}, {"text": "hello"}]}}, 1),
+        ({"order": {"id": 7, "lines": [{"sku": 1}, {"sku": 2}]}}, 1),
+        ({"stats": {"events": []}}, 1),
+    ],
+)
+def test_an_array_inside_of_a_record_is_no_batch(http, body, count):
+    """A batch at the top comes first, and only some names wrap one."""
+    assert {"stored": count} == post(http, json.dumps(body)).json
 
 
 @pytest.mark.parametrize(
     ("line", "query", "expected"),
     [
-        ({"msg": "a", "level": "error", "time": TIME}, "", ("a", TIME, {"level": "error"})),
+        ({"msg": "a", "level": "error", "created": TIME}, "", ("a", READ_AT, {"level": "error", "created": TIME})),
         ({"message": "a", "stream": "orders"}, "", ("a", READ_AT, {"stream_extracted": "orders"})),
         ({"status": 200}, "", ('{"status":200}', READ_AT, {"status": 200})),
         ({"msg": "a"}, "msg_field=log", ('{"msg": "a"}', READ_AT, {})),
     ],
 )
 def test_json_in_a_line_of_docker_is_expanded(http, line, query, expected):
-    """Docker's own members are kept, and its time counts unless the line has one."""
+    """Docker's own members are kept, and so is its time."""
     post(http, json.dumps({"log": f"{json.dumps(line)}\n", "stream": "stdout", "time": READ_AT}), query)
     text, time, fields = expected
 

@@ -122,3 +122,8 @@ def test_a_record_has_the_same_bytes_by_column_alone_and_repaired(monkeypatch):
             patch.setattr(flattening, "by_record", refuse)
             assert together == list(map(encoder.encode_one, texts, records))
     assert 400 < by_column < 1_400
+
+
+def test_a_name_that_is_too_long_gets_no_column():
+    """The names of columns are cached, outside of any request's memory limit."""
+    assert flattening.by_column([{"n" * 1_000: 1}] * flattening.FEWEST_ROWS) is None

@@ -119,7 +119,7 @@ def test_only_the_items_of_a_batch_are_counted():
 
     assert [("a,b,c", '{"x":1,"y":2}'), ("d", ""), ("e", "")] == read(JSON, array, limits=limits)
     assert [("a", ""), ("b", ""), ("c", "")] == read(NDJSON, lines, limits=limits)
-    for empty, content_type in ((b"[]", JSON), (b" \n", NDJSON)):
+    for empty, content_type in ((b"[]", JSON), (b" \n", NDJSON), (b"", NDJSON)):
         with pytest.raises(RequestError, match="a batch has 1 to 3 messages, not 0"):
             read(content_type, empty, limits=limits)
 
