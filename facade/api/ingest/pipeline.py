@@ -47,7 +47,7 @@ NOT_SENT = ServiceError("it was not sent, because an earlier one failed")
 Format = Callable[[bytes], Iterable[Item]]
 
 
-class Batch:
+class PreparedBatch:
     """The messages of a request, before they are sent.
 
     Attributes:
@@ -118,7 +118,7 @@ class BatchOutcome:
         unconfirmed: the ids of the messages that no node has confirmed, by index.
     """
 
-    def __init__(self, batch: Batch, parts: list[Iterable[Outcome]]) -> None:
+    def __init__(self, batch: PreparedBatch, parts: list[Iterable[Outcome]]) -> None:
         message_ids, skipped = batch.columns.ids, batch.skipped
         self._parts, self._skipped = parts, skipped
         self.count, self.stored = batch.count, 0
@@ -241,7 +241,7 @@ class Upload:
         Raises:
             RequestError, OverloadError: from the format or from a limit. Nothing is stored.
         """
-        batch = Batch()
+        batch = PreparedBatch()
         for run in self._maker.runs(items, self._context.client, defaults):
             batch.add(run)
             if isinstance(run, MessageRun) and run.is_exact and run.size() > OLD_FIELDS_BYTES:
@@ -253,7 +253,7 @@ class Upload:
         self._response.set_header("X-Logging-Node", ", ".join(outcome.nodes))
         return outcome
 
-    def _send(self, batch: Batch) -> list[Iterable[Outcome]]:
+    def _send(self, batch: PreparedBatch) -> list[Iterable[Outcome]]:
         """Send the messages in parts. Beside single posts, a large batch sends one small part at a time."""
         parts: list[Iterable[Outcome]] = []
         count, is_large = len(batch.columns.ids), batch.memory_bytes > MEDIUM_BYTES

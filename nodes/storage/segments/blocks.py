@@ -165,9 +165,8 @@ class BlockReader:
         """The records in some rows."""
         origin, columns, order = self._content
         indices = list(map(order.__getitem__, rows))
-        records = map(
-            Record._make, zip(*(map(column.__getitem__, indices) for column in columns.values()), strict=True)
-        )
+        members = (map(column.__getitem__, indices) for column in columns.values())
+        records = map(Record._make, zip(*members, strict=True))
         return list(map(Stored, records, itertools.repeat(origin), map(self._arrivals.__getitem__, indices)))
 
     def checksums(self, after: str, before: str) -> Iterator[tuple[int, int]]:

@@ -234,8 +234,10 @@ class Sealer:
 
     async def _is_due(self, paused_s: float, waited_s: float) -> bool:
         limit = self._sizes.segment_rows
-        is_behind = await self._journal.in_background(lambda log: _block_segments(log, self._sizes)) >= BEHIND
-        (self._keeps_up.clear if is_behind else self._keeps_up.set)()
+        if await self._journal.in_background(lambda log: _block_segments(log, self._sizes)) < BEHIND:
+            self._keeps_up.set()
+        else:
+            self._keeps_up.clear()
         rows, size = await self._journal.in_background(partial(_backlog, limit=limit))
         if not rows:
             return False
