@@ -11,6 +11,7 @@ from msgspec import inspect
 from common import ids
 from common.protocol import codec, content, messages
 from common.protocol.codec import Reply, Request
+from common.protocol.packed import Packed
 from common.telemetry.request_context import RequestContext
 
 LONGEST = 3  # items of a list; other tests check the limits of lists
@@ -96,11 +97,22 @@ def _consistent(fields):
     """Make fields agree that belong together: one context for each entry, and fields of messages in compact JSON."""
     for entry in fields["entries"] if isinstance(fields.get("entries"), list) else ():
         entry[2] = content.canonical({"a": entry[2]}) if entry[2] else ""
+    if batch := fields.get("packed"):  # it stands alone, and fills the range of a Replicate
+        fields |= {name: [] for name in ("entries", "records", "arrivals") if name in fields}
+        if "upto" in fields:
+            fields["after"] = min(fields["after"], FAR - LONGEST)
+            fields["upto"] = fields["after"] + len(Packed(batch))
     if "contexts" in fields:
         entries = fields.get("entries", [])
         shortest = min(len(entries), len(fields["contexts"]))
         del entries[shortest:], fields["contexts"][shortest:]
     return fields
+
+
+def _batch_of(entries):
+    """The bytes of a packed batch with the ids and texts of some entries."""
+    message_ids, texts_of_entries, *_ = zip(*entries, strict=True)
+    return Packed.of(message_ids, texts_of_entries, [content.canonical({"a": text}) for text in texts_of_entries]).data
 
 
 def _of(info):  # noqa: C901, PLR0911, PLR0912 (a table of types)
@@ -114,6 +126,9 @@ def _of(info):  # noqa: C901, PLR0911, PLR0912 (a table of types)
             return st.sampled_from(NAMES) | texts.filter(lambda text: (least or 0) <= len(text) <= (most or FAR))
         case inspect.BytesType():
             return st.binary(max_size=20)
+        case inspect.CustomType(cls=cls) if cls is Packed:
+            entries = st.lists(_of(inspect.type_info(content.Message)), min_size=1, max_size=LONGEST)
+            return entries.map(_batch_of)
         case inspect.BoolType():
             return st.booleans()
         case inspect.IntType(ge=least, le=most):
