@@ -126,4 +126,4 @@ class Packed(Sequence[Message]):
 
 def ids_of(messages: Sequence[Message]) -> Sequence[str]:
     """The ids of some messages, without unpacking a batch."""
-    return messages.columns.ids if isinstance(messages, Packed) else [message.id for message in messages]
+    return messages.columns.ids if type(messages) is Packed else [message.id for message in messages]

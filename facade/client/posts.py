@@ -208,7 +208,7 @@ class Posts:
 
     def outcomes_of(self, entries: Sequence[Message], timing: Timing) -> Iterable[Outcome]:
         """Like `append_all`, but returns `Acknowledgements` if one node has stored all. They may be `Packed`."""
-        if isinstance(entries, Packed):
+        if type(entries) is Packed:
             return self._store(Append(entries=(), packed=entries), self._clock(), timing)
         now_ms, oldest = self._now_ms(), min([entry.id for entry in filter(_key, entries)], default="")
         is_late = oldest and now_ms - ids.time_ms(oldest) > CLOCKS_MS  # a key counts from its arrival

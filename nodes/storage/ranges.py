@@ -100,7 +100,7 @@ class _Commit:
         """Store enough records as a block if all are new messages with unused keys, or none; else return False."""
         if not (self._sizes and self._sizes.block_rows <= len(records) <= self._sizes.segment_rows):
             return False
-        if not isinstance(records, PackedRecords) and not all(map(_is_message, records)):
+        if type(records) is not PackedRecords and not all(map(_is_message, records)):
             return False
         self.store_rows()  # an origin's records must arrive in their order, and the checks must see these messages
         log, (packed, header) = self._log, blocks.split(origin, records)

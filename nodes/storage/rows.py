@@ -45,9 +45,9 @@ def insert(log: Log, change: Change, new: Sequence[Numbered]) -> list[Record]:
     unsealed = [pair for pair in new if pair[1].id not in sealed] if sealed else new
     rows = [(checksum_of(record.id, record.msg, record.fields), number, *record) for number, record in unsealed]
     if any(map(_KEY, rows)):
-        count = insert_many(log.sql, _INSERT, rows)
+        count, last_arrival = insert_many(log.sql, _INSERT, rows)
     else:
-        count = insert_many(log.sql, _INSERT_KEYLESS, list(map(_KEYLESS, rows)))
+        count, last_arrival = insert_many(log.sql, _INSERT_KEYLESS, list(map(_KEYLESS, rows)))
     known = []
     if count == len(new):
         hours.add(log.sql, hours.sums_of(map(_ID_AND_CRC, rows)))
@@ -59,7 +59,7 @@ def insert(log: Log, change: Change, new: Sequence[Numbered]) -> list[Record]:
         insert_many(log.sql, _ALIAS, [(number, record.sequence, record.id, record.term) for number, record in known])
         _complete_keys(log, [record for _, record in known if record.key])
     if count > 0:
-        (change.last_arrival,) = log.sql.execute("SELECT max(arrival) FROM messages").fetchone()
+        change.last_arrival = last_arrival
     return [record for _, record in known]
 
 

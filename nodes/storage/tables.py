@@ -199,18 +199,20 @@ def select_among(connection: sqlite3.Connection, query: str, values: Collection[
     return connection.execute(f"{query} {IN_LIST}", (as_list(values),)).fetchall()
 
 
-def insert_many(connection: sqlite3.Connection, insert: str, rows: Sequence[Sequence[object]]) -> int:
-    """Complete an INSERT statement with the VALUES of some rows, and return how many were inserted.
+def insert_many(connection: sqlite3.Connection, insert: str, rows: Sequence[Sequence[object]]) -> tuple[int, int]:
+    """Complete an INSERT statement with the VALUES of some rows; returns how many were inserted, and the last rowid.
 
     Each statement takes many rows, because Python has to regain the interpreter lock after it.
     """
-    inserted = start = 0
+    inserted = start = last_rowid = 0
     for count in _ROWS_AT_ONCE:
         while start + count <= len(rows):
             values = list(itertools.chain.from_iterable(rows[start : start + count]))
-            inserted += connection.execute(_with_values(insert, len(rows[0]), count), values).rowcount
+            cursor = connection.execute(_with_values(insert, len(rows[0]), count), values)
+            if cursor.rowcount:
+                inserted, last_rowid = inserted + cursor.rowcount, cursor.lastrowid or 0
             start += count
-    return inserted
+    return inserted, last_rowid
 
 
 @functools.cache

@@ -111,7 +111,7 @@ def covers(versions: Mapping[int, int], other: Mapping[int, int]) -> bool:
 
 def records_after(records: Sequence[Record], sequence: int) -> Sequence[Record]:
     """The records above a sequence number. A packed batch stays packed if all of its records are."""
-    if isinstance(records, PackedRecords) and records.first > sequence:
+    if type(records) is PackedRecords and records.first > sequence:
         return records
     return tuple([record for record in records if record.sequence > sequence])
 

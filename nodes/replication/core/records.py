@@ -56,7 +56,7 @@ class Records:
 
     def append(self, token: Token, entries: Sequence[Message | Record]) -> None:
         """Number and accept messages without keys, or prepared records."""
-        if isinstance(entries, Packed):
+        if type(entries) is Packed:
             self.accept(token, PackedRecords(self.next_sequence, entries))
             return
         records = [
@@ -302,7 +302,7 @@ class Records:
 
     def _replicate(self, peer: Peer, part: Range) -> None:
         replica = self.replica
-        packed = part.records.packed if isinstance(part.records, PackedRecords) else None
+        packed = part.records.packed if type(part.records) is PackedRecords else None
         peer.sent[part.origin] = part.upto
         peer.watermark_sent = replica.watermark
         member = replica.in_sync.find(peer.identity)
@@ -364,7 +364,7 @@ def leading(ranges: Iterable[Range], after: int, most: int, most_bytes: int) -> 
     """The first records after a number in consecutive ranges: one whole packed batch, or others `within` the limits."""
     records: list[Record] = []
     for part in itertools.dropwhile(lambda part: part.upto <= after, ranges):
-        if isinstance(part.records, PackedRecords) and part.after >= after:
+        if type(part.records) is PackedRecords and part.after >= after:
             return within(records, most, most_bytes) if records else part.records
         records += part.records[max(after - part.after, 0) :]
         if len(records) >= most:
@@ -389,7 +389,7 @@ def within(records: Iterable[Record], most: int, most_bytes: int) -> tuple[Recor
 
 def total_bytes(records: Iterable[Record]) -> int:
     """The size of the texts and fields of some records."""
-    return records.packed.content_bytes if isinstance(records, PackedRecords) else sum(_sizes(records))
+    return records.packed.content_bytes if type(records) is PackedRecords else sum(_sizes(records))
 
 
 def _sizes(records: Iterable[Record]) -> list[int]:
