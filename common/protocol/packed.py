@@ -16,7 +16,7 @@ from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES, Message, check_
 PACKED_BYTES = 1_000_000  # limit on a batch before compression, so that it fits a frame even if it does not shrink
 PACKED_MESSAGES = 4_000  # limit on its messages
 PACKED_WIRE = 6  # the version that all processes must speak before nodes replicate a batch in this form
-WORTH_PACKING = 200  # messages; nodes replicate and commit shorter batches together, which they cannot do if packed
+WORTH_PACKING = 200  # minimum number of messages; shorter batches stay lists, so that nodes can commit them together
 
 _ID_SHAPE = b"00000000-0000-0000-0000-000000000000"
 _DIGITS_AS_ZERO = bytes.maketrans(b"123456789abcdef", b"0" * 15)
@@ -125,5 +125,5 @@ class Packed(Sequence[Message]):
 
 
 def ids_of(messages: Sequence[Message]) -> Sequence[str]:
-    """The ids of some messages, without unpacking a batch."""
+    """The ids of some messages. For a packed batch, no Message objects are made."""
     return messages.columns.ids if type(messages) is Packed else [message.id for message in messages]

@@ -42,7 +42,7 @@ log = structlog.get_logger()
 BATCHES_IN_FLIGHT = 2  # limit on batches in flight; the next one fills meanwhile
 BATCH_MESSAGES = 200  # limit on the posts in a batch: some milliseconds of work for a node
 BATCH_BYTES = LIST_BYTES  # of texts and fields in one request to a node, unless it is packed
-UNPACKED_S = 30.0  # for which batches are sent as lists after a node has refused a packed one
+UNPACKED_S = 30.0  # how long batches are sent as lists after a node has refused a packed one
 MAX_WAIT_S = 0.01  # for the loop to become idle
 RECENT_S = 0.5  # for this long after a single post, another one is expected
 AHEAD_S = ids.AHEAD_MS // 1_000  # nodes refuse a message whose time is later than that
@@ -105,7 +105,7 @@ Outcome = Acknowledgement | RequestError | ServiceError  # of one message; the e
 
 
 class Acknowledgements(Struct, frozen=True):
-    """All `entries` of a request are stored. Most responses only count them, so each one's own is made on demand."""
+    """All `entries` of a request are stored. Most responses need only a count, so the items are made lazily."""
 
     entries: Sequence[Message]
     appended: Appended
@@ -207,7 +207,7 @@ class Posts:
         return list(self.outcomes_of(entries, timing or Timing()))
 
     def outcomes_of(self, entries: Sequence[Message], timing: Timing) -> Iterable[Outcome]:
-        """Like `append_all`, but returns `Acknowledgements` if one node has stored all. They may be `Packed`."""
+        """Like `append_all`, but accepts a packed batch, and returns `Acknowledgements` if one node has stored all."""
         if type(entries) is Packed:
             return self._store(Append(entries=(), packed=entries), self._clock(), timing)
         now_ms, oldest = self._now_ms(), min([entry.id for entry in filter(_key, entries)], default="")
@@ -320,15 +320,15 @@ class Posts:
         return [outcomes[place] for place in range(len(entries))]
 
     def _part(self, request: Append, places: Sequence[int]) -> tuple[Append, Sequence[int]]:
-        """The request with the messages at some places only, or with the first ones that fit; and their places."""
+        """The next request for the messages at some indices, and the indices that fit into it."""
         entries = request.messages
         if len(places) == len(entries) and (not request.packed or self.may_pack()):
             return request, places
         if request.packed:
-            sizes = batched(
+            lists = batched(
                 places, lambda at: content_bytes(entries[at]), max_bytes=LIST_BYTES, max_items=PAGE_MESSAGES
             )
-            places = next(sizes)
+            places = next(lists)
         contexts = tuple(request.contexts[place] for place in places) if request.contexts else ()
         listed = tuple(entries[place] for place in places)
         return structs.replace(request, entries=listed, contexts=contexts, packed=None), places

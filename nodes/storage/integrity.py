@@ -16,7 +16,7 @@ from common.protocol.replication import Record
 from nodes.storage.database import UnusableError, snapshot
 from nodes.storage.segments import blocks, catalog
 from nodes.storage.tables import RECORD, checked
-from nodes.storage.values import ABOVE_ALL, HOUR_MS, hour_of
+from nodes.storage.values import ABOVE_ALL, AFTER_ARRIVALS, HOUR_MS, hour_of
 
 STEP_S = 0.001  # duration of one step; it holds the interpreter lock, for which a commit in another thread waits
 
@@ -48,7 +48,7 @@ class Check:
 
     def __init__(self) -> None:
         self._before_block = "0"  # the name of the last block that was read
-        self._before = 2**63 - 1  # the arrival number of the last row that was read
+        self._before = AFTER_ARRIVALS  # the arrival number of the last row that was read
         self.messages = 0
 
     def step(self, connection: sqlite3.Connection) -> bool:

@@ -107,8 +107,7 @@ class Log:
 
     def find(self, segments: Iterable[Segment], column: str, values: Collection[str]) -> list[tuple[str, Place]]:
         """Look up values of the column "id" or "key" in some segments."""
-        if not (segments := list(segments)):
-            return []
+        segments = list(segments)
         found: list[tuple[str, Place]] = []
         if blocks := [BlockReader(self.sql, self.segments, one) for one in segments if one.is_block]:
             wanted, hashes = set(values), set(map(hash, values))

@@ -119,7 +119,7 @@ class _Commit:
 
 
 def _is_message(record: Record) -> bool:
-    """False for erasures and cut-offs, and for what `_keyless` has to correct."""
+    """False for erasures, cut-offs, and keyless records with a term or an arrival time, which `_keyless` resets."""
     return record.term >= 0 if record.key else not (record.term or record.arrived_ms)
 
 

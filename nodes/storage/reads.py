@@ -81,7 +81,7 @@ def unknown(log: Log, message_ids: Collection[str]) -> set[str]:
     """Those ids whose messages are neither stored nor merged into others."""
     missing, known = set(message_ids), select_among(log.sql, _KNOWN, message_ids)
     missing.difference_update(message_id for (message_id,) in known)
-    missing.difference_update(log.sealed(missing if known else message_ids))  # these are often sorted already
+    missing.difference_update(log.sealed(missing if known else message_ids))  # a list in id order sorts faster
     return missing
 
 

@@ -187,9 +187,9 @@ def as_list(values: Iterable[str]) -> str:
 
 
 def select_among(connection: sqlite3.Connection, query: str, values: Collection[str]) -> list[Any]:
-    """Complete a query that ends with `WHERE column`, and selects that column first, for the rows with some values.
+    """Select the rows whose column has one of the values. `query` selects it first, and ends with `WHERE column`.
 
-    New ids and keys ascend, so few rows lie within their range. Reading those is quicker than a lookup of each value.
+    New ids and keys ascend, so few rows lie within their range. A range scan is then quicker than a lookup per value.
     """
     if len(values) > NEAR_ROWS:
         near = connection.execute(f"{query} BETWEEN ? AND ? LIMIT ?", (min(values), max(values), NEAR_ROWS)).fetchall()

@@ -13,7 +13,7 @@ from common.protocol.search import fields_of
 
 ABOVE_ALL = "g"  # greater than every id, because ids are hexadecimal
 BEFORE_ARRIVALS = -(2**63)  # less than every arrival number; messages that come from the archive have negative ones
-AFTER_ARRIVALS = 2**63 - 1  # greater than every one
+AFTER_ARRIVALS = 2**63 - 1  # greater than every arrival number
 KEY_S = 86_400  # lifetime of an idempotency key: a day, as long as clients are likely to retry
 # Two messages with one key are one only if they arrived within this time, whenever a journal receives them. It is a
 # little less than the lifetime, because the clocks of facades differ.

@@ -135,17 +135,16 @@ def _batches(log: Log, after: str, before: str) -> Iterator[Batch]:
     blocks = []
     for reader in map(log.reader, log.overlapping(after, before)):
         if isinstance(reader, BlockReader):
-            blocks.append(reader.segment)
+            blocks.append(reader)
         elif batch := reader.batch(after, before, log.message):
             yield batch
-    for some in batched(blocks, attrgetter("content_bytes"), max_bytes=BLOCK_BYTES, max_items=len(blocks)):
+    for some in batched(blocks, attrgetter("segment.content_bytes"), max_bytes=BLOCK_BYTES, max_items=len(blocks)):
         if batch := _block_batch(log, some, after, before):
             yield batch
 
 
-def _block_batch(log: Log, blocks: Sequence[Segment], after: str, before: str) -> Batch:
-    """Several blocks as one batch, because each batch costs a scan as much as some hundred messages."""
-    readers = [BlockReader(log.sql, log.segments, block) for block in blocks]
+def _block_batch(log: Log, readers: Sequence[BlockReader], after: str, before: str) -> Batch:
+    """Combine blocks into one batch, because a scan has a fixed cost for each batch."""
     parts = [(reader, reader.visible_between(after, before)) for reader in readers]
     starts = list(itertools.accumulate((len(rows) for _, rows in parts), initial=0))
 

@@ -129,7 +129,7 @@ def _of_objects(body: bytes, inference: Inference) -> Iterator[Item]:
 
 
 def _large_array(body: bytes) -> tuple[tuple[str, ...], Raw]:
-    """The usual names that lead to an array that is most of an object, and the array; no names if there is none."""
+    """Find a batch array that makes up most of the body. Returns its path and its bytes; an empty path if none."""
     path: tuple[str, ...] = ()
     value: Raw = body
     with suppress(RequestError):  # there are several objects

@@ -153,7 +153,7 @@ class Inference:
         return record, text_name
 
     def _expanded(self, outer: LogRecord) -> Inferred:
-        """The record of the JSON object that is the text of a record, with the fields of both; else the same record.
+        """If a record's text is a JSON object, parse it and merge its fields; otherwise return the record as it is.
 
         The outer time wins, because an inner one may lack its zone, or be the date of something else.
         """

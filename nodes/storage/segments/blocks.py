@@ -1,7 +1,7 @@
 """Blocks: batches of records that are stored as one compressed SQLite value each, until they are sealed.
 
 A block takes a fifth of the time of a row for each record. The catalog lists it like a segment, so that reads, erasure
-and retention treat both alike. Its rows are numbered in the order of their ids, as those of a segment are.
+and retention treat both alike. Its rows are numbered in id order, as in a segment.
 """
 
 import bisect
@@ -23,14 +23,14 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Span
 from nodes.storage.segments.store import Segments
 from nodes.storage.tables import BLOCK_FORMAT, draw_arrivals, raise_format
-from nodes.storage.values import Stored, checksum_of, checksums_of
+from nodes.storage.values import Stored, checksum, checksums_of
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
 RECORD_BYTES = 280  # memory for a decoded record, besides its content
 ID_CHARACTERS = 36
-FEW = 50  # values, up to which a binary search for each is quicker than a pass over all hashes of a block
+FEW = 50  # up to this many values are found by binary search; for more, one pass over the hashes is quicker
 
 
 class Header(NamedTuple):
@@ -171,8 +171,8 @@ class BlockReader:
 
     def checksums(self, after: str, before: str) -> Iterator[tuple[int, int]]:
         """The number of messages between two exclusive ids, and the sum of their checksums."""
-        records = [stored.record for stored in self.stored(self.visible_between(after, before))]
-        yield len(records), sum(checksum_of(record.id, record.msg, record.fields) for record in records)
+        messages = self.stored(self.visible_between(after, before))
+        yield len(messages), sum(checksum(stored.record) for stored in messages)
 
     def records(self) -> "Iterator[pa.RecordBatch]":
         """All visible rows as RECORDS."""

@@ -26,7 +26,7 @@ class Segment(NamedTuple):
 
     Attributes:
         name, size_bytes: of the file.
-        footer_crc: the checksum of its footer, which Parquet's page checksums do not cover; of a block, of all of it.
+        footer_crc: the checksum of a file's footer, which Parquet's page checksums do not cover, or of a whole block.
         length, content_bytes: the number of its rows, and their uncompressed size.
         first_id, last_id, first_arrival, last_arrival, first_key, last_key: bounds for pruning.
         keyed, last_key_ms: the number of rows with an idempotency key, and when the last key arrived.

@@ -233,15 +233,14 @@ class Sealer:
             await asyncio.sleep(min(clock() - began_s, 0.1) * (1 / share - 1))  # a longer time was spent in the queue
 
     async def _is_due(self, paused_s: float, waited_s: float) -> bool:
-        limit = self._sizes.segment_rows
-        if await self._journal.in_background(lambda log: _block_segments(log, self._sizes)) < BEHIND:
+        rows, size, block_segments = await self._journal.in_background(partial(_backlog, sizes=self._sizes))
+        if block_segments < BEHIND:
             self._keeps_up.set()
         else:
             self._keeps_up.clear()
-        rows, size = await self._journal.in_background(partial(_backlog, limit=limit))
         if not rows:
             return False
-        is_full = rows >= limit or size >= self._sizes.segment_bytes
+        is_full = rows >= self._sizes.segment_rows or size >= self._sizes.segment_bytes
         return bool(is_full or paused_s >= QUIET_S or (rows >= MANY and (paused_s >= PAUSE_S or waited_s >= BUSY_S)))
 
     async def _tidy(self, waste: float) -> None:
@@ -291,7 +290,7 @@ class Sealer:
         await self._sweep()
 
     def _dropped(self, blocks: Sequence[Segment]) -> None:
-        """Note that blocks were deleted. The write-ahead log may still have erased messages of theirs."""
+        """Request a scrub if a deleted block had hidden rows, because the write-ahead log may still contain them."""
         if any(block.messages < block.length for block in blocks):
             self._journal.needs_scrub = True
 
@@ -316,17 +315,15 @@ class Sealer:
             await self._journal.in_thread(partial(importlib.import_module, f"{__package__}.{module}"))
 
 
-def _backlog(log: Log, limit: int) -> tuple[float, float]:
-    """The number of unsealed messages, of which at most `limit` rows are counted, and an estimate of their bytes."""
-    rows, row_bytes = log.sql.execute(_BACKLOG, (limit,)).fetchone()
+def _backlog(log: Log, sizes: Sizes) -> tuple[float, float, float]:
+    """The number of unsealed messages, their estimated bytes, and the number of segments that the blocks would fill.
+
+    Rows are counted only up to one segment.
+    """
+    rows, row_bytes = log.sql.execute(_BACKLOG, (sizes.segment_rows,)).fetchone()
     in_blocks, block_bytes = log.sql.execute(_BLOCK_BACKLOG).fetchone()
-    return rows + in_blocks, rows * (row_bytes or 0) + block_bytes
-
-
-def _block_segments(log: Log, sizes: Sizes) -> float:
-    """The number of segments that the blocks would fill."""
-    messages, size = log.sql.execute(_BLOCK_BACKLOG).fetchone()
-    return float(max(messages / sizes.segment_rows, size / sizes.segment_bytes))
+    block_segments = max(in_blocks / sizes.segment_rows, block_bytes / sizes.segment_bytes)
+    return rows + in_blocks, rows * (row_bytes or 0) + block_bytes, block_segments
 
 
 def _verify(log: Log, name: str) -> None:

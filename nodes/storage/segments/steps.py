@@ -25,7 +25,7 @@ from nodes.storage.tables import as_list
 from nodes.storage.values import AFTER_ARRIVALS, BEFORE_ARRIVALS, Range, Sizes, checksum, checksum_of
 
 STEP_BYTES = 1_000_000  # limit on the texts and fields that one transaction deletes
-STEP_BLOCKS = 16  # and on the blocks
+STEP_BLOCKS = 16  # limit on the blocks that one transaction deletes
 
 _EXTENT = """SELECT count(*), total(size), max(arrival) FROM (
     SELECT arrival, length(CAST(msg AS BLOB)) + length(CAST(fields AS BLOB)) AS size FROM messages
@@ -72,7 +72,7 @@ def read(
 ) -> tuple[list[pa.RecordBatch], list[Move], list[list[BlockMove]]]:
     """The records of the oldest rows and blocks that fill a segment.
 
-    Returns: the records, and the moves of rows and of blocks, each with one element for a transaction.
+    Returns: the records, the row moves, and groups of block moves. Each row move and each group is one transaction.
 
     Raises:
         UnusableError: a row or a block is damaged.
