@@ -7,10 +7,11 @@ import os
 import sqlite3
 import sys
 import threading
+import weakref
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar, cast
 
 from common.errors import FatalError, StoreError
 
@@ -240,13 +241,36 @@ def in_transaction(connection: sqlite3.Connection, work: Callable[[sqlite3.Conne
     return result
 
 
+class _Snapshot:
+    """A connection that remembers the cursors of its statements."""
+
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        self._connection = connection
+        self.cursors: weakref.WeakSet[sqlite3.Cursor] = weakref.WeakSet()
+
+    def execute(self, statement: str, values: Any = ()) -> sqlite3.Cursor:
+        cursor = self._connection.execute(statement, values)
+        self.cursors.add(cursor)
+        return cursor
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._connection, name)
+
+
 @contextlib.contextmanager
-def snapshot(connection: sqlite3.Connection) -> Iterator[None]:
-    """Make all reads in the block see one snapshot."""
+def snapshot(connection: sqlite3.Connection) -> Iterator[sqlite3.Connection]:
+    """Yield a connection whose reads all see one snapshot, which ends with the block.
+
+    A rollback does not end a half-read query, for example one that a traceback still refers to. Such a query would keep
+    all later reads of the connection on the old snapshot, so the cursors are closed.
+    """
+    tracked = _Snapshot(connection)
     connection.execute("BEGIN")
     try:
-        yield
+        yield cast("sqlite3.Connection", tracked)
     finally:
+        for cursor in list(tracked.cursors):
+            cursor.close()
         connection.rollback()
 
 

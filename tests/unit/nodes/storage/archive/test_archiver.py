@@ -103,6 +103,21 @@ async def test_a_read_that_waits_for_the_bucket_holds_up_no_other(node):
     assert IDS[:1] == [message.id for message in await old]
 
 
+async def test_a_read_that_waits_for_the_bucket_leaves_no_old_snapshot_behind(node):
+    """Other reads see what is committed meanwhile."""
+    first, _ = await archived(node)
+    first.open()
+    waits, may_go_on = stall(first.bucket)
+    old = asyncio.create_task(first.journal.read("", 100))
+    await asyncio.to_thread(waits.wait, 60)
+    await first.journal.commit([range_of(recent := messages(51)[50:], after=50)], None)
+    try:
+        assert [recent[0].id] == [message.id for message in await first.journal.get([recent[0].id])]
+    finally:
+        may_go_on.set()
+        await old
+
+
 async def test_a_count_fetches_only_its_columns(node, tmp_path):
     """The texts stay in the bucket, and a repeated count fetches nothing."""
     draw = random.Random(0).randbytes
