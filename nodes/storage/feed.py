@@ -24,6 +24,7 @@ from common.protocol.position import BEGINNING, GAPS, NOW, Position, birth
 from common.protocol.search import Search
 from nodes.storage import cutoffs, rows
 from nodes.storage.log import READ_AHEAD, Log
+from nodes.storage.tables import vector
 from nodes.storage.values import Stored
 
 MERGED = 6  # limit on the origins of one page, because its positions name them
@@ -46,6 +47,8 @@ class FeedPage(NamedTuple):
 
 def read(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> FeedPage:
     """See SqliteJournal.since."""
+    present = vector(log.sql)  # a position must not pass records that this snapshot lacks
+    stored = {origin: min(upto, present[origin]) for origin, upto in stored.items() if origin in present}
     if wanted.position == NOW:
         return FeedPage(
             [], [], Position.of(stored, stored, recent=sorted(stored, key=birth), active=live).text(), False

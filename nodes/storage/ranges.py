@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from common.errors import StoreError
 from common.protocol.content import content_bytes
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.replication import CUTOFF, ERASURE, InSyncSet, PackedRecords, Record
@@ -12,7 +13,7 @@ from nodes.storage import cutoffs, erasures, keys, reads, rows
 from nodes.storage.contents import Change, Contents
 from nodes.storage.log import Log
 from nodes.storage.segments import blocks, catalog
-from nodes.storage.tables import Version, add_incarnation, advance, set_meta
+from nodes.storage.tables import Version, add_incarnation, advance, set_meta, vector
 from nodes.storage.values import LOAD_BYTES, Range, Sizes, key_time_bounds, records_after
 
 SHORT_RECORDS = 64  # limit on the records of a commit in the event loop's thread
@@ -165,7 +166,13 @@ def is_short(ranges: Sequence[Range], last_sealed_id: str = "") -> bool:
 
 
 def load(log: Log, origin: int, after: int, upto: int) -> Range:
-    """The first records of an origin in (after, upto], within PAGE_MESSAGES and LOAD_BYTES."""
+    """The first records of an origin in (after, upto], within PAGE_MESSAGES and LOAD_BYTES.
+
+    The range ends where the snapshot's version vector does, because the receiver takes a missing record as removed.
+    """
+    if (stored := vector(log.sql).get(origin, 0)) <= after < upto:
+        raise StoreError(f"the journal has no records of origin {origin} after number {after}")
+    upto = min(upto, max(stored, after))
     bounds = {"origin": origin, "after": after, "upto": upto}
     records: list[Record] = []
     used_bytes = 0
