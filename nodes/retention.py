@@ -54,8 +54,6 @@ async def run(
         try:
             times.append(await clock.read())
             await journal.forget_keys(min(times) / 1_000)
-            if gb and journal.key_bytes > gb * GB:
-                log.warning("idempotency keys alone exceed retention_gb", key_bytes=journal.key_bytes, retention_gb=gb)
             if days and len(times) == LOOKS:
                 await expire(journal, replicator, ids.last_id(max(0, min(times) - int(days * DAY_MS))))
             if gb and (newest_ms := await _time_of(journal, newest=True)):

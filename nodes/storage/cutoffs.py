@@ -12,14 +12,12 @@ from typing import Annotated
 
 import msgspec
 
-from common.errors import StoreError
 from common.protocol.content import Incarnation
 from common.protocol.replication import CUTOFF, Record
 from nodes.storage import keys, rows
 from nodes.storage.contents import Change
 from nodes.storage.log import Log, Place, decoded
 from nodes.storage.segments import catalog
-from nodes.storage.values import key_time_ms
 
 # Limits on what one decision, and one transaction, removes, so that commits get in between.
 EXPIRE_MESSAGES = 900
@@ -63,7 +61,7 @@ def record_of(sequence: int, origin: int, upto: int, bound: str) -> Record:
 
 def plan(log: Log, until: str, above_bytes: int) -> list[Record]:
     """Unnumbered cut-offs for the oldest messages up to the id `until`, as far as the file exceeds `above_bytes`."""
-    excess = log.sql.execute(_USED_BYTES).fetchone()[0] - above_bytes
+    excess = log.sql.execute(_USED_BYTES).fetchone()[0] - keys.size_bytes(log.sql) - above_bytes
     merged = log.merge_by_id(log.sql.execute(_OLDEST, (until,)), "", f"{until}~")
     oldest, sealed, content_bytes = [], [], 0
     for message_id, place in itertools.islice(merged, EXPIRE_MESSAGES if excess > 0 else 0):
@@ -78,21 +76,10 @@ def plan(log: Log, until: str, above_bytes: int) -> list[Record]:
             break
     if not oldest:
         return []
-    if above_bytes and _is_futile(log, sealed, above_bytes):
-        raise StoreError("retention_gb is too small for a day of idempotency keys; messages stay until theirs expire")
     last = dict(log.sql.execute(_LAST, {"after": "", "bound": oldest[-1]}))
     for record, origin, _ in decoded(sealed):
         last[origin] = max(record.sequence, last.get(origin, 0))
     return [record_of(0, origin, upto, oldest[-1]) for origin, upto in last.items() if origin]
-
-
-def _is_futile(log: Log, sealed: Collection[Place], above_bytes: int) -> bool:
-    """True if the journal would only grow: keys outlive their messages, and then take more room than sealed ones."""
-    if keys.sealed_size(log.sql)[0] * keys.CLAIM_BYTES <= above_bytes:
-        return False
-    since_ms = keys.horizon_ms(log.sql)
-    claims = sum(1 for record, *_ in decoded(sealed) if record.key and key_time_ms(record) >= since_ms)
-    return claims * keys.CLAIM_BYTES > sum(reader.segment.size_bytes / reader.segment.length for reader, _ in sealed)
 
 
 def _covered(log: Log, target: int, upto: int, after: str, bound: str) -> Iterator[tuple[str, int]]:

@@ -18,10 +18,9 @@ from nodes.storage.tables import SEGMENT_FORMAT, insert_many, raise_format, sele
 from nodes.storage.values import KEY_S, SAME_USE_MS, Claim, decide, digest, is_same_use, key_time_bounds, key_time_ms
 
 FORGOTTEN = 1_000  # limit on the keys that one transaction removes, so that commits get in between
-CLAIM_BYTES = 220  # of a typical row of `keys` with its index
 
 _FORGET = "DELETE FROM keys WHERE key IN (SELECT key FROM keys WHERE made_s < ? LIMIT ?)"
-_BYTES = """SELECT (SELECT count(*) FROM keys) * coalesce(avg(50 + length(id || digest || key || key)), 0)
+_BYTES = """SELECT (SELECT count(*) FROM keys) * coalesce(avg(50 + length(id || digest || key || key)), 0) * 1.2
     FROM (SELECT * FROM keys LIMIT 1000)"""
 _DROP_IMPLIED = """DELETE FROM keys WHERE key IN (SELECT key FROM messages CROSS JOIN keys USING (key, id, term)
     WHERE arrival > ? AND arrival <= ? AND digest <> '')"""

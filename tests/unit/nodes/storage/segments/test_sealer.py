@@ -15,12 +15,11 @@ import pyarrow.parquet as pq
 import pytest
 
 from common import ids
-from common.errors import StoreError
 from common.protocol.content import Message, canonical
 from common.protocol.replication import ERASURE, Record
 from nodes.storage import tables
 from nodes.storage.segments import sealer
-from nodes.storage.values import KEY_S, Range, Sizes
+from nodes.storage.values import Range, Sizes
 from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.versions import ROOT, unpack
@@ -138,16 +137,17 @@ async def test_retention_by_size_counts_sealed_bytes(path):
         assert before[3:] == files(path)[1:]
 
 
-async def test_retention_by_size_keeps_messages_that_are_smaller_than_their_keys(path):
-    """Removing them would enlarge the journal until the log is empty. They go when the keys have expired."""
-    with sealing(path, Sizes()) as journal:
-        await journal.commit([keyed := with_keys(entries := messages(500))], None)
+async def test_keys_do_not_make_retention_remove_more_than_the_excess(path):
+    """Keys outlive their messages, and have a budget of their own."""
+    with sealing(path, Sizes(segment_rows=500)) as journal:
+        await journal.commit([keyed := with_keys(messages(1_000))], None)
+        await journal.commit([range_of(messages(5_000)[1_000:], after=1_000)], None)
         await journal.sealer.compact()
-        with pytest.raises(StoreError, match="retention_gb is too small"):
-            await expire(journal, entries[-1].id, above_bytes=50_000)
-        await journal.forget_keys(BEGIN_S + 2 * KEY_S)
-        assert {} == await journal.find_keys([keyed.records[0].key])
-        assert 500 == await expire(journal, entries[-1].id, above_bytes=50_000)
+        size = await journal.size()
+        limit = size.bytes - journal.key_bytes - size.sealed_bytes // 10
+
+        assert 0 < await expire(journal, messages(5_000)[-1].id, above_bytes=limit) <= 1_000
+        assert keyed.records[0].id == (await journal.find_key(keyed.records[0].key)).message_id
 
 
 @pytest.mark.parametrize("version", ["db34e4d-hazelcast", "50c0d90-embedded", "b5032b9-erasure"])
