@@ -24,7 +24,8 @@ from nodes.storage.values import Stored, checksum
 _HEAD = "archive"  # in the table `meta`
 _NOTE = """INSERT INTO slots (number, name, pending) VALUES (?, ?, ?)
     ON CONFLICT (number) DO UPDATE SET name = excluded.name, pending = excluded.pending"""
-_PENDING = "SELECT pending, listed, moving FROM slots WHERE pending IS NOT NULL AND number > ? ORDER BY number LIMIT 1"
+_PENDING = """SELECT pending, coalesce((SELECT name FROM segments WHERE name = listed), ''), moving FROM slots
+    WHERE pending IS NOT NULL AND number > ? ORDER BY number LIMIT 1"""
 _SWAP_ALIAS = """UPDATE aliases SET origin = ?, sequence = ?, term = ? WHERE origin = ? AND sequence = ? AND id = ?
     AND NOT EXISTS (SELECT 1 FROM twins WHERE twins.origin = aliases.origin AND twins.sequence = aliases.sequence)"""
 

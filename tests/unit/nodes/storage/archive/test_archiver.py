@@ -1,6 +1,7 @@
 """Nodes move their history into a bucket: readers see no difference, whatever fails."""
 
 import asyncio
+import contextlib
 import gzip
 import itertools
 import random
@@ -279,6 +280,29 @@ async def test_an_uploader_may_die_at_any_step(node, tmp_path, cut):
         for folder in tmp_path.iterdir():
             shutil.rmtree(folder)
     assert steps > 10
+
+
+async def test_archiving_resumes_after_a_kill_at_any_transaction_of_dropping_an_object(node, tmp_path):
+    """Retention has emptied the object."""
+    for steps in range(4):
+        first, second = await archived(node)
+        await expire(first.journal, IDS[24])
+        in_transaction, left = first.journal.in_transaction, itertools.count(steps, -1)
+
+        async def failing(work, in_transaction=in_transaction, left=left):
+            if next(left) <= 0:
+                raise StoreError("the process has died")
+            return await in_transaction(work)
+
+        first.journal.in_transaction = failing
+        with contextlib.suppress(StoreError):
+            await first.settle()
+        first.open()
+        await first.settle()
+        assert (IDS[25:], ENTRIES[25:]) == (archived_ids(tmp_path), await everything(first.journal))
+        first.close(), second.close()
+        for folder in tmp_path.iterdir():
+            shutil.rmtree(folder)
 
 
 async def test_keys_of_archived_messages_are_found_without_the_bucket(node):
