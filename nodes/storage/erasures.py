@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from common.ids import HIGHEST_MS, first_id, time_ms
 from common.protocol.content import canonical
+from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.replication import ERASURE, Record
 from common.protocol.search import fields_of
 from nodes.storage import keys, rows
@@ -60,6 +61,12 @@ def repeated(connection: sqlite3.Connection, message_id: str) -> Record:
     """An unnumbered erasure for an id that is erased already."""
     row = connection.execute(f"{_TRACES} id = ?", (message_id,)).fetchone()
     return _erasure(message_id, Trace(*row) if row else None)
+
+
+def page(connection: sqlite3.Connection, after: str) -> list[Record]:
+    """Unnumbered erasures for the first PAGE_MESSAGES erased ids above `after`."""
+    query = "SELECT DISTINCT id FROM erasures WHERE id > ? ORDER BY id LIMIT ?"
+    return [repeated(connection, row[0]) for row in connection.execute(query, (after, PAGE_MESSAGES)).fetchall()]
 
 
 def _erasure(message_id: str, trace: Trace | None) -> Record:
