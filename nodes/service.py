@@ -44,7 +44,7 @@ from common.protocol.messages import (
     failure,
 )
 from common.protocol.packed import ids_of
-from common.protocol.replication import CUTOFF_WIRE, ERASURE_WIRE, Digest, ListEntries, Verify
+from common.protocol.replication import CUTOFF_WIRE, ERASURE_WIRE, Digest, ListEntries, ListErasures, Verify
 from common.protocol.transfer import FetchRecords, ReadSnapshot, TakeSnapshot
 from common.protocol.versions import LARGE_FIELDS_WIRE, OLD_FIELDS_LIMIT, for_sender
 from common.rpc.server import IN_FLIGHT
@@ -201,6 +201,7 @@ class LoggingNode:
             Lookup: (self._health, STEP_S),
             Digest: (anti_entropy.handle, ANSWER_S),
             ListEntries: (anti_entropy.handle, ANSWER_S),
+            ListErasures: (anti_entropy.handle, ANSWER_S),
             Verify: (anti_entropy.handle, None),  # an operator waits for it, and it may copy many messages
             FetchRecords: (anti_entropy.repair.answer, FETCH_S),
         }

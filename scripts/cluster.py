@@ -14,6 +14,7 @@ from typing import Any
 
 import click
 import psutil
+from msgspec import structs
 from rich.table import Table
 
 from common import config, hostport, ids, keyring, process
@@ -186,17 +187,26 @@ class Cluster:
     def verify(self) -> list[Verified]:
         """Let each logging node that answers compare its journal with those of the others, and repair it.
 
+        A repair at one node can change a node that has reported already. So if the reports differ after a repair, all
+        nodes compare once more, and `repaired` is the sum of both rounds.
+
         Raises:
             FatalError: no node answers, or one does not finish.
         """
-        until = ids.last_id(ids.now_ms() - VERIFIED_AGE_MS)
+        request = Verify(until=ids.last_id(ids.now_ms() - VERIFIED_AGE_MS))
         nodes = self._answering_nodes()
-        try:
-            return [
-                ask(self.transport, node.address, Verify(until=until), Verified, timeout_s=VERIFY_S) for node in nodes
-            ]
-        except PeerError as error:
-            raise FatalError(f"a node could not compare its journal: {error}") from error
+
+        def compare() -> list[Verified]:
+            try:
+                return [ask(self.transport, node.address, request, Verified, timeout_s=VERIFY_S) for node in nodes]
+            except PeerError as error:
+                raise FatalError(f"a node could not compare its journal: {error}") from error
+
+        first = compare()
+        if _are_equal(first) or not any(row.repaired for row in first):
+            return first
+        rounds = zip(first, compare(), strict=True)
+        return [structs.replace(row, repaired=earlier.repaired + row.repaired) for earlier, row in rounds]
 
     def compact(self) -> list[Compacted]:
         """Let each logging node that answers seal and merge everything, one after the other.
@@ -513,8 +523,16 @@ def verify(cluster: Cluster) -> None:
         table.add_row(row.node, str(row.messages), f"{row.digest:x}", str(row.repaired))
     output.PlainConsole().print(table)
     click.echo("messages of the last 30 s are not compared: they may still be in flight")
-    if len({(row.messages, row.digest) for row in found}) > 1:
-        raise FatalError("the journals differ: run `verify` again while no records with old times arrive")
+    if silent := sorted(set(cluster.logging_nodes()) - {row.node for row in found}):
+        click.echo(f"warning: no answer, so not compared: {', '.join(silent)}", err=True)
+    if not _are_equal(found):
+        raise FatalError(
+            "the journals differ: run `verify` again while no records with old times arrive, and all nodes are upgraded"
+        )
+
+
+def _are_equal(journals: list[Verified]) -> bool:
+    return len({(journal.messages, journal.digest) for journal in journals}) <= 1
 
 
 @main.command()

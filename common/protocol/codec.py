@@ -57,7 +57,9 @@ from common.protocol.replication import (
     Fence,
     Heartbeat,
     Join,
+    ListedErasures,
     ListEntries,
+    ListErasures,
     Record,
     Renew,
     Renewed,
@@ -96,6 +98,7 @@ Request = (
     | Bootstrap
     | Digest
     | ListEntries
+    | ListErasures
     | Verify
     | Compact
     | TakeSnapshot
@@ -121,6 +124,7 @@ Reply = (
     | Replicated
     | Renewed
     | Digested
+    | ListedErasures
     | Verified
     | Compacted
     | SnapshotTaken

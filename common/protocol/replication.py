@@ -32,6 +32,9 @@ ERASURE_WIRE = 5  # the version that all processes must speak before such a reco
 # The term of a record with which retention removes messages up to its id; see nodes.storage.cutoffs.
 CUTOFF = -2
 CUTOFF_WIRE = 6  # the version that all processes must speak before such a record is made
+# The term of a record without a key whose id may be anywhere in history, so that every replica looks it up. Versions
+# before 7 look up every id, and store the term 0.
+REPEATED = 1
 
 
 class Identity(NamedTuple):
@@ -95,6 +98,7 @@ class Record(NamedTuple):
         key: its idempotency key; None without one.
         term: the term of the replica that decided about the key, or 0; of two messages the higher term is kept.
             ERASURE: the record has no content, and erases its id. CUTOFF: it is a decision of retention.
+            REPEATED, without a key: replicas may have the message already.
         arrived_ms: when its key arrived, if the time in its id is earlier; else 0. A frame has it in `arrivals`.
     """
 
@@ -108,7 +112,7 @@ class Record(NamedTuple):
 
     @classmethod
     def of(cls, message: Message, sequence: int, term: int = 0, arrived_ms: int = 0) -> "Record":
-        """The record of a message with a number; a term and an arrival only for a message with a key."""
+        """The record of a message with a number; without a key it has no arrival, and no term but REPEATED."""
         return cls(sequence, message.id, message.msg, message.key or None, term, message.fields, arrived_ms)
 
 
@@ -361,6 +365,18 @@ class ListEntries(WireMessage, frozen=True, kw_only=True):
     until: MessageId
 
 
+class ListErasures(WireMessage, frozen=True, kw_only=True):
+    """Asks a logging node for the erasures in its journal with an id above `after`. Answered by ListedErasures."""
+
+    after: Cursor
+
+
+class ListedErasures(WireReply, frozen=True, kw_only=True):
+    """The next erasure records in the order of their ids; none at the end."""
+
+    records: Annotated[tuple[Record, ...], Meta(max_length=PAGE_MESSAGES)]
+
+
 class Verify(WireMessage, frozen=True, kw_only=True):
     """Asks a logging node to compare its journal up to `until` with the others and repair it. Answered by Verified."""
 
@@ -368,7 +384,7 @@ class Verify(WireMessage, frozen=True, kw_only=True):
 
 
 class Verified(WireReply, frozen=True, kw_only=True):
-    """The number of messages in a journal after its repair, the sum of their checksums, and the number it lacked."""
+    """A journal after its repair: its messages, the sum of their checksums, and the messages and erasures copied."""
 
     node: Name
     messages: int

@@ -1,10 +1,12 @@
 """Anti-entropy: compares the journals of the replicas by hourly digests, and appends the messages that one lacks.
 
+A comparison of all hours first appends the erasures that the journal lacks.
+
 Replication itself leaves no differences. This finds those that a defect or a faulty disk has caused.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import structlog
 from msgspec import structs
@@ -13,7 +15,19 @@ from common import ids
 from common.errors import PeerError, StoreError
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import PAGE_MESSAGES, Page
-from common.protocol.replication import Digest, Digested, HourDigest, ListEntries, Verified, Verify
+from common.protocol.replication import (
+    ERASURE_WIRE,
+    REPEATED,
+    Digest,
+    Digested,
+    HourDigest,
+    ListedErasures,
+    ListEntries,
+    ListErasures,
+    Record,
+    Verified,
+    Verify,
+)
 from common.rpc.client import Network
 from nodes.replication.repair import SegmentRepair, damage_of
 from nodes.replication.runtime import Replicator
@@ -28,8 +42,9 @@ COMPARISONS_A_DAY = 1_440
 IN_FLIGHT_MS = 30_000  # messages younger than this are not compared: they may still be replicating
 SETTLE_S = 1.0  # an hour must differ in the same way after this time: records with an old time may be replicating
 ANSWER_S = 10.0  # timeout for one answer of a peer
+ERASURES_AT_ONCE = 100  # in one append, so that posts do not wait long behind its commit
 
-AntiEntropyRequest = Digest | ListEntries | Verify
+AntiEntropyRequest = Digest | ListEntries | ListErasures | Verify
 
 
 class AntiEntropy:
@@ -76,6 +91,8 @@ class AntiEntropy:
             case ListEntries(after=after, until=until):
                 entries, _ = await self._journal.read(after, PAGE_MESSAGES, before=f"{until}~")
                 return Page(entries=tuple(entries), next=entries[-1].id if entries else None, node=self._own)
+            case ListErasures(after=after):
+                return ListedErasures(records=tuple(await self._journal.removals(after)))
             case Verify(until=until):
                 await self._journal.sealer.verify()
                 rebuilt = await self.repair.repair_all()
@@ -100,18 +117,24 @@ class AntiEntropy:
     async def verify(self, until: str, from_hour: int = 0) -> Verified:
         """Copy the messages up to the id `until` that this journal lacks from the other listed replicas.
 
+        A comparison of all hours copies the erasures of all replicas first, so that no erased message is copied.
+
         Returns:
-            What the journal has afterwards, and how many messages were copied.
+            What the journal has afterwards, and how many messages and erasures were copied.
         """
+        peers = [member.address for member in self._replicator.core.in_sync.listed if member.address != self._own]
         repaired = 0
-        for member in self._replicator.core.in_sync.listed:
-            if member.address != self._own and (differing := await self._differing(member.address, from_hour, until)):
+        if not from_hour and self._replicator.wire >= ERASURE_WIRE:
+            for address in peers:
+                repaired += await self._copy_erasures(address)
+        for address in peers:
+            if differing := await self._differing(address, from_hour, until):
                 await asyncio.sleep(self._settle_s)
-                again = await self._differing(member.address, from_hour, until)
+                again = await self._differing(address, from_hour, until)
                 for hour in sorted(hour for hour, digests in differing.items() if again.get(hour) == digests):
-                    repaired += await self._copy(member.address, hour, until)
+                    repaired += await self._copy(address, hour, until)
         if repaired:
-            log.warning("the journal lacked messages that another replica has", messages=repaired)
+            log.warning("the journal lacked messages or erasures that another replica has", records=repaired)
         ours = await self._journal.hours(from_hour, until)
         messages, digest = sum(one.messages for one in ours.values()), sum(one.digest for one in ours.values())
         return Verified(node=self._own, messages=messages, digest=digest, repaired=repaired)
@@ -136,6 +159,24 @@ class AntiEntropy:
             from_hour = reply.hours[-1].hour + 1
         return {}
 
+    async def _copy_erasures(self, address: str) -> int:
+        """Copy a replica's erasures that this journal lacks; return their number. Older replicas refuse to list them.
+
+        Raises:
+            StoreError: this replica cannot append now.
+        """
+        lacking: dict[str, Record] = {}
+        after = ""
+        while isinstance(page := await self._ask(address, ListErasures(after=after)), ListedErasures) and page.records:
+            lacking |= {record.id: record for record in page.records if record.id not in self._journal.erased}
+            after = page.records[-1].id
+        if lacking:
+            await asyncio.sleep(self._settle_s)  # new erasures may still be replicating
+        records = [record for record in lacking.values() if record.id not in self._journal.erased]
+        for start in range(0, len(records), ERASURES_AT_ONCE):
+            await self._append(records[start : start + ERASURES_AT_ONCE])
+        return len(records)
+
     async def _copy(self, address: str, hour: int, until: str) -> int:
         """Copy a replica's messages of one hour that this journal lacks; return how many were copied.
 
@@ -150,12 +191,14 @@ class AntiEntropy:
         repaired = 0
         while isinstance(page := await self._ask(address, ListEntries(after=after, until=until)), Page) and page.next:
             if lacking := await self._journal.lacking(page.entries):
-                finish = await self._replicator.append(lacking)
-                if finish.reason:
-                    raise StoreError(f"missing messages cannot be stored: {finish.reason}")
+                await self._append([Record.of(message, 0, REPEATED) for message in lacking])
                 repaired += len(lacking)
             after = page.next
         return repaired
+
+    async def _append(self, records: Sequence[Record]) -> None:
+        if reason := (await self._replicator.append(records)).reason:
+            raise StoreError(f"missing records cannot be stored: {reason}")
 
     async def _ask(self, address: str, request: Request) -> Reply | None:
         try:

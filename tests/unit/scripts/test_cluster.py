@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from common.errors import ConfigError, FatalError
 from common.protocol.messages import State
+from common.protocol.replication import Verified
 from scripts import cluster
 from scripts.cluster import Cluster, Part, PartStatus
 from scripts.launcher.ports import write_config
@@ -189,3 +190,12 @@ def test_an_unknown_or_stopped_node_is_refused_before_anything_is_done(config, d
 
     assert (FatalError, reason) == (type(ended.exception), str(ended.exception))
     assert down.journal(1).exists()
+
+
+def test_verify_reports_the_journals_as_they_are_after_all_repairs(down, monkeypatch):
+    """The second node's repair removes a message at the first, which has reported already."""
+    rows = iter([("a:1", 5, 0), ("b:1", 4, 1), ("a:1", 4, 0), ("b:1", 4, 0)])
+    replies = (Verified(node=node, messages=count, digest=count, repaired=repaired) for node, count, repaired in rows)
+    monkeypatch.setattr(down, "_answering_nodes", lambda: down.parts[3:5])
+    monkeypatch.setattr(cluster, "ask", lambda *_, **__: next(replies))
+    assert [(4, 0), (4, 1)] == [(row.messages, row.repaired) for row in down.verify()]

@@ -42,6 +42,7 @@ from common.protocol.replication import (
     InSyncSet,
     Join,
     ListEntries,
+    ListErasures,
     Record,
     Renew,
     Renewed,
@@ -122,6 +123,7 @@ requests = st.one_of(
     st.builds(Digest, from_hour=numbers, until=ids),
     st.builds(ListEntries, after=ids | st.just(""), until=ids),
     st.builds(Verify, until=ids),
+    st.builds(ListErasures, after=ids),
 )
 replies = st.one_of(
     st.builds(Status, service=names, state=st.sampled_from(State), members=st.integers(0, 100)),

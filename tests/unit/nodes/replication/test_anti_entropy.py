@@ -5,9 +5,19 @@ import contextlib
 from common import ids
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Page
-from common.protocol.replication import Digest, Digested, ListEntries, Verified, Verify
+from common.protocol.replication import (
+    ERASURE,
+    REPEATED,
+    Digest,
+    Digested,
+    ListEntries,
+    ListErasures,
+    Record,
+    Verified,
+    Verify,
+)
 from nodes.retention import expire
-from nodes.storage.values import HOUR_MS
+from nodes.storage.values import HOUR_MS, Range
 from scripts.launcher.ports import free_addresses
 from tests.support.nodes.journals import messages_in
 from tests.support.nodes.replicas import running, serving_registry
@@ -160,3 +170,39 @@ async def test_a_changed_text_changes_the_digest_and_is_not_overwritten():
         assert (1, 0) == (one.messages, one.repaired) == (other.messages, other.repaired)
         assert one.digest != other.digest
         assert [["x"], ["y"]] == [await first.texts(), await second.texts()]
+
+
+async def erase_only_at(one, messages):
+    """Store erasures that replication does not know."""
+    records = [Record(number, message.id, "", term=ERASURE) for number, message in enumerate(messages, 1)]
+    await one.journal.commit([Range(7, 0, len(records), records)], None)
+
+
+async def test_missing_erasures_are_copied_and_their_messages_are_not():
+    """One comparison at each replica makes them equal, also with more erasures than fit a page."""
+    async with on() as (first, second):
+        kept, *erased = [at(HOUR_MS, "x") for _ in range(PAGE_MESSAGES + 6)]
+        for one in (first, second):
+            one.journal.tables.insert_all([kept, *erased])
+        await erase_only_at(first, erased)
+        one, other = await verified(first), await verified(second)
+        assert (0, len(erased)) == (one.repaired, other.repaired)
+        assert (1, one.digest) == (other.messages, other.digest)
+        assert [kept] == await messages_in(first.journal) == await messages_in(second.journal)
+        assert 0 == (await verified(second)).repaired
+
+
+async def test_messages_are_copied_from_a_replica_that_cannot_list_its_erasures():
+    """Earlier versions refuse that request. The copies are marked, because their ids may be anywhere in history."""
+    async with on() as (first, second):
+        del first.node._answers[ListErasures]
+        first.journal.tables.insert_all([at(HOUR_MS, "x")])
+        terms, commit = [], first.journal.commit
+
+        async def noting_terms(ranges, in_sync):
+            terms.extend(record.term for part in ranges for record in part.records)
+            await commit(ranges, in_sync)
+
+        first.journal.commit = noting_terms
+        assert 1 == (await verified(second)).repaired
+        assert [REPEATED] == terms
