@@ -163,16 +163,6 @@ def feeder_warnings(nodes: Sequence[NodeStatus], reports: Mapping[str, Report]) 
         yield "no node feeds the Hazelcast map: it may lack messages and keep erased ones"
 
 
-def key_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
-    """Journals in which the idempotency keys alone exceed the size limit."""
-    for address, report in reports.items():
-        if report.key_bytes > report.retention_bytes > 0:
-            yield (
-                f"idempotency keys alone take {report.key_bytes / 1e6:.1f} MB at {address}, more than retention_gb "
-                f"({report.retention_bytes / 1e6:.1f} MB): raise the limit, or messages are deleted early"
-            )
-
-
 def sealing_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     """The advice to seal a log that an earlier version made, and nodes that should seal but cannot."""
     if undecided := [report for report in reports.values() if report.sealing is Sealing.OPT_IN]:

@@ -27,7 +27,7 @@ def query(cluster, number, *statement):
 
 
 def test_the_size_limit_counts_keys_and_holds_at_every_node(tmp_path):
-    """A node applies it when it starts. If keys alone exceed it, the status says so."""
+    """A node applies it when it starts."""
     with (
         running_cluster(tmp_path, engine="embedded", more="[storage]\nseal = false\nretention_gb = 0.001\n") as cluster,
         client(cluster.settings.facade.address) as http,
@@ -51,10 +51,6 @@ def test_the_size_limit_counts_keys_and_holds_at_every_node(tmp_path):
         )
         assert 100 < len(http.read()) < 1_000
         assert http.call("GET", f"/v1/messages?since={position}").document["truncated"]
-
-        ship(http, records[1_500:])
-        restart()
-        eventually(lambda: "retention_gb" in str(http.call("GET", "/v1/cluster").document["warnings"]))
 
 
 def test_reads_are_served_after_a_restore(tmp_path):

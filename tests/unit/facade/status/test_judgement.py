@@ -11,7 +11,6 @@ from facade.status.judgement import (
     clock_warnings,
     disk_warnings,
     feeder_warnings,
-    key_warnings,
     map_warnings,
     member_warnings,
     sealing_warnings,
@@ -296,13 +295,6 @@ def test_a_map_that_stays_incomplete_is_a_warning():
     maps = {A: None, B: MapReport(shares=(), unverified_s=5.0), C: MapReport(shares=(), unverified_s=40.0)}
     (warning,) = map_warnings({node: Report(service="x", state=State.READY, map=maps[node]) for node in NODES})
     assert f"40 seconds ({C} feeds it)" in warning
-
-
-@pytest.mark.parametrize(("limit", "count"), [(0, 0), (2_000_000, 1), (9_000_000, 0)])
-def test_keys_that_alone_exceed_the_size_limit_are_a_warning(limit, count):
-    """0 is no limit."""
-    reports = {A: Report(service="x", state=State.READY, key_bytes=8_000_000, retention_bytes=limit)}
-    assert count == len(list(key_warnings(reports)))
 
 
 def test_a_map_without_a_feeder_is_a_warning():
