@@ -76,7 +76,9 @@ identities = st.builds(Identity, names, numbers)
 in_sync = st.builds(
     InSyncSet, numbers, st.lists(st.builds(Replica, names, numbers, numbers, st.booleans()), max_size=3).map(tuple)
 )
-record = st.builds(Record, numbers, ids, texts, keys.map(lambda key: key or None), numbers, texts)
+record = st.builds(
+    Record, numbers, ids, texts, keys.map(lambda key: key or None), numbers, texts, st.integers(0, 2**48 - 1)
+)
 records = st.lists(record, max_size=5).map(tuple)
 sender = {"node": names, "incarnation": numbers}
 state = {**sender, "in_sync": in_sync, "vector": version_vectors, "pending": version_vectors, "watermark": numbers}
