@@ -4,6 +4,8 @@ import random
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
+from msgspec import structs
+
 from common import ids
 from common.errors import InvalidMessageError, PeerError
 from common.protocol.admin import Inspect, report
@@ -65,8 +67,8 @@ class MessagesNode:
                 return report("messages-service", State.READY)
             case Describe():
                 return await self._describe(request)
-            case Count():
-                return await self._ask_any(request, Counted)
+            case Count():  # this node does not wait for a slow count: the facade then asks a logging node itself
+                return await self._ask_any(structs.replace(request, ticket=0), Counted)
             case _:
                 raise InvalidMessageError(f"the messages node does not answer {type(request).__name__}")
 

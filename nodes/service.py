@@ -53,11 +53,12 @@ from nodes import forecast, retention
 from nodes.hazelcast.map import MessageMap
 from nodes.replication.anti_entropy import ANSWER_S, AntiEntropy
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
-from nodes.replication.core.state import Phase
+from nodes.replication.core.state import Phase, merge, to_wire
 from nodes.replication.repair import FETCH_S, damage_of
 from nodes.replication.runtime import Part, Replicator
 from nodes.replication.sealing import SealingGate
 from nodes.replication.transfer import CHUNK_S, TAKE_S, SnapshotSource
+from nodes.resumable import ResumableReads
 from nodes.storage.sqlite import SqliteJournal
 from nodes.storage.values import covers
 
@@ -70,6 +71,7 @@ STEP_S = 0.9  # limit of one request; below the facade's attempt timeout (1 s), 
 # because a node that a flood of clients keeps from answering its peers is fenced.
 CLIENT_REQUESTS = IN_FLIGHT * 3 // 4
 BEHIND_S = 0.05  # how long a read waits until the journal covers its session vector
+REPLY_S = 0.1  # a lookup of ids ends this long before the limit of its request, so that it is refused as not stored
 LOGGED_CHARACTERS = 200  # logged characters of each text: enough to recognise it
 
 T = TypeVar("T")
@@ -139,6 +141,22 @@ def appended(node: str, entries: Sequence[Message], parts: Sequence[Part]) -> Ap
     )
 
 
+def with_known(reply: Appended, entries: Sequence[Message], places: Sequence[int], vector: Vector) -> Appended:
+    """Extend the reply for the entries at `places` to all entries. The others are known, and `vector` covers them."""
+    stored_as = [entry.id for entry in entries] if any(entry.key for entry in entries) else []
+    for place, message_id in zip(places, reply.stored_as, strict=False):
+        stored_as[place] = message_id
+    versions = dict(vector)
+    merge(versions, reply.vector)
+    return structs.replace(
+        reply,
+        vector=to_wire(versions),
+        stored_as=tuple(stored_as),
+        conflicts=tuple(places[index] for index in reply.conflicts),
+        expired=tuple(places[index] for index in reply.expired),
+    )
+
+
 def stored_places(request: Append, reply: Appended) -> Sequence[int]:
     """The indexes of the messages of a request that the reply confirms."""
     places, refused = range(len(request.messages)), {*reply.conflicts, *reply.expired}
@@ -188,6 +206,7 @@ class LoggingNode:
         self._map: MessageMap | None = None
         self._archiver: Archiver | None = None
         self._own_member = ""
+        self._resumable = ResumableReads(address)
         self._answers: dict[type[Request], tuple[Callable[[Any], Awaitable[Reply]], float | None]] = {
             Append: (self._append, STEP_S),
             Erase: (self._erase, STEP_S),
@@ -286,9 +305,41 @@ class LoggingNode:
         # The node that forwards the message of a key has compared its id with its clock; two clocks may disagree.
         if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
             return refusal
+        known, vector = (set(), ()) if request.fresh or request.forwarded else await self._known_ids(request)
+        if not known:
+            return await self._store(request, began_s)
+        if reason := self._replicator.core.why_not_written():
+            return failure(Code.STARTING, reason)
+        places = [place for place, message_id in enumerate(ids_of(entries)) if message_id not in known]
+        contexts = tuple(request.contexts[place] for place in places) if request.contexts else ()
+        unknown = tuple(entries[place] for place in places)
+        reply = await self._store(structs.replace(request, entries=unknown, contexts=contexts, packed=None), began_s)
+        return with_known(reply, entries, places, vector) if isinstance(reply, Appended) else reply
+
+    async def _known_ids(self, request: Append) -> tuple[set[str], Vector]:
+        """The ids of a request that are stored, merged or erased, and a vector that covers their records.
+
+        Commits do not search old history, so only this lookup keeps an old id from being stored twice.
+
+        Raises:
+            RefusedError: the lookup failed, or is pending.
+        """
+        message_ids = ids_of(request.messages)
+        # An older facade never says `fresh`, and its new posts must not wait for a lookup.
+        if not message_ids or (not request.ticket and min(message_ids) > self._journal.segments.last_id):
+            return set(), ()
+        try:
+            async with asyncio.timeout((BATCH_S if request.is_batch else STEP_S) - REPLY_S):
+                return await self._consistent(request, lambda: self._journal.known_ids(message_ids))
+        except (StoreError, TimeoutError) as error:
+            reason = f"old ids cannot be checked for duplicates: {str(error) or 'the lookup took too long'}"
+            raise RefusedError(self._address, reason, Code.STARTING) from error
+
+    async def _store(self, request: Append, began_s: float) -> Appended | Failure:
+        """Append all messages of a request that began at `began_s`, a time of `time.perf_counter`."""
+        entries = request.messages
         if request.is_batch and not request.forwarded:
             await self._journal.sealer.wait_if_behind()
-        await self._prefetch(entries)
         is_upgrading = 0 < self._replicator.wire < CUTOFF_WIRE  # older replicas cannot store a time of arrival
         arrived_ms = 0 if is_upgrading else min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS)
         parts = await self._replicator.append_request(structs.replace(request, arrived_ms=arrived_ms))
@@ -305,15 +356,6 @@ class LoggingNode:
                 entries = tuple([entries[place] for place in places if entries[place].id == reply.stored_as[place]])
             await self._map.put_if_occasional(entries)
         return structs.replace(reply, took_ms=ms_since(began_s))
-
-    async def _prefetch(self, entries: Sequence[Message]) -> None:
-        """Raise RefusedError if ids lie in archived history that cannot be read: every node's commit would fail."""
-        if self._journal.segments.last_archived_id:
-            try:
-                await self._journal.prefetch(ids_of(entries))
-            except StoreError as error:
-                reason = f"old ids cannot be checked for duplicates: {error}"
-                raise RefusedError(self._address, reason, Code.STARTING) from error
 
     def _log_stored(self, request: Append, reply: Appended) -> None:
         """Log each message; for several without request contexts, such as an import, log only their number."""
@@ -333,7 +375,7 @@ class LoggingNode:
         await self._replicator.until(lambda: self._replicator.wire > 0)
         if self._replicator.wire < ERASURE_WIRE:
             return failure(Code.INVALID, "not every process speaks a wire version that can erase")
-        erasures, _ = await self._consistent(request.session, lambda: self._journal.plan_erasure(request.id))
+        erasures, _ = await self._consistent(request, lambda: self._journal.plan_erasure(request.id))
         if not erasures:
             return Erased(known=False, node=self._address)
         finish = await self._replicator.append(erasures)
@@ -341,23 +383,28 @@ class LoggingNode:
 
     # Reads
 
-    async def _consistent(self, session: Vector, read: Callable[[], Awaitable[T]]) -> tuple[T, Vector]:
+    async def _consistent(self, request: Request, read: Callable[[], Awaitable[T]]) -> tuple[T, Vector]:
         """Run a read of the journal for a client. Every kind of read goes through this check.
 
         The read starts when the journal covers the session. Its result is returned when all records that it may have
         seen are on the disks of a whole in-sync set, together with the vector to add to the session.
 
+        With a ticket, a slow read continues for the next attempt. The waits for peers do not, so that a client leaves a
+        node that is cut off.
+
         Raises:
-            RefusedError: this node is behind the session, or was fenced meanwhile.
+            RefusedError: this node is behind the session, was fenced meanwhile, or is still reading.
         """
-        replica, seen = self._replicator.core.replica, dict(session)
+        replica, ticket = self._replicator.core.replica, getattr(request, "ticket", 0)
+        key = (type(request), ticket)
+        seen = {} if key in self._resumable else dict(getattr(request, "session", ()))  # checked when the read began
         try:
             async with asyncio.timeout(BEHIND_S):
                 await self._replicator.until(lambda: covers(replica.vector, seen))
         except TimeoutError:
             reason = f"{self._address} has less than this session has seen"
             raise RefusedError(self._address, reason, Code.BEHIND) from None
-        result = await read()
+        result = await (self._resumable.result(key, read) if ticket else read())
         heads = dict(replica.pending)
         await self._replicator.may_be_shown(heads)
         if replica.phase is Phase.JOINING:
@@ -367,7 +414,7 @@ class LoggingNode:
     async def _read(self, request: Read) -> Page:
         began_s = time.perf_counter()
         (entries, following), vector = await self._consistent(
-            request.session,
+            request,
             lambda: self._journal.read(
                 request.after,
                 request.limit,
@@ -400,7 +447,7 @@ class LoggingNode:
     async def _read_since(self, request: ReadSince) -> Arrived:
         began_s, replica = time.perf_counter(), self._replicator.core.replica
         page, vector = await self._consistent(
-            request.session, lambda: self._journal.since(request, dict(replica.vector), sorted(replica.live_origins()))
+            request, lambda: self._journal.since(request, dict(replica.vector), sorted(replica.live_origins()))
         )
         self.reads["disk"] += len(page.entries)
         return Arrived(
@@ -415,12 +462,12 @@ class LoggingNode:
         )
 
     async def _count(self, request: Count) -> Counted:
-        reply, vector = await self._consistent(request.session, lambda: self._journal.count(request))
+        reply, vector = await self._consistent(request, lambda: self._journal.count(request))
         return structs.replace(reply, node=self._address, vector=vector)
 
     async def _survey(self, request: Survey) -> Surveyed:
-        reply, vector = await self._consistent(request.session, lambda: self._journal.survey(request))
-        return structs.replace(reply, vector=vector)
+        reply, vector = await self._consistent(request, lambda: self._journal.survey(request))
+        return structs.replace(reply, node=self._address, vector=vector)
 
     async def _tail(self, request: Tail) -> Tailed:
         """The messages that arrived after a number, as a long poll: wait for one at most TAIL_S."""
@@ -444,7 +491,7 @@ class LoggingNode:
                 return structs.replace(reply, entries=tuple(entries), next=reached, more=reached < last)
             return reply
 
-        reply, vector = await self._consistent(request.session, poll)
+        reply, vector = await self._consistent(request, poll)
         return structs.replace(reply, vector=vector)
 
     async def _compact(self, gate: SealingGate, request: Compact) -> Compacted:
@@ -458,7 +505,7 @@ class LoggingNode:
 
     async def _ping(self, request: Ping) -> Status:
         if request.session and self.state() is State.READY:
-            await self._consistent(request.session, lambda: asyncio.sleep(0))
+            await self._consistent(request, lambda: asyncio.sleep(0))
         members = len(self._map.members()) if self._map else 0
         return Status(service="logging-service", state=self.state(), members=members)
 

@@ -31,13 +31,14 @@ from common.query.summaries import FIELD_NAMES
 from common.telemetry.request_context import RequestContext
 
 OLDEST_WIRE = 4  # the lowest version of the protocol that this process runs beside; it stands in each frame
-WIRE = 6  # the highest one that it speaks
+WIRE = 7  # the highest one that it speaks
 
 RENEWAL_S = 1.0  # interval between two renewals
 LEASE_S = 3.0  # three renewals: one may be late, and a dead process is listed no longer than this
 
 PAGE_MESSAGES = 1_000  # limit on the messages of one page; facades serve other requests after each page
 BATCH_S = 7.5  # time limit of a node for a batch; just below the time that a facade waits for it by default
+PENDING_S = 0.6  # a node answers PENDING after this wait for a read with a ticket; well within a facade's attempt
 TAIL_S = 1.0  # duration of the long poll of a Tail when there are no new messages
 COUNTED_VALUES = 20  # limit on the values that are counted for each step; levels have ten
 PAGE_BYTES = 1_048_576  # limit on the texts and fields of one page; a page ends after the message that reaches it
@@ -50,6 +51,8 @@ Name = Annotated[str, Meta(min_length=1, max_length=64)]
 Wire = Annotated[int, Meta(ge=OLDEST_WIRE)] | UnsetType
 Milliseconds = Annotated[float, Meta(ge=0)]  # the time that a node took for a request
 Timestamp = Annotated[int, Meta(ge=0, lt=2**48)]  # milliseconds since 1970, as in an id
+# A random number that all attempts of one request share, so that a node can answer PENDING and resume; 0 for none.
+Ticket = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 REASON_CHARACTERS = 1_000  # two sentences with a path and an address; `failure` cuts longer ones
 Reason = Annotated[str, Meta(max_length=REASON_CHARACTERS)]
 
@@ -121,15 +124,19 @@ class Append(WireMessage, frozen=True, kw_only=True):
         contexts: the request context of each message, if the batch has messages of several client requests.
         arrived_ms: the time from which the idempotency keys count; 0: the times in the ids.
         packed: a batch without keys, instead of `entries`.
+        fresh: the sender has made all ids itself, so only its own retry can repeat them. Other ids are looked up.
+        ticket: as in Read, for that lookup.
     """
 
-    ADDED = ("arrived_ms", "packed")
+    ADDED = ("arrived_ms", "packed", "fresh", "ticket")
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     forwarded: bool = False
     contexts: Annotated[tuple[RequestContext, ...], Meta(max_length=PAGE_MESSAGES)] = ()
     arrived_ms: Timestamp = 0
     packed: Packed | None = None
+    fresh: bool = False
+    ticket: Ticket = 0
 
     @property
     def messages(self) -> Sequence[Message]:
@@ -152,10 +159,13 @@ class Append(WireMessage, frozen=True, kw_only=True):
 
 
 class Erase(WireMessage, frozen=True, kw_only=True):
-    """Asks a logging node to remove a message from all journals for good; `session` as in Read. Answered by Erased."""
+    """Asks a logging node to erase a message in all journals; other fields as in Read. Answered by Erased."""
+
+    ADDED = ("ticket",)
 
     id: MessageId
     session: Vector = ()
+    ticket: Ticket = 0
 
 
 class Read(WireMessage, frozen=True, kw_only=True):
@@ -167,7 +177,10 @@ class Read(WireMessage, frozen=True, kw_only=True):
         newest_first: descending order, starting at `before`.
         search: only messages that match; then a page may be short, even empty, although `next` continues it.
         session: the session vector of the client; a logging node that lacks any of it answers BEHIND.
+        ticket: lets a node answer PENDING to a slow read; the same request then waits for the same read again.
     """
+
+    ADDED = ("ticket",)
 
     after: Cursor
     limit: Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)]
@@ -175,6 +188,7 @@ class Read(WireMessage, frozen=True, kw_only=True):
     newest_first: bool = False
     search: Search = NO_SEARCH
     session: Vector = ()
+    ticket: Ticket = 0
 
 
 class ReadSince(WireMessage, frozen=True, kw_only=True):
@@ -182,9 +196,11 @@ class ReadSince(WireMessage, frozen=True, kw_only=True):
 
     Attributes:
         position: see `common.protocol.position`.
-        limit, search, session: as in Read.
+        limit, search, session, ticket: as in Read.
         each: the answer shall have the position after each message.
     """
+
+    ADDED = ("ticket",)
 
     position: PositionText
     limit: Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)]
@@ -192,6 +208,7 @@ class ReadSince(WireMessage, frozen=True, kw_only=True):
     session: Vector = ()
     each: bool = False
     wire: Wire = UNSET
+    ticket: Ticket = 0
 
 
 class Tail(WireMessage, frozen=True, kw_only=True):
@@ -224,14 +241,14 @@ class Count(WireMessage, frozen=True, kw_only=True):
         after, before: exclusive bounds of the ids; "" for no bound.
         by: names of fields; the values of the first one that a message has are counted, too.
         search: only messages that match.
-        session: as in Read.
+        session, ticket: as in Read.
         by_level: group by the normalised level instead of `by`.
         top: the number of values that the client wants for each step.
         of: the name of a field whose numbers are summarised, or "".
         tz: the time zone whose clocks the steps follow; "" for UTC.
     """
 
-    ADDED = ("session", "by_level", "top", "of", "tz")
+    ADDED = ("session", "by_level", "top", "of", "tz", "ticket")
 
     step_ms: Annotated[int, Meta(ge=1_000)]
     after: Cursor = ""
@@ -244,6 +261,7 @@ class Count(WireMessage, frozen=True, kw_only=True):
     top: Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)] = COUNTED_VALUES
     of: Annotated[str, Meta(max_length=NAME_CHARACTERS)] = ""
     tz: Annotated[str, Meta(max_length=64)] = ""
+    ticket: Ticket = 0
 
     @property
     def needs_scan(self) -> bool:
@@ -255,15 +273,18 @@ class Survey(WireMessage, frozen=True, kw_only=True):
     """Asks a logging node for the fields of messages and their values, newest first. Answered by Surveyed.
 
     Attributes:
-        after, before, search, session: as in Read.
+        after, before, search, session, ticket: as in Read.
         name: only this field; "" for all.
     """
+
+    ADDED = ("ticket",)
 
     after: Cursor = ""
     before: Cursor = ""
     search: Search = NO_SEARCH
     session: Vector = ()
     name: Annotated[str, Meta(max_length=NAME_CHARACTERS)] = ""
+    ticket: Ticket = 0
 
 
 class Describe(WireMessage, frozen=True, kw_only=True):
@@ -424,7 +445,7 @@ class Surveyed(WireReply, frozen=True, kw_only=True):
         fields: the most frequent names, each with a summary of its values.
         has_more: less frequent names were left out.
         next: the `before` with which to continue; None if everything was scanned.
-        vector: as in Page.
+        vector, node: as in Page; version 6 does not name its node.
     """
 
     messages: Annotated[int, Meta(ge=0)]
@@ -432,6 +453,7 @@ class Surveyed(WireReply, frozen=True, kw_only=True):
     has_more: bool
     next: Cursor | None
     vector: Vector = ()
+    node: Annotated[str, Meta(max_length=64)] = ""
 
 
 class Description(WireReply, frozen=True, kw_only=True):
@@ -468,6 +490,7 @@ class Code(enum.StrEnum):
     BEHIND = "behind"  # the session vector of the client is ahead of this node
     FORBIDDEN = "forbidden"  # the sender's key belongs to another address than the request names, or was removed
     AHEAD = "ahead"  # the time in an id is too far ahead of the node's clock
+    PENDING = "pending"  # the node is still reading for a request with a ticket: send it the same request again
     FAILED = "failed"  # an error while the request was handled; it may have been carried out
 
 

@@ -1,4 +1,4 @@
-"""Compatibility with peers of wire versions 4 and 5, which refuse unknown fields in replies as well as in requests.
+"""Compatibility with older peers. All refuse unknown fields in requests, and wire versions 4 and 5 also in replies.
 
 To add a field to a message, give it a default and name it in the message's `ADDED`. It is left out of the frame while
 it has that default. A request says with its field `wire` that the sender tolerates added fields in the reply.
@@ -19,8 +19,10 @@ from common.protocol.replication import CUTOFF, Replicate
 
 # Fields that a sender can do without: an older peer then gives the guarantees of its own version. A field that selects
 # messages must never be listed here.
-DISPENSABLE = ("wire", "session", "prefetch", "arrived_ms")
+VERSION_7_FIELDS = ("fresh", "ticket")
+DISPENSABLE = ("wire", "session", "prefetch", "arrived_ms", *VERSION_7_FIELDS)
 
+HISTORY_WIRE = 7  # the first version whose nodes look up old ids before an append, instead of in each commit
 LARGE_FIELDS_WIRE = 6  # the first version whose messages may have fields of over OLD_FIELDS_BYTES
 OLD_FIELDS_LIMIT = f"fields is over the limit of {OLD_FIELDS_BYTES} bytes, which holds until every process is upgraded"
 
@@ -33,20 +35,39 @@ def negotiate(request: Request, send: Callable[[Request], T]) -> T:
     Raises:
         PeerError: `send` failed.
     """
-    try:
-        return send(structs.replace(request, wire=WIRE) if "wire" in request.__struct_fields__ else request)
-    except RefusedError as error:
-        if older := older_form(request, error.reason):
-            return send(older)
-        raise
+    if "wire" in request.__struct_fields__:
+        request = structs.replace(request, wire=WIRE)
+    while True:
+        try:
+            return send(request)
+        except RefusedError as error:
+            if (older := older_form(request, error.reason)) is None or older == request:
+                raise
+            request = older
 
 
 def older_form(request: Request, reason: str) -> Request | None:
-    """The request without its DISPENSABLE fields if one of them is the reason of a refusal; else None."""
+    """The request for an older peer if one of its DISPENSABLE fields is the reason of a refusal; else None.
+
+    A peer that refuses a field of version 7 may know the other ones, so they are kept until it refuses one of them.
+    """
+    if refuses_version_7(reason):
+        return for_version_6(request)
     if not any(f"unknown field `{name}`" in reason for name in DISPENSABLE):
         return None
     defaults = ADDED_DEFAULTS[type(request)] | ({"wire": UNSET} if "wire" in request.__struct_fields__ else {})
     return structs.replace(request, **{name: defaults[name] for name in DISPENSABLE if name in defaults})
+
+
+def refuses_version_7(reason: str) -> bool:
+    """True if an older peer has refused a request for one of the VERSION_7_FIELDS."""
+    return any(f"unknown field `{name}`" in reason for name in VERSION_7_FIELDS)
+
+
+def for_version_6(request: Request) -> Request:
+    """The request without the VERSION_7_FIELDS."""
+    defaults = ADDED_DEFAULTS[type(request)]
+    return structs.replace(request, **{name: defaults[name] for name in VERSION_7_FIELDS if name in defaults})
 
 
 def refuses_packed(request: Request, reason: str) -> bool:

@@ -121,14 +121,14 @@ class Stream:
 
 
 def pages(client: Client, first: Page, query: Query) -> Iterator[Page]:
-    """The first page and all pages that follow it, each from any node; see `aborting` if none answers."""
+    """The first page and all pages that follow it, from one node while it answers; see `aborting` if none answers."""
     page = first
     while True:
         yield page
         if (cursor := page.next) is None:
             return
         with aborting():
-            page = client.page(**query.bounds(cursor))
+            page = client.page(**query.bounds(cursor), first=page.node)
 
 
 @contextmanager
@@ -156,15 +156,15 @@ def searched(
 
     It also ends when no node answers or the client has left (`must_end`), with what was found until then.
     """
-    ends_s, found, cursor = clock() + SEARCH_S, list(first.entries), first.next
+    ends_s, found, cursor, node = clock() + SEARCH_S, list(first.entries), first.next, first.node
     while cursor is not None and not is_full(found, query.limit) and clock() < ends_s and not must_end():
         try:
-            page = client.page(**query.bounds(cursor), limit=query.limit - len(found))
+            page = client.page(**query.bounds(cursor), limit=query.limit - len(found), first=node)
         except ServiceError as error:
             log.warning("search cut short", cursor=cursor, reason=error)
             break
         found += page.entries
-        cursor = page.next
+        cursor, node = page.next, page.node
     return replace(first, entries=tuple(found), next=cursor)
 
 

@@ -6,6 +6,7 @@ this facade has seen before (`Session`).
 
 import contextlib
 import random
+import secrets
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -30,6 +31,7 @@ from common.protocol.codec import Request
 from common.protocol.content import Message, Vector, VectorEntry
 from common.protocol.messages import (
     PAGE_MESSAGES,
+    PENDING_S,
     TAIL_S,
     Append,
     Appended,
@@ -55,7 +57,7 @@ from common.protocol.messages import (
     WireMessage,
 )
 from common.protocol.search import NO_SEARCH, Search
-from common.protocol.versions import negotiate, refuses_large_fields, refuses_packed
+from common.protocol.versions import for_version_6, negotiate, refuses_large_fields, refuses_packed, refuses_version_7
 from common.registry_client import ANSWER_S, LookupOutcome, RegistryLookup
 from common.roster import Roster
 from common.rpc.client import Transport, ask
@@ -78,6 +80,8 @@ SESSION_PROBE_S = 0.5  # without a read for this long, a ping checks that some r
 RESET_SHARE = 0.85  # of `reset_after_s` is waited; the rest is for noticing, and for the next attempt of a read
 FEED_READS = 8  # limit on reads by position in flight: a message wakes all their readers, and posts must get through
 BATCH_SHARE = 0.8  # of the deadline is the timeout of one attempt with a batch
+RESUME_S = 1.5 * PENDING_S  # a pending read is not resumed in less time: a timeout would make its node a suspect
+OLDER_S = 10.0  # how long an address gets requests of wire version 6 after it has refused a newer one
 RESET_AFTER_S = 10.0  # the default of `[storage] assemble_s`
 
 ReplyType = TypeVar("ReplyType", bound=WireMessage)
@@ -242,6 +246,7 @@ class Client:
         self._policy = policy
         self._waiting_s: dict[object, float] = {}  # since when each attempt waits for its answer, the oldest first
         self._refused_ends_s: dict[str, float] = {}  # by node: until when it is the last to be asked to store messages
+        self._older_ends_s: dict[str, float] = {}  # by address: until when it gets requests of wire version 6
         self._clock = clock
         self._shuffled = shuffled
         self._registry_lookup = RegistryLookup(registries)
@@ -288,10 +293,12 @@ class Client:
         newest_first: bool = False,
         search: Search = NO_SEARCH,
         timing: Timing | None = None,
+        first: str = "",
     ) -> Page:
         """A page of messages between two ids, both exclusive, from any logging node; raises UnavailableError.
 
         With a `search`, a page may be short, even empty, although `next` continues it: a node scans for a limited time.
+        Pass the node of the previous page as `first`, because it may have read ahead.
         """
         request = Read(
             after=after,
@@ -300,7 +307,7 @@ class Client:
             newest_first=newest_first,
             search=search,
         )
-        return self.ask("logging-service", request, Page, timing=timing)
+        return self.ask("logging-service", request, Page, timing=timing, first=first)
 
     def since(
         self, position: str, limit: int, search: Search, *, each: bool, timing: Timing, first: str = ""
@@ -347,15 +354,16 @@ class Client:
                 if state == State.READY and until_ready:
                     return
 
-    def count(self, request: Count, timing: Timing | None = None) -> Counted:
+    def count(self, request: Count, timing: Timing | None = None, *, first: str = "") -> Counted:
         """The messages in each step of time; raises UnavailableError.
 
-        Scans bypass the messages service, whose short timeout would make a second node repeat the work.
+        Scans bypass the messages service, whose short timeout would make a second node repeat the work. So does
+        a count that continues at the node `first`.
         """
-        if not request.needs_scan:
+        if not request.needs_scan and not first:
             with contextlib.suppress(UnavailableError):
                 return self.ask("messages-service", request, Counted, policy=ONE_ROUND, timing=timing)
-        return self.ask("logging-service", request, Counted, timing=timing)
+        return self.ask("logging-service", request, Counted, timing=timing, first=first)
 
     def description(self) -> str:
         """What the messages service says about the log. Tries each node once; raises UnavailableError."""
@@ -387,14 +395,16 @@ class Client:
             AheadError: all nodes refused the request in one round, because a message is ahead of their clocks.
             OldLimitError: a node refused large fields, because an earlier release runs.
             PackingRefusedError: a node of an earlier release refused a packed batch.
-            UnavailableError: no node gave a good answer.
+            UnavailableError: no node gave a good answer, or one was still reading at the deadline.
         """
         failures = [] if failures is None else failures
         round_begins = len(failures)
-        timing = timing or Timing()
+        timing, policy = timing or Timing(), policy or self._policy
+        ends_s = self._clock() + policy.deadline_s
+        request = with_ticket(request)
         steps = attempts(
             lambda: self.addresses(service, timing),
-            policy or self._policy,
+            policy,
             clock=self._clock,
             ordered=lambda addresses: self._ordered(addresses, first, is_append=isinstance(request, Append)),
         )
@@ -411,7 +421,7 @@ class Client:
                     self.scheduler.sleep(seconds)
                 case Attempt():
                     try:
-                        return self._attempt(step, request, expect, timing)
+                        return self._attempt(step, request, expect, timing, ends_s)
                     except PeerError as error:
                         failures.append(error)
                         if isinstance(request, Append) and refuses_large_fields(error.reason):
@@ -511,8 +521,10 @@ class Client:
             order = sorted(order, key=lambda address: self._refused_ends_s.get(address, 0.0) > now_s)
         return self.detector.suspects_last(sorted(order, key=lambda address: address != first))
 
-    def _attempt(self, attempt: Attempt, request: Request, expect: type[ReplyType], timing: Timing) -> ReplyType:
-        """The reply to one attempt, which is counted and timed; raises PeerError."""
+    def _attempt(
+        self, attempt: Attempt, request: Request, expect: type[ReplyType], timing: Timing, ends_s: float
+    ) -> ReplyType:
+        """The reply to one attempt, which is counted and timed; raises as `_try_while_pending`."""
         began_s, waiting = timing.clock(), object()
         if hasattr(request, "session"):  # set for each attempt, because it may have been reset
             request = structs.replace(request, session=self.session.vector)
@@ -520,7 +532,7 @@ class Client:
             self._waiting_s[waiting] = self._clock()
         try:
             with timing.measured("node"):
-                reply = self._try(attempt.address, request, expect, attempt.timeout_s)
+                reply = self._try_while_pending(attempt, request, expect, ends_s)
         except PeerError as error:
             self.statistics.record(attempt.address, timing.clock() - began_s, error.kind)
             raise
@@ -535,16 +547,54 @@ class Client:
         self.session.observe(getattr(reply, "vector", ()))
         return reply
 
+    def _try_while_pending(
+        self, attempt: Attempt, request: Request, expect: type[ReplyType], ends_s: float
+    ) -> ReplyType:
+        """Ask one node, and again at once while it answers PENDING.
+
+        Raises:
+            PeerError: the attempt failed.
+            UnavailableError: the node is still reading shortly before `ends_s`; another one would take as long.
+        """
+        timeout_s = attempt.timeout_s
+        while True:
+            try:
+                return self._try(attempt.address, request, expect, timeout_s)
+            except RefusedError as error:
+                if error.code != Code.PENDING:
+                    raise
+                if (left_s := ends_s - self._clock()) < RESUME_S:
+                    raise UnavailableError("logging-service", error.reason) from error
+                timeout_s = min(timeout_s, left_s)
+
     def _try(self, address: str, request: Request, expect: type[ReplyType], timeout_s: float) -> ReplyType:
         """Make one attempt, and tell the failure detector whether the address answered; raises PeerError."""
+
+        def send(sent: Request) -> ReplyType:
+            try:
+                return ask(self.transport, address, sent, expect, timeout_s=timeout_s)
+            except RefusedError as error:
+                if refuses_version_7(error.reason):  # remembered, so that not every batch travels twice
+                    self._older_ends_s[address] = self._clock() + OLDER_S
+                raise
+
+        if address in self._older_ends_s and self._clock() < self._older_ends_s[address]:
+            request = for_version_6(request)
         try:
-            reply = negotiate(request, lambda sent: ask(self.transport, address, sent, expect, timeout_s=timeout_s))
+            reply = negotiate(request, send)
         except (UnreachableError, TimedOutError, DisconnectedError):
             if self.detector.suspect(address):
                 log.warning("address is suspected", node=address)
             raise
         self.detector.clear(address)
         return reply
+
+
+def with_ticket(request: Request, draw: Callable[[], int] = lambda: secrets.randbits(63)) -> Request:
+    """The request with a new ticket if a node may have to read old data for it; else the same request."""
+    if getattr(request, "fresh", False) or not hasattr(request, "ticket"):
+        return request
+    return structs.replace(request, ticket=draw())
 
 
 def _fullness(request: Append) -> float:

@@ -5,6 +5,7 @@ has nothing else to do: when it has read all requests that arrived, and sent all
 single client does not wait, and the messages of 32 busy clients share a batch.
 
 After a failure it is safe to send a message to the next node, because a node ignores a message whose id it already has.
+It looks for a `fresh` id only among recent arrivals. Only `append_all` takes ids that this process has not just made.
 """
 
 import asyncio
@@ -174,7 +175,7 @@ class Posts:
         return self._clock() - self._packing_refused_s >= UNPACKED_S
 
     def append(self, entry: Message, timing: Timing | None = None) -> Acknowledgement:
-        """Store a message at any logging node; its id makes it safe to try the next node after a failure.
+        """Store a message at any logging node; its new id makes it safe to try the next node after a failure.
 
         A message with an idempotency key is sent alone, and stored under the id of the first message with this key.
 
@@ -190,7 +191,7 @@ class Posts:
         """Like `append`, but a refusal is returned."""
         self._single_s = self._clock()
         if entry.key:
-            (outcome,) = self.append_all([entry], timing)
+            (outcome,) = self.outcomes_of([entry], timing, fresh=True)
         else:
             outcome = self._in_batch(entry, timing)
         if entry.key and isinstance(outcome, Acknowledgement):
@@ -198,21 +199,24 @@ class Posts:
         return outcome
 
     def append_all(self, entries: Sequence[Message], timing: Timing | None = None) -> list[Outcome]:
-        """Store messages at any logging node as one request; a message whose id is already stored is ignored.
+        """Import messages at any logging node as one request; a message whose id is already stored is ignored.
 
         At most PAGE_MESSAGES messages, with at most BATCH_BYTES of texts and fields. Returns the outcome of each: an
         acknowledgement, or the error that `append` would raise for it. After an OutcomeUnknownError all may be sent
         again.
         """
-        return list(self.outcomes_of(entries, timing or Timing()))
+        return list(self.outcomes_of(entries, timing or Timing(), fresh=False))
 
-    def outcomes_of(self, entries: Sequence[Message], timing: Timing) -> Iterable[Outcome]:
-        """Like `append_all`, but accepts a packed batch, and returns `Acknowledgements` if one node has stored all."""
+    def outcomes_of(self, entries: Sequence[Message], timing: Timing, *, fresh: bool) -> Iterable[Outcome]:
+        """Like `append_all`, but accepts a packed batch, and returns `Acknowledgements` if one node has stored all.
+
+        `fresh` says that this process has just made all ids, whatever their times are.
+        """
         if type(entries) is Packed:
-            return self._store(Append(entries=(), packed=entries), self._clock(), timing)
+            return self._store(Append(entries=(), packed=entries, fresh=fresh), self._clock(), timing)
         now_ms, oldest = self._now_ms(), min([entry.id for entry in filter(_key, entries)], default="")
         is_late = oldest and now_ms - ids.time_ms(oldest) > CLOCKS_MS  # a key counts from its arrival
-        request = Append(entries=tuple(entries), arrived_ms=now_ms if is_late else 0)
+        request = Append(entries=tuple(entries), arrived_ms=now_ms if is_late else 0, fresh=fresh)
         return self._store(request, self._clock(), timing)
 
     # Batches
@@ -251,7 +255,8 @@ class Posts:
     def _send_batch(self, batch: list[_Post]) -> None:
         """Store a batch, and tell each client its outcome."""
         timing, now_s = Timing(), self._clock()
-        request = Append(entries=tuple(post.entry for post in batch), contexts=tuple(post.context for post in batch))
+        entries, contexts = tuple(post.entry for post in batch), tuple(post.context for post in batch)
+        request = Append(entries=entries, contexts=contexts, fresh=True)
         youngest_s = max(post.began_s for post in batch)  # whose deadline is the last
         try:
             with request_context.use(batch[0].context):

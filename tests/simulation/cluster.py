@@ -1,7 +1,9 @@
 """A simulated cluster: the product's logging nodes, registries and clients, on disks and clocks that can be wrong."""
 
 import asyncio
+import itertools
 import uuid
+import zlib
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import ClassVar
@@ -40,7 +42,16 @@ from common.protocol.packed import Packed
 from common.registry_client import ANSWER_S, RegistryLookup
 from common.rpc.client import expected
 from common.rpc.server import answer_request
-from facade.client.client import PING_TIMEOUT_S, PROBE_INTERVAL_S, Pause, RetryPolicy, Session, attempts
+from facade.client.client import (
+    PING_TIMEOUT_S,
+    PROBE_INTERVAL_S,
+    RESUME_S,
+    Pause,
+    RetryPolicy,
+    Session,
+    attempts,
+    with_ticket,
+)
 from facade.client.health import FailureDetector
 from nodes import retention
 from nodes.replication.anti_entropy import AntiEntropy
@@ -365,6 +376,7 @@ class Facade(Host):
         self.waiting = 0
         self._seen = set()
         self._ids = 0
+        self._tickets = itertools.count(zlib.crc32(name.encode()) << 24)  # unique, and the same in each run
 
     def start(self):
         self.process = Process(self.world)
@@ -412,9 +424,9 @@ class Facade(Host):
         world, history = self.world, self.simulation.history
         began_s, message_id, failures = world.now_s, self.simulation.new_id(), []
         try:
-            request = Append(entries=(Message(message_id, text, key=key),))
+            request = Append(entries=(Message(message_id, text, key=key),), fresh=True)
             if not key and text.endswith(("0", "5")):
-                request = Append(entries=(), packed=Packed.of([message_id], [text], [""]))
+                request = Append(entries=(), packed=Packed.of([message_id], [text], [""]), fresh=True)
             reply = await self.ask(request, Appended, failures)
             outcome = WriteOutcome.FAIL if reply.expired or reply.conflicts else WriteOutcome.OK
             message_id = next(iter(reply.stored_as), message_id)
@@ -452,6 +464,8 @@ class Facade(Host):
         """The first good answer of a logging node; see facade.client.client.Client.ask."""
         addresses, behind = await self._addresses(), ""
         failures = [] if failures is None else failures
+        ends_s = self.process.time() + POLICY.deadline_s
+        request = with_ticket(request, self._tickets.__next__)
         steps = attempts(
             lambda: addresses,
             POLICY,
@@ -469,7 +483,7 @@ class Facade(Host):
             if is_read := hasattr(request, "session"):
                 request = structs.replace(request, session=self._session.vector)
             try:
-                reply = await self._try(step.address, request, expect, step.timeout_s)
+                reply = await self._try_while_pending(step, request, expect, ends_s)
             except PeerError as error:
                 failures.append(error)
                 if isinstance(error, RefusedError) and error.code == Code.BEHIND:
@@ -493,6 +507,16 @@ class Facade(Host):
             return self._lookup.unanswered(name, errors).values
         except UnavailableError:
             return ()
+
+    async def _try_while_pending(self, attempt, request, expect, ends_s):
+        while True:
+            try:
+                return await self._try(attempt.address, request, expect, attempt.timeout_s)
+            except RefusedError as error:
+                if error.code != Code.PENDING:
+                    raise
+                if ends_s - self.process.time() < RESUME_S:
+                    raise UnavailableError("logging-service", error.reason) from error
 
     async def _try(self, address, request, expect, timeout_s):
         try:

@@ -19,7 +19,8 @@ class Life:
     """What clients saw of one text.
 
     Attributes:
-        stored: (id, begin, end) of each acknowledged append.
+        stored: (id, begin, end) of each acknowledged append. An import of a message that was still stored gets no
+            record of its own, so it has the begin of the original.
         erasing_s, erased_s: when an erasure was sent, and when it was acknowledged.
         unknown: (id, begin and end of its append) of an erasure that found no message.
         imported: the same of a keyed message that was imported without its key.
@@ -66,11 +67,13 @@ class Lifecycle:
                 await self._append(facade, message)
             elif action == "import":  # an export has the id, but not the key
                 life.imported = stored if message.key else ()
-                await self._append(facade, Message(stored[0], message.msg))
+                is_stored = any(message.msg in node.disk.tables.texts for node in self.simulation.nodes.values())
+                began_s = min(began_s for _, began_s, _ in life.stored) if is_stored else None
+                await self._append(facade, Message(stored[0], message.msg), fresh=False, began_s=began_s)
 
-    async def _append(self, facade, message):
-        began_s, life = self.world.now_s, self.lives[message.msg]
-        reply = await facade.ask(Append(entries=(message,), arrived_ms=self.simulation.now_ms()), Appended)
+    async def _append(self, facade, message, *, fresh=True, began_s=None):
+        began_s, life = began_s or self.world.now_s, self.lives[message.msg]
+        reply = await facade.ask(Append(entries=(message,), arrived_ms=self.simulation.now_ms(), fresh=fresh), Appended)
         if reply.conflicts or reply.expired:
             assert life.erasing_s < NEVER, f"{message.msg} was refused"
             return None

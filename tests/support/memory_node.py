@@ -99,7 +99,7 @@ class MemoryNode:
 
     async def survey(self, request):
         """List fields."""
-        return await self.journal.survey(request)
+        return replace(await self.journal.survey(request), node=self.address)
 
     def _now_ms(self):
         return ids.now_ms() - self.behind_ms

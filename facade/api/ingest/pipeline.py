@@ -280,7 +280,7 @@ class Upload:
         return [*parts, [NOT_SENT] * (count - end)]
 
     def _append(self, part: Sequence[Message]) -> Iterable[Outcome]:
-        outcomes = self._client.posts.outcomes_of(part, self._context.timing)
+        outcomes = self._client.posts.outcomes_of(part, self._context.timing, fresh=True)
         if isinstance(outcomes, Acknowledgements):
             return outcomes
         self._has_failed |= all(isinstance(outcome, ServiceError) for outcome in outcomes)

@@ -95,13 +95,13 @@ def count(
         UnavailableError: no node answers.
         RequestError: one step with statistics takes longer than STATISTICS_S.
     """
-    request, began_s = question.request, clock()
+    request, began_s, node = question.request, clock(), ""
     complete: list[CountedStep] = []
     unfinished: dict[int, Summary] = defaultdict(Summary)  # at most one step
     cursor: str | None = request.after
     while cursor is not None:
-        reply = client.count(replace(request, after=cursor), timing)
-        cursor = reply.next
+        reply = client.count(replace(request, after=cursor), timing, first=node)
+        cursor, node = reply.next, reply.node
         for begin_ms, summary in _summaries(reply):
             summary.add_to(unfinished[begin_ms])
         ended = sorted(unfinished.keys() - {_step_split_by(cursor, request)})

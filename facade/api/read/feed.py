@@ -56,6 +56,7 @@ class Feed:
         self.client = client
         self.subscriptions = subscriptions
         self._position = position
+        self._node = ""  # the node that has more for this position, and may have read ahead
         self.search = search
         self.must_end = must_end
         self._closed = closed
@@ -140,8 +141,8 @@ class Feed:
                 tailed = self.client.tail(journal, tailed.next, tailed.node)
 
     def _read(self, limit: int, *, each: bool = False) -> Arrived:
-        page = self.client.since(self._position, limit, self.search, each=each, timing=self._timing)
-        self._position = page.next
+        page = self.client.since(self._position, limit, self.search, each=each, timing=self._timing, first=self._node)
+        self._position, self._node = page.next, page.node if page.more else ""
         return page
 
     @contextmanager

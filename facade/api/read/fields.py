@@ -40,11 +40,11 @@ def survey(
     clock: Callable[[], float] = time.monotonic,
 ) -> FieldList:
     """The fields of as many of the newest matches as the nodes scan in about SEARCH_S; raises UnavailableError."""
-    ends_s, messages, lacks_names = clock() + SEARCH_S, 0, False
+    ends_s, messages, lacks_names, node = clock() + SEARCH_S, 0, False, ""
     fields: dict[str, Summary] = defaultdict(Summary)
     listed_always: set[str] = set()  # in each reply that lacks names
     while True:
-        reply = client.ask("logging-service", request, Surveyed, timing=timing)
+        reply = client.ask("logging-service", request, Surveyed, timing=timing, first=node)
         messages += reply.messages
         for name, summary in reply.fields:
             summary.add_to(fields[name])
@@ -53,7 +53,7 @@ def survey(
             lacks_names = True
         if reply.next is None or clock() >= ends_s or must_end():
             break
-        request = replace(request, before=reply.next)
+        request, node = replace(request, before=reply.next), reply.node
     is_sample = reply.next is not None
     listed = [
         _field(name, summary, top, is_partial=is_sample or (lacks_names and name not in listed_always))

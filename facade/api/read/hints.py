@@ -74,14 +74,14 @@ def _missing_field(client: Client, whole: query.Query, names: Iterable[str], mus
     ends_s = time.monotonic() + CHECK_S
     with suppress(ServiceError):  # the result stands without a hint
         for name in dict.fromkeys(names):
-            before, exists = whole.before, Search.of(Contains(name, ""))
+            before, exists, node = whole.before, Search.of(Contains(name, "")), ""
             while time.monotonic() < ends_s and not must_end():
-                page = client.page(whole.after, before=before, limit=1, newest_first=True, search=exists)
+                page = client.page(whole.after, before=before, limit=1, newest_first=True, search=exists, first=node)
                 if page.entries:
                     break
                 if page.next is None:
                     return name
-                before = page.next
+                before, node = page.next, page.node
     return ""
 
 

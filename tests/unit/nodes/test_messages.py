@@ -75,3 +75,12 @@ def test_it_refuses_requests_for_other_services():
 def test_an_age_has_the_largest_unit(seconds, text):
     """As people say it."""
     assert text == ago(seconds)
+
+
+def test_a_count_is_forwarded_without_its_ticket():
+    """The messages node cannot resume a read, and an older logging node would refuse the field."""
+    node = MemoryNode("a:1")
+    network = AsyncMemoryTransport({"a:1": node.handle, "b:1": node.handle, "r:1": list_nodes})
+    reply = asyncio.run(MessagesNode(network, ("r:1",)).handle(Count(step_ms=60_000, ticket=7)))
+
+    assert ((), Count(step_ms=60_000)) == (reply.steps, network.called[-1][1])

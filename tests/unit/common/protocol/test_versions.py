@@ -6,7 +6,7 @@ import pytest
 from common.errors import InvalidMessageError, RefusedError
 from common.ids import first_id
 from common.protocol import codec
-from common.protocol.messages import WIRE, Arrived, Code, Count, ReadSince
+from common.protocol.messages import WIRE, Append, Arrived, Code, Count, ReadSince
 from common.protocol.replication import Record, Replicate
 from common.protocol.versions import for_sender, negotiate
 
@@ -33,17 +33,19 @@ def test_only_a_sender_that_tolerates_added_fields_gets_them():
     assert fields(negotiate(READ, lambda sent: for_sender(sent, ARRIVED)))["truncated"]
 
 
+def peer_without(*names):
+    """A peer that refuses some fields, and else returns the request."""
+
+    def send(request):
+        for name in filter(names.__contains__, fields(request)):
+            raise RefusedError("a:1", f"Object contains unknown field `{name}`", Code.INVALID)
+        return request
+
+    return send
+
+
 def test_a_request_is_repeated_without_dispensable_fields_only():
     """A condition is never dropped."""
-
-    def peer_without(*names):
-        def send(request):
-            for name in fields(request).keys() & names:
-                raise RefusedError("a:1", f"Object contains unknown field `{name}`", Code.INVALID)
-            return request
-
-        return send
-
     count = Count(step_ms=1_000, by=("level",), session=((1, 1),))
     assert WIRE == negotiate(count, peer_without()).wire
     assert Count(step_ms=1_000, by=("level",)) == negotiate(count, peer_without("wire", "session"))
@@ -61,3 +63,12 @@ def test_a_record_keeps_its_six_members(arrived_ms):
     assert request == codec.decode_request(codec.encode(request))[0]
     with pytest.raises(InvalidMessageError, match="2 arrivals for 1 records"):
         codec.decode_request(msgpack.packb(fields(request) | {"arrivals": [1, 2]}))
+
+
+def test_an_older_peer_loses_only_the_fields_of_later_versions():
+    """Version 6 keeps its guarantees, and version 5 is still reached."""
+    version_6 = peer_without("fresh", "ticket")
+    assert Append(entries=(), arrived_ms=5) == negotiate(Append(entries=(), arrived_ms=5, fresh=True), version_6)
+    count = Count(step_ms=1_000, session=((1, 1),), ticket=7)
+    assert Count(step_ms=1_000, session=((1, 1),), wire=WIRE) == negotiate(count, version_6)
+    assert Count(step_ms=1_000) == negotiate(count, peer_without("ticket", "wire", "session"))
