@@ -5,7 +5,7 @@ from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from common.errors import UnavailableError
+from common.errors import StoreError, UnavailableError
 from common.protocol.content import Message
 from common.protocol.messages import Append, Appended, Erase, Erased
 from tests.simulation.cluster import SHORT_LIVED, Disk
@@ -67,8 +67,7 @@ class Lifecycle:
                 await self._append(facade, message)
             elif action == "import":  # an export has the id, but not the key
                 life.imported = stored if message.key else ()
-                is_stored = any(message.msg in node.disk.tables.texts for node in self.simulation.nodes.values())
-                began_s = min(began_s for _, began_s, _ in life.stored) if is_stored else None
+                began_s = min(began_s for _, began_s, _ in life.stored) if self._may_be_stored(message.msg) else None
                 await self._append(facade, Message(stored[0], message.msg), fresh=False, began_s=began_s)
 
     async def _append(self, facade, message, *, fresh=True, began_s=None):
@@ -79,6 +78,13 @@ class Lifecycle:
             return None
         life.stored.append((next(iter(reply.stored_as), message.id), began_s, self.world.now_s))
         return life.stored[-1]
+
+    def _may_be_stored(self, text):
+        """True if some disk has a text, or lacks a segment that may have it."""
+        try:
+            return any(text in node.disk.tables.texts for node in self.simulation.nodes.values())
+        except StoreError:
+            return True
 
     def _may_expire(self, message_id, began_s, _ended_s):
         """True if retention decided on an id after it was sent."""
