@@ -22,7 +22,7 @@ from tests.cluster.log.test_retention import query, ship
 from tests.support.clusters import fill, quiet, up_until_killed
 from tests.support.http_client import client
 from tests.support.nodes.journals import execute, numbered_entries, packed_of
-from tests.support.processes import run_program
+from tests.support.processes import run_on_cluster, run_program
 from tests.support.stock_client import stock_map, wait_for_members
 from tests.support.versions import checkout_of, unpack
 from tests.support.waiting import eventually
@@ -155,6 +155,27 @@ def test_large_batches_are_stored_by_old_and_new_nodes(tmp_path, earlier):
 
         assert sorted(sent) == sorted(http.read())
         assert 0 == convergence.differing(mixed, set(sent))
+
+
+def test_facades_and_imports_work_with_nodes_of_wire_versions_6_and_7(tmp_path):
+    """An old and a new facade use old, mixed and new nodes. An import stores nothing twice, and revives nothing."""
+    mixed, sent = MixedCluster(tmp_path, "4a33425", "embedded"), []
+    mixed.new.add("facade-2")
+    with up_until_killed(mixed):
+        for upgraded in ((), ("logging-1", "messages-1"), ("logging-2", "logging-3", "registry-1", "registry-2")):
+            mixed.switch(*upgraded)
+            for facade in mixed.parts[-2:]:
+                with client(facade.address) as http, Client(facade.address) as api:
+                    status, texts = post_batch(http, f"batch-{len(sent)}", 300)
+                    sent += texts
+                    secret = api.send("secret")
+                    exported = run_on_cluster(mixed, "scripts.export").stdout
+                    api.erase(secret)
+                    assert 0 == run_on_cluster(mixed, "scripts.import", stdin=exported).returncode
+                    paths = ("/v1/counts", "/v1/counts?by=level", "/v1/fields", "/v1/messages?position=")
+                    assert {200} == {status, *(http.call("GET", path).status for path in paths)}
+                    assert sorted(sent) == sorted(http.read())
+            assert [0, 0, 0] == [journal.repaired for journal in mixed.verify()]
 
 
 def test_an_erased_text_leaves_the_map_after_an_upgrade_from_another_key_form(runtime, tmp_path):
