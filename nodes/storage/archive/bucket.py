@@ -343,6 +343,8 @@ def _cause(error: BaseException) -> str:
         cause = "does not answer in time"
     elif "ConnectionRefused" in str(error):
         cause = "refuses connections"
+    elif any(kind in str(error) for kind in ("IncompleteMessage", "ConnectionReset", "BrokenPipe")):
+        cause = "closes connections without a response"
     else:
         return f"cannot be used: {_unknown_cause(error)}"
     return f"{cause} ({code})" if code else cause

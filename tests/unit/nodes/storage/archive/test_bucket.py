@@ -310,6 +310,12 @@ def test_a_refusal_names_its_cause(bucket, s3, operation, fault, cause):
     assert cause in error_of(OPERATIONS[operation], bucket)
 
 
+def test_dropped_connections_are_named(bucket, s3):
+    """A proxy whose store is down may close them."""
+    s3.is_down = True
+    assert "closes connections" in error_of(bucket.get, "a")
+
+
 def test_a_store_without_conditional_puts_is_named(bucket, s3):
     """Some stores answer If-None-Match with 501."""
     s3.hook = lambda request: Fault(501, "NotImplemented") if "If-None-Match" in request.headers else None
