@@ -13,8 +13,8 @@ ThreefoldError
 │       ├── DisconnectedError   the connection broke before the reply
 │       └── FailedError         the peer failed while it handled the request
 ├── StoreError                  the local store failed, or did not finish in time
-│   ├── NotFetchedError         a read needs the bucket, in a thread that must not wait (nodes.storage.segments.remote)
-│   └── UnusableError           the file of a journal cannot be trusted any more (nodes.storage.database)
+│   ├── ChangedError            a segment has changed under a background job (nodes.storage.log.writer)
+│   └── UnusableError           the file of a journal cannot be trusted any more (nodes.storage.db.connections)
 ├── RequestError                the client's request is wrong; it must be changed before it is sent again
 │   ├── QueryError              a search query is not understood
 │   ├── MediaTypeError          the type, charset or coding of the body is not supported

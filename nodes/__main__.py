@@ -36,9 +36,10 @@ from nodes.replication.core.machine import Core
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
 from nodes.service import LoggingNode
-from nodes.storage.migrations import must_be_converted
-from nodes.storage.sqlite import SqliteJournal
-from nodes.storage.values import Retention, Sizes
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance.migrations import must_be_converted
+from nodes.storage.maintenance.sealer import RETRIES_S
+from nodes.storage.values import Retention, SegmentLimits
 
 log = structlog.get_logger()
 
@@ -196,7 +197,7 @@ async def _serve(
             options.address,
             on_commit=metrics.committed,
             retention=Retention(storage.retention_days, storage.retention_gb),
-            sizes=Sizes(segment_rows=storage.segment_records),
+            sizes=SegmentLimits(segment_rows=storage.segment_records),
             remote=bucket,
         )
         journal = await asyncio.to_thread(opening)
@@ -245,13 +246,13 @@ async def _serve(
         )
         works = (
             gate.run(),
-            journal.sealer.run(),
+            journal.sealer.run(retries_s=max(RETRIES_S, 3 * settings.facade.deadline_s)),
+            journal.compactor.run(),
             snapshots.run(),
             anti_entropy.repair.run(),
             anti_entropy.run(),
             retention.run(journal, replicator, transport, peers),
             retention.scrub(journal, replicator),
-            retention.follow_cutoffs(journal),
             retention.check(journal),
             *([archiving.run(settings.archive, bucket, journal, replicator, node)] if bucket else []),
         )

@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING
 
 from common.config import Archive
 from common.protocol.messages import State
+from common.protocol.versions import HISTORY_WIRE
 from nodes.replication.runtime import Replicator
 from nodes.retention import GB
 from nodes.service import LoggingNode
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.journal import SqliteJournal
 
 if TYPE_CHECKING:
     from nodes.storage.archive.bucket import Bucket
@@ -50,6 +51,8 @@ async def run(
         return False
 
     limits = ArchiveLimits(local_bytes=int(settings.local_gb * GB), interval_s=60 * settings.interval_minutes)
-    archiver = Archiver(journal, bucket, limits, ArchiveRole(is_in_sync, leads))
+    archiver = Archiver(
+        journal, bucket, limits, ArchiveRole(is_in_sync, leads, lambda: replicator.wire >= HISTORY_WIRE)
+    )
     node.use_archive(archiver)
     await archiver.run()

@@ -3,8 +3,8 @@
 from common import ids
 from common.protocol.admin import Health
 from nodes.retention import DAY_MS, GB
-from nodes.storage.sqlite import SqliteJournal
-from nodes.storage.values import HOUR_MS, Size
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.values import HOUR_MS, DiskUsage
 
 # Smaller samples say little about the size of a message.
 FORECAST_BYTES = 100_000_000
@@ -21,7 +21,7 @@ async def health(journal: SqliteJournal, now_ms: int) -> Health:
     return Health(now_ms, size.free_bytes, await _full_s(journal, size, now_ms))
 
 
-async def _full_s(journal: SqliteJournal, size: Size, now_ms: int) -> int:
+async def _full_s(journal: SqliteJournal, size: DiskUsage, now_ms: int) -> int:
     """Seconds until the disk is full if messages keep arriving as in the last day; -1 if it will not be."""
     message_bytes = _message_bytes(size, sealing=journal.sealing)
     if size.free_bytes < 0 or not message_bytes:
@@ -42,7 +42,7 @@ async def _full_s(journal: SqliteJournal, size: Size, now_ms: int) -> int:
     return int(size.free_bytes / day_bytes * DAY_MS / 1_000)
 
 
-def _message_bytes(size: Size, *, sealing: bool) -> float:
+def _message_bytes(size: DiskUsage, *, sealing: bool) -> float:
     """The space that an average message will take for good; 0 if that is not known yet."""
     if size.archived_bytes >= FORECAST_SEALED_BYTES and size.archived_messages:
         return size.archived_bytes / size.archived_messages

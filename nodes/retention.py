@@ -11,10 +11,11 @@ from common import ids
 from common.errors import PeerError, StoreError
 from common.protocol.admin import HEALTH, Health
 from common.protocol.messages import Lookup, LookupResult
-from common.protocol.replication import CUTOFF_WIRE, ERASURE_WIRE, Record
+from common.protocol.replication import ERASURE_WIRE, Record
+from common.protocol.versions import HISTORY_WIRE
 from common.rpc.client import Network
 from nodes.replication.runtime import Replicator
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.journal import SqliteJournal
 
 log = structlog.get_logger()
 
@@ -57,7 +58,7 @@ async def run(
             if days and len(times) == LOOKS:
                 await expire(journal, replicator, ids.last_id(max(0, min(times) - int(days * DAY_MS))))
             if gb and (newest_ms := await _time_of(journal, newest=True)):
-                if (await journal.size()).bytes > gb * GB:  # sealing may free enough
+                if (await journal.size()).bytes - journal.key_bytes > gb * GB:  # sealing may free enough
                     with contextlib.suppress(StoreError):  # a full disk needs the removal all the more
                         await journal.sealer.seal_all()
                 await expire(journal, replicator, ids.last_id(max(0, newest_ms - YOUNG_MS)), above_bytes=int(gb * GB))
@@ -74,28 +75,16 @@ async def expire(journal: SqliteJournal, replicator: Replicator, until: str, *, 
     """
     last: list[Record] = []
     while cutoffs := await journal.plan_cutoffs(until, above_bytes=above_bytes):
-        if replicator.wire < CUTOFF_WIRE:
+        if replicator.wire < HISTORY_WIRE:  # earlier versions remove a large cut-off message by message, in a commit
             raise StoreError("retention waits until every process is upgraded")
         if cutoffs == last:
             raise StoreError("the last cut-off has not taken effect")
         await replicator.may_be_shown(dict(replicator.core.replica.pending))  # only confirmed records are removed
         if reason := (await replicator.append(cutoffs)).reason:
             raise StoreError(reason)
-        await journal.apply_cutoffs()
         last = cutoffs
     if last:
         log.info("expired", until=ids.time_text(last[0].id))
-
-
-async def follow_cutoffs(journal: SqliteJournal, *, pause_s: float = SCRUB_S) -> None:
-    """Apply the cut-offs of other nodes to a journal with an archive, until cancelled."""
-    while True:
-        await asyncio.sleep(pause_s)
-        try:
-            await journal.apply_cutoffs()
-        except StoreError as error:
-            log.warning("old messages could not be removed", reason=str(error))
-            await asyncio.sleep(EXPIRE_S / 6)
 
 
 async def scrub(journal: SqliteJournal, replicator: Replicator, *, pause_s: float = SCRUB_S) -> None:

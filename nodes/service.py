@@ -59,7 +59,7 @@ from nodes.replication.runtime import Part, Replicator
 from nodes.replication.sealing import SealingGate
 from nodes.replication.transfer import CHUNK_S, TAKE_S, SnapshotSource
 from nodes.resumable import ResumableReads
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import covers
 
 if TYPE_CHECKING:
@@ -538,7 +538,11 @@ class LoggingNode:
             sealed_bytes=size.sealed_bytes,
             damaged_segments=len(self._journal.segments.damaged),
             sealing=self._gate.state if self._gate else None,
-            sealing_reason=(self._gate.reason or self._journal.sealer.error)[:REASON_CHARACTERS] if self._gate else "",
+            sealing_reason=(self._gate.reason or self._journal.sealer.error or self._journal.compactor.error)[
+                :REASON_CHARACTERS
+            ]
+            if self._gate
+            else "",
             inherited=self._journal.inherited,
             archive=self._archiver.report(size) if self._archiver else None,
             synced_ms=size.flushed_ms,

@@ -26,8 +26,8 @@ from common.protocol.replication import Verified, Verify
 from common.roster import RosterFile
 from common.rpc.client import SingleTransport, ask
 from facade.status.collector import StatusCollector
-from nodes.storage import backup
-from nodes.storage.migrations import ADOPTED, EMBEDDED
+from nodes.storage.maintenance import backup
+from nodes.storage.maintenance.migrations import ADOPTED, EMBEDDED
 from scripts import output
 from scripts.export import connected
 from scripts.launcher import ports, processes

@@ -10,7 +10,7 @@ import click
 from common import config, ids, process
 from common.config import config_option, expanded
 from common.errors import FatalError, StoreError
-from nodes.storage import backup
+from nodes.storage.maintenance import backup
 from scripts.cluster import Cluster
 
 

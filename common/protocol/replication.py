@@ -29,7 +29,7 @@ MEMBERS = 100  # limit on the replicas in an in-sync set
 # record, so a replica that would keep the message never confirms it.
 ERASURE = -1
 ERASURE_WIRE = 5  # the version that all processes must speak before such a record is made
-# The term of a record with which retention removes messages up to its id; see nodes.storage.cutoffs.
+# The term of a record with which retention removes messages up to its id; see nodes.storage.write.retention.
 CUTOFF = -2
 CUTOFF_WIRE = 6  # the version that all processes must speak before such a record is made
 # The term of a record without a key whose id may be anywhere in history, so that every replica looks it up. Versions

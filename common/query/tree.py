@@ -1,4 +1,4 @@
-"""The expression tree of a search. The facade builds it, and nodes evaluate it (`nodes.storage.scan.filters`).
+"""The expression tree of a search. The facade builds it, and nodes evaluate it (`nodes.storage.read.filters`).
 
 A leaf is a term: a test of one value. It is false for a message that lacks the value. To add an operator, add its term
 here, its syntax to the parser, and its Arrow kernel to the evaluator.

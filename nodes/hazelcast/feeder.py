@@ -19,7 +19,7 @@ from common.protocol.content import Message
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
 from nodes.hazelcast.client import MapClient, MapEntry
 from nodes.hazelcast.window import ENTRY_BYTES, Window
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.journal import SqliteJournal
 
 POLL_S = 0.5  # pause when there is no work; messages that gather meanwhile are put at a fraction of the cost
 START_SHARE = 0.1  # the map may exceed its budget by this fraction until a new feeder has audited it
@@ -132,6 +132,10 @@ class Feeder:
         """Note that messages have left the log."""
         if not self._is_swamped():
             self._dirty.update(message_ids)
+
+    def expired(self, until: str) -> None:
+        """Note that retention may have removed messages up to an id."""
+        self.removed(self.window.up_to(until))
 
     def pending_erasures(self) -> list[str]:
         """The erased ids that this feeder has not removed yet, so that its successor need not wait for an audit."""

@@ -133,6 +133,7 @@ class MessageMap:
     async def run(self) -> Never:
         """Run a feeder whenever this node is elected, until this is cancelled."""
         self._client.on_overwritten, self._journal.on_removed = self._overwritten, self._removed
+        self._journal.on_expired = self._expired
         while True:
             while not self._is_elected():
                 await asyncio.sleep(ELECTION_S)
@@ -155,6 +156,11 @@ class MessageMap:
         """Pass removals on to the feeder; the journal calls this in the thread that commits."""
         if feeder := self._feeder:
             self._loop.call_soon_threadsafe(feeder.removed, message_ids)
+
+    def _expired(self, until: str) -> None:
+        """Pass a cut-off on to the feeder; the journal calls this in the thread that commits."""
+        if feeder := self._feeder:
+            self._loop.call_soon_threadsafe(feeder.expired, until)
 
     def _is_elected(self) -> bool:
         return self._client.is_connected and self._is_feeder(self._client.addresses().values())

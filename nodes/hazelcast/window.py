@@ -41,6 +41,10 @@ class Window:
         """A live view of the ids in a partition."""
         return self._fingerprints[partition].keys()
 
+    def up_to(self, until: str) -> list[str]:
+        """The ids up to a bound; some may have been discarded."""
+        return [message_id for message_id in self._oldest if message_id <= until] if until > self.floor else []
+
     def partition(self, message_id: str) -> int:
         """The partition in which an id belongs."""
         return Text(message_id).partition(len(self._fingerprints))

@@ -31,7 +31,7 @@ from common.protocol.replication import (
 from common.rpc.client import Network
 from nodes.replication.repair import SegmentRepair, damage_of
 from nodes.replication.runtime import Replicator
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import HOUR_MS
 
 log = structlog.get_logger()
@@ -94,7 +94,7 @@ class AntiEntropy:
             case ListErasures(after=after):
                 return ListedErasures(records=tuple(await self._journal.removals(after)))
             case Verify(until=until):
-                await self._journal.sealer.verify()
+                await self._journal.repairs.verify()
                 rebuilt = await self.repair.repair_all()
                 if reason := damage_of(self._journal):
                     raise StoreError(reason)

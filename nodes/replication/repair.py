@@ -10,7 +10,7 @@ from common.protocol.messages import Code, failure
 from common.protocol.transfer import FetchedRecords, FetchRecords
 from common.rpc.client import AsyncTransport, expected
 from nodes.replication.core.machine import Core
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import Range
 
 log = structlog.get_logger()
@@ -66,12 +66,12 @@ class SegmentRepair:
 
     async def _repair(self, name: str) -> int:
         peers, ranges = self._core.known_peers(), []
-        for origin, after, upto in await self._journal.sealer.spans(name):
+        for origin, after, upto in await self._journal.repairs.spans(name):
             reached = after
             while reached < upto:
                 ranges.append(await self._fetch(peers, FetchRecords(origin=origin, after=reached, upto=upto)))
                 reached = ranges[-1].upto
-        await self._journal.sealer.rebuild(name, ranges)
+        await self._journal.repairs.rebuild(name, ranges)
         records = sum(len(part.records) for part in ranges)
         log.info("a damaged segment was rebuilt from the records of peers", segment=name, records=records)
         return records

@@ -19,7 +19,14 @@ from common.protocol.content import Message
 from common.protocol.messages import BATCH_S, Append, Appended, Code, Failure, failure
 from common.protocol.packed import PACKED_WIRE
 from common.protocol.replication import Fence, InSyncSet, Record, Renew, Replicate, Standing
-from common.protocol.versions import for_version_5, older_form, refuses_packed, refuses_version_6, unpacked
+from common.protocol.versions import (
+    HISTORY_WIRE,
+    for_version_5,
+    older_form,
+    refuses_packed,
+    refuses_version_6,
+    unpacked,
+)
 from common.registry_client import InSyncRegistries
 from common.roster import Roster
 from common.rpc.client import Network, decoded
@@ -40,7 +47,7 @@ from nodes.replication.core.effects import (
 )
 from nodes.replication.core.machine import Core, PeerRequest
 from nodes.replication.core.state import Phase, Versions
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.journal import SqliteJournal
 
 log = structlog.get_logger()
 
@@ -438,11 +445,16 @@ class Replicator:
 
     async def _commit_later(self, effect: Commit) -> None:
         try:
-            await self._journal.commit(effect.ranges, effect.in_sync)
+            await self._journal.commit(effect.ranges, effect.in_sync, self._checking_origins())
         except StoreError as error:
             await self._commit_failed(error)
         else:
             self.core.committed(effect, self._loop.time())
+
+    def _checking_origins(self) -> list[int]:
+        """The origins whose records arrive at once, and that look up imported ids before they accept them."""
+        is_current = self.core.phase is Phase.READY and self.wire >= HISTORY_WIRE
+        return [member.incarnation for member in self.core.in_sync.listed] if is_current else []
 
     async def _commit_failed(self, error: StoreError) -> None:
         log.warning("a commit failed", reason=str(error))

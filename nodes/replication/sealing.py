@@ -18,7 +18,7 @@ from common.protocol.messages import WIRE, Code, State
 from common.rpc.client import AsyncTransport, expected
 from nodes.replication.core.state import Phase
 from nodes.replication.runtime import Replicator
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.journal import SqliteJournal
 
 log = structlog.get_logger()
 
@@ -69,7 +69,7 @@ class SealingGate:
         if self.state is not Sealing.ON:
             raise StoreError(f"it does not seal: {self.reason}")
         before = await self._journal.size()
-        await self._journal.sealer.compact()
+        await self._journal.compactor.compact()
         size, own = await self._journal.size(), self._core.replica.own
         return Compacted(node=own, before_bytes=before.bytes, journal_bytes=size.bytes, segments=size.segments)
 

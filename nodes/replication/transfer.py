@@ -25,10 +25,10 @@ from common.rpc.client import Network, expected
 from nodes.replication.core.state import Phase, Replica
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
-from nodes.storage import backup
-from nodes.storage.database import exclusive
-from nodes.storage.files import segments_of
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.db.connections import exclusive
+from nodes.storage.db.files import segments_of
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance import backup
 from nodes.storage.values import covers
 
 log = structlog.get_logger()

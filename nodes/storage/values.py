@@ -4,7 +4,9 @@ import hashlib
 import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Any, NamedTuple, get_type_hints
+
+import mmh3
 
 from common.ids import AHEAD_MS, time_ms
 from common.protocol.content import Content, Message
@@ -20,16 +22,47 @@ KEY_S = 86_400  # lifetime of an idempotency key: a day, as long as clients are 
 SAME_USE_MS = 1_000 * KEY_S - 2 * AHEAD_MS
 LOAD_BYTES = 524_288  # of texts and fields in one `load`: half of what a frame may hold, because the last may be long
 HOUR_MS = 3_600_000  # journals are compared by digests of hours
-SCAN_S = 0.25  # for one search: three that wait for each other end within the 0.9 s that a node has for a request
+SCAN_S = 0.25  # after which a scan returns a cursor, so that other scans get their turn
+FINGERPRINT_DIGITS = 12
+
+
+class RecordColumn(NamedTuple):
+    """How an attribute of Record is stored: as an integer or a text, and its value where a file or a block lacks it."""
+
+    is_integer: bool
+    default: Any
+
+
+# The one definition of a record's columns. Rows, blocks and segments all store the attributes of Record by these names.
+RECORD_COLUMNS = {
+    name: RecordColumn(kind is int, Record._field_defaults.get(name)) for name, kind in get_type_hints(Record).items()
+}
+CONTENT_COLUMNS = ("sequence", "id", "msg", "fields")
+OPTIONAL_COLUMNS = tuple(name for name in RECORD_COLUMNS if name not in CONTENT_COLUMNS)  # mostly at their defaults
 
 
 class Claim(NamedTuple):
-    """The message that owns an idempotency key: its id and digest, the term of that decision, and its arrival."""
+    """The message that owns an idempotency key.
+
+    Attributes:
+        message_id: its id.
+        digest: its `digest` or its `fingerprint`; "" if it was erased.
+        term, made_ms: the term of the replica that decided about the key, and when the key arrived.
+    """
 
     message_id: str
     digest: str
     term: int = 0
     made_ms: int = 0
+
+    @classmethod
+    def implied_by(cls, record: Record) -> "Claim":
+        """The claim of a keyed record, in its compact form."""
+        return cls(record.id, fingerprint(record), record.term, key_time_ms(record))
+
+    def matches(self, content: Content) -> bool:
+        """True if the message has this text and these fields."""
+        return self.digest == (fingerprint(content) if len(self.digest) == FINGERPRINT_DIGITS else digest(content))
 
     def yields_to(self, other: "Claim") -> bool:
         """True if the other claim replaces this one: the same content, and a higher term or then a lower id."""
@@ -53,7 +86,7 @@ class Retention(NamedTuple):
 KEEP_ALL = Retention()
 
 
-class Size(NamedTuple):
+class DiskUsage(NamedTuple):
     """The size of a journal.
 
     Attributes:
@@ -75,8 +108,8 @@ class Size(NamedTuple):
     archived_bytes: int = 0
 
 
-class Sizes(NamedTuple):
-    """The sizes in which a journal seals.
+class SegmentLimits(NamedTuple):
+    """The sizes of blocks, segments and row groups.
 
     Attributes:
         segment_rows, segment_bytes: limits on the messages of a segment, and on their texts and fields. Sealing takes
@@ -93,7 +126,7 @@ class Sizes(NamedTuple):
     block_rows: int = 200
 
 
-DEFAULT_SIZES = Sizes()
+DEFAULT_LIMITS = SegmentLimits()
 
 
 class Stored(NamedTuple):
@@ -102,6 +135,28 @@ class Stored(NamedTuple):
     record: Record
     origin: int
     arrival: int
+
+
+class Cutoff(NamedTuple):
+    """A decision of retention: it removes an origin's records up to a sequence number and up to an id."""
+
+    origin: int
+    upto: int
+    bound: str
+
+
+class Unresolved(NamedTuple):
+    """An id, and possibly a key, that a segment may have, too. A commit notes it, and a background job looks it up.
+
+    Attributes:
+        key, made_ms: the idempotency key, and when it arrived.
+        is_erased: sealed copies are erased. Otherwise they are duplicates of a row.
+    """
+
+    id: str
+    key: str | None = None
+    made_ms: int = 0
+    is_erased: bool = False
 
 
 def covers(versions: Mapping[int, int], other: Mapping[int, int]) -> bool:
@@ -153,6 +208,12 @@ def digest(content: Content) -> str:
         fields = fields_of(content.fields)
         text = f"{len(text)} {text}{[(name, fields[name]) for name in sorted(fields)] or content.fields}"
     return hashlib.sha256(text.encode()).hexdigest()
+
+
+def fingerprint(content: Content) -> str:
+    """Like `digest`, but with 48 bits and several times as fast: every sealed key has one."""
+    members = sorted(content.fields[2:-1].split(',"'))  # in canonical JSON, this only separates members
+    return mmh3.mmh3_x64_128_digest("\0".join([*members, "", content.msg]).encode()).hex()[:FINGERPRINT_DIGITS]
 
 
 def hour_of(message_id: str) -> int:

@@ -13,7 +13,7 @@ import click
 from common.protocol.admin import Inspect, Report
 from common.protocol.messages import WIRE
 from common.rpc.client import ask
-from nodes.storage.files import segments_of
+from nodes.storage.db.files import segments_of
 from tests.bench import history
 from tests.bench.load.records import NDJSON, RARE, batches, lines_of, post_all
 from tests.support import seaweedfs

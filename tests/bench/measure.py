@@ -19,7 +19,7 @@ import psutil
 from common import ids
 from common.hostport import split
 from common.protocol.replication import Record
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import Range
 from scripts import export
 from scripts.client import Client

@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 import urllib3
 
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.journal import SqliteJournal
 from scripts.cluster import Cluster
 from scripts.launcher.ports import write_config
 from tests.bench.load.wrk import cpu_s, processes_of

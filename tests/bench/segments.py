@@ -15,7 +15,7 @@ import urllib3
 
 from common.telemetry.metrics import quantile
 from nodes.storage.segments.catalog import BLOCKS, totals
-from nodes.storage.values import DEFAULT_SIZES
+from nodes.storage.values import DEFAULT_LIMITS
 from scripts.client import Client
 from scripts.launcher.processes import ROOT
 from tests.bench.compare import running, settle
@@ -66,7 +66,7 @@ def queries(side, rounds):
 def reads(side):
     """The time for one message and for a page of 100: recent, sealed in a row group that was not read, and repeated."""
     files = sorted(Path(f"{side.cluster.journal(1)}.segments").glob("*.parquet"))
-    sealed = [pq.read_table(file, columns=["id"])["id"][500 :: 2 * DEFAULT_SIZES.group_rows] for file in files]
+    sealed = [pq.read_table(file, columns=["id"])["id"][500 :: 2 * DEFAULT_LIMITS.group_rows] for file in files]
     sealed = [message_id for column in sealed for message_id in column.to_pylist()]
     random.Random(0).shuffle(sealed)
     figures = {}
@@ -106,12 +106,12 @@ def posts_during_sealing(side, records):
         post_all(side.address, map(b"".join, batches(lines_of(records, count))), NDJSON[0].split("&")[0], NDJSON[1])
 
     def until_sealed():
-        while max(unsealed()) > DEFAULT_SIZES.segment_rows // 10:
+        while max(unsealed()) > DEFAULT_LIMITS.segment_rows // 10:
             time.sleep(0.5)
 
     fenced, busy = fences(side), post_latencies_ms(side.address, busy_process)
     side.run("compact")
-    send(DEFAULT_SIZES.segment_rows - TRIGGER)
+    send(DEFAULT_LIMITS.segment_rows - TRIGGER)
     post_latencies_ms(side.address, partial(time.sleep, 5))  # the map catches up, and no pause starts the sealer
     send(TRIGGER)
     began_s, sealing = time.monotonic(), post_latencies_ms(side.address, until_sealed)

@@ -7,7 +7,7 @@ import pytest
 from common.errors import FatalError
 from common.protocol.messages import PAGE_MESSAGES, Page, Read
 from common.rpc.client import ask
-from nodes.storage.backup import manifest_of
+from nodes.storage.maintenance.backup import manifest_of
 from tests.support.clusters import fill, quiet, running_cluster
 from tests.support.http_client import client
 from tests.support.processes import run_on_cluster

@@ -8,8 +8,8 @@ from common.protocol.content import Message, canonical
 from common.protocol.search import Search, condition_of
 from common.query import parser
 from common.query.message import DecodedMessage
-from nodes.storage.batch import MessageBatch
-from nodes.storage.scan import filters
+from nodes.storage.read import filters
+from nodes.storage.segments.batch import MessageBatch
 from tests.fuzz.outcome import Outcome
 
 SYNTAX = (*' ()"\\-*=~<>!|[]{}^$.+?:\n\0', " ", " OR ", " AND ", "NOT ", "!=", ">=", "{999}", "(?i", "(" * 30)

@@ -60,8 +60,7 @@ from nodes.replication.core.state import Phase
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
 from nodes.service import LoggingNode
-from nodes.storage.segments import catalog
-from nodes.storage.values import Retention, Sizes
+from nodes.storage.values import Retention, SegmentLimits
 from registry.directory import Directory
 from tests.chaos.checker import FullRead, Write, WriteOutcome
 from tests.simulation.world import SLOW_ONE_IN, Network, Process, Wire, World, both_ways, request_in
@@ -78,7 +77,7 @@ BYTES_A_SECOND = 100_000_000  # of a commit
 SHORT_S = 0.002  # a shorter commit takes place in the thread of the event loop
 READ_S = 0.0005  # duration of a read of the disk
 LEAVE_S = 3.0  # as in nodes.__main__
-TINY_SEGMENTS = Sizes(segment_rows=60, group_rows=25, step_rows=20, block_rows=2)
+TINY_SEGMENTS = SegmentLimits(segment_rows=60, group_rows=25, step_rows=20, block_rows=2)
 RETENTION_DAYS = 7  # less than clocks may be wrong
 RETENTION_S = 0.3  # between two removals; the shorter, the less a clock must be wrong to do harm
 
@@ -116,11 +115,11 @@ class SimulatedJournal(MemoryJournal):
         size = sum(content_bytes(record) for one in ranges for record in one.records)
         return self._disk.slow_s + self._random.uniform(*(COMMIT_S if usual else SLOW_COMMIT_S)) + size / BYTES_A_SECOND
 
-    def _store(self, connection, ranges, in_sync):
+    def _store(self, connection, ranges, in_sync, suspects):
         size = sum(content_bytes(record) for one in ranges for record in one.records)
         connection.full = self._disk.room is not None and size >= self._disk.room
         try:
-            super()._store(connection, ranges, in_sync)
+            super()._store(connection, ranges, in_sync, suspects)
         finally:
             connection.full = False
 
@@ -131,9 +130,9 @@ class SimulatedJournal(MemoryJournal):
         self._process.busy_s = self._process.world.now_s + took_s
         return True
 
-    async def commit(self, ranges, in_sync):
+    async def commit(self, ranges, in_sync, listed=()):
         await asyncio.sleep(self._takes_s(ranges))
-        await super().commit(ranges, in_sync)
+        await super().commit(ranges, in_sync, listed)
 
     async def in_transaction(self, work):
         """A step of the sealer: commits, kills and a full disk can come before each one."""
@@ -276,6 +275,7 @@ class Node(Host):
                 retention.run(journal, replicator, wire, peers, now_ms=self.now_ms, pause_s=simulation.retention_s),
                 retention.scrub(journal, replicator),
                 anti_entropy.run(),
+                journal.compactor.run(),
                 *((self.gate.run(), journal.sealer.run(), anti_entropy.repair.run()) if self.seal else ()),
             )
             self._background = [asyncio.create_task(work) for work in works]
@@ -618,7 +618,7 @@ class Simulation:
     def has_damage(self):
         """True if a disk lacks the file of a segment, whether or not its node has noticed."""
         disks = [node.disk.tables for node in self.nodes.values() if node.seal]
-        listed = f"SELECT name FROM segments WHERE {catalog.FILES}"  # noqa: S608 (a constant)
+        listed = "SELECT name FROM segments WHERE tier = 'file'"
         return any(name not in disk.folder.files for disk in disks for (name,) in disk.query(listed))
 
     def listed(self):

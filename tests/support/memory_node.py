@@ -27,7 +27,7 @@ from common.protocol.messages import (
 )
 from common.protocol.replication import InSyncSet, Member, Record, Renew, Renewed
 from nodes import service
-from nodes.storage.tables import add_incarnation
+from nodes.storage.db.tables import add_incarnation
 from nodes.storage.values import Claim, Range, digest
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 

@@ -122,7 +122,7 @@ class Claims:
             if claim := self._unexpired_claim(entry.key, made_ms, stored):
                 message_id, id_ms, made_ms = claim.message_id, time_ms(claim.message_id), claim.made_ms
             stored_as.append(message_id)
-            if claim and claim.digest != digest(entry):
+            if claim and not claim.matches(entry):
                 conflicts.append(place)
                 continue
             sequence, arrived_ms = first + len(records), 0 if made_ms == id_ms else made_ms

@@ -15,24 +15,23 @@ from common import ids
 from common.errors import StoreError
 from common.protocol.admin import ArchiveReport
 from common.protocol.messages import REASON_CHARACTERS
-from nodes.storage import tables
 from nodes.storage.archive import copies, manifest, slots, uploads
+from nodes.storage.archive.adoption import Adoption
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.archive.manifest import ArchiveManifest, Head, Slot
+from nodes.storage.archive.manifest import ArchiveManifest, Head
 from nodes.storage.archive.slots import PendingSlot
 from nodes.storage.archive.uploader import Uploader
-from nodes.storage.log import Log
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.log.writer import ChangedError
+from nodes.storage.maintenance.merge_policy import FAN_IN
 from nodes.storage.segments import catalog
-from nodes.storage.segments.catalog import Segment
-from nodes.storage.segments.pace import Pace
-from nodes.storage.segments.steps import STEP_BYTES
-from nodes.storage.sqlite import SqliteJournal
-from nodes.storage.values import Size, Stored, covers
+from nodes.storage.segments.catalog import Tier
+from nodes.storage.values import DiskUsage, covers
 
 logger = structlog.get_logger()
 
 POLL_S = 3.0  # pause between two rounds without work; each costs two requests
-ERASURE_S = 0.25  # interval in which that pause looks for new erasures, which end it
+ERASURE_S = 0.25  # interval in which the uploader looks for new erasures; they also end that pause
 GRACE_S = 30.0  # for which a replaced object stays in the bucket: many rounds, so that nodes have its successor
 SETTLE_S = 3.0  # minimum age of records that move into the archive, so that the feeder of the map has read them
 BEHIND_S = (
@@ -41,9 +40,6 @@ BEHIND_S = (
 LATE_S = 300.0  # by which an upload may be overdue, before that is a problem
 SMALL_BYTES = 100_000  # a smaller `local_bytes` does not make uploads more frequent
 SAMPLES = 2_400  # version vectors that are remembered, one each round: two hours
-
-_BACKLOG = f"""SELECT total(content_bytes * messages / length), total(size_bytes * messages / length), total(messages)
-    FROM segments WHERE {catalog.LOCAL}"""  # noqa: S608 (a constant)
 
 
 class ArchiveLimits(NamedTuple):
@@ -66,10 +62,12 @@ class ArchiveRole(NamedTuple):
     Attributes:
         is_in_sync: returns whether it has every acknowledged message.
         leads: takes a version vector; returns whether the node is the uploader, once those records are confirmed.
+        is_upgraded: returns whether all nodes follow merges, and tolerate erasures that are published during an upload.
     """
 
     is_in_sync: Callable[[], bool]
     leads: Callable[[Mapping[int, int]], Awaitable[bool]]
+    is_upgraded: Callable[[], bool] = lambda: True
 
 
 class _Sample(NamedTuple):
@@ -109,29 +107,41 @@ class Archiver:
         self._clock, self._now_ms = clock, now_ms
         journal.local_bytes = limits.local_bytes
         self._uploader = Uploader(journal, bucket, limits.grace_s, clock)
-        self._rest = Pace(journal.last_arrival, journal.sleep).rest
         self._round = asyncio.Lock()
         self._samples: deque[_Sample] = deque(maxlen=SAMPLES)
         self._turns = itertools.count()
-        self._is_probed = False
-        self._waiting_s: dict[str, float] = {}  # since when each listed object is known to be replaced
+        self._is_probed = self._is_uploader = False
+        self._behind_since_s: float | None = (
+            None  # since when a replaced object waits for removals that this node lacks
+        )
         self._covered_s = clock()  # when the journal last had all records of the archive
         self._current_ms = now_ms()  # when the archive last had all messages of the journal
         self._unpublished_since_s: float | None = None
-        self._unexplained: dict[
-            int, int
-        ] = {}  # the records for which this node has dropped messages without having them
+        self._unexplained: dict[int, int] = {}  # records that this node lacked when it followed their removals
         self._error = ""
 
     async def run(self) -> None:
         """Work until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._publish_erasures())
+            while True:
+                erased, is_busy = len(self._journal.erased), False
+                with contextlib.suppress(StoreError):
+                    is_busy = await self.step()
+                ends_s = self._clock() + (0 if is_busy else POLL_S)
+                while self._clock() < ends_s and erased == len(self._journal.erased):
+                    await asyncio.sleep(ERASURE_S)
+
+    async def _publish_erasures(self) -> None:
+        """Publish erasures while a round is under way, however long its upload takes."""
+        published = 0
         while True:
-            erased, is_busy = len(self._journal.erased), False
-            with contextlib.suppress(StoreError):
-                is_busy = await self.step()
-            ends_s = self._clock() + (0 if is_busy else POLL_S)
-            while self._clock() < ends_s and erased == len(self._journal.erased):
-                await asyncio.sleep(ERASURE_S)
+            await asyncio.sleep(ERASURE_S)
+            erased = len(self._journal.erased)
+            if erased != published and self._round.locked() and self._is_uploader and self._role.is_upgraded():
+                with contextlib.suppress(StoreError):  # the next round tries again, and reports the failure
+                    published = erased
+                    await self._uploader.publish()
 
     async def flush(self) -> None:
         """Archive the present messages now if this node leads, adopt all uploads, and trim; raises StoreError."""
@@ -152,7 +162,7 @@ class Archiver:
             self._error = ""
             return is_busy
 
-    def report(self, size: Size) -> ArchiveReport:
+    def report(self, size: DiskUsage) -> ArchiveReport:
         """The state of the archive as this node knows it, given the size of its journal."""
         waiting = size.messages - size.archived_messages
         lag_s = max(self._now_ms() - self._current_ms, 0) / 1_000 if waiting else 0.0
@@ -188,41 +198,63 @@ class Archiver:
     async def _work(self, flushed: Mapping[int, int] | None) -> bool:
         sample = await self._sample()
         try:
-            head = await self._read_manifests()
+            async with self._uploader.lock:
+                self._is_uploader = False
+                self._uploader.head = head = await self._read_manifests()
         finally:
             await self._note_progress(sample)
         self._bucket.failure = ""
-        settled = self._settled() if flushed is None else flushed
-        is_in_step, is_trimmed, failure = False, True, None
-        try:
-            # A flush adopts whatever has arrived, but uploads only up to its start, so that it ends under load.
-            is_in_step = await self._follow(head, settled if flushed is None else sample.vector)
-            is_trimmed = await self._trim()
-        except StoreError as error:  # erasures are still published, and uploads go on if only the trim failed
-            failure = error
         if not self._is_probed:
-            await asyncio.to_thread(self._bucket.probe)
+            await self._journal.request(self._bucket.probe)
             self._is_probed = True
         if not await self._role.leads(sample.vector):
             self._uploader.step_down()
-        elif covers(sample.vector, head.vector) and self._journal.sealing:
-            jobs = [partial(self._uploader.publish, head)]
-            if is_in_step:
-                jobs += [partial(self._uploader.rewrite, head), partial(self._uploader.sweep, head)]
-                if flushed is not None or await self._is_due(head):
-                    jobs.append(partial(self._uploader.upload, head, settled, self._time_of))
-            for _ in jobs:  # in turn, so that a stream of erasures does not hold up the uploads
-                if await jobs[next(self._turns) % len(jobs)]():
-                    return True
+        else:
+            self._is_uploader = covers(sample.vector, head.vector) and self._journal.sealing
+        has_published = self._is_uploader and await self._uploader.publish()
+        settled = self._settled() if flushed is None else flushed
+        is_in_step, failure = False, None
+        try:
+            # A flush adopts whatever has arrived, but uploads only up to its start, so that it ends under load.
+            is_in_step = await self._follow(head, settled if flushed is None else None)
+            await copies.trim(self._journal, self._bucket, self._limits.local_bytes)
+        except StoreError as error:  # uploads go on if only the trim failed
+            failure = error
+        if self._is_uploader and is_in_step and await self._do_next_job(settled, is_flush=flushed is not None):
+            return True
         if failure:
             raise failure
-        return not is_trimmed
+        return has_published
+
+    async def _do_next_job(self, settled: Mapping[int, int], *, is_flush: bool) -> bool:
+        """Run the uploader's jobs in turn, so that none holds up the others; True as soon as one has done something."""
+        jobs: list[Callable[[], Awaitable[bool]]] = [
+            self._uploader.sweep,
+            partial(self._upload, settled, is_flush=is_flush),
+        ]
+        if self._role.is_upgraded():
+            jobs += [self._uploader.rewrite, partial(self._uploader.merge, eager=is_flush)]
+        for _ in jobs:
+            if await jobs[next(self._turns) % len(jobs)]():
+                return True
+        return False
+
+    async def _upload(self, settled: Mapping[int, int], *, is_flush: bool) -> bool:
+        """Upload if the files would fill an object or half of the disk, or if messages have waited long."""
+        journal, limits = self._journal, self._limits
+        is_overdue = is_flush or abs(self._now_ms() - self._uploader.head.uploaded_ms) >= 1_000 * limits.interval_s
+        if is_overdue:
+            await journal.sealer.seal_all()
+        files = await journal.in_background(lambda log: catalog.totals(log.sql, Tier.FILE))
+        is_urgent = is_overdue or 2 * files.visible_bytes > max(limits.local_bytes, SMALL_BYTES)
+        is_full = files.messages >= journal.sizes.segment_rows or files.content_bytes >= journal.sizes.segment_bytes
+        return (is_urgent or is_full) and await self._uploader.upload(settled, self._time_of, only_full=not is_urgent)
 
     # Time
 
     async def _sample(self) -> _Sample:
         taken_s, taken_ms, was_in_sync = self._clock(), self._now_ms(), self._role.is_in_sync()
-        vector = await self._journal.in_archiver(lambda log: tables.vector(log.sql))
+        vector = await self._journal.in_background(lambda log: log.vector)
         sample = _Sample(taken_s, taken_ms if was_in_sync and self._role.is_in_sync() else 0, vector)
         if self._samples and vector == self._samples[-1].vector:  # keep its age, and note that it still holds
             last = self._samples.pop()
@@ -232,8 +264,8 @@ class Archiver:
 
     async def _note_progress(self, sample: _Sample) -> None:
         """Compare the journal with the last known manifest, for the report."""
-        head = await self._journal.in_archiver(lambda log: slots.head(log.sql))
-        if not head.number or not await self._journal.in_archiver(partial(uploads.has_erasures, after=head.removals)):
+        head = await self._journal.in_background(lambda log: slots.head(log.sql))
+        if not head.number or not await self._journal.in_background(partial(uploads.has_erasures, after=head.removals)):
             self._unpublished_since_s = None
         elif self._unpublished_since_s is None:
             self._unpublished_since_s = self._clock()
@@ -253,26 +285,15 @@ class Archiver:
         complete = (sample for sample in reversed(self._samples) if sample.complete_ms)
         return next((sample.complete_ms for sample in complete if covers(vector, sample.vector)), 0)
 
-    async def _is_due(self, head: Head) -> bool:
-        """True if the segments outside the archive would fill an object or half of the disk, or have waited long."""
-        content, size, messages = await self._journal.in_archiver(lambda log: log.sql.execute(_BACKLOG).fetchone())
-        sizes, limits = self._journal.sizes, self._limits
-        is_full = (
-            messages >= sizes.segment_rows
-            or content >= sizes.segment_bytes
-            or 2 * size > max(limits.local_bytes, SMALL_BYTES)
-        )
-        return bool(is_full or abs(self._now_ms() - head.uploaded_ms) >= 1_000 * limits.interval_s)
-
     # From the manifests to the catalog
 
     async def _read_manifests(self) -> Head:
         """Store the new manifests, after checking that the bucket still has the last known one."""
 
         async def read(number: int) -> ArchiveManifest | None:
-            return await asyncio.to_thread(manifest.read, self._bucket, self._journal.cluster_name, number)
+            return await self._journal.request(partial(manifest.read, self._bucket, self._journal.cluster_name, number))
 
-        head = await self._journal.in_archiver(lambda log: slots.head(log.sql))
+        head = await self._journal.in_background(lambda log: slots.head(log.sql))
         if head.number and not ((known := await read(head.number)) and known.head == head):
             if not await self._journal.in_transaction(lambda log: slots.forget(log.sql)):
                 self._bucket.failure = f"{self._bucket.url} is not the archive that has this node's history"
@@ -283,70 +304,86 @@ class Archiver:
             head = new.head
         return head
 
-    async def _follow(self, head: Head, vector: Mapping[int, int]) -> bool:
-        """Make the catalog agree with the manifests as far as the records up to a vector allow; True if it does."""
-        number, is_in_step = 0, True
-        while pending := await self._journal.in_archiver(partial(slots.next_pending, after=number)):
-            slot, number = pending.slot, pending.slot.number
-            is_settled = await self._replace(head, pending) if pending.listed not in ("", slot.name) else True
-            if is_settled and slot.segment and (pending.is_moving or not pending.listed):
-                has_all = all(vector.get(span.origin, 0) >= span.upto for span in slot.spans)
-                if is_settled := has_all and self._journal.sealing:
-                    await self._adopt(slot, slot.segment, is_listed=bool(pending.listed))
-            if is_settled:
-                await self._journal.in_transaction(partial(slots.settle, slot=slot))
-            is_in_step &= is_settled
+    async def _follow(self, head: Head, settled: Mapping[int, int] | None) -> bool:
+        """Make the catalog agree with the manifests as far as this node's records allow; True if it does.
+
+        Uploads are adopted only up to the vector `settled`, if one is given.
+        """
+        journal, is_in_step, failure = self._journal, True, None
+        changes, vector = await journal.in_background(lambda log: (slots.pending(log), log.vector))
+        if covers(vector, head.removals) or not any(change.listed for change in changes):
+            self._behind_since_s = None
+        for group in slots.in_groups(changes):
+            replaces = [change.listed.name for change in group if change.listed]
+            present = vector if replaces or settled is None else settled
+            has_all = all(present.get(span.origin, 0) >= span.upto for change in group for span in change.slot.spans)
+            try:
+                is_due = (
+                    has_all and journal.sealing and (not replaces or await self._may_drop(replaces[0], head, vector))
+                )
+                is_in_step &= is_due and await self._adopt(group)
+            except StoreError as error:  # another group may replace the object that this one could not read
+                is_in_step, failure = False, failure or error
+        if changes:
+            await journal.compactor.sweep()
+        if failure:
+            raise failure
         return is_in_step
 
-    async def _adopt(self, slot: Slot, segment: Segment, *, is_listed: bool) -> None:
-        """Move this node's copies of the messages of a slot into its object."""
-        journal = self._journal
-        await self._download(segment.name)
-        async with journal.sealer.paused():  # it would rewrite the segments that are being emptied
-            if not is_listed:
-                await journal.in_transaction(partial(slots.list_hidden, slot=slot, segment=segment))
-            row_bytes = await journal.in_archiver(lambda log: log.reader(segment).row_bytes())
-            step = max(1, min(journal.sizes.step_rows, STEP_BYTES // row_bytes))
-            for start in range(0, segment.length, step):
-                rows = range(start, min(start + step, segment.length))
-                archived = await journal.in_archiver(partial(self._read_rows, segment=segment, rows=rows))
-                await journal.in_transaction(partial(slots.move, name=segment.name, rows=rows, archived=archived))
-        await journal.sealer.drop_empty()
-        await self._trim()
+    async def _may_drop(self, name: str, head: Head, vector: Mapping[int, int]) -> bool:
+        """False while this node waits for the erasures or cut-offs for which an object may have been replaced.
 
-    def _read_rows(self, log: Log, segment: Segment, rows: range) -> list[Stored]:
-        """Some archived messages. It also decodes this node's copies, so that the transaction finds them cached."""
-        self._rest()
-        archived = log.reader(segment).stored(rows)
-        log.without_archive().get([stored.record.id for stored in archived])
-        return archived
-
-    async def _replace(self, head: Head, pending: PendingSlot) -> bool:
-        """List the new object of a slot; False while this node waits for the erasures or cut-offs behind it."""
-        journal, (slot, listed, _) = self._journal, pending
-        _, lacking = await journal.in_archiver(partial(slots.visible_in, listed=listed, slot=slot))
-        # It cannot apply them once the old object is deleted, and may never get them if their node is lost.
-        may_wait = self._clock() - self._waiting_s.setdefault(listed, self._clock()) < self._limits.grace_s
-        if lacking and may_wait and await asyncio.to_thread(self._bucket.size, listed) is not None:
+        It cannot read that object for long, and may never get them if their node is lost.
+        """
+        if covers(vector, head.removals):
+            return True
+        if self._behind_since_s is None:
+            self._behind_since_s = self._clock()
+        may_wait = self._clock() - self._behind_since_s < self._limits.grace_s
+        if may_wait and await self._journal.request(partial(self._bucket.size, name)) is not None:
             return False
-        self._waiting_s.pop(listed, None)
-        checksums: list[tuple[str, int]] | None = [] if lacking else None
-        if segment := slot.segment:
-            if journal.segments.has_copy(listed):
-                await self._download(segment.name)
-            if lacking:
-                checksums = await journal.in_archiver(lambda log: uploads.checksums(log.file_reader(segment)))
-        await journal.in_transaction(partial(slots.replace, listed=listed, slot=slot, checksums=checksums))
-        if lacking:
-            logger.warning("the archive has removed messages before this node learned why", messages=lacking)
-            self._unexplained = head.removals
+        logger.warning("the archive has removed messages before this node learned why", name=name)
+        self._unexplained = head.removals
         return True
 
-    async def _download(self, name: str) -> None:
-        if not self._journal.segments.has_copy(name):
-            data = await asyncio.to_thread(manifest.download, self._bucket, name)
-            await self._journal.in_archiver(partial(copies.keep, name=name, data=data))
+    async def _adopt(self, group: list[PendingSlot]) -> bool:
+        """Switch to the objects of a group; False if messages that they have keep changing here."""
+        journal = self._journal
+        # Of two objects with one message, the later upload is shown.
+        added = [(change.slot, change.slot.segment) for change in group if change.slot.segment]
+        added.sort(key=lambda pair: pair[1].last_arrival, reverse=True)
+        old = [change.listed for change in group if change.listed]
+        keeps_copies = not old or not all(map(journal.segments.is_remote, old))
+        waves = [added[start : start + FAN_IN] for start in range(0, len(added), FAN_IN)]
+        fetched = await copies.read(journal, self._bucket, [segment for _, segment in added[:FAN_IN]])
 
-    async def _trim(self) -> bool:
-        trim = partial(copies.trim, bucket=self._bucket, limit_bytes=self._limits.local_bytes)
-        return await self._journal.in_archiver(trim)
+        async def switch() -> bool:
+            adoption = Adoption(group)
+            for number, wave in enumerate(waves):
+                content = (
+                    await copies.read(journal, self._bucket, [segment for _, segment in wave]) if number else fetched
+                )
+                if keeps_copies:
+                    await copies.keep(journal, content)
+                for slot, segment in wave:
+                    if not await journal.in_background(partial(adoption.add, slot=slot, segment=segment), content):
+                        return False
+            await journal.in_transaction(adoption.apply)
+            return True
+
+        for _ in range(2):
+            with contextlib.suppress(ChangedError):
+                async with journal.compactor.lock:
+                    if await switch():
+                        break
+            await journal.sealer.seal_all()
+        else:
+            return False
+        with contextlib.suppress(
+            StoreError
+        ):  # the compactor and the end of the round repeat these, and report failures
+            await journal.compactor.expire()  # while the disk has the copies
+            if keeps_copies and added:
+                await journal.compactor.sweep()
+                await copies.trim(journal, self._bucket, self._limits.local_bytes)
+        return True

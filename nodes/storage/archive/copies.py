@@ -1,84 +1,117 @@
-"""Decides which archived segments a node keeps on its disk. A node deletes only what a manifest lists."""
+"""The copies of archived segments on a node's disk. A node deletes only what a manifest lists and the bucket has."""
 
+import asyncio
 import contextlib
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from typing import TypeVar
 
 import structlog
 
 from common.errors import StoreError
-from nodes.storage import keys
-from nodes.storage.archive import slots
+from nodes.storage.archive import manifest, slots
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.archive.manifest import download, read
-from nodes.storage.log import Log
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.log.snapshot import Log
 from nodes.storage.segments import catalog
-from nodes.storage.segments.catalog import HISTORY, KEYS
-from nodes.storage.tables import IN_LIST, as_list, meta
+from nodes.storage.segments.catalog import Segment, Tier
+from nodes.storage.segments.remote import Fetched
+from nodes.storage.values import ABOVE_ALL
 
 logger = structlog.get_logger()
 
-KEY_FILES = 8  # limit on the key files that one `trim` fetches, so that a round on a new node stays short
+AT_ONCE = 8  # limit on the objects that are downloaded or checked at a time
 
-_COPIES = f"SELECT name, size_bytes FROM segments WHERE name {IN_LIST} ORDER BY last_id"  # noqa: S608 (a constant)
+T = TypeVar("T")
 
 
-def trim(log: Log, bucket: Bucket, limit_bytes: int) -> bool:
-    """Delete the oldest copies while all segment files exceed a size; False if there is more to do.
+async def all_of(journal: SqliteJournal, calls: Iterable[Callable[[], T]]) -> list[T]:
+    """Make calls to the bucket in parallel. If one fails, raise its error when all have ended."""
+    futures = list(map(journal.request, calls))
+    await asyncio.gather(*futures, return_exceptions=True)
+    return [future.result() for future in futures]
 
-    The keys of a segment stay on the disk until they expire, so that keyed posts do not need the bucket.
+
+async def read(journal: SqliteJournal, bucket: Bucket, objects: Sequence[Segment]) -> Fetched:
+    """The verified content of some objects, from their copies or from the bucket; raises StoreError."""
+
+    def content(name: str) -> bytes:
+        with contextlib.suppress(OSError):
+            if catalog.is_intact(name, data := journal.segments.folder.read(name)):
+                return data
+            journal.segments.report(name, "its checksum is wrong")
+        return manifest.download(bucket, name)
+
+    fetched: Fetched = {}
+    for start in range(0, len(objects), AT_ONCE):
+        some = objects[start : start + AT_ONCE]
+        for segment, data in zip(
+            some, await all_of(journal, (partial(content, one.name) for one in some)), strict=True
+        ):
+            fetched[segment.name, (0, segment.size_bytes)] = data
+    return fetched
+
+
+async def keep(journal: SqliteJournal, fetched: Fetched) -> None:
+    """Store copies of whole objects. A full disk is no reason to stop, because adopting frees space."""
+
+    def write() -> None:
+        for (name, _), data in fetched.items():
+            with contextlib.suppress(OSError):
+                if not journal.segments.folder.has(name):
+                    journal.segments.folder.write(name, data)
+
+    await journal.in_thread(write)
+
+
+async def trim(journal: SqliteJournal, bucket: Bucket, limit_bytes: int) -> None:
+    """Delete the copies that are not listed, and the oldest ones while all segment files exceed a size.
 
     Raises:
         StoreError: the bucket cannot be used, or has a damaged object.
     """
-    segments = log.segments
-    files = {f"{HISTORY}/{name}": size for name, size in segments.history.sizes().items()}
-    keyed = catalog.select(log.sql, f"{catalog.ARCHIVED} AND keyed AND last_key_ms >= ?", keys.horizon_ms(log.sql))
-    with_keys = {segment.name: segment for segment in keyed}
-    copies = dict(log.sql.execute(_COPIES, (as_list(files),)))
-    excess = sum(files.values()) + sum(segments.folder.sizes().values()) - limit_bytes
+    segments = journal.segments
 
-    def remove(name: str) -> int:
-        segments.remove_copy(name)
-        return files.pop(name)
+    def survey(log: Log) -> tuple[list[Segment], Segment | None, int]:
+        entries = {name: catalog.find(log.sql, name) for name in segments.copies()}
+        for name in (name for name, entry in entries.items() if not entry):
+            segments.folder.remove(name)
+        newest = next(catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=[Tier.OBJECT]), None)
+        listed = sorted(filter(None, entries.values()), key=lambda segment: segment.last_id)
+        return listed, newest, sum(segments.folder.sizes().values())
 
-    def save_keys(name: str) -> int:
-        segments.write_copy(name + KEYS, data := log.file_reader(with_keys[name]).key_file())
-        return files.setdefault(name + KEYS, len(data))
-
-    excess -= sum(map(remove, files.keys() - copies.keys() - {name + KEYS for name in with_keys}))
-    for name, size_bytes in copies.items():
-        if excess <= 0:
-            break
-        if bucket.size(name) != size_bytes and not _put_back(log, bucket, name):
-            continue
-        if name in with_keys and name + KEYS not in files:
-            excess += save_keys(name)
-        excess -= remove(name)
-    # A new node has no copies. With the newest one it can store late messages, and show some, without the bucket.
-    for newest in catalog.select(log.sql, "last_id = ? AND " + catalog.ARCHIVED, segments.last_archived_id):
-        if newest.name not in files and excess + newest.size_bytes <= 0:
-            segments.write_copy(newest.name, download(bucket, newest.name))
-            files[newest.name] = newest.size_bytes
-    lacking = [name for name in with_keys if name not in files and name + KEYS not in files]
-    for name in lacking[-KEY_FILES:]:
-        save_keys(name)
-    segments.history_bytes = sum(files.values())
-    return len(lacking) <= KEY_FILES
+    copies, newest, file_bytes = await journal.in_background(survey)
+    segments.history_bytes = sum(segment.size_bytes for segment in copies)
+    surplus, excess = [], file_bytes + segments.history_bytes - limit_bytes
+    for segment in copies:
+        if excess > 0:
+            surplus.append(segment)
+            excess -= segment.size_bytes
+    for start in range(0, len(surplus), AT_ONCE):
+        some = surplus[start : start + AT_ONCE]
+        for segment, size in zip(
+            some, await all_of(journal, (partial(bucket.size, one.name) for one in some)), strict=True
+        ):
+            if size == segment.size_bytes or await _put_back(journal, bucket, segment.name):
+                await journal.in_thread(partial(segments.folder.remove, segment.name))
+                segments.history_bytes -= segment.size_bytes
+    # A new node has no copies. With the newest one it can show some messages without the bucket.
+    if newest and newest not in copies and excess + newest.size_bytes <= 0:
+        await keep(journal, await read(journal, bucket, [newest]))
+        segments.history_bytes += newest.size_bytes
 
 
-def _put_back(log: Log, bucket: Bucket, name: str) -> bool:
+async def _put_back(journal: SqliteJournal, bucket: Bucket, name: str) -> bool:
     """Upload the copy of a missing object; False if a later manifest may have replaced it, to erase messages."""
-    if read(bucket, meta(log.sql)["cluster"], slots.head(log.sql).number + 1) or name not in slots.names(log.sql):
+    head, names = await journal.in_background(lambda log: (slots.head(log.sql), slots.names(log.sql)))
+    following = await journal.request(partial(manifest.read, bucket, journal.cluster_name, head.number + 1))
+    if following or name not in names:
         return False
-    data = log.segments.folder.read(name)
+    data = await journal.in_thread(partial(journal.segments.folder.read, name))
     if not catalog.is_intact(name, data):
-        raise log.segments.report(name, "its checksum is wrong")
-    if not bucket.create(name, data) and bucket.size(name) != len(data):  # another node may have been faster
+        raise journal.segments.report(name, "its checksum is wrong")
+    is_created = await journal.request(partial(bucket.create, name, data))
+    if not is_created and await journal.request(partial(bucket.size, name)) != len(data):  # another node may be faster
         raise StoreError(f"{bucket.url}/{name} is damaged: delete it, and a node that has a copy puts it back")
     logger.warning("an object was missing from the archive, and was uploaded again", name=name)
     return True
-
-
-def keep(log: Log, name: str, data: bytes) -> None:
-    """Store a copy of an archived segment. A full disk is no reason to stop, because adopting frees space."""
-    with contextlib.suppress(OSError):
-        log.segments.write_copy(name, data)

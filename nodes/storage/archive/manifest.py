@@ -1,6 +1,7 @@
 """The manifests of an archive: numbered objects, each with the changes since the one before. None is ever deleted."""
 
 import gzip
+import re
 import secrets
 import zlib
 from collections.abc import Iterator, Mapping
@@ -11,19 +12,21 @@ import msgspec
 from common.errors import StoreError
 from common.protocol.replication import Record
 from nodes.storage.archive.bucket import LONG_S, Bucket
-from nodes.storage.hours import Sums
-from nodes.storage.segments.catalog import HISTORY, Segment, Span, hash_of, is_intact
+from nodes.storage.segments.catalog import HISTORY, STORED_FIELDS, Segment, Span, hash_of, is_intact
+from nodes.storage.segments.sums import Sums
 
 FORMAT = 1
+MERGE_FORMAT = 2  # of a manifest that moves messages from one slot to another; readers of format 1 would lose them
+SLOTS = 2**16  # numbers for the slots of each manifest
 
 
 class Slot(msgspec.Struct, frozen=True):
-    """One upload. Its object is replaced when messages are removed from it.
+    """One object of the archive.
 
     Attributes:
-        number: of the manifest that added it.
-        segment: the catalog entry of its object; None when no message is left.
-        kept: for each row of the first object, a byte that is 1 if this object still has the row; compressed.
+        number: identifies it across manifests.
+        segment: its catalog entry; None once it is removed.
+        kept: empty if it is the result of a merge. An upload has a compressed byte for each row, which format 1 needs.
     """
 
     number: int
@@ -36,6 +39,10 @@ class Slot(msgspec.Struct, frozen=True):
     def name(self) -> str:
         """The name of its object, or ""."""
         return self.segment.name if self.segment else ""
+
+    def portable(self) -> "Slot":
+        """The slot as it is encoded: without the state that its segment has at this node."""
+        return msgspec.structs.replace(self, segment=self.segment and self.segment[:STORED_FIELDS])
 
 
 class Head(msgspec.Struct, frozen=True):
@@ -83,14 +90,13 @@ class NewObject(NamedTuple):
 
 
 def object_name(manifest: int, data: bytes) -> str:
-    """A unique name for a segment that only the manifest with this number may add. It ends like a local one."""
+    """A unique name for a segment that is uploaded while `manifest` is the next number. It ends like a local one."""
     return f"{HISTORY}/{manifest:012}_{secrets.token_hex(4)}-{hash_of(data)}.parquet"
 
 
-def manifest_of_object(name: str) -> int | None:
-    """The number of the manifest for which an object was uploaded; None for a foreign object."""
-    digits, separator, _ = name.removeprefix(f"{HISTORY}/").partition("_")
-    return int(digits) if separator and digits.isdecimal() and len(digits) == len(f"{0:012}") else None
+def is_object_name(name: str) -> bool:
+    """False for a foreign object."""
+    return bool(re.match(rf"{HISTORY}/\d{{12}}_", name))
 
 
 def merged(first: Mapping[int, int], second: Mapping[int, int]) -> dict[int, int]:
@@ -101,7 +107,9 @@ def merged(first: Mapping[int, int], second: Mapping[int, int]) -> dict[int, int
 def commit(bucket: Bucket, manifest: ArchiveManifest) -> bool:
     """Create a manifest; False if one with its number exists."""
     number, token = manifest.head.number, manifest.head.token
-    data = gzip.compress(msgspec.json.encode(manifest))
+    data = gzip.compress(
+        msgspec.json.encode(msgspec.structs.replace(manifest, slots=[slot.portable() for slot in manifest.slots]))
+    )
     return bucket.create(_name(number), data, draft=f"{HISTORY}/{number:012}_{token}")
 
 
@@ -115,7 +123,7 @@ def read(bucket: Bucket, cluster: str, number: int) -> ArchiveManifest | None:
         return None
     try:
         text = gzip.decompress(data)
-        if (found := msgspec.json.decode(text, type=_Version).format) != FORMAT:
+        if (found := msgspec.json.decode(text, type=_Version).format) not in (FORMAT, MERGE_FORMAT):
             raise StoreError(f"{bucket.url} has format {found}, which needs a later version of Threefold")
         manifest = msgspec.json.decode(text, type=ArchiveManifest)
     except (OSError, EOFError, zlib.error, msgspec.DecodeError) as error:

@@ -1,9 +1,10 @@
 """Makes a journal from an archive alone. It lists the objects, and reads only small parts of some of them."""
 
+import asyncio
 import contextlib
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -11,23 +12,26 @@ from common.batches import batched
 from common.errors import StoreError
 from common.protocol.content import content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
-from nodes.storage import backup, hours, rows
 from nodes.storage.archive import manifest, slots
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.archive.manifest import ArchiveManifest, Head, Slot
-from nodes.storage.contents import Change
-from nodes.storage.log import Log
+from nodes.storage.archive.manifest import ArchiveManifest, Head
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.log.snapshot import Log
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.maintenance import backup
 from nodes.storage.segments import catalog
-from nodes.storage.segments.catalog import HISTORY
-from nodes.storage.sqlite import SqliteJournal
-from nodes.storage.values import Range
+from nodes.storage.segments.catalog import HISTORY, Segment, Tier
+from nodes.storage.segments.sums import Sums
+from nodes.storage.values import Range, Unresolved, key_time_ms
+
+AT_ONCE = 8  # objects that are compared with their neighbours at a time
 
 
 async def restore(bucket: Bucket, cluster: str, path: Path) -> tuple[backup.Manifest, Head]:
     """Make the journal at a path; returns what it holds, and the head of the archive. The bucket is only read.
 
     Raises:
-        StoreError: the archive is empty, incomplete or cannot be read. Also see nodes.storage.backup.
+        StoreError: the archive is empty, incomplete or cannot be read. Also see nodes.storage.maintenance.backup.
     """
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=path.parent, prefix=f"{path.name}.restore-") as folder:
@@ -41,45 +45,70 @@ async def _fill(journal: SqliteJournal, bucket: Bucket) -> Head:
         raise StoreError(f"{bucket.url} has no manifest: expected the `url` in [archive] of the cluster")
     head = manifests[-1].head
     removals = dict.fromkeys(record for one in manifests for record in one.removals)
-    twins = {twin: message_id for one in manifests for twin, message_id in one.twins.items()}
+    twins = {twin for one in manifests for twin in one.twins}
     await journal.commit([Range(origin, 0, upto, ()) for origin, upto in head.vector.items()], None)
     await journal.in_transaction(partial(_list_all, manifests=manifests, present=set(bucket.names(HISTORY))))
     await journal.forget_keys(time.time())  # else every key that was ever used would count
-    await journal.in_transaction(partial(_merge_twins, twins=twins))
+    await _hide_repeated(journal)
+    await _merge_twins(journal, twins)
     # The archive has removals that are later than its vector, so all of them become records of a new origin.
     origin, sequence = await journal.new_incarnation(), 0
     for part in batched(removals, content_bytes, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
         records = tuple(record._replace(sequence=number) for number, record in enumerate(part, sequence + 1))
         await journal.commit([Range(origin, sequence, sequence + len(records), records)], None)
         sequence += len(records)
-    await journal.apply_cutoffs()
+    await _settle(journal)
     return head
 
 
-def _list_all(log: Log, manifests: Sequence[ArchiveManifest], present: set[str]) -> None:
+def _list_all(log: LogWriter, manifests: Sequence[ArchiveManifest], present: set[str]) -> None:
     for new in manifests:
         slots.note(log, new)
-    while pending := slots.next_pending(log, 0):
-        if pending.slot.name and pending.slot.name not in present:
-            raise StoreError(f"the object {pending.slot.name} is missing")
-        _list(log, pending.slot)
-        slots.settle(log, pending.slot)
+    for slot, _ in slots.pending(log):
+        if segment := slot.segment:
+            if segment.name not in present:
+                raise StoreError(f"the object {segment.name} is missing")
+            log.add(segment._replace(has_claims=not segment.keyed), slot.spans, slot.hours)
+        slots.mark_followed(log.sql, slot)
 
 
-def _list(log: Log, slot: Slot) -> None:
-    """List an object. A message that was uploaded twice, by nodes that held it under different records, counts once."""
-    if segment := slot.segment:
-        if (last_id := log.segments.last_id) >= segment.first_id:
-            overlap = log.reader(segment).by_id("", f"{last_id}~", newest_first=False)
-            log.remove([message_id for message_id, _ in overlap])
-        slots.list_object(log, slot, segment)
-        catalog.add_hours(log.sql, segment.name, slot.hours)
-        hours.add(log.sql, slot.hours)
+async def _hide_repeated(journal: SqliteJournal) -> None:
+    """Show only the later copy of a message that was uploaded again because it had changed."""
+
+    def hide(log: LogWriter, repeated: Sequence[tuple[str, list[int], list[Sums]]]) -> None:
+        for name, rows, sums in repeated:
+            log.hide(name, rows, sums)
+
+    objects = await journal.in_background(lambda log: list(catalog.in_tier(log.sql, Tier.OBJECT)))
+    for start in range(0, len(objects), AT_ONCE):
+        checks = (journal.in_background(partial(_repeated, segment=one)) for one in objects[start : start + AT_ONCE])
+        if repeated := [entry for entry in await asyncio.gather(*checks) if entry[1]]:
+            await journal.in_transaction(partial(hide, repeated=repeated))
 
 
-def _merge_twins(log: Log, twins: Mapping[str, str]) -> None:
+def _repeated(log: Log, segment: Segment) -> tuple[str, list[int], list[Sums]]:
+    """The name of an object, its rows whose messages a later object has too, and their sums."""
+    near = log.overlapping(segment.first_id[:-1], f"{segment.last_id}~")
+    if not (later := [one for one in near if (one.last_arrival, one.name) > (segment.last_arrival, segment.name)]):
+        return segment.name, [], []
+    reader = log.file_reader(segment)
+    after, before = min(one.first_id for one in later)[:-1], f"{max(one.last_id for one in later)}~"
+    reader.require(["id"], reader.groups_of(reader.rows_between(after, before)))
+    row_of = dict(reader.by_id(after, before, newest_first=False))
+    rows = sorted({row_of[message_id] for message_id, _ in log.find(later, "id", row_of, log.stored_reader)})
+    return segment.name, rows, reader.sums(rows)
+
+
+async def _merge_twins(journal: SqliteJournal, twin_ids: Iterable[str]) -> None:
     """Merge the messages again that the cluster merged after their upload."""
-    for pair in twins.items():
-        first, second = (rows.records_of(log, message_id) for message_id in pair)
-        if first and second and first != second:
-            rows.replace(log, Change(0, expiring=False), [first[0][1].id, second[0][1].id], first + second)
+    for some in batched(sorted(twin_ids), len, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
+        stored = await journal.in_background(partial(Log.get, message_ids=some))
+        entries = [Unresolved(record.id, record.key, key_time_ms(record)) for record, *_ in stored.values()]
+        await journal.in_transaction(partial(LogWriter.defer, entries=entries))
+    await _settle(journal)
+
+
+async def _settle(journal: SqliteJournal) -> None:
+    await journal.compactor.settle()
+    while await journal.in_background(lambda log: log.pending.has_unresolved):  # an erased message has revealed its key
+        await journal.compactor.settle()

@@ -1,46 +1,34 @@
-"""A node's copy of the manifests, and the steps that make its catalog follow them. A crash may come between any two.
+"""A node's copy of the manifests, and which of their changes its catalog has not followed yet."""
 
-Adopting a slot moves messages, as sealing does: a row of the object becomes visible in the transaction that removes the
-node's own copy of that message. So a node shows the same messages before and after, whatever the uploader had.
-"""
-
-import itertools
 import sqlite3
-import zlib
-from collections.abc import Sequence
+from collections.abc import Iterable
 from typing import NamedTuple
 
 import msgspec
 
-from common.errors import StoreError
-from nodes.storage import hours
-from nodes.storage.archive.manifest import ArchiveManifest, Head, Slot
-from nodes.storage.log import Log
+from nodes.storage.archive.manifest import MERGE_FORMAT, ArchiveManifest, Head, Slot
+from nodes.storage.db.schema import DEFERRED_FORMAT
+from nodes.storage.db.tables import meta, raise_format, set_meta
+from nodes.storage.log.snapshot import Log
+from nodes.storage.log.writer import FOLLOWED_MERGE
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment
-from nodes.storage.tables import ARCHIVED_ARRIVAL, meta, set_meta
-from nodes.storage.values import Stored, checksum
 
 _HEAD = "archive"  # in the table `meta`
 _NOTE = """INSERT INTO slots (number, name, pending) VALUES (?, ?, ?)
     ON CONFLICT (number) DO UPDATE SET name = excluded.name, pending = excluded.pending"""
-_PENDING = """SELECT pending, coalesce((SELECT name FROM segments WHERE name = listed), ''), moving FROM slots
-    WHERE pending IS NOT NULL AND number > ? ORDER BY number LIMIT 1"""
-_SWAP_ALIAS = """UPDATE aliases SET origin = ?, sequence = ?, term = ? WHERE origin = ? AND sequence = ? AND id = ?
-    AND NOT EXISTS (SELECT 1 FROM twins WHERE twins.origin = aliases.origin AND twins.sequence = aliases.sequence)"""
 
 
 class PendingSlot(NamedTuple):
-    """A slot with which the catalog does not agree yet.
-
-    Attributes:
-        listed: the name of the slot's object in the catalog, or "".
-        is_moving: the node may still have its own copies of some messages.
-    """
+    """A slot with which the catalog does not agree yet, and the object that the catalog lists for it."""
 
     slot: Slot
-    listed: str
-    is_moving: bool
+    listed: Segment | None
+
+    @property
+    def segments(self) -> list[Segment]:
+        """The listed object and the new one, as far as they exist."""
+        return [segment for segment in (self.listed, self.slot.segment) if segment]
 
 
 def head(connection: sqlite3.Connection) -> Head:
@@ -52,8 +40,12 @@ def note(log: Log, manifest: ArchiveManifest) -> list[str]:
     """Store the next manifest; returns the names of the objects that it replaces."""
     query = "SELECT name FROM slots WHERE number = ? AND name <> ''"
     replaced = [name for slot in manifest.slots for (name,) in log.sql.execute(query, (slot.number,))]
-    log.sql.executemany(_NOTE, [(slot.number, slot.name, msgspec.msgpack.encode(slot)) for slot in manifest.slots])
+    rows = [(slot.number, slot.name, msgspec.msgpack.encode(slot.portable())) for slot in manifest.slots]
+    log.sql.executemany(_NOTE, rows)
     set_meta(log.sql, {_HEAD: msgspec.json.encode(manifest.head).decode()})
+    if manifest.format == MERGE_FORMAT:
+        set_meta(log.sql, {FOLLOWED_MERGE: "1"})
+        raise_format(log.sql, DEFERRED_FORMAT)
     return replaced
 
 
@@ -66,10 +58,29 @@ def forget(connection: sqlite3.Connection) -> bool:
     return True
 
 
-def next_pending(log: Log, after: int) -> PendingSlot | None:
-    """The first pending slot above a number."""
-    row = log.sql.execute(_PENDING, (after,)).fetchone()
-    return PendingSlot(msgspec.msgpack.decode(row[0], type=Slot), row[1], bool(row[2])) if row else None
+def pending(log: Log) -> list[PendingSlot]:
+    """The pending slots, in the order of their numbers."""
+    rows = log.sql.execute("SELECT pending, listed FROM slots WHERE pending IS NOT NULL ORDER BY number").fetchall()
+    return [
+        PendingSlot(msgspec.msgpack.decode(slot, type=Slot), catalog.find(log.sql, listed)) for slot, listed in rows
+    ]
+
+
+def in_groups(changes: Iterable[PendingSlot]) -> list[list[PendingSlot]]:
+    """Pending slots in groups that must each be followed in one transaction.
+
+    An upload stands alone. A merge moves messages only between objects that overlap in time.
+    """
+    uploads, merges, reach = list[list[PendingSlot]](), list[list[PendingSlot]](), ""
+    for change in sorted(changes, key=lambda change: min((one.first_id for one in change.segments), default="")):
+        if not change.listed and (change.slot.kept or not change.slot.segment):
+            uploads.append([change])
+            continue
+        if min(segment.first_id for segment in change.segments) > reach:
+            merges.append([])
+        merges[-1].append(change)
+        reach = max(reach, *(segment.last_id for segment in change.segments))
+    return [*merges, *sorted(uploads, key=lambda group: group[0].slot.number)]
 
 
 def names(connection: sqlite3.Connection) -> set[str]:
@@ -77,90 +88,15 @@ def names(connection: sqlite3.Connection) -> set[str]:
     return {name for (name,) in connection.execute("SELECT name FROM slots")}
 
 
-def listed_as(connection: sqlite3.Connection, name: str) -> tuple[int, bytes]:
-    """The number of the slot whose object the catalog lists under a name, and `Slot.kept` uncompressed."""
-    number, kept = connection.execute("SELECT number, kept FROM slots WHERE listed = ?", (name,)).fetchone()
-    return number, zlib.decompress(kept)
+def number_of(connection: sqlite3.Connection, name: str) -> int:
+    """The number of the slot whose object the catalog lists under a name."""
+    return int(connection.execute("SELECT number FROM slots WHERE listed = ?", (name,)).fetchone()[0])
 
 
-def list_object(log: Log, slot: Slot, segment: Segment) -> None:
-    """Add the object of a slot to the catalog, with all rows visible."""
-    catalog.add(log.sql, segment, slot.spans)
-    log.sql.execute("UPDATE slots SET listed = ?, kept = ? WHERE number = ?", (slot.name, slot.kept, slot.number))
-    log.segments.note(segment)
-
-
-def list_hidden(log: Log, slot: Slot, segment: Segment) -> None:
-    """Begin to adopt a slot: list its object with all rows hidden."""
-    list_object(log, slot, segment)
-    catalog.set_visible(log.sql, segment.name, range(segment.length), visible=False, urgent=True)
-    log.sql.execute("UPDATE slots SET moving = 1 WHERE number = ?", (slot.number,))
-
-
-def move(log: Log, name: str, rows: Sequence[int], archived: Sequence[Stored]) -> None:
-    """Show those rows of an object whose messages this node has outside the archive, and remove its own copies."""
-    local = log.without_archive()
-    ours = local.get([stored.record.id for stored in archived])
-    moved = {
-        row: theirs.record
-        for row, theirs in zip(rows, archived, strict=True)
-        if theirs.record.id in ours and _takes_over(log, ours[theirs.record.id], theirs)
-    }
-    if not moved:
-        return
-    local.remove([record.id for record in moved.values()])
-    sums = hours.sums_of((record.id, checksum(record)) for record in moved.values())
-    catalog.set_visible(log.sql, name, moved, visible=True)
-    catalog.add_hours(log.sql, name, sums)
-    hours.add(log.sql, sums)
-    last = max(int(meta(log.sql).get(ARCHIVED_ARRIVAL, 0)), *(ours[record.id].arrival for record in moved.values()))
-    set_meta(log.sql, {ARCHIVED_ARRIVAL: str(last)})
-
-
-def _takes_over(log: Log, ours: Stored, theirs: Stored) -> bool:
-    """True if the archived row can replace the local message. If its record is a local alias, swap the two records."""
-    record = ours.record
-    if (ours.origin, record) == (theirs.origin, theirs.record):
-        return True
-    if record._replace(sequence=0, term=0) != theirs.record._replace(sequence=0, term=0):
-        return False
-    alias = (log.number(theirs.origin), theirs.record.sequence, record.id)
-    return bool(log.sql.execute(_SWAP_ALIAS, (log.number(ours.origin), record.sequence, record.term, *alias)).rowcount)
-
-
-def visible_in(log: Log, listed: str, slot: Slot) -> tuple[bytes, int]:
-    """Which rows of a slot's new object are visible in the listed one, and how many visible messages it lacks."""
-    (old,) = catalog.select(log.sql, "name = ?", listed)
-    is_kept = itertools.compress(zlib.decompress(slot.kept), listed_as(log.sql, listed)[1]) if slot.segment else ()
-    visible = bytes(itertools.compress(old.visible(), is_kept))
-    return visible, old.messages - visible.count(1)
-
-
-def replace(log: Log, listed: str, slot: Slot, checksums: Sequence[tuple[str, int]] | None) -> None:
-    """List the new object of a slot in place of the old one, which is not read.
-
-    Args:
-        log: the journal, in a transaction.
-        listed: the name of the old object.
-        slot: with the new object, or with none.
-        checksums: the id and checksum of each row of the new object. They are needed only if it lacks visible
-            messages, whose erasures or cut-offs this node has not received yet.
-    """
-    visible, lacking = visible_in(log, listed, slot)
-    sums = catalog.drop(log.sql, listed)
-    if lacking:
-        if checksums is None:
-            raise StoreError(f"the segment {listed} has changed while it was replaced")
-        hours.add(log.sql, hours.negated(sums))
-        hours.add(log.sql, sums := hours.sums_of(itertools.compress(checksums, visible)))
+def mark_followed(connection: sqlite3.Connection, slot: Slot) -> None:
+    """Note that the catalog agrees with a slot, in the transaction that makes it so."""
     if slot.segment:
-        list_object(log, slot, slot.segment)
-        hidden = (row for row, is_visible in enumerate(visible) if not is_visible)
-        catalog.set_visible(log.sql, slot.name, hidden, visible=False, urgent=True)
-        catalog.add_hours(log.sql, slot.name, sums)
-
-
-def settle(log: Log, slot: Slot) -> None:
-    """Note that the catalog agrees with a slot."""
-    done = "UPDATE slots SET pending = NULL, moving = 0" if slot.segment else "DELETE FROM slots"
-    log.sql.execute(f"{done} WHERE number = ?", (slot.number,))
+        update = "UPDATE slots SET pending = NULL, moving = 0, listed = ?, kept = ? WHERE number = ?"
+        connection.execute(update, (slot.name, slot.kept, slot.number))
+    else:
+        connection.execute("DELETE FROM slots WHERE number = ?", (slot.number,))

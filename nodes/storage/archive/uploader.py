@@ -1,36 +1,50 @@
-"""The jobs of the one node that writes to the bucket. Two at once are safe: only one can create each manifest."""
+"""The jobs of the one node that writes to the bucket. Two at once are safe: only one can create each manifest.
+
+A job's manifest is created only if no other process has created one since the job began. A sweeper creates one between
+seeing an unlisted object and deleting it. So a paused uploader can never list an object that was swept.
+"""
 
 import asyncio
+import itertools
 import math
 import secrets
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from typing import Any
 
 import structlog
 from msgspec.structs import replace
 
-from nodes.storage import tables
-from nodes.storage.archive import manifest, slots, uploads
+from nodes.storage.archive import copies, manifest, slots, uploads
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.archive.manifest import ArchiveManifest, Head, NewObject, Slot
+from nodes.storage.archive.manifest import FORMAT, MERGE_FORMAT, ArchiveManifest, Head, NewObject, Slot
+from nodes.storage.db.tables import RECENT_AFTER, meta_number
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.log.snapshot import Log
+from nodes.storage.maintenance import merge_policy
+from nodes.storage.maintenance.compactor import EXPIRED_S, WASTE
+from nodes.storage.maintenance.pace import Pace
 from nodes.storage.segments import catalog
-from nodes.storage.segments.catalog import HISTORY
-from nodes.storage.segments.pace import Pace
-from nodes.storage.segments.sealer import EXPIRED_S, WASTE
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.segments.catalog import HISTORY, Segment, Tier
 
 logger = structlog.get_logger()
 
 LIST_S = 3_600.0  # interval for listing the bucket, which finds the orphans of failed uploads
+REMOVED = 1_000  # limit on the expired objects that one manifest removes
+AT_ONCE = 4  # limit on the objects that are put or deleted at a time, so that reads and erasures get their turn
 
 
 class Uploader:
-    """Creates manifests. All jobs raise StoreError; all but `publish` need a catalog that matches `head`.
+    """Creates manifests. All jobs raise StoreError; all but `publish` need a catalog that matches the manifests.
 
     Args:
         journal, bucket: where the messages are, and where they go.
         grace_s: how long an object stays after a manifest has replaced it, for nodes that still read it.
         clock: returns seconds from any start.
+
+    Attributes:
+        head: of the last manifest that the archiver has read between two jobs, or that was created here since.
+        lock: is held while `head` may change.
     """
 
     def __init__(self, journal: SqliteJournal, bucket: Bucket, grace_s: float, clock: Callable[[], float]) -> None:
@@ -39,107 +53,163 @@ class Uploader:
         self._garbage: dict[str, float] = {}  # since when each object is known to be in no manifest
         self._listed_s, self._purged_s = -math.inf, clock()
         self._examined: dict[str, tuple[int, int]] = {}  # segments in which `rewrite` has found nothing to remove
+        self._merged_all: object = None  # the state in which `merge` has last found nothing to do
+        self._unlisted: set[str] = set()  # objects of jobs that failed; they make a listing due
         self._sent_twins: dict[str, str] = {}
+        self.head, self.lock = Head(), asyncio.Lock()
 
     def replaced(self, names: Iterable[str]) -> None:
         """Note that a manifest has replaced some objects."""
         self._garbage = dict.fromkeys(names, self._clock()) | self._garbage
 
-    async def upload(self, head: Head, vector: Mapping[int, int], times: Callable[[Mapping[int, int]], int]) -> bool:
-        """Add a slot with the oldest messages up to a vector; False if there are none.
+    def step_down(self) -> None:
+        """Note that another node uploads. Whichever node takes over lists the bucket to find the garbage."""
+        self._garbage, self._listed_s = {}, -math.inf
+
+    async def upload(
+        self, settled: Mapping[int, int], times: Callable[[Mapping[int, int]], int], *, only_full: bool
+    ) -> bool:
+        """Add the oldest sealed messages up to a vector; False if there are none.
 
         Args:
-            head: of the last manifest.
-            vector: the confirmed records.
+            settled: the confirmed records.
             times: returns the last time, in ms since 1970, at which a vector included all records of this journal.
+            only_full: wait for more if they would not fill half a segment.
         """
-        work = partial(
-            uploads.oldest, number=head.number + 1, vector=vector, sizes=self._journal.sizes, rest=self._rest
-        )
-        upload, reached = await self._journal.in_archiver(work)
-        if upload:
-            archived = manifest.merged(head.vector, reached)
-            until_ms, uploaded_ms = max(times(archived), head.until_ms), times(vector)
-            await self._commit(replace(head, vector=archived, until_ms=until_ms, uploaded_ms=uploaded_ms), upload)
-        return bool(upload)
+        journal, limits, head = self._journal, self._journal.sizes, self.head
+        with journal.segments.pinned():  # the readers outlive their snapshot
+            choose = partial(uploads.oldest, settled=settled, limits=limits)
+            upload = await journal.in_background(partial(choose, archived=head.vector))
+            while not upload.readers and upload.vector != head.vector:  # those records were removed
+                head = replace(head, vector=upload.vector)
+                upload = await journal.in_background(partial(choose, archived=head.vector))
+            sources = [reader.segment for reader in upload.readers]
+            rows, size = sum(one.messages for one in sources), sum(one.share(one.content_bytes) for one in sources)
+            if not rows or (only_full and 2 * rows < limits.segment_rows and 2 * size < limits.segment_bytes):
+                return False
+            for segment in sources:  # damage must not be copied under a new checksum
+                await journal.in_thread(partial(journal.segments.verify, segment.name))
+                journal.segments.require_intact(segment.name)
+            added = await self._put(uploads.encode_upload(upload, head.number + 1, limits, self._rest))
+        until_ms = max(times(upload.vector), head.until_ms)
+        await self._commit(added, vector=upload.vector, until_ms=until_ms, uploaded_ms=times(settled))
+        return True
 
-    async def publish(self, head: Head) -> bool:
-        """Add new erasures to the archive, so that a restore applies them; False if there are none."""
-        if head.number and await self._journal.in_archiver(partial(uploads.has_erasures, after=head.removals)):
-            await self._commit(head, None)
+    async def publish(self) -> bool:
+        """Add new erasures to the archive, so that a restore applies them; False if there are none.
+
+        It may run beside another job.
+        """
+        if self.head.number and await self._journal.in_background(
+            partial(uploads.has_erasures, after=self.head.removals)
+        ):
+            await self._commit([])
             return True
         return False
 
-    async def rewrite(self, head: Head) -> bool:
-        """Take erased and expired messages out of one object; False if none is due."""
-        is_purge = self._clock() - self._purged_s >= EXPIRED_S
-        condition = f"{catalog.ARCHIVED} AND (urgent OR length - messages > length * ?) ORDER BY urgent DESC, first_id"
-        erased = len(self._journal.erased)
-        due = await self._journal.in_archiver(
-            lambda log: list(catalog.select(log.sql, condition, WASTE * (not is_purge)))
-        )
-        self._examined = {one.name: self._examined[one.name] for one in due if one.name in self._examined}
-        rewritten = partial(uploads.rewritten, number=head.number + 1, sizes=self._journal.sizes, rest=self._rest)
+    async def rewrite(self) -> bool:
+        """Remove the objects that have expired, or take the removed messages out of one; False if none is due."""
+        is_purge, erased = self._clock() - self._purged_s >= EXPIRED_S, len(self._journal.erased)
+
+        def find(log: Log) -> tuple[list[Segment], list[Slot]]:
+            due = catalog.wasteful(log.sql, [Tier.OBJECT], 0 if is_purge else WASTE)
+            expired = [segment for segment in due[:REMOVED] if uploads.has_expired(log, segment)]
+            return due, [Slot(slots.number_of(log.sql, segment.name), None) for segment in expired]
+
+        due, emptied = await self._journal.in_background(find)
+        if emptied:
+            await self._commit(emptied)
+            return True
+        self._examined = {
+            segment.name: self._examined[segment.name] for segment in due if segment.name in self._examined
+        }
         for segment in due:
             if self._examined.get(segment.name) != (segment.messages, erased):
-                if change := await self._journal.in_archiver(partial(rewritten, segment=segment)):
-                    await self._commit(head, change)
+                if await self._replace([segment]):
                     return True
                 self._examined[segment.name] = segment.messages, erased
         self._purged_s = self._clock() if is_purge else self._purged_s
         return False
 
-    async def sweep(self, head: Head) -> bool:
+    async def merge(self, *, eager: bool) -> bool:
+        """Merge objects that overlap or are small; False if no merge is worth it."""
+
+        def choose(log: Log) -> Sequence[Segment]:
+            recent_after = meta_number(log.sql, RECENT_AFTER)
+            if (state := (self.head.number, recent_after, eager)) == self._merged_all:
+                return ()
+            objects = catalog.in_tier(log.sql, Tier.OBJECT)
+            sources = merge_policy.choose(objects, self._journal.sizes, recent_after, eager=eager)
+            self._merged_all = None if sources else state
+            return sources
+
+        return bool(sources := await self._journal.in_background(choose)) and await self._replace(sources)
+
+    async def sweep(self) -> bool:
         """Delete the objects that no manifest lists or can still list; True if that needed a new manifest."""
-        if head.number and self._clock() - self._listed_s >= LIST_S:
-            names = await asyncio.to_thread(self._bucket.names, HISTORY)
-            known = await self._journal.in_archiver(lambda log: slots.names(log.sql))
-            self.replaced(name for name in names if name not in known and manifest.manifest_of_object(name))
-            self._listed_s = self._clock()
-        if not (due := [name for name, since_s in self._garbage.items() if self._clock() - since_s >= self._grace_s]):
-            return False
-        known = await self._journal.in_archiver(lambda log: slots.names(log.sql))
-        for name in due:
-            number = manifest.manifest_of_object(name) or 0
-            if name not in known and number == head.number + 1:
-                # Its uploader may only be paused. Once that number is taken, no manifest can list the object.
-                await self._commit(head, None)
+        journal = self._journal
+        if self.head.number and (self._unlisted or self._clock() - self._listed_s >= LIST_S):
+            names = await journal.request(partial(self._bucket.names, HISTORY))
+            known = await journal.in_background(lambda log: slots.names(log.sql))
+            orphans = {name for name in names if manifest.is_object_name(name)} - known - self._garbage.keys()
+            if not orphans or await self._commit([]):
+                self.replaced(sorted(orphans))
+                self._listed_s, self._unlisted = self._clock(), set()
+            if orphans:
                 return True
-            if name not in known and number <= head.number:
-                await asyncio.to_thread(self._bucket.delete, name)
-                logger.debug("an archived object was deleted", name=name)
-            del self._garbage[name]
+        due = [name for name, since_s in self._garbage.items() if self._clock() - since_s >= self._grace_s]
+        for start in range(0, len(due), AT_ONCE):
+            some = due[start : start + AT_ONCE]
+            await copies.all_of(journal, [partial(self._bucket.delete, name) for name in some])
+            for name in some:
+                del self._garbage[name]
         return False
 
-    def step_down(self) -> None:
-        """Note that another node uploads. Whichever node takes over lists the bucket to find the garbage."""
-        self._garbage, self._listed_s = {}, -math.inf
+    async def _replace(self, old: Sequence[Segment]) -> bool:
+        """Replace objects by new ones without their removed messages; False if a single one has none."""
+        journal = self._journal
+        fetched = await copies.read(journal, self._bucket, old)
+        readers = await journal.in_background(lambda log: [uploads.without_removed(log, one) for one in old], fetched)
+        if len(old) == 1 and not readers[0].segment.mask:
+            return False
+        readers = [reader for reader in readers if reader.segment.messages]
+        added = await self._put(uploads.encode_merge(readers, self.head.number + 1, journal.sizes, self._rest))
+        numbers = await journal.in_background(lambda log: [slots.number_of(log.sql, segment.name) for segment in old])
+        await self._commit([*added, *(Slot(number, None) for number in numbers)], is_merge=bool(added))
+        return True
 
-    async def _commit(self, head: Head, change: NewObject | Slot | None) -> None:
-        """Create the manifest after `head`. If another node was faster, the caller reads that node's manifest next."""
-        vector, removals, twins = await self._journal.in_archiver(
-            lambda log: (
-                now := tables.vector(log.sql),
-                uploads.removals(log.sql, head.removals, now),
-                uploads.twins(log.sql),
+    async def _put(self, objects: Iterator[NewObject]) -> list[Slot]:
+        """Encode objects, store them, and read them back."""
+
+        def put(new: NewObject) -> Slot:
+            self._bucket.create(new.slot.name, new.data)
+            manifest.download(self._bucket, new.slot.name)
+            return new.slot
+
+        added = list[Slot]()
+        while some := await self._journal.in_thread(lambda: list(itertools.islice(objects, AT_ONCE))):
+            self._unlisted.update(new.slot.name for new in some)
+            added += await copies.all_of(self._journal, [partial(put, new) for new in some])
+        return added
+
+    async def _commit(self, changed: Sequence[Slot], *, is_merge: bool = False, **progress: Any) -> bool:
+        """Create the manifest after `head`; False if another node was faster, whose manifest the archiver reads next."""
+        async with self.lock:
+            head = self.head
+            vector, removals, twins = await self._journal.in_background(
+                lambda log: (log.vector, uploads.removals(log.sql, head.removals, log.vector), uploads.twins(log.sql))
             )
-        )
-        new = ArchiveManifest(
-            cluster=self._journal.cluster_name,
-            head=replace(
-                head,
-                number=head.number + 1,
-                token=secrets.token_hex(8),
-                removals=vector,
-            ),
-            slots=[change.slot if isinstance(change, NewObject) else change] if change else [],
-            removals=removals,
-            twins=dict(twins.items() - self._sent_twins.items()),
-        )
-        listed_s, self._listed_s = self._listed_s, -math.inf  # unless it succeeds, it may leave an object behind
-        if isinstance(change, NewObject):
-            await asyncio.to_thread(self._bucket.create, change.slot.name, change.data)
-            await asyncio.to_thread(manifest.download, self._bucket, change.slot.name)
-        if await asyncio.to_thread(manifest.commit, self._bucket, new):
-            self._listed_s, self._sent_twins = listed_s, twins
-            logger.info("archived", manifest=new.head.number, objects=[slot.name for slot in new.slots if slot.name])
+            new = ArchiveManifest(
+                format=MERGE_FORMAT if is_merge else FORMAT,
+                cluster=self._journal.cluster_name,
+                head=replace(head, number=head.number + 1, token=secrets.token_hex(8), removals=vector, **progress),
+                slots=list(changed),
+                removals=removals,
+                twins=dict(twins.items() - self._sent_twins.items()),
+            )
+            if not await self._journal.request(partial(manifest.commit, self._bucket, new)):
+                return False
+            self.head, self._sent_twins = new.head, twins
+        self._unlisted.difference_update(slot.name for slot in changed)
+        logger.info("archived", manifest=new.head.number, objects=[slot.name for slot in changed if slot.name])
+        return True

@@ -4,86 +4,127 @@ import heapq
 import itertools
 import sqlite3
 import zlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple, cast
 
 import pyarrow as pa
+import pyarrow.compute as pc
 from msgspec.structs import replace
 
-from common.protocol.content import content_bytes
 from common.protocol.replication import Record
-from nodes.storage import cutoffs, erasures, hours, reads, tables
-from nodes.storage.archive import slots
-from nodes.storage.archive.manifest import NewObject, Slot, object_name
-from nodes.storage.log import Log
-from nodes.storage.segments import writer
-from nodes.storage.segments.catalog import Segment
-from nodes.storage.segments.reader import Reader
-from nodes.storage.values import Sizes, Stored, checksum_of
+from nodes.storage.archive.manifest import SLOTS, NewObject, Slot, merged, object_name
+from nodes.storage.log import pending, unsealed
+from nodes.storage.log.snapshot import Log
+from nodes.storage.maintenance import rewriting
+from nodes.storage.maintenance.merge_policy import FAN_IN
+from nodes.storage.segments import catalog, ordering
+from nodes.storage.segments.catalog import Segment, Span, Tier
+from nodes.storage.segments.reader import Probe, Reader
+from nodes.storage.values import ABOVE_ALL, Cutoff, SegmentLimits
+from nodes.storage.write import erasures, retention
 
 # Arrival numbers are local to a node. Archived ones are negative, so they precede those of every node.
 FIRST_ARRIVAL = -(2**62)
-SLOT_ARRIVALS = 2**20  # above the limit on `[storage] segment_records`
+UPLOAD_ARRIVALS = 2**20  # for each upload; above the limit on `[storage] segment_records`
 
 _NEWER = (
     """FROM incarnations CROSS JOIN {} ON origin = number WHERE incarnation = ? AND sequence > ? AND sequence <= ?"""
 )
 
 
-def oldest(
-    log: Log, number: int, vector: Mapping[int, int], sizes: Sizes, rest: Callable[[], None]
-) -> tuple[NewObject | None, dict[int, int]]:
-    """Encode the oldest messages up to a vector that are not archived, as the slot of the manifest with this number.
+class Upload(NamedTuple):
+    """The local messages up to a version vector, as readers that show only those."""
 
-    Returns: the object, if there are any such messages, and the vector up to which it has all of them.
+    readers: list[Reader]
+    vector: dict[int, int]
+
+
+def oldest(log: Log, archived: Mapping[int, int], settled: Mapping[int, int], limits: SegmentLimits) -> Upload:
+    """The oldest sealed messages beyond the vector `archived` and up to `settled`; at most about FAN_IN segments.
+
+    It includes older records that this node has outside the archive, because their messages have changed.
     """
-    local, reached = log.without_archive(), dict[int, int]()
-
-    def of_origin(origin: int) -> Iterator[Stored]:
-        yield from local.of_origin(origin, 0, vector[origin])
-        reached[origin] = vector[origin]
-
-    parts, count, size = list[pa.RecordBatch](), 0, 0
-    merged = heapq.merge(*map(of_origin, vector), key=lambda stored: stored.arrival)
-    while count < sizes.segment_rows and size < sizes.segment_bytes:
-        step = []
-        for record, origin, _ in merged:
-            step.append((*record, origin, FIRST_ARRIVAL + number * SLOT_ARRIVALS + count))
-            reached[origin], count, size = record.sequence, count + 1, size + content_bytes(record)
-            if len(step) == sizes.step_rows or count == sizes.segment_rows or size >= sizes.segment_bytes:
-                break
-        if not step:
-            break
-        parts.append(writer.records_of(zip(*step, strict=True)))
-        rest()
-    if not parts:
-        return None, reached
-    return _encode(Slot(number, None, kept=zlib.compress(b"\1" * count)), number, parts, sizes, rest), reached
+    files = [(file, catalog.spans(log.sql, file.name)) for file in catalog.in_tier(log.sql, Tier.FILE) if file.messages]
+    first_unsealed = unsealed.first_sequences(log, archived)
+    ceiling = {origin: min(upto, first_unsealed.get(origin, upto + 1) - 1) for origin, upto in settled.items()}
+    totals = catalog.totals(log.sql, Tier.FILE)
+    most_rows = FAN_IN * min(
+        limits.segment_rows, limits.segment_bytes * totals.messages // max(totals.content_bytes, 1)
+    )
+    vector = _advanced(archived, ceiling, files, max(most_rows, 1))
+    readers = []
+    for file, spans in files:
+        if any(span.after < vector.get(span.origin, 0) for span in spans) and not log.pending.has_expired(file):
+            reader = log.reader(file, with_duplicates=True)
+            if any(span.upto > vector.get(span.origin, 0) for span in spans):
+                visible = bytearray(file.length)
+                for origin in {span.origin for span in spans}:
+                    for row in reader.covered(Cutoff(origin, vector.get(origin, 0), ABOVE_ALL)):
+                        visible[row] = 1
+                reader = reader.showing(file.showing(visible))
+            readers += [reader] if reader.segment.messages else []
+    return Upload(readers, vector)
 
 
-def rewritten(
-    log: Log, number: int, segment: Segment, sizes: Sizes, rest: Callable[[], None]
-) -> NewObject | Slot | None:
-    """An archived segment without its erased and expired messages; a bare slot if none is left, None if none goes.
+def _advanced(
+    start: Mapping[int, int], ceiling: Mapping[int, int], files: Iterable[tuple[Segment, list[Span]]], rows: int
+) -> dict[int, int]:
+    """A vector between `start` and `ceiling` that covers up to `rows` more records of some files, the oldest first."""
+    by_origin = defaultdict[int, list[tuple[int, Span]]](list)
+    for file, spans in files:
+        for span in spans:
+            by_origin[span.origin].append((file.first_arrival, span))
+    vector = dict(start)
+    ordered = (sorted(spans, key=lambda pair: pair[1]) for spans in by_origin.values())
+    for _, (origin, after, upto) in heapq.merge(*ordered):
+        first, last = max(after, vector.get(origin, 0)), min(upto, ceiling.get(origin, 0))
+        if first < last:
+            vector[origin] = min(last, first + rows)
+            if (rows := rows - (last - first)) <= 0:
+                return vector
+    return merged(start, ceiling)
+
+
+def encode_upload(upload: Upload, number: int, limits: SegmentLimits, rest: Callable[[], None]) -> Iterator[NewObject]:
+    """The objects of an upload for the manifest with this number, with stragglers in objects of their own."""
+    lowest = max(min(reader.segment.first_arrival for reader in upload.readers), 0)
+    divisor = 1 + max(max(reader.segment.last_arrival for reader in upload.readers) - lowest, 0) // UPLOAD_ARRIVALS
+
+    def parts() -> Iterator[pa.RecordBatch]:
+        for records in ordering.in_segments(upload.readers, limits):
+            offsets = pc.divide(pc.subtract(pc.max_element_wise(records["arrival"], lowest), lowest), divisor)
+            arrivals = pc.add(offsets, FIRST_ARRIVAL + number * UPLOAD_ARRIVALS)
+            renumbered = records.set_column(records.schema.get_field_index("arrival"), "arrival", arrivals)
+            yield from (renumbered[start:stop] for start, stop in itertools.pairwise(ordering.straggler_cuts(records)))
+
+    for slot, data in _objects(parts(), number, limits, rest):
+        yield NewObject(replace(slot, kept=zlib.compress(b"\1" * cast("Segment", slot.segment).length)), data)
+
+
+def encode_merge(
+    readers: Sequence[Reader], number: int, limits: SegmentLimits, rest: Callable[[], None]
+) -> Iterator[NewObject]:
+    """The objects that replace some others in the manifest with this number."""
+    return _objects(ordering.in_segments(readers, limits) if readers else (), number, limits, rest)
+
+
+def without_removed(log: Log, segment: Segment) -> Reader:
+    """A reader of all rows of an object but the erased and the expired ones.
 
     A row that is hidden for another reason stays, because other nodes may have no other copy of its message.
     """
-    keep, reader = bytearray(b"\1" * segment.length), log.file_reader(segment)
-    hidden = [row for row, is_visible in enumerate(segment.visible()) if not is_visible]
-    for start in range(0, len(hidden), sizes.step_rows):
-        rows = hidden[start : start + sizes.step_rows]
-        for row in itertools.compress(rows, _are_removed(log, reader.identities(rows))):
-            keep[row] = 0
-        rest()
-    if 0 not in keep:
-        return None
-    slot_number, kept = slots.listed_as(log.sql, segment.name)
-    if 1 not in keep:
-        return Slot(slot_number, None)
-    flags = iter(keep)
-    slot = Slot(slot_number, None, kept=zlib.compress(bytes(was_kept and next(flags) for was_kept in kept)))
-    log.segments.verify(segment.name)  # damage must not be copied under a new checksum
-    parts = list(log.reader(segment._replace(mask=zlib.compress(keep))).records())
-    return _encode(slot, number, parts, sizes, rest)
+    reader = log.file_reader(segment.showing(b"\1" * segment.length))
+    cutoffs = pending.cutoffs_within(log.sql, segment, catalog.spans(log.sql, segment.name))
+    erased = reader.find("id", Probe(erasures.between(log.sql, segment.first_id, segment.last_id)))
+    removed = itertools.chain((row for _, row in erased), *map(reader.covered, cutoffs))
+    return reader.showing(reader.segment.hiding(removed))
+
+
+def has_expired(log: Log, segment: Segment) -> bool:
+    """True if the catalog alone shows that every row of an object has expired."""
+    spans = catalog.spans(log.sql, segment.name)
+    return not segment.messages and pending.covers_all(pending.cutoffs_within(log.sql, segment, spans), segment, spans)
 
 
 def removals(connection: sqlite3.Connection, after: Mapping[int, int], upto: Mapping[int, int]) -> list[Record]:
@@ -93,14 +134,14 @@ def removals(connection: sqlite3.Connection, after: Mapping[int, int], upto: Map
         erased = connection.execute(f"SELECT id {_NEWER.format('erasures')}", bounds).fetchall()
         records += [erasures.repeated(connection, message_id) for (message_id,) in erased]
         cut = connection.execute(f"SELECT 0, target, cutoffs.upto, bound {_NEWER.format('cutoffs')}", bounds)
-        records += itertools.starmap(cutoffs.record_of, cut)
+        records += itertools.starmap(retention.record_of, cut)
     return records
 
 
 def has_erasures(log: Log, after: Mapping[int, int]) -> bool:
     """True if the journal has erasures that a vector does not cover."""
     query = f"SELECT 1 {_NEWER.format('erasures')}"
-    return any(log.sql.execute(query, bounds).fetchone() for bounds in _between(after, tables.vector(log.sql)))
+    return any(log.sql.execute(query, bounds).fetchone() for bounds in _between(after, log.vector))
 
 
 def twins(connection: sqlite3.Connection) -> dict[str, str]:
@@ -108,39 +149,14 @@ def twins(connection: sqlite3.Connection) -> dict[str, str]:
     return dict(connection.execute("SELECT twins.id, aliases.id FROM twins JOIN aliases USING (origin, sequence)"))
 
 
-def checksums(reader: Reader) -> list[tuple[str, int]]:
-    """The id and checksum of each visible row."""
-    return [pair for part in reader.records() for pair in _checksums(part)]
-
-
 def _between(after: Mapping[int, int], upto: Mapping[int, int]) -> Iterator[tuple[int, int, int]]:
     return ((origin, after.get(origin, 0), last) for origin, last in upto.items() if last > after.get(origin, 0))
 
 
-def _are_removed(log: Log, identities: Sequence[tuple[str, int, int]]) -> list[bool]:
-    """For each (id, origin, sequence): whether an erasure or a cut-off names it, and no other record keeps it."""
-    unknown = reads.unknown(log, [message_id for message_id, _, _ in identities])
-    erased = erasures.among(log.sql, unknown)
-    cut = cutoffs.of_origins(log.sql, {origin for _, origin, _ in identities})
-    return [
-        message_id in erased
-        or (message_id in unknown and any(sequence <= upto and message_id <= bound for upto, bound in cut[origin]))
-        for message_id, origin, sequence in identities
-    ]
-
-
-def _checksums(records: pa.RecordBatch) -> Iterator[tuple[str, int]]:
-    message_ids, texts, fields = (records[name].to_pylist() for name in ("id", "msg", "fields"))
-    return zip(message_ids, map(checksum_of, message_ids, texts, fields), strict=True)
-
-
-def _encode(slot: Slot, number: int, parts: list[pa.RecordBatch], sizes: Sizes, rest: Callable[[], None]) -> NewObject:
-    by_hour: dict[int, hours.Sums] = {}
-    for part in parts:
-        for hour, messages, digest in hours.sums_of(_checksums(part)):
-            _, earlier, earlier_digest = by_hour.get(hour, (hour, 0, 0))
-            by_hour[hour] = hour, earlier + messages, earlier_digest + digest
-        rest()
-    encoded = writer.encode_all(parts, sizes.group_rows, rest)
-    segment = encoded.segment._replace(name=object_name(number, encoded.data))
-    return NewObject(replace(slot, segment=segment, spans=encoded.spans, hours=list(by_hour.values())), encoded.data)
+def _objects(
+    parts: Iterable[pa.RecordBatch], number: int, limits: SegmentLimits, rest: Callable[[], None]
+) -> Iterator[NewObject]:
+    for index, (data, segment, spans, sums) in enumerate(rewriting.encode(parts, limits, rest)):
+        yield NewObject(
+            Slot(number * SLOTS + index, segment._replace(name=object_name(number, data)), spans, sums), data
+        )

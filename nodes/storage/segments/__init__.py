@@ -1,1 +1,1 @@
-"""Sealed history: immutable Parquet files, listed in the SQLite file. docs/storage.md describes them."""
+"""Blocks and Parquet files: their formats, their one reader interface, and the catalog that lists them."""

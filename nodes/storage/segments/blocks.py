@@ -9,7 +9,7 @@ import itertools
 import sqlite3
 import zlib
 from array import array
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -17,13 +17,14 @@ import msgspec
 
 from common.protocol.packed import Packed
 from common.protocol.replication import PackedRecords, Record
-from nodes.storage import hours
-from nodes.storage.database import UnusableError
+from nodes.storage.db.connections import UnusableError
+from nodes.storage.db.schema import BLOCK_FORMAT
+from nodes.storage.db.tables import draw_arrivals, raise_format
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Span
+from nodes.storage.segments.reader import Probe, Reader
 from nodes.storage.segments.store import Segments
-from nodes.storage.tables import BLOCK_FORMAT, draw_arrivals, raise_format
-from nodes.storage.values import Stored, checksum, checksums_of
+from nodes.storage.values import OPTIONAL_COLUMNS, RECORD_COLUMNS, Cutoff, Stored
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -34,35 +35,43 @@ FEW = 50  # up to this many values are found by binary search; for more, one pas
 
 
 class Header(NamedTuple):
-    """The members of a block's records that a packed batch lacks, as columns. None stands for the usual values.
+    """The columns of a block that a packed batch lacks.
 
     Attributes:
         origin, first: the incarnation of all records, and the sequence number of the first one.
         sequences: None if they are consecutive.
-        keys, terms, arrivals_ms: None if no record has a key.
+        optional: those OPTIONAL_COLUMNS in which a record differs from the default, by name.
     """
 
     origin: int
     first: int
-    sequences: Sequence[int] | None = None
-    keys: Sequence[str | None] | None = None
-    terms: Sequence[int] | None = None
-    arrivals_ms: Sequence[int] | None = None
+    sequences: Sequence[int] | None
+    optional: Mapping[str, Sequence[Any]]
+
+    @property
+    def keys(self) -> list[str]:
+        """The idempotency keys."""
+        return list(filter(None, self.optional.get("key", ())))
 
 
 def split(origin: int, records: Sequence[Record]) -> tuple[Packed, Header]:
     """The two parts of a block, for at least one record."""
     if isinstance(records, PackedRecords):
-        return records.packed, Header(origin, records.first)
-    sequences, message_ids, texts, keys, terms, fields, arrivals_ms = zip(*records, strict=True)
-    keyed = (keys, terms, arrivals_ms) if any(keys) else ()
-    return Packed.of(message_ids, texts, fields), Header(origin, sequences[0], sequences, *keyed)
+        return records.packed, Header(origin, records.first, None, {})
+    columns = dict(zip(RECORD_COLUMNS, zip(*records, strict=True), strict=True))
+    optional = {
+        name: columns[name]
+        for name in OPTIONAL_COLUMNS
+        if columns[name].count(RECORD_COLUMNS[name].default) < len(records)
+    }
+    packed = Packed.of(columns["id"], columns["msg"], columns["fields"])
+    return packed, Header(origin, records[0].sequence, columns["sequence"], optional)
 
 
-def write(connection: sqlite3.Connection, packed: Packed, header: Header, last_key_ms: int) -> Segment:
-    """Store and list records whose ids and keys are new and distinct."""
-    message_ids, texts, fields = packed.columns
-    encoded, keys = msgspec.msgpack.encode(header), list(filter(None, header.keys or ()))
+def write(connection: sqlite3.Connection, packed: Packed, header: Header, last_key_ms: int) -> tuple[Segment, Span]:
+    """Store records whose ids and keys are new and distinct; returns the entries for the catalog."""
+    message_ids, keys = packed.columns.ids, header.keys
+    encoded = msgspec.msgpack.encode([*header[:3], *map(header.optional.get, OPTIONAL_COLUMNS)])
     arrivals, crc = draw_arrivals(connection, len(packed)), zlib.crc32(packed.data, zlib.crc32(encoded))
     block = Segment(
         name=f"{catalog.BLOCK}{arrivals[0]:012}-{crc:08x}",
@@ -79,15 +88,13 @@ def write(connection: sqlite3.Connection, packed: Packed, header: Header, last_k
         keyed=len(keys),
         last_key_ms=last_key_ms,
         messages=len(packed),
+        newest_arrival=arrivals[-1],
+        has_claims=True,  # they are added when it is sealed
     )
     raise_format(connection, BLOCK_FORMAT)
     connection.execute("INSERT INTO blocks VALUES (?, ?, ?)", (block.name, encoded, packed.data))
     sequences = header.sequences or (header.first, header.first + len(packed) - 1)
-    catalog.add(connection, block, [Span(header.origin, min(sequences) - 1, max(sequences))])
-    sums = hours.sums_of(zip(message_ids, checksums_of(message_ids, texts, fields), strict=True))
-    catalog.add_hours(connection, block.name, sums)
-    hours.add(connection, sums)
-    return block
+    return block, Span(header.origin, min(sequences) - 1, max(sequences))
 
 
 def read(connection: sqlite3.Connection, block: Segment) -> tuple[Packed, Header]:
@@ -95,7 +102,9 @@ def read(connection: sqlite3.Connection, block: Segment) -> tuple[Packed, Header
     query = "SELECT header, packed FROM blocks WHERE name = ?"
     header, data = connection.execute(query, (block.name,)).fetchone() or (None, None)
     if type(header) is bytes and type(data) is bytes and zlib.crc32(data, zlib.crc32(header)) == block.footer_crc:
-        return Packed(data), Header(*msgspec.msgpack.decode(header))
+        origin, first, sequences, *optional = msgspec.msgpack.decode(header)
+        named = {name: column for name, column in zip(OPTIONAL_COLUMNS, optional, strict=False) if column}
+        return Packed(data), Header(origin, first, sequences, named)
     raise UnusableError(
         f"a message with an arrival number from {block.first_arrival} to {block.last_arrival} is damaged"
     )
@@ -105,7 +114,7 @@ class _Content(NamedTuple):
     """A decoded block.
 
     Attributes:
-        columns: one for each member of Record, by name, in the order of arrival.
+        columns: the RECORD_COLUMNS, in the order of arrival.
         order: the index in the columns of each row.
     """
 
@@ -114,103 +123,94 @@ class _Content(NamedTuple):
     order: list[int]
 
 
-class BlockReader:
-    """A block as one snapshot lists it. It can stand in for a `nodes.storage.segments.reader.Reader` in a `Log`."""
+class BlockReader(Reader):
+    """A block as one snapshot lists it."""
 
     def __init__(self, connection: sqlite3.Connection, segments: Segments, block: Segment) -> None:
-        self._connection, self._segments, self.segment = connection, segments, block
+        super().__init__(block)
+        self._connection, self._segments = connection, segments
 
-    # Finding visible rows
-
-    def visible_between(self, after: str, before: str) -> list[int]:
-        """The rows with ids between two exclusive bounds."""
+    def rows_between(self, after: str, before: str) -> range:
+        """Searches the cached ids."""
         rows = range(self.segment.length)
-        start, stop = bisect.bisect_right(rows, after, key=self._id), bisect.bisect_left(rows, before, key=self._id)
-        return list(itertools.compress(rows[start:stop], self._visible[start:stop]))
+        return rows[bisect.bisect_right(rows, after, key=self.id_of) : bisect.bisect_left(rows, before, key=self.id_of)]
 
     def by_id(self, after: str, before: str, *, newest_first: bool) -> Iterator[tuple[str, int]]:
-        """The ids between two exclusive bounds, each with its row."""
+        """Reads the cached ids."""
         rows = self.visible_between(after, before)
-        return ((self._id(row), row) for row in (reversed(rows) if newest_first else rows))
+        return ((self.id_of(row), row) for row in (reversed(rows) if newest_first else rows))
 
     def by_number(self, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, int]]:
-        """An origin's sequence numbers in (after, upto], each with its row; without an origin, the arrival numbers."""
+        """All records of a block have one origin."""
         content = self._content
         if origin not in (None, content.origin):
             return iter(())
         numbers = self._arrivals if origin is None else content.columns["sequence"]
-        pairs = itertools.compress(zip(map(numbers.__getitem__, content.order), itertools.count()), self._visible)
+        pairs = itertools.compress(zip(map(numbers.__getitem__, content.order), itertools.count()), self.visible)
         return iter(sorted(pair for pair in pairs if after < pair[0] <= upto))
 
-    def covered(self, origin: int, upto: int, before: str) -> Iterator[tuple[str, int]]:
-        """The ids below `before` of an origin's records up to a sequence number, each with its row."""
-        rows = sorted(row for _, row in self.by_number(origin, -1, upto))
-        return ((self._id(row), row) for row in rows if self._id(row) < before)
-
-    def find(self, name: str, wanted: Set[int]) -> list[tuple[str, int]]:
-        """The values in the column "id" or "key" whose `hash` is wanted, each with its row."""
-        known = self._hashes(name)
-        if len(wanted) > FEW:
-            is_absent = wanted.isdisjoint(known)
+    def find(self, column: str, wanted: Probe) -> list[tuple[str, int]]:
+        """Decodes the block only if its cached hashes have a wanted one."""
+        (values, hashes), known = wanted.for_blocks, self._hashes(column)
+        if len(hashes) > FEW:
+            is_absent = hashes.isdisjoint(known)
         else:
-            is_absent = all(known[bisect.bisect(known, number) - 1] != number for number in wanted)
+            is_absent = all(known[bisect.bisect(known, number) - 1] != number for number in hashes)
         if is_absent:
             return []
-        pairs = zip(self.values(name, range(self.segment.length)), itertools.count())
-        return [(value, row) for value, row in pairs if hash(value) in wanted and self._visible[row]]
+        pairs = zip(self.values(column, range(self.segment.length)), itertools.count())
+        return [(value, row) for value, row in pairs if value in values and self.visible[row]]
 
-    # Reading rows
+    def covered(self, cutoff: Cutoff) -> list[int]:
+        """Compares row numbers, which are in id order, instead of ids."""
+        stop = self.rows_between("", f"{cutoff.bound}~").stop
+        return sorted(row for _, row in self.by_number(cutoff.origin, -1, cutoff.upto) if row < stop)
+
+    def last_sequences(self, before: str) -> dict[int, int]:
+        """Has at most one entry."""
+        rows = self.visible_between("", before)
+        return {self._content.origin: max(self.values("sequence", rows))} if rows else {}
 
     def stored(self, rows: Sequence[int]) -> list[Stored]:
-        """The records in some rows."""
+        """Takes the records from the cached columns."""
         origin, columns, order = self._content
         indices = list(map(order.__getitem__, rows))
-        members = (map(column.__getitem__, indices) for column in columns.values())
-        records = map(Record._make, zip(*members, strict=True))
+        attributes = (map(columns[name].__getitem__, indices) for name in RECORD_COLUMNS)
+        records = map(Record._make, zip(*attributes, strict=True))
         return list(map(Stored, records, itertools.repeat(origin), map(self._arrivals.__getitem__, indices)))
 
-    def checksums(self, after: str, before: str) -> Iterator[tuple[int, int]]:
-        """The number of messages between two exclusive ids, and the sum of their checksums."""
-        messages = self.stored(self.visible_between(after, before))
-        yield len(messages), sum(checksum(stored.record) for stored in messages)
-
     def records(self) -> "Iterator[pa.RecordBatch]":
-        """All visible rows as RECORDS."""
-        from nodes.storage.segments.writer import records_of  # noqa: PLC0415 (imports pyarrow)
+        """Does not cache the block, which is about to be sealed."""
+        from nodes.storage.segments.columns import records_of  # noqa: PLC0415 (imports pyarrow)
 
-        origin, columns, order = self._decode()  # the block is about to be dropped, so it is not cached
-        records = records_of([*columns.values(), [origin] * len(order), self._arrivals])
+        origin, columns, order = self._decode()
+        records = records_of(columns | {"origin": [origin] * len(order), "arrival": self._arrivals})
         is_unchanged = not self.segment.mask and order == list(range(len(order)))
         if self.segment.messages:
-            yield records if is_unchanged else records.take(list(itertools.compress(order, self._visible)))
+            yield records if is_unchanged else records.take(list(itertools.compress(order, self.visible)))
 
     def values(self, name: str, rows: Sequence[int]) -> Iterator[Any]:
-        """One member of the records in some rows."""
+        """One attribute of the records in some rows."""
         _, columns, order = self._content
         return map(columns[name].__getitem__, map(order.__getitem__, rows))
 
-    # Sizes and bounds
+    def id_of(self, row: int) -> str:
+        """The id in a row."""
+        return self._ids[row * ID_CHARACTERS : (row + 1) * ID_CHARACTERS]
 
-    def row_bytes(self, _row: int | None = None) -> int:
-        """The average uncompressed size of a row."""
+    def row_bytes(self, row: int | None = None) -> int:  # noqa: ARG002
+        """The average of the whole block."""
         return 1 + self.segment.content_bytes // self.segment.length
 
     def group_ends(self, *, newest_first: bool) -> Sequence[str]:
-        """The id at which a read of the block ends: it is like one row group."""
+        """A block is like one row group."""
         return [self.segment.first_id if newest_first else self.segment.last_id]
 
     # Internals
 
     @cached_property
-    def _visible(self) -> bytes:
-        return self.segment.visible()
-
-    @cached_property
     def _arrivals(self) -> range:
         return range(self.segment.first_arrival, self.segment.last_arrival + 1)
-
-    def _id(self, row: int) -> str:
-        return self._ids[row * ID_CHARACTERS : (row + 1) * ID_CHARACTERS]
 
     # Hundreds of blocks may overlap, so what a search needs of each is cached in a compact form.
 
@@ -242,9 +242,7 @@ class BlockReader:
             "sequence": header.sequences or range(header.first, header.first + count),
             "id": message_ids,
             "msg": texts,
-            "key": header.keys or [None] * count,
-            "term": header.terms or [0] * count,
             "fields": fields,
-            "arrived_ms": header.arrivals_ms or [0] * count,
+            **{name: header.optional.get(name) or [RECORD_COLUMNS[name].default] * count for name in OPTIONAL_COLUMNS},
         }
         return _Content(header.origin, columns, sorted(range(count), key=message_ids.__getitem__))

@@ -2,23 +2,36 @@
 
 It also lists the blocks, which are like small segments inside of SQLite; see nodes.storage.segments.blocks.
 
-A segment never changes, but its rows can be hidden: when they are erased or expired, or while SQLite holds them.
+A segment never changes, but its rows can be hidden: when they are erased or expired, or while another place has them.
+Only nodes.storage.log.writer calls the functions that change the catalog.
 """
 
+import enum
 import hashlib
 import sqlite3
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from nodes.storage.hours import Sums
-from nodes.storage.tables import SEGMENT_FORMAT, raise_format
+from nodes.storage.db import schema
+from nodes.storage.db.tables import raise_format
+from nodes.storage.segments.sums import Sums
+from nodes.storage.values import Cutoff
 
 HISTORY = "history"  # the folder of archived segments in the bucket and on the disk; their names begin with it
-KEYS = ".keys"  # added to the name of an archived segment for the file with only its idempotency keys
 BLOCK = "+"  # begins the name of a block; the name of a local file begins with a digit
-# SQL conditions. LOCAL are the BLOCKS and the FILES.
-BLOCKS, FILES, LOCAL, ARCHIVED = "name < '0'", "name BETWEEN '0' AND 'a'", "name < 'a'", "name > 'a'"
+STORED_FIELDS = 16  # of Segment are in the table `segments` and in manifests; the others are in `segment_states`
+
+
+class Tier(enum.StrEnum):
+    """Where the records of a segment are; a value of the column `tier`."""
+
+    BLOCK = "block"  # in the table `blocks`
+    FILE = "file"  # in a file on this node's disk
+    OBJECT = "object"  # in the bucket; the disk may have a copy
+
+
+SEALED = (Tier.FILE, Tier.OBJECT)
 
 
 class Segment(NamedTuple):
@@ -33,6 +46,9 @@ class Segment(NamedTuple):
         messages: the number of visible rows.
         mask: see `visible`; compressed, and empty if all rows are visible.
         urgent: a hidden row may be erased, so the file must be rewritten soon.
+        newest_arrival: the highest arrival number that one of its messages had at this node.
+        stale: the number of cut-offs that may cover rows which `mask` still shows.
+        has_claims: the claims of its keys were added to nodes.storage.segments.claims.
     """
 
     name: str
@@ -51,6 +67,9 @@ class Segment(NamedTuple):
     messages: int
     mask: bytes = b""
     urgent: bool = False
+    newest_arrival: int = 0
+    stale: int = 0
+    has_claims: bool = False
 
     @property
     def is_archived(self) -> bool:
@@ -66,9 +85,21 @@ class Segment(NamedTuple):
         """One byte for each row: 1 if it is visible, else 0."""
         return zlib.decompress(self.mask) if self.mask else b"\1" * self.length
 
-    def hidden(self) -> "Segment":
-        """The same segment with all rows hidden, to be rewritten soon unless they are shown."""
-        return self._replace(messages=0, mask=zlib.compress(bytes(self.length), 1), urgent=True)
+    def showing(self, visible: bytes | bytearray) -> "Segment":
+        """The same segment with other visible rows."""
+        messages = visible.count(1)
+        return self._replace(messages=messages, mask=zlib.compress(visible, 1) if messages < self.length else b"")
+
+    def hiding(self, rows: Iterable[int]) -> "Segment":
+        """The same segment with some more hidden rows."""
+        visible = bytearray(self.visible())
+        for row in rows:
+            visible[row] = 0
+        return self.showing(visible)
+
+    def share(self, total: int) -> int:
+        """The part of a size that belongs to the visible rows."""
+        return total * self.messages // self.length
 
 
 class Span(NamedTuple):
@@ -79,7 +110,26 @@ class Span(NamedTuple):
     upto: int
 
 
-_COLUMNS = ", ".join(Segment._fields)
+class Totals(NamedTuple):
+    """The size of some segments: their number, their visible messages, and bytes.
+
+    Attributes:
+        size_bytes, visible_bytes: of the files, and the share of the visible messages in that.
+        content_bytes: of the texts and fields of the visible messages.
+    """
+
+    segments: int
+    messages: int
+    size_bytes: int
+    visible_bytes: int
+    content_bytes: int
+
+
+_SELECT = f"SELECT {', '.join(Segment._fields)} FROM"
+_BY_ENTRY, _BY_STATE = (
+    f"{_SELECT} {first} CROSS JOIN {second} USING (name) WHERE"  # CROSS JOIN: use an index of the first table
+    for first, second in (("segments", "segment_states"), ("segment_states", "segments"))
+)
 _ADD_HOUR = """INSERT INTO segment_hours VALUES (?, ?, ?, ?) ON CONFLICT (segment, hour)
     DO UPDATE SET messages = messages + excluded.messages, digest = digest + excluded.digest"""
 
@@ -99,90 +149,175 @@ def is_intact(name: str, data: bytes) -> bool:
     return name.partition("-")[2] == f"{hash_of(data)}.parquet"
 
 
-def listed(connection: sqlite3.Connection) -> list[Segment]:
-    """The local segment files in the order of their arrival; none in the journal of an earlier version."""
-    has_table = connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'segments'").fetchone()
-    return list(select(connection, f"{FILES} ORDER BY +last_arrival")) if has_table else []
-
-
-def select(connection: sqlite3.Connection, condition: str, *values: object) -> Iterator[Segment]:
-    """The segments that meet an SQL condition, which may end with ORDER BY."""
-    return map(Segment._make, connection.execute(f"SELECT {_COLUMNS} FROM segments WHERE {condition}", values))  # noqa: S608
+# Finding segments. The iterators are lazy: a long log has many segments, and a page needs few.
 
 
 def find(connection: sqlite3.Connection, name: str) -> Segment | None:
     """The segment with this name, if it is listed."""
-    return next(select(connection, "name = ?", name), None)
+    return next(_select(connection, f"{_BY_ENTRY} name = ?", name), None)
 
 
-def of_origin(connection: sqlite3.Connection, span: Span, scope: str = "1") -> Iterator[tuple[int, Segment]]:
+def in_tier(connection: sqlite3.Connection, tier: Tier) -> Iterator[Segment]:
+    """The segments of a tier, in the order of their arrival."""
+    return _select(connection, f"{_BY_ENTRY} tier = ? ORDER BY last_arrival", tier)
+
+
+def overlapping(
+    connection: sqlite3.Connection, after: str, before: str, *, newest_first: bool = False, tiers: Iterable[Tier] = Tier
+) -> Iterator[Segment]:
+    """The segments that may have messages between two exclusive ids, in the order in which a read reaches them."""
+    order = "last_id DESC" if newest_first else "first_id"
+    condition = f"last_id > ? AND first_id < ? AND messages AND +{_in(tiers)} ORDER BY {order}"
+    return _select(connection, f"{_BY_ENTRY} {condition}", after, before)
+
+
+def arrived(connection: sqlite3.Connection, after: int, upto: int) -> Iterator[Segment]:
+    """The segments that may have arrival numbers in (after, upto], in that order."""
+    condition = "last_arrival > ? AND first_arrival <= ? AND messages ORDER BY first_arrival"
+    return _select(connection, f"{_BY_ENTRY} {condition}", after, upto)
+
+
+def of_origin(connection: sqlite3.Connection, span: Span) -> Iterator[tuple[int, Segment]]:
     """The segments with records in a span, each with a lower bound of its sequence numbers, in that order."""
-    query = f"""SELECT min(after), segment AS name FROM spans WHERE origin = ? AND upto > ? AND after < ? AND {scope}
-        GROUP BY segment ORDER BY 1"""  # noqa: S608
-    for after, name in connection.execute(query, span):  # lazily: a long log has many, and a page needs few
-        yield from ((after + 1, segment) for segment in select(connection, "name = ?", name))
+    query = "SELECT min(after), segment FROM spans WHERE origin = ? AND upto > ? AND after < ? GROUP BY 2 ORDER BY 1"
+    for after, name in connection.execute(query, span):
+        if (segment := find(connection, name)) and segment.messages:
+            yield after + 1, segment
+
+
+def recent(connection: sqlite3.Connection, after: int) -> Iterator[Segment]:
+    """The sealed segments with a message whose arrival number at this node is above `after`."""
+    return _select(connection, f"{_BY_STATE} newest_arrival > ? AND {_in(SEALED)}", after)
+
+
+def stale(connection: sqlite3.Connection) -> Iterator[Segment]:
+    """The segments to which a cut-off has not been applied yet."""
+    return _select(connection, f"{_BY_STATE} stale")
+
+
+def keyed(connection: sqlite3.Connection, since_ms: int, before: str, *, only_without_claims: bool) -> list[Segment]:
+    """The sealed segments that may have a key which arrived from `since_ms` on, with an id below `before`."""
+    start = f"{_BY_STATE} NOT has_claims AND" if only_without_claims else _BY_ENTRY
+    condition = f"last_key_ms >= ? AND keyed AND messages AND +first_id < ? AND +{_in(SEALED)}"
+    return list(_select(connection, f"{start} {condition}", since_ms, before))
+
+
+def wasteful(connection: sqlite3.Connection, tiers: Iterable[Tier], waste: float) -> list[Segment]:
+    """The segments that are urgent or have more than a share of hidden rows; the empty and the urgent ones first."""
+    condition = f"{_in(tiers)} AND (urgent OR length - messages > length * ?) ORDER BY messages > 0, urgent DESC"
+    return list(_select(connection, f"{_BY_ENTRY} {condition}", waste))
 
 
 def spans(connection: sqlite3.Connection, name: str) -> list[Span]:
     """The spans of a segment."""
-    return [
-        Span(*row) for row in connection.execute("SELECT origin, after, upto FROM spans WHERE segment = ?", (name,))
-    ]
+    query = "SELECT origin, after, upto FROM spans WHERE segment = ?"
+    return list(map(Span._make, connection.execute(query, (name,))))
 
 
-def totals(connection: sqlite3.Connection, scope: str) -> tuple[int, int, int]:
-    """The number of segments that meet a condition, of their visible messages, and of their bytes."""
-    query = f"SELECT count(*), sum(messages), sum(size_bytes) FROM segments WHERE {scope}"  # noqa: S608
-    count, messages, size = connection.execute(query).fetchone()
-    return count, messages or 0, size or 0
+def hours(connection: sqlite3.Connection, name: str) -> list[Sums]:
+    """The hourly sums of a segment's visible rows."""
+    query = "SELECT hour, messages, digest FROM segment_hours WHERE segment = ? AND messages"
+    return connection.execute(query, (name,)).fetchall()
 
 
-def last_ids(connection: sqlite3.Connection) -> tuple[str, str]:
-    """The highest id in any segment, and in an archived one; "" if there is none."""
-    query = f"SELECT coalesce(max(last_id), ''), coalesce(max(last_id) FILTER (WHERE {ARCHIVED}), '') FROM segments"  # noqa: S608
-    sealed, archived = connection.execute(query).fetchone()
-    return sealed, archived
+def totals(connection: sqlite3.Connection, tier: Tier) -> Totals:
+    """The size of a tier."""
+    query = """SELECT count(*), total(messages), total(size_bytes), total(size_bytes * messages / length),
+        total(content_bytes * messages / length) FROM segments WHERE tier = ?"""
+    return Totals(*map(int, connection.execute(query, (tier,)).fetchone()))
+
+
+def last_id(connection: sqlite3.Connection) -> str:
+    """The highest id in any segment; "" if there is none."""
+    return str(connection.execute("SELECT coalesce(max(last_id), '') FROM segments").fetchone()[0])
+
+
+# These also read the journals and backups of earlier versions, which lack tables and columns.
+
+
+def file_sizes(connection: sqlite3.Connection) -> dict[str, int]:
+    """The size of each local segment file by name, in the order of their arrival."""
+    query = "SELECT name, size_bytes FROM segments WHERE name GLOB '[0-9]*' ORDER BY +last_arrival"
+    return dict(connection.execute(query)) if schema.columns(connection, "segments") else {}
+
+
+def archived_messages(connection: sqlite3.Connection) -> int:
+    """The number of messages in the archive."""
+    query = f"SELECT total(messages) FROM segments WHERE name GLOB '{HISTORY}/*'"  # noqa: S608 (a constant)
+    return int(connection.execute(query).fetchone()[0]) if schema.columns(connection, "segments") else 0
+
+
+def blocks_before(connection: sqlite3.Connection, arrival: int) -> Iterator[Segment]:
+    """The blocks that end before an arrival number, the newest first; without their states."""
+    query = f"""SELECT {", ".join(Segment._fields[:STORED_FIELDS])} FROM segments
+        WHERE name GLOB '{BLOCK}*' AND +last_arrival < ? ORDER BY name DESC"""  # noqa: S608 (constants)
+    return (Segment(*row) for row in connection.execute(query, (arrival,)))
+
+
+def complete_states(connection: sqlite3.Connection) -> None:
+    """Make `segment_states` agree with `segments`, which an earlier version may have changed."""
+    connection.execute("DELETE FROM segment_states WHERE name NOT IN (SELECT name FROM segments)")
+    connection.execute("INSERT OR IGNORE INTO segment_states SELECT name, last_arrival, 0, NOT keyed FROM segments")
+
+
+# Changes
 
 
 def add(connection: sqlite3.Connection, segment: Segment, covered: Iterable[Span]) -> None:
     """List a segment whose file is durable."""
-    raise_format(connection, SEGMENT_FORMAT)
-    connection.execute(f"INSERT INTO segments VALUES ({', '.join('?' * len(segment))})", segment)  # noqa: S608
+    raise_format(connection, schema.SEGMENT_FORMAT)
+    connection.execute(f"INSERT INTO segments VALUES ({', '.join('?' * STORED_FIELDS)})", segment[:STORED_FIELDS])  # noqa: S608
+    connection.execute("INSERT INTO segment_states VALUES (?, ?, ?, ?)", (segment.name, *segment[STORED_FIELDS:]))
     connection.executemany("INSERT INTO spans VALUES (?, ?, ?, ?)", [(*span, segment.name) for span in covered])
 
 
-def drop(connection: sqlite3.Connection, name: str) -> list[Sums]:
-    """Remove a segment from the list, or delete a block; returns the hourly sums of its visible messages."""
-    query = "SELECT hour, messages, digest FROM segment_hours WHERE segment = ? AND messages"
-    sums = connection.execute(query, (name,)).fetchall()
-    connection.execute("DELETE FROM segments WHERE name = ?", (name,))
-    connection.execute("DELETE FROM blocks WHERE name = ?", (name,))
-    connection.execute("DELETE FROM spans WHERE segment = ?", (name,))
-    connection.execute("DELETE FROM segment_hours WHERE segment = ?", (name,))
-    return sums
+def drop(connection: sqlite3.Connection, name: str) -> None:
+    """Remove a segment from the list, or delete a block."""
+    for table in ("segments", "segment_states", "blocks"):
+        connection.execute(f"DELETE FROM {table} WHERE name = ?", (name,))  # noqa: S608 (constants)
+    for table in ("spans", "segment_hours"):
+        connection.execute(f"DELETE FROM {table} WHERE segment = ?", (name,))  # noqa: S608
 
 
-def set_visible(
-    connection: sqlite3.Connection, name: str, rows: Iterable[int], *, visible: bool, urgent: bool = False
-) -> None:
-    """Show or hide rows of a segment. The caller also updates its hours."""
-    (segment,) = select(connection, "name = ?", name)
-    mask = bytearray(segment.visible())
-    for row in rows:
-        mask[row] = visible
-    messages = mask.count(1)
-    state = (zlib.compress(mask, 1), segment.urgent or urgent) if messages < len(mask) else (b"", False)
-    connection.execute(
-        "UPDATE segments SET messages = ?, mask = ?, urgent = ? WHERE name = ?", (messages, *state, name)
-    )
-
-
-def mark_urgent(connection: sqlite3.Connection, erased: Iterable[str]) -> None:
-    """Mark each segment that may have a hidden row with one of these ids, also one that was hidden earlier."""
-    update = "UPDATE segments SET urgent = 1 WHERE last_id >= ? AND first_id <= ? AND messages < length AND NOT urgent"
-    connection.executemany(update, [(message_id, message_id) for message_id in erased])
+def set_mask(connection: sqlite3.Connection, segment: Segment) -> None:
+    """Store which rows of a segment are visible. One without hidden rows is not urgent."""
+    values = (segment.messages, segment.mask, bool(segment.urgent and segment.mask), segment.name)
+    connection.execute("UPDATE segments SET messages = ?, mask = ?, urgent = ? WHERE name = ?", values)
 
 
 def add_hours(connection: sqlite3.Connection, name: str, sums: Sequence[Sums]) -> None:
     """Add to a segment's share of the hourly sums."""
     connection.executemany(_ADD_HOUR, [(name, *hour) for hour in sums])
+
+
+def mark_urgent(connection: sqlite3.Connection, erased: Iterable[str]) -> None:
+    """Mark each segment that may have a hidden or expired row with one of these ids."""
+    update = """UPDATE segments SET urgent = 1 WHERE last_id >= ? AND first_id <= ? AND NOT urgent
+        AND (messages < length OR name IN (SELECT name FROM segment_states WHERE stale))"""
+    connection.executemany(update, [(message_id, message_id) for message_id in erased])
+
+
+def mark_stale(connection: sqlite3.Connection, cutoff: Cutoff) -> bool:
+    """Mark the sealed segments that a cut-off may cover; False if there are none."""
+    update = f"""UPDATE segment_states SET stale = stale + 1 WHERE name IN (
+        SELECT name FROM segments WHERE first_id <= :bound AND messages AND +{_in(SEALED)} AND EXISTS (
+            SELECT 1 FROM spans WHERE segment = name AND +origin = :origin AND after < :upto))"""  # noqa: S608
+    return bool(connection.execute(update, cutoff._asdict()).rowcount)
+
+
+def add_stale(connection: sqlite3.Connection, name: str, count: int) -> None:
+    """Raise or lower the number of cut-offs that are not applied to a segment."""
+    connection.execute("UPDATE segment_states SET stale = stale + ? WHERE name = ?", (count, name))
+
+
+def mark_claimed(connection: sqlite3.Connection, name: str) -> None:
+    """Set `Segment.has_claims`."""
+    connection.execute("UPDATE segment_states SET has_claims = 1 WHERE name = ?", (name,))
+
+
+def _in(tiers: Iterable[Tier]) -> str:
+    return f"tier IN ({', '.join(repr(tier.value) for tier in tiers)})"
+
+
+def _select(connection: sqlite3.Connection, query: str, *values: object) -> Iterator[Segment]:
+    return map(Segment._make, connection.execute(query, values))

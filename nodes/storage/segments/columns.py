@@ -1,14 +1,17 @@
 """The columns and the footer of a segment file; docs/storage.md describes them."""
 
 import zlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
 
 import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from nodes.storage import members
-from nodes.storage.members import Members
+from common.protocol.replication import Record
+from nodes.storage.segments import fields as field_arrays
+from nodes.storage.segments.fields import FieldArrays
+from nodes.storage.values import RECORD_COLUMNS, Stored, checksums_of
 
 HASHES = "hashes."  # prefix of the index of a field whose values are mostly distinct, such as trace ids
 FIELD = "field."  # begins the name of a field's column
@@ -17,19 +20,10 @@ OVERFLOW = 127  # the column number of a field that is in the column `overflow`
 OVERFLOW_TYPE = pa.list_(pa.struct({"name": pa.string(), "value": pa.string(), "is_text": pa.bool_()}))
 FOOTER_KEY = b"threefold"
 
-# Records in memory, before they are encoded and after they are decoded: the members of Record, then those of Stored.
+# Records in memory, before they are encoded and after they are decoded: the attributes of Record, then those of Stored.
 RECORDS = pa.schema(
-    {
-        "sequence": pa.int64(),
-        "id": pa.string(),
-        "msg": pa.string(),
-        "key": pa.string(),
-        "term": pa.int64(),
-        "fields": pa.string(),
-        "arrived_ms": pa.int64(),
-        "origin": pa.int64(),
-        "arrival": pa.int64(),
-    }
+    {name: pa.int64() if column.is_integer else pa.string() for name, column in RECORD_COLUMNS.items()}
+    | {"origin": pa.int64(), "arrival": pa.int64()}
 )
 UNCHANGED = [name for name in RECORDS.names if name != "fields"]  # stored as they are
 
@@ -55,6 +49,42 @@ class Footer(msgspec.Struct):
     version: int = 1
 
 
+def records_of(lists: Mapping[str, Sequence[Any]]) -> pa.RecordBatch:
+    """RECORDS from one list for each column, by name."""
+    return pa.record_batch([_array_of(lists[column.name], column.type) for column in RECORDS], schema=RECORDS)
+
+
+def _array_of(values: Sequence[Any], kind: pa.DataType) -> pa.Array:
+    """A column as an array; quickly if it is a range, or has one value throughout."""
+    if isinstance(values, range):
+        return pa.arange(values.start, values.stop)
+    if values and values[0] is values[-1] and values.count(values[0]) == len(values):
+        return pa.repeat(pa.scalar(values[0], kind), len(values))
+    return pa.array(values, kind)
+
+
+def stored_of(records: pa.RecordBatch) -> list[Stored]:
+    """RECORDS as Python objects."""
+    attributes = map(Record._make, tuples(records.select(list(RECORD_COLUMNS))))
+    return list(map(Stored, attributes, records["origin"].to_pylist(), records["arrival"].to_pylist()))
+
+
+def keyed_records(records: pa.RecordBatch) -> Iterator[Record]:
+    """Those of some RECORDS that have an idempotency key."""
+    return map(Record._make, tuples(records.select(list(RECORD_COLUMNS)).filter(records["key"].is_valid())))
+
+
+def checksums(records: pa.RecordBatch) -> Iterator[tuple[str, int]]:
+    """The id and the checksum of each of some RECORDS."""
+    message_ids, texts, fields = (records[name].to_pylist() for name in ("id", "msg", "fields"))
+    return zip(message_ids, checksums_of(message_ids, texts, fields), strict=True)
+
+
+def tuples(batch: pa.RecordBatch) -> Iterator[Any]:
+    """The rows of some columns."""
+    return zip(*(column.to_pylist() for column in batch.columns), strict=True)
+
+
 def footer_bytes(file: pa.NativeFile) -> bytes:
     """The end of a Parquet file: its metadata, their length in 4 bytes, and 4 magic bytes."""
     size = file.size()
@@ -67,8 +97,10 @@ def hashes(texts: Iterable[str]) -> pa.Array:
     return pa.array(list(map(zlib.crc32, map(str.encode, texts))), pa.uint32())
 
 
-def encode_fields(texts: pa.Array, parsed: Members, inexact: list[int], names: Sequence[str]) -> dict[str, pa.Array]:
-    """The columns for fields, given as JSON texts and as the result of `members.split`.
+def encode_fields(
+    texts: pa.Array, parsed: FieldArrays, inexact: list[int], names: Sequence[str]
+) -> dict[str, pa.Array]:
+    """The columns for fields, given as JSON texts and as the result of `fields.split`.
 
     `layout` keeps their order and types: one byte per field, twice its column number plus 1 for a string.
     """
@@ -81,7 +113,7 @@ def encode_fields(texts: pa.Array, parsed: Members, inexact: list[int], names: S
         for number, name in enumerate(names)
     }
     codes = pc.add(pc.multiply(numbers.fill_null(OVERFLOW), 2), parsed.is_text.cast(pa.int8())).cast(pa.uint8())
-    buffers = [None, members.offsets(parsed.rows, count).buffers()[1], codes.buffers()[1]]
+    buffers = [None, field_arrays.offsets(parsed.rows, count).buffers()[1], codes.buffers()[1]]
     columns["layout"] = pa.Array.from_buffers(pa.binary(), count, buffers)
     has_repeated_names = pc.count(grid) != pc.count(cells)
     is_inexact = pc.is_in(pa.arange(0, count), pa.array(inexact, pa.int64()))
@@ -89,7 +121,7 @@ def encode_fields(texts: pa.Array, parsed: Members, inexact: list[int], names: S
     rest = parsed.filter(numbers.is_null())
     arrays = [rest.names.dictionary_decode(), rest.values.dictionary_decode(), rest.is_text]
     entries = pa.StructArray.from_arrays(arrays, type=OVERFLOW_TYPE.value_type)
-    columns["overflow"] = pa.ListArray.from_arrays(members.offsets(rest.rows, count), entries)
+    columns["overflow"] = pa.ListArray.from_arrays(field_arrays.offsets(rest.rows, count), entries)
     return columns
 
 
@@ -110,11 +142,11 @@ def decode(rows: pa.RecordBatch, names: Sequence[str]) -> pa.RecordBatch:
         return pa.DictionaryArray.from_arrays(indices, pa.concat_arrays([rest.field(part), *own]))
 
     grid = [rows[FIELD + name].cast(pa.string()) for name in names]
-    parsed = Members(
+    parsed = FieldArrays(
         parents,
         gather([pa.array(names, pa.string())], numbers, "name"),
         gather(grid, pc.add(pc.multiply(numbers, count), parents), "value"),
         pc.bit_wise_and(codes, 1).cast(pa.bool_()),
     )
-    fields = pc.coalesce(rows["verbatim"], members.join(parsed, count))
+    fields = pc.coalesce(rows["verbatim"], field_arrays.join(parsed, count))
     return pa.record_batch([fields if name == "fields" else rows[name] for name in RECORDS.names], schema=RECORDS)

@@ -1,21 +1,94 @@
-"""Reads parts of archived segments that are not on the disk."""
+"""Fetches parts of archived segments that are not on the disk.
 
-from collections.abc import Callable, Sequence
-from typing import Protocol
+No read waits for the bucket while it has a connection. It raises NotFetchedError, and is repeated on a new snapshot
+when the parts are there.
+"""
+
+import asyncio
+from collections.abc import Callable, Hashable, Sequence
+from typing import NamedTuple, Protocol
 
 from common.errors import StoreError
 
 GAP_BYTES = 8_192  # parts with less between them are fetched in one request
+HELD_BYTES = 256_000_000  # limit on what one read keeps of the bucket
 
 Part = tuple[int, int]  # the [start, end) of some bytes in a file
+Fetched = dict[tuple[str, Part], bytes]  # by the name of the object, and the part
 
 
-class NotFetchedError(StoreError):
-    """Raised when a read needs the bucket, in a thread that must not wait for it."""
+class Fetch(NamedTuple):
+    """A blocking call that fetches parts of one object. Calls with equal keys fetch the same."""
 
-    def __init__(self, fetch: Callable[[], object]) -> None:
-        super().__init__("a part of the archive has not been fetched yet")
-        self.fetch = fetch  # blocks until the missing parts are cached
+    key: Hashable
+    call: Callable[[], Fetched]
+
+
+class NotFetchedError(Exception):
+    """Raised when a read needs the bucket. It never leaves the journal.
+
+    Attributes:
+        name, columns: the first segment that lacks parts, and the columns that were being read.
+        needed: fetches the missing parts.
+        ahead: fetches what the read will probably need; the first of them may include the missing parts.
+    """
+
+    def __init__(self, name: str, columns: Sequence[str], needed: list[Fetch]) -> None:
+        super().__init__(f"a part of {name} has not been fetched")
+        self.name, self.columns, self.needed = name, columns, needed
+        self.ahead: list[Fetch] = []
+
+
+class Downloads:
+    """The fetches of one read. It keeps their results, so that it advances however small the shared cache is.
+
+    Args:
+        start: runs a call in a thread.
+        running: the fetches of all reads that are under way, by key.
+
+    Attributes:
+        fetched: the results so far.
+        missed: the names of the segments that the read has waited for.
+    """
+
+    def __init__(
+        self,
+        start: Callable[[Callable[[], Fetched]], "asyncio.Future[Fetched]"],
+        running: "dict[Hashable, asyncio.Future[Fetched]]",
+    ) -> None:
+        self._start, self._running = start, running
+        self._begun: dict[Hashable, asyncio.Future[Fetched]] = {}
+        self._awaited: set[Hashable] = set()
+        self.fetched: Fetched = {}
+        self.missed: set[str] = set()
+
+    async def complete(self, miss: NotFetchedError) -> None:
+        """Start all fetches of a miss in parallel, and wait for those that the read needs now; raises StoreError."""
+        self.missed.add(miss.name)
+        needed = miss.ahead[:1] if miss.ahead and miss.ahead[0].key not in self._awaited else miss.needed
+        for fetch in [*needed, *miss.ahead]:
+            if fetch.key not in self._begun:
+                self._begun[fetch.key] = self._running.get(fetch.key) or self._begin(fetch)
+        for fetch in needed:
+            self._awaited.add(fetch.key)
+            await asyncio.shield(self._begun[fetch.key])  # other reads may wait for it, too
+        for done in self._begun.values():
+            if done.done() and not done.cancelled() and not done.exception():
+                self.fetched.update(done.result())
+        if sum(map(len, self.fetched.values())) > HELD_BYTES:
+            raise StoreError("this read needs too many overlapping objects of the archive; they are being merged")
+
+    def _begin(self, fetch: Fetch) -> "asyncio.Future[Fetched]":
+        running = self._running
+
+        def ended(future: "asyncio.Future[Fetched]") -> None:
+            del running[fetch.key]
+            if not future.cancelled():
+                future.exception()  # nobody may wait for a read-ahead
+
+        running[fetch.key] = future = self._start(fetch.call)
+        future.add_done_callback(ended)
+        return future
 
 
 class Remote(Protocol):
@@ -23,6 +96,9 @@ class Remote(Protocol):
 
     url: str
     failure: str
+
+    def get(self, name: str) -> bytes | None:
+        """A whole object; None if it does not exist."""
 
     def get_ranges(self, name: str, ranges: Sequence[Part]) -> list[bytes] | None:
         """Parts of an object; None if it does not exist."""

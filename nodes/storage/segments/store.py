@@ -5,15 +5,16 @@ import errno
 import threading
 import time
 from collections import OrderedDict
-from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar, cast
 
 import structlog
 
 from common.errors import StoreError
+from nodes.storage.db.folder import Folder
 from nodes.storage.segments.catalog import HISTORY, Segment, is_intact
-from nodes.storage.segments.folder import Folder
-from nodes.storage.segments.remote import NotFetchedError, Part, Remote, fetch
+from nodes.storage.segments.claims import ClaimIndex
+from nodes.storage.segments.remote import Fetched, Part, Remote, fetch
 
 log = structlog.get_logger()
 
@@ -21,7 +22,8 @@ log = structlog.get_logger()
 FOOTER_BYTES = 40_000_000  # about 10 million messages
 DECODED_BYTES = 32_000_000  # a whole segment: a read by position may need all of its row groups for each page
 HASH_BYTES = 48_000_000  # 12 million ids and keys
-FETCHED_BYTES = 48_000_000  # of column chunks from the bucket
+FETCHED_BYTES = 64_000_000  # of objects and column chunks from the bucket
+SMALL_BYTES = 262_144  # a smaller object is fetched whole, which takes no longer than a round trip
 PART_BYTES = 300  # memory for one of them, besides its content
 LOST_S = 60.0  # how long the status reports an unreadable object in the bucket
 
@@ -66,33 +68,33 @@ class Cache:
 class Segments:
     """The segment files of a journal.
 
+    Args:
+        folder: has the files, and the copies of archived segments.
+        listed: the size of each file that the catalog lists, by name.
+
     Attributes:
-        history, history_bytes: the copies of archived segments, and their size when they were last trimmed.
+        history_bytes: the size of the copies when they were last trimmed.
         remote: the bucket, if there is one.
         damaged: why each missing or damaged local segment cannot be read, by name. The dict is replaced, never changed.
-        last_id, last_archived_id: no sealed id, and no archived one, is higher; "" if there are no such segments.
+        last_id: no id in a block or a segment is higher; "" if there are none. Reads use their snapshot's instead.
+        unfinished: the names of the segments into which the sealer is moving messages.
+        claims: the idempotency keys of sealed messages.
     """
 
-    def __init__(self, folder: Folder, listed: Collection[Segment] = ()) -> None:
-        self.folder, self.history = folder, Folder(folder.path / HISTORY)
+    def __init__(self, folder: Folder, listed: Mapping[str, int]) -> None:
+        self.folder, self.claims = folder, ClaimIndex()
+        self.unfinished: frozenset[str] = frozenset()
         self.remote: Remote | None = None
         self._lost = "", 0.0
         self.damaged: dict[str, str] = {}
-        self.last_id = max((segment.last_id for segment in listed), default="")
-        self.last_archived_id, self.history_bytes = "", 0
+        self.last_id, self.history_bytes = "", 0
         self._fetched = Cache(FETCHED_BYTES)
         self.footers, self.decoded, self.hashes = Cache(FOOTER_BYTES), Cache(DECODED_BYTES), Cache(HASH_BYTES)
         self._pins: set[object] = set()
         self._garbage: dict[str, set[object]] = {}  # the pins that may still need each unlisted file
         self._lock = threading.Lock()
         # If only an old SQLite file was restored, these have the data of the missing ones. They stay until the repair.
-        self._unlisted_at_start = self._find_missing(listed) - {segment.name for segment in listed}
-
-    def note(self, segment: Segment) -> None:
-        """Note a segment before it is listed."""
-        self.last_id = max(self.last_id, segment.last_id)
-        if segment.is_archived:
-            self.last_archived_id = max(self.last_archived_id, segment.last_id)
+        self._unlisted_at_start = self._find_missing(listed) - listed.keys()
 
     @contextlib.contextmanager
     def pinned(self) -> Iterator[None]:
@@ -103,9 +105,9 @@ class Segments:
         finally:
             self._pins.remove(pin)
 
-    def sweep(self, listed: Collection[Segment]) -> bool:
+    def sweep(self, listed: Mapping[str, int]) -> bool:
         """Delete the unlisted files that no read needs; False if some have to wait. No file may be in the making."""
-        names = {segment.name for segment in listed}
+        names = set(listed)
         self.clear_damage(self.damaged.keys() - names)
         present = self._find_missing(listed)
         if names - present:
@@ -117,17 +119,17 @@ class Segments:
             del self._garbage[name]
         return not self._garbage
 
-    def _find_missing(self, listed: Iterable[Segment]) -> set[str]:
+    def _find_missing(self, listed: Mapping[str, int]) -> set[str]:
         """Note the segments whose files are missing or truncated; returns the names of all files."""
         sizes = self.folder.sizes()
-        for segment in listed:
-            if sizes.get(segment.name) != segment.size_bytes:
-                self.report(segment.name, "it has the wrong size" if segment.name in sizes else "it is missing")
+        for name, size_bytes in listed.items():
+            if sizes.get(name) != size_bytes:
+                self.report(name, "it has the wrong size" if name in sizes else "it is missing")
         return set(sizes)
 
     def verify(self, name: str) -> None:
         """Compare a whole file with its hash, and note the result in `damaged`."""
-        if name.startswith(HISTORY) and not self.has_copy(name):
+        if name.startswith(HISTORY) and not self.folder.has(name):
             return
         try:
             if is_intact(name, self.folder.read(name)):
@@ -149,6 +151,11 @@ class Segments:
                 self.damaged = self.damaged | {name: reason}
         return StoreError(f"the segment {self.folder.path / name} cannot be read: {reason}")
 
+    def require_intact(self, name: str) -> None:
+        """Raise StoreError if a file is known to be damaged."""
+        if reason := self.damaged.get(name):
+            raise self.report(name, reason)
+
     def clear_damage(self, names: Collection[str]) -> None:
         """Note that files were repaired or are no longer needed."""
         with self._lock:
@@ -162,51 +169,53 @@ class Segments:
         reason, until_s = self._lost
         return reason if time.monotonic() < until_s else ""
 
-    def has_copy(self, name: str) -> bool:
-        """True if the disk has an archived segment, or the file with its keys."""
-        return (self.folder.path / name).exists()
+    def copies(self) -> dict[str, int]:
+        """The size of each copy on the disk, by name; raises OSError."""
+        return self.folder.sizes(f"{HISTORY}/")
 
-    def write_copy(self, name: str, data: bytes) -> None:
-        """Store a copy of an archived segment, or its key file; raises OSError."""
-        self.folder.path.mkdir(mode=0o700, exist_ok=True)
-        self.history.write(name.removeprefix(f"{HISTORY}/"), data)
+    def is_remote(self, segment: Segment) -> bool:
+        """True if a segment is only in the bucket."""
+        return segment.is_archived and not self.folder.has(segment.name)
 
-    def remove_copy(self, name: str) -> None:
-        """Delete a copy or a key file; raises OSError. Reads that have opened it continue."""
-        self.folder.remove(name)
-
-    def require_source(self, segment: Segment) -> None:
-        """Raise StoreError at once if a segment is only in the bucket, and that has failed."""
-        if segment.is_archived and (not self.remote or self.remote.failure) and not self.has_copy(segment.name):
+    def require_remote(self) -> Remote:
+        """The bucket; raises StoreError at once if it has failed."""
+        if not self.remote or self.remote.failure:
             cause = self.remote.failure if self.remote else "[archive] url is not set at this node"
             raise StoreError(f"this needs archived messages, but {cause}")
+        return self.remote
 
-    def fetch(self, segment: Segment, parts: Sequence[Part], *, may_wait: bool) -> list[bytes]:
-        """Parts of an archived segment, from the cache or the bucket.
+    def cached(self, name: str, part: Part) -> bytes | None:
+        """A part of an object, if it was fetched recently."""
+        return cast("bytes | None", self._fetched.peek((name, part)))
+
+    def fetch(self, segment: Segment, parts: Sequence[Part]) -> Fetched:
+        """Fetch parts of an archived segment, or all of a small one, and cache them. It blocks.
 
         Raises:
-            NotFetchedError: one is not cached, and the caller may not wait.
-            StoreError: the bucket has failed, or lacks the segment.
+            StoreError: the bucket has failed, or its object is missing or damaged.
         """
-        found = {part: self._fetched.peek((segment.name, part)) for part in parts}
-        if missing := [part for part, data in found.items() if data is None]:
-            self.require_source(segment)
-            if not may_wait:
-                raise NotFetchedError(lambda: self.fetch(segment, missing, may_wait=True))
-            if not (fetched := self.remote and fetch(self.remote, segment.name, missing)):
-                raise self.report(segment.name, "it is missing")
-            found |= fetched
-            for part, data in fetched.items():
-                self._fetched.put((segment.name, part), data, len(data) + PART_BYTES)
-        return [found[part] for part in parts]
+        remote, name, whole = self.require_remote(), segment.name, (0, segment.size_bytes)
+        if segment.size_bytes <= SMALL_BYTES:
+            received = fetch(remote, name, [whole])
+        elif whole in parts:
+            received = {whole: data} if (data := remote.get(name)) is not None else None
+        else:
+            received = fetch(remote, name, parts)
+        if not received:
+            raise self.report(name, "it is missing")
+        if whole in received and not is_intact(name, received[whole]):
+            raise self.report(name, "its checksum is wrong")
+        for part, content in received.items():
+            self._fetched.put((name, part), content, len(content) + PART_BYTES)
+        return {(name, part): content for part, content in received.items()}
 
     def _report_archived(self, name: str, reason: str) -> StoreError:
         """Drop a damaged copy, so that the next read uses the bucket. Without a copy, the object itself is damaged."""
-        log.error("an archived segment cannot be read", name=name, reason=reason, is_copy=self.has_copy(name))
+        log.error("an archived segment cannot be read", name=name, reason=reason, is_copy=self.folder.has(name))
         sentence = f"the archived segment {name} cannot be read: {reason}"
-        if self.has_copy(name):
+        if self.folder.has(name):
             with contextlib.suppress(OSError):
-                self.remove_copy(name)
+                self.folder.remove(name)
         else:
             self._fetched, self._lost = Cache(FETCHED_BYTES), (sentence, time.monotonic() + LOST_S)
         return StoreError(sentence)

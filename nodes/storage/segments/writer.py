@@ -4,7 +4,7 @@ import itertools
 import zlib
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 import pyarrow as pa
@@ -13,12 +13,11 @@ import pyarrow.parquet as pq
 
 from common.protocol.content import Message
 from common.query.text import folded
-from nodes.storage import members
-from nodes.storage.batch import Batch
-from nodes.storage.members import Members
-from nodes.storage.segments import columns
+from nodes.storage.segments import columns, fields
+from nodes.storage.segments.batch import Batch
 from nodes.storage.segments.catalog import Segment, Span, name_of
-from nodes.storage.segments.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, HASHES, RECORDS, UNCHANGED, Footer
+from nodes.storage.segments.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, HASHES, UNCHANGED, Footer
+from nodes.storage.segments.fields import FieldArrays
 
 GROUP_BYTES = 3_000_000  # limit on the texts and fields of a row group, which a read of one message decodes
 RARE = 200  # a field gets no column if fewer than one in so many messages have it
@@ -33,12 +32,11 @@ _ENCODINGS = {
 
 
 class Encoded(NamedTuple):
-    """A segment file with its catalog entries; `rows` has the row in the file of each record that was given."""
+    """A segment file with its catalog entries."""
 
     data: bytes
     segment: Segment
     spans: list[Span]
-    rows: Sequence[int]
 
 
 class _Group(Batch):
@@ -46,7 +44,7 @@ class _Group(Batch):
 
     def __init__(self, records: pa.RecordBatch) -> None:
         self.records = records
-        self._members, self._inexact = members.split(records["fields"])
+        self._fields, self._inexact = fields.split(records["fields"])
         self.hashes = {
             f"{name}_hashes": columns.hashes(records[name].drop_null().to_pylist()) for name in ("id", "key")
         }
@@ -60,8 +58,8 @@ class _Group(Batch):
     def texts(self) -> pa.Array:
         return self.records["msg"]
 
-    def overflow(self) -> Members:
-        return self._members
+    def overflow(self) -> FieldArrays:
+        return self._fields
 
     def messages(self, rows: Sequence[int]) -> list[Message]:
         return [Message(*(self.records[name][row].as_py() for name in ("id", "msg", "fields"))) for row in rows]
@@ -77,39 +75,14 @@ class _Group(Batch):
                 "level": self.levels().dictionary_decode(),
                 **{name: self.records[name] for name in UNCHANGED},
                 **dict(zip(hashes.column_names, hashes.columns, strict=True)),
-                **columns.encode_fields(self.records["fields"], self._members, self._inexact, names),
+                **columns.encode_fields(self.records["fields"], self._fields, self._inexact, names),
             }
         )
 
 
-def records_of(lists: Iterable[Sequence[Any]]) -> pa.RecordBatch:
-    """One list for each column of RECORDS, as Arrow arrays."""
-    return pa.record_batch(list(map(_array_of, lists, RECORDS.types)), schema=RECORDS)
-
-
-def _array_of(values: Sequence[Any], kind: pa.DataType) -> pa.Array:
-    """A column as an array; quickly if it is a range, or has one value throughout."""
-    if isinstance(values, range):
-        return pa.arange(values.start, values.stop)
-    if values and values[0] is values[-1] and values.count(values[0]) == len(values):
-        return pa.repeat(pa.scalar(values[0], kind), len(values))
-    return pa.array(values, kind)
-
-
-def encode_all(parts: list[pa.RecordBatch], group_rows: int, rest: Callable[[], None]) -> Encoded:
-    """Like `encode`, but frees memory early: `parts` is emptied."""
-    try:
-        return encode((parts.pop(0) for _ in range(len(parts))), group_rows, rest)
-    finally:
-        pa.default_memory_pool().release_unused()
-
-
-def encode(parts: Iterable[pa.RecordBatch], group_rows: int, rest: Callable[[], None]) -> Encoded:
-    """Encode RECORDS, at least one, with distinct ids and in any order; `rest` is called between steps."""
-    records = pa.concat_batches(list(parts))
-    order = pc.sort_indices(records["id"]).cast(pa.int64())
-    records = records.take(order)
-    sizes = pc.add(pc.binary_length(records["msg"]), pc.binary_length(records["fields"]))
+def encode(records: pa.RecordBatch, group_rows: int, rest: Callable[[], None]) -> Encoded:
+    """Encode RECORDS, at least one, with distinct and ascending ids; `rest` is called between steps."""
+    sizes = content_sizes(records)
     starts = list(_group_starts(sizes, group_rows))
     groups = []
     for start, stop in itertools.pairwise(starts):
@@ -149,9 +122,15 @@ def encode(parts: Iterable[pa.RecordBatch], group_rows: int, rest: Callable[[], 
         keyed=pc.count(records["key"]).as_py(),
         last_key_ms=max(map(_last_key_ms, groups)) if last_key else 0,
         messages=len(records),
+        newest_arrival=last_arrival,
+        has_claims=True,
     )
-    rows = memoryview(pc.inverse_permutation(order).buffers()[1]).cast("q")[: len(records)]
-    return Encoded(data, segment, list(_spans(records)), rows)
+    return Encoded(data, segment, list(_spans(records)))
+
+
+def content_sizes(records: pa.RecordBatch) -> pa.Array:
+    """The bytes of text and fields of each record."""
+    return pc.add(pc.binary_length(records["msg"]), pc.binary_length(records["fields"])).cast(pa.int64())
 
 
 def _write(groups: Sequence[_Group], footer: Footer, rest: Callable[[], None]) -> bytes:
@@ -181,7 +160,7 @@ def _write(groups: Sequence[_Group], footer: Footer, rest: Callable[[], None]) -
 
 
 def _group_starts(sizes: pa.Array, group_rows: int) -> Iterator[int]:
-    totals, start = pc.cumulative_sum(sizes.cast(pa.int64())), 0
+    totals, start = pc.cumulative_sum(sizes), 0
     while start < len(sizes):
         yield start
         start = min(start + group_rows, pc.search_sorted(totals, totals[start].as_py() + GROUP_BYTES).as_py())

@@ -11,8 +11,8 @@ from pathlib import Path
 import psutil
 
 from common.errors import FatalError
-from nodes.storage import backup
-from nodes.storage.files import segments_of
+from nodes.storage.db.files import segments_of
+from nodes.storage.maintenance import backup
 from scripts.launcher import processes
 from tests.chaos.faults.stage import DEAD_S, NODES, stopped
 from tests.support.clusters import quiet

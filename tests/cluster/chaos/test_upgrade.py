@@ -10,7 +10,7 @@ import pytest
 from common.errors import PeerError
 from common.protocol.admin import Compact
 from common.protocol.messages import Append, Appended, Ping
-from nodes.storage.migrations import must_be_converted
+from nodes.storage.maintenance.migrations import must_be_converted
 from scripts.client import Client
 from scripts.cluster import Cluster, Part
 from scripts.launcher import processes

@@ -19,7 +19,7 @@ from common.protocol.admin import Inspect, Report
 from common.protocol.messages import WIRE
 from common.rpc.client import ask
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.files import segments_of
+from nodes.storage.db.files import segments_of
 from scripts.client import Client
 from scripts.launcher.ports import free_addresses
 from scripts.launcher.processes import ROOT

@@ -5,7 +5,7 @@ import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from nodes.storage.backup import manifest_of
+from nodes.storage.maintenance.backup import manifest_of
 from tests.chaos.convergence import converge, differing
 from tests.cluster.log.test_retention import query
 from tests.support.clusters import quiet, running_cluster

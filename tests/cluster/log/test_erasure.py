@@ -8,7 +8,7 @@ import pytest
 
 from common import ids
 from nodes.hazelcast.client import MAP
-from nodes.storage.backup import back_up, restore
+from nodes.storage.maintenance.backup import back_up, restore
 from scripts.client import Client, RefusedError
 from tests.support.clusters import quiet
 from tests.support.commands import run, url

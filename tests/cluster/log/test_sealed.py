@@ -2,8 +2,8 @@
 
 import pytest
 
-from nodes.storage.backup import manifest_of
-from nodes.storage.files import segments_of
+from nodes.storage.db.files import segments_of
+from nodes.storage.maintenance.backup import manifest_of
 from scripts.client import Client, RefusedError
 from tests.chaos.convergence import converge, differing
 from tests.cluster.log.test_retention import query, ship

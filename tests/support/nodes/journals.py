@@ -9,10 +9,10 @@ from common.ids import new_id
 from common.protocol.content import Message
 from common.protocol.packed import Packed
 from common.protocol.replication import PackedRecords, Record
-from nodes.storage import backup
-from nodes.storage.files import segments_of
+from nodes.storage.db.files import segments_of
+from nodes.storage.journal import SHORT_S, SqliteJournal
+from nodes.storage.maintenance import backup
 from nodes.storage.segments.catalog import is_intact
-from nodes.storage.sqlite import SHORT_S, SqliteJournal
 from nodes.storage.values import Range
 from tests.support.nodes.entries import bare
 
@@ -63,7 +63,7 @@ async def expire(journal, until, *, above_bytes=0):
     before = (await journal.size()).messages
     while cutoffs := await journal.plan_cutoffs(until, above_bytes=above_bytes):
         await commit_own(journal, cutoffs)
-        await journal.apply_cutoffs()
+        await journal.compactor.settle()
     return before - (await journal.size()).messages
 
 

@@ -11,13 +11,14 @@ from types import SimpleNamespace
 
 from common.protocol.content import Message
 from common.protocol.replication import Record
-from nodes.storage import rows
-from nodes.storage.contents import Change
-from nodes.storage.log import Log
+from nodes.storage.db.cache import Change
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.log.snapshot import Log
+from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments import catalog
 from nodes.storage.segments.store import Segments
-from nodes.storage.sqlite import SqliteJournal
 from nodes.storage.values import KEEP_ALL
+from nodes.storage.write import aliases
 
 
 class Connection(sqlite3.Connection):
@@ -41,8 +42,11 @@ class MemoryFolder:
     def __init__(self, connection):
         self.files, self._connection = {}, connection
 
-    def sizes(self):
-        return {name: len(data) for name, data in self.files.items()}
+    def sizes(self, prefix=""):
+        return {name: len(data) for name, data in self.files.items() if name[: name.rfind("/") + 1] == prefix}
+
+    def has(self, name):
+        return name in self.files
 
     def read(self, name):
         if name not in self.files:
@@ -61,7 +65,7 @@ class MemoryFolder:
 
 
 class MemoryTables:
-    """A database that outlives its journals. It stands in for nodes.storage.files.Files and for their connections.
+    """A database that outlives its journals. It stands in for nodes.storage.db.files.Files and for their connections.
 
     Attributes:
         changed: locks the database for one thread.
@@ -75,7 +79,7 @@ class MemoryTables:
         self.connection = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False, factory=Connection)
         self.connection.execute("PRAGMA temp_store = MEMORY")
         weakref.finalize(self, self.connection.close)
-        self.writer = self.reader = self.scanner = self.sealer = self
+        self.writer = self.readers = self.scanners = self.jobs = self
         self.folder = MemoryFolder(self.connection)
         self.changed = threading.Condition()
         self.journal, self._outdated = None, False
@@ -136,7 +140,7 @@ class MemoryTables:
         """All messages by id, in the order of their arrival."""
         with self.changed:
             if self.query("SELECT 1 FROM segments"):
-                log = Log(self.connection, Segments(self.folder, catalog.listed(self.connection)))
+                log = Log(self.connection, Segments(self.folder, catalog.file_sizes(self.connection)))
                 return {r.id: Message(r.id, r.msg, r.fields) for r, *_ in log.arrivals(0, 2**62)}
         return {row[0]: Message(*row) for row in self.query("SELECT id, msg, fields FROM messages ORDER BY arrival")}
 
@@ -154,10 +158,12 @@ class MemoryTables:
         """Add messages that replication does not know, as a defect would."""
         with self.changed:
             change = Change(self.journal.last_arrival(), expiring=False)
-            rows.insert(
-                Log(self.connection, self.journal.segments), change, [(0, Record.of(entry, 0)) for entry in entries]
+            aliases.insert(
+                LogWriter(self.connection, self.journal.segments),
+                change,
+                [(0, Record.of(entry, 0)) for entry in entries],
             )
-            self.journal._contents.apply(change)
+            self.journal.cache.apply(change)
 
 
 class MemoryJournal(SqliteJournal):
@@ -172,7 +178,8 @@ class MemoryJournal(SqliteJournal):
 class SealingJournal(MemoryJournal):
     """A journal that seals all rows after each commit."""
 
-    async def commit(self, ranges, in_sync):
+    async def commit(self, ranges, in_sync, listed=()):
         self.sealing = True
-        await super().commit(ranges, in_sync)
+        await super().commit(ranges, in_sync, listed)
+        await self.compactor.settle()
         await self.sealer.seal_all()

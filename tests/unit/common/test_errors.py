@@ -14,7 +14,7 @@ from common.errors import (
     UnreachableError,
 )
 from common.protocol.messages import Code
-from nodes.storage.database import UnusableError
+from nodes.storage.db.connections import UnusableError
 from nodes.storage.segments.remote import NotFetchedError
 from scripts.api import ApiError
 

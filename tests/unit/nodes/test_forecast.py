@@ -8,7 +8,7 @@ from common import ids
 from common.protocol.admin import Health
 from common.protocol.content import Message
 from nodes import forecast
-from nodes.storage.values import KEEP_ALL, Retention, Size
+from nodes.storage.values import KEEP_ALL, DiskUsage, Retention
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 HOUR_MS = 3_600_000
@@ -23,7 +23,7 @@ class SizedJournal(MemoryJournal):
     async def size(self):
         """See SqliteJournal."""
         count = len(self.tables.entries)
-        return Size(count, count * GB // 100, 0, 9 * GB)
+        return DiskUsage(count, count * GB // 100, 0, 9 * GB)
 
 
 def full_s(hours, keeps=KEEP_ALL, kind=SizedJournal):

@@ -4,7 +4,7 @@ import pytest
 
 from common.protocol.content import Message, canonical
 from common.query.levels import level_of
-from nodes.storage.batch import MessageBatch
+from nodes.storage.segments.batch import MessageBatch
 
 
 def in_a_scan(text, fields):

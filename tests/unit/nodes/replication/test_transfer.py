@@ -15,7 +15,7 @@ from common.protocol.transfer import ReadSnapshot, TakeSnapshot
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import Server
 from nodes.replication.transfer import SNAPSHOTS, Download, SnapshotSource
-from nodes.storage.files import segments_of
+from nodes.storage.db.files import segments_of
 from scripts.launcher.ports import free_addresses
 from tests.support.nodes.driven_core import A, B, set_of
 from tests.support.nodes.journals import messages_in, numbered_entries, opened, range_of
@@ -37,8 +37,8 @@ async def offered(folder):
             if isinstance(request, ReadSnapshot):
                 return await source.read(request)
             reply = await source.take(request)
-            await journal.sealer.verify()
-            await journal.sealer.compact()
+            await journal.repairs.verify()
+            await journal.compactor.compact()
             return reply
 
         serving = asyncio.create_task(Server(address, handle).serve(stop))

@@ -1,4 +1,4 @@
-"""Tests of nodes.storage.backup, and of the commands `backup` and `restore`."""
+"""Tests of nodes.storage.maintenance.backup, and of the commands `backup` and `restore`."""
 
 import asyncio
 import shutil
@@ -8,10 +8,10 @@ import pytest
 from click.testing import CliRunner
 
 from common.errors import StoreError
-from nodes.storage import backup
-from nodes.storage.database import exclusive
-from nodes.storage.files import segments_of
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.db.connections import exclusive
+from nodes.storage.db.files import segments_of
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance import backup
 from scripts import cli
 from scripts.cluster import Cluster
 from scripts.launcher.ports import write_config
@@ -82,7 +82,7 @@ async def test_erased_and_expired_messages_leave_the_backup(paths):
         await expire(journal, ENTRIES[11].id)
         backup.back_up(path, folder)
         assert kept == await restored(folder)
-        await journal.sealer.compact()
+        await journal.compactor.compact()
         backup.back_up(path, folder)
 
     assert [entry.msg for entry in kept] == sealed_texts(folder / backup.DATABASE)
@@ -97,7 +97,7 @@ async def test_a_backup_is_consistent_while_segments_are_sealed_and_merged(paths
         async def churn():
             for begin in range(0, 200, 10):
                 await add(journal, begin, begin + 10)
-                await journal.sealer.merge(eager=True)
+                await journal.compactor.merge(eager=True)
 
         churning = asyncio.create_task(churn())
         while not churning.done():

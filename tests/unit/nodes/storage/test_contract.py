@@ -1,4 +1,4 @@
-"""The contract of nodes.storage.sqlite.SqliteJournal."""
+"""The contract of nodes.storage.journal.SqliteJournal."""
 
 import asyncio
 import itertools
@@ -13,7 +13,7 @@ from common.protocol.content import Message
 from common.protocol.messages import PAGE_BYTES
 from common.protocol.replication import ERASURE, NO_SET, HourDigest, InSyncSet, Member, Record
 from common.protocol.search import Search
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import HOUR_MS, KEY_S, Claim, Opened, Range, checksum, digest, hour_of
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import expire, messages_in, range_of

@@ -1,4 +1,4 @@
-"""Tests of nodes.storage.database through the journal that uses it: locks, disks that fail, the log."""
+"""Tests of nodes.storage.db.connections through the journal that uses it: locks, disks that fail, the log."""
 
 import shutil
 import sqlite3
@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from common.errors import FatalError, StoreError
-from nodes.storage.database import SIZE_CHECK_COMMITS
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.db.connections import SIZE_CHECK_COMMITS
+from nodes.storage.journal import SqliteJournal
 from scripts.launcher.processes import ROOT
 from tests.support.nodes.journals import ORIGIN, expire, messages_in, numbered_entries, opened, range_of
 
@@ -36,7 +36,7 @@ def run_in_process(path, steps, *, under=()):
         from common.ids import new_id
         from common.protocol.replication import Record
         from nodes.storage.values import Range
-        from nodes.storage.sqlite import SqliteJournal
+        from nodes.storage.journal import SqliteJournal
 
         path = pathlib.Path({str(path)!r})
         done = 0
@@ -77,7 +77,7 @@ def test_a_journal_is_open_only_once(path):
     with opened(path):
         with pytest.raises(FatalError, match=r"cannot use .*x\.sqlite as a journal: another logging node uses it"):
             SqliteJournal(path, "test", "a:1")
-        imports = "from pathlib import Path; import sys; from nodes.storage.sqlite import SqliteJournal"
+        imports = "from pathlib import Path; import sys; from nodes.storage.journal import SqliteJournal"
         program = f"{imports}; SqliteJournal(Path(sys.argv[1]), 'test', 'a:1')"
         command = [sys.executable, "-c", program, str(path)]
         other = subprocess.run(command, cwd=ROOT, check=False, capture_output=True, text=True)

@@ -1,4 +1,4 @@
-"""Tests of nodes.storage.integrity: damage of any kind, in any part of the file, is found."""
+"""Tests of nodes.storage.maintenance.integrity: damage of any kind, in any part of the file, is found."""
 
 import asyncio
 import random
@@ -15,8 +15,8 @@ from nodes import retention
 from nodes.storage import integrity
 from nodes.storage.archive import slots
 from nodes.storage.archive.manifest import ArchiveManifest, Head, Slot
-from nodes.storage.sqlite import SqliteJournal
-from nodes.storage.values import Sizes
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import commit_own, execute, expire, numbered_entries, opened, range_of
 
 MADE_S = 1_790_000_000  # with fixed times and ids, every run flips the same bits
@@ -41,7 +41,7 @@ def intact(tmp_path_factory):
             await journal.sealer.seal()
             recent = [Message(ids.id_at(MADE_S * 10**9, n), f"{n} needle") for n in (5, 6)]
             await journal.commit([range_of(recent[:1], after=3), range_of(recent[1:], origin=14, key="k")], None)
-            journal.sizes = Sizes(block_rows=2)
+            journal.sizes = SegmentLimits(block_rows=2)
             batch = [Message(ids.id_at(MADE_S * 10**9, n), f"{n} needle") for n in (7, 8)]
             await journal.commit([range_of(batch, origin=15)], None)
             manifest = ArchiveManifest(cluster="test", head=Head(1), slots=[Slot(1, None)])

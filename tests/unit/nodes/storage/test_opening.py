@@ -1,4 +1,4 @@
-"""Tests of nodes.storage.opening: journals of format 1 are converted, and damage is found."""
+"""Tests of nodes.storage.maintenance.opening: journals of format 1 are converted, and damage is found."""
 
 import asyncio
 import sqlite3
@@ -15,7 +15,7 @@ from common.ids import previous
 from common.protocol import codec
 from common.protocol.content import Message, canonical
 from common.protocol.replication import ERASURE, Replicate
-from nodes.storage.sqlite import START_MESSAGES, SqliteJournal
+from nodes.storage.journal import START_MESSAGES, SqliteJournal
 from nodes.storage.values import Retention, digest
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT

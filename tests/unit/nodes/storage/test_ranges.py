@@ -10,7 +10,7 @@ from common.protocol.content import Message
 from common.protocol.messages import ReadSince
 from common.protocol.replication import CUTOFF, ERASURE, Record
 from nodes.storage import cutoffs
-from nodes.storage.values import ABOVE_ALL, KEY_S, Range, Sizes
+from nodes.storage.values import ABOVE_ALL, KEY_S, Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, commit_own, expire, numbered_entries, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables, SealingJournal
 from tests.support.nodes.replicas import new_journal
@@ -144,7 +144,7 @@ async def test_journals_that_were_apart_converge(seeds, sealing):
     for seed in range(seeds):
         chance, journals, erased = random.Random(seed), [new_journal() for _ in range(3 - sealing)], set()
         journals += [SealingJournal(MemoryTables(), itertools.count(1_000 * n + 1).__next__) for n in range(sealing)]
-        journals[-1].sizes = Sizes(block_rows=1)
+        journals[-1].sizes = SegmentLimits(block_rows=1)
         for _ in range(25):
             (journal, other), ms = chance.sample(journals, 2), chance.randrange(1, 13)
             message = (

@@ -1,4 +1,4 @@
-"""Tests of the shortcuts in nodes.storage.scan; tests/unit/facade/api/read checks its results as clients see them."""
+"""Tests of the shortcuts in nodes.storage.read; tests/unit/facade/api/read checks its results as clients see them."""
 
 import asyncio
 from contextlib import closing
@@ -11,10 +11,10 @@ from common.protocol.content import Message, canonical
 from common.protocol.search import Search
 from common.query.parser import parse
 from common.query.text import folded
-from nodes.storage.batch import MessageBatch
-from nodes.storage.scan import filters, strings
-from nodes.storage.sqlite import SqliteJournal
-from nodes.storage.values import Sizes
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.read import filters, strings
+from nodes.storage.segments.batch import MessageBatch
+from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import range_of
 
 
@@ -49,7 +49,9 @@ def test_every_value_of_an_indexed_field_is_found(tmp_path):
             assert [message.id] == await found(f"trace_id={str(value).upper()}")
         assert [message.id for message in messages] == await found(r"trace_id!=other msg~\pL")
 
-    with closing(SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1", sizes=Sizes(group_rows=4))) as journal:
+    with closing(
+        SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1", sizes=SegmentLimits(group_rows=4))
+    ) as journal:
         journal.sealing, journal.scan_s = True, float("inf")
         asyncio.run(check())
     assert "hashes.trace_id" in parquet.ParquetFile(next(tmp_path.rglob("*.parquet"))).schema.names

@@ -1,4 +1,4 @@
-"""Tests of nodes.storage.sqlite beyond the contract in test_contract.py."""
+"""Tests of nodes.storage.journal beyond the contract in test_contract.py."""
 
 import asyncio
 import sqlite3
@@ -13,8 +13,8 @@ from common.errors import FatalError, StoreError
 from common.ids import new_id
 from common.protocol.replication import ERASURE, Record
 from nodes.storage import integrity, ranges, sqlite
-from nodes.storage.database import BUSY_MS, Database
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.db.connections import BUSY_MS, Database
+from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import Range, digest
 from tests.support.nodes.journals import ORIGIN, execute, expire, messages_in, numbered_entries, opened, range_of
 

@@ -3,12 +3,12 @@
 import pyarrow.parquet as pq
 
 from common.errors import StoreError
-from nodes.storage import backup
 from nodes.storage.archive import slots
 from nodes.storage.archive.archiver import ArchiveLimits, Archiver, ArchiveRole
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.files import segments_of
-from nodes.storage.sqlite import SqliteJournal
+from nodes.storage.db.files import segments_of
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance import backup
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY
 
 GRACE_S = 30
@@ -74,7 +74,7 @@ class Node:
         await self.archiver.flush()
 
     async def head(self):
-        return await self.journal.in_archiver(lambda log: slots.head(log.sql))
+        return await self.journal.in_background(lambda log: slots.head(log.sql))
 
     async def report(self):
         return self.archiver.report(await self.journal.size())
@@ -84,7 +84,7 @@ class Node:
         for origin, upto in source.vector.items():
             while (after := self.vector.get(origin, 0)) < upto:
                 await self.journal.commit([await source.journal.load(origin, after, upto)], None)
-        await self.journal.apply_cutoffs()
+        await self.journal.compactor.settle()
 
     def local_bytes(self):
         return sum(file.stat().st_size for file in segments_of(self.path).rglob("*.parquet*"))

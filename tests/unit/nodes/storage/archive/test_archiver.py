@@ -14,14 +14,14 @@ from common import ids
 from common.errors import StoreError
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Count
-from nodes.storage import backup
 from nodes.storage.archive import copies, manifest
 from nodes.storage.archive.archiver import BEHIND_S
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.restore import restore
 from nodes.storage.archive.uploader import Uploader
-from nodes.storage.files import segments_of
-from nodes.storage.values import Sizes
+from nodes.storage.db.files import segments_of
+from nodes.storage.maintenance import backup
+from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import commit_own, expire, range_of
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages, sealing
@@ -123,7 +123,7 @@ async def test_a_count_fetches_only_its_columns(node, tmp_path):
     """The texts stay in the bucket, and a repeated count fetches nothing."""
     draw = random.Random(0).randbytes
     entries = [one._replace(msg=draw(2_000).hex(), fields=canonical({"a": 1})) for one in messages(200)]
-    first, _ = await archived(node, entries=entries, sizes=Sizes(segment_rows=200, group_rows=100))
+    first, _ = await archived(node, entries=entries, sizes=SegmentLimits(segment_rows=200, group_rows=100))
     first.open()
     first.journal.scan_s = 600
     request = Count(after="", step_ms=86_400_000, by=("a",))
@@ -356,7 +356,7 @@ async def test_a_copy_with_an_erased_message_is_not_put_back(node, tmp_path):
     first, second = await archived(node, local_bytes=10**9)
     await erase(first.journal, ENTRIES[:1])
     await first.settle()
-    await second.journal.in_archiver(lambda log: copies.trim(log, second.bucket, 0))
+    await second.journal.in_background(lambda log: copies.trim(log, second.bucket, 0))
 
     assert IDS[1:] == archived_ids(tmp_path)
 
@@ -367,7 +367,7 @@ async def test_retention_holds_up_no_commit_while_it_waits_for_the_bucket(node):
     cutoffs = await commit_own(first.journal, await first.journal.plan_cutoffs(IDS[4]))
     waits, may_go_on = stall(second.bucket)
     await second.journal.commit([cutoffs], None)
-    applying = asyncio.create_task(second.journal.apply_cutoffs())
+    applying = asyncio.create_task(second.journal.compactor.settle())
     await asyncio.to_thread(waits.wait, 60)
     await second.journal.commit([range_of(messages(51)[50:], after=50)], None)
 

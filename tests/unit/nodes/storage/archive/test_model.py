@@ -6,12 +6,12 @@ import pytest
 
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.restore import restore
-from nodes.storage.values import Sizes
+from nodes.storage.values import SegmentLimits
 from tests.unit.nodes.storage.archive.nodes import archived_ids
 from tests.unit.nodes.storage.segments.journals import everything
 from tests.unit.nodes.storage.segments.test_model import NOW_MS, Model
 
-SIZES = Sizes(segment_rows=40, group_rows=9, step_rows=7, block_rows=3)
+SIZES = SegmentLimits(segment_rows=40, group_rows=9, step_rows=7, block_rows=3)
 
 
 class ArchivedModel(Model):

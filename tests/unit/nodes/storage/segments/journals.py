@@ -6,13 +6,13 @@ import pyarrow.parquet as pq
 
 from common import ids
 from common.protocol.content import Message, canonical
-from nodes.storage.files import segments_of
-from nodes.storage.sqlite import SqliteJournal
-from nodes.storage.values import Sizes
+from nodes.storage.db.files import segments_of
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.values import SegmentLimits
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import commit_own
 
-TINY = Sizes(segment_rows=20, group_rows=6, step_rows=4)
+TINY = SegmentLimits(segment_rows=20, group_rows=6, step_rows=4)
 BEGIN_S = 1_790_000_000
 
 

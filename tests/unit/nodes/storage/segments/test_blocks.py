@@ -11,13 +11,13 @@ from common.errors import FatalError, StoreError
 from common.protocol.replication import Record
 from nodes.storage import backup, integrity
 from nodes.storage.segments import blocks, sealer
-from nodes.storage.values import ABOVE_ALL, Range, Sizes
+from nodes.storage.values import ABOVE_ALL, Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, execute, expire, packed_range, range_of
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.journals import erase, everything, files, messages, sealed_ids, sealing
 from tests.unit.nodes.storage.segments.test_sealer import meta, running, with_keys
 
-SIZES = Sizes(segment_rows=20, block_rows=5)
+SIZES = SegmentLimits(segment_rows=20, block_rows=5)
 ALL = messages(30)
 
 
@@ -74,7 +74,7 @@ async def test_a_known_id_is_not_stored_again(path, earlier, neighbours):
 async def test_few_and_many_ids_are_found_in_overlapping_blocks(path, count):
     """They are searched in different ways."""
     entries = messages(400)
-    with sealing(path, Sizes(block_rows=5)) as journal:
+    with sealing(path, SegmentLimits(block_rows=5)) as journal:
         await journal.commit([packed_range(entries[start::4], origin=20 + start) for start in range(3)], None)
         for start in range(0, 400, count):
             wanted = entries[start : start + count]
@@ -114,7 +114,7 @@ async def test_blocks_with_erased_messages_are_rewritten_together(path):
     with sealing(path, SIZES) as journal:
         await journal.commit([packed_range(ALL[start : start + 5], after=start) for start in range(0, 30, 5)], None)
         await erase(journal, ALL[::5])
-        await journal.sealer.rewrite()
+        await journal.compactor.rewrite()
     assert ((0, 0), 2) == (rows_and_blocks(path), len(files(path)))
     assert [message.id for message in ALL if message not in ALL[::5]] == sealed_ids(path)
 
@@ -139,7 +139,7 @@ async def test_an_erased_text_leaves_the_files(path, job):
 
 async def test_retention_by_size_removes_only_what_is_too_much(path):
     """An expired row counts as free although its block still has it."""
-    with sealing(path, Sizes()) as journal:
+    with sealing(path, SegmentLimits()) as journal:
         await journal.commit([packed_range(messages(2_000))], None)
         await journal.scrub()
         assert 50 < await expire(journal, ABOVE_ALL, above_bytes=path.stat().st_size - 10_000) < 1_500

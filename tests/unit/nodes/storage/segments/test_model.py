@@ -14,7 +14,7 @@ from common.protocol.position import BEGINNING
 from common.protocol.replication import Record
 from common.query.levels import level_of
 from common.query.text import as_text
-from nodes.storage.values import ABOVE_ALL, HOUR_MS, Range, Sizes, checksum, digest, hour_of
+from nodes.storage.values import ABOVE_ALL, HOUR_MS, Range, SegmentLimits, checksum, digest, hour_of
 from tests.support.nodes.journals import commit_own, expire, packed_range
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
@@ -96,10 +96,10 @@ class Model:
         await self.journal.sealer.seal()
 
     async def merge(self):
-        await self.journal.sealer.merge(eager=True)
+        await self.journal.compactor.merge(eager=True)
 
     async def rewrite(self):
-        await self.journal.sealer.rewrite()
+        await self.journal.compactor.rewrite()
 
     async def restart(self):
         self.open()
@@ -186,7 +186,7 @@ def checked(batch):
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 7))])
 async def test_every_read_equals_that_of_a_list(seed):
     """With odd texts, mixed field types, overlapping segments and repeated records."""
-    model = Model(seed, Sizes(segment_rows=40, group_rows=9, step_rows=7, block_rows=3))
+    model = Model(seed, SegmentLimits(segment_rows=40, group_rows=9, step_rows=7, block_rows=3))
     names = ["append", "back_date", "seal"] * 2 + ["repeat", "erase", "expire", "merge", "rewrite", "restart"]
     names.append("append_packed")
     for _ in range(5):
@@ -199,7 +199,7 @@ async def test_every_read_equals_that_of_a_list(seed):
 @pytest.mark.slow
 async def test_ten_thousand_field_names_need_few_columns():
     """The rare ones share the overflow column, also after a merge."""
-    model = Model(0, Sizes())
+    model = Model(0, SegmentLimits())
     for half in (range(50), range(50, 100)):
         await model.commit([model.new_record(NOW_MS + n, **{f"f{n}_{k}": k for k in range(100)}) for n in half])
         await model.seal()

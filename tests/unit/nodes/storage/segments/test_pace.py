@@ -1,8 +1,8 @@
-"""Tests of nodes.storage.segments.pace."""
+"""Tests of nodes.storage.maintenance.pace."""
 
 import pytest
 
-from nodes.storage.segments.pace import Pace
+from nodes.storage.maintenance.pace import Pace
 
 
 @pytest.mark.parametrize(("rate", "share"), [(0, 1), (100, 0.25), (20_000, 1)])

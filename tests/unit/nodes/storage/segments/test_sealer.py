@@ -17,9 +17,9 @@ import pytest
 from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.replication import ERASURE, Record
-from nodes.storage import tables
+from nodes.storage.db import tables
 from nodes.storage.segments import sealer
-from nodes.storage.values import Range, Sizes
+from nodes.storage.values import Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.versions import ROOT, unpack
@@ -119,9 +119,9 @@ async def test_a_record_takes_at_most_35_bytes(path, as_range):
         fields |= {} if n % 5 else {"took_ms": rng.randrange(999) / 10, "trace_id": f"{rng.getrandbits(128):032x}"}
         text = f"Received block blk_{rng.getrandbits(40)} of size 67108864 from /10.251.73.{rng.randrange(250)}"
         entries.append(Message(ids.id_at(BEGIN_S * 10**9 + n * 86 * 10**6, n), text, canonical(fields)))
-    with sealing(path, Sizes()) as journal:
+    with sealing(path, SegmentLimits()) as journal:
         await journal.commit([as_range(entries)], None)
-        await journal.sealer.compact()
+        await journal.compactor.compact()
         assert sum(file.stat().st_size for file in path.parent.rglob("*")) <= 35 * len(entries)
 
 
@@ -129,20 +129,20 @@ async def test_retention_by_size_counts_sealed_bytes(path):
     """It removes no more than needed, and whole files go."""
     with sealing(path) as journal:
         await journal.commit([range_of(entries := messages(100))], None)
-        await journal.sealer.compact()
+        await journal.compactor.compact()
         before = files(path)
         limit = (await journal.size()).bytes - int(2.5 * before[0].stat().st_size)
         assert 45 <= await expire(journal, entries[-1].id, above_bytes=limit) <= 55
-        await journal.sealer.compact()
+        await journal.compactor.compact()
         assert before[3:] == files(path)[1:]
 
 
 async def test_keys_do_not_make_retention_remove_more_than_the_excess(path):
     """Keys outlive their messages, and have a budget of their own."""
-    with sealing(path, Sizes(segment_rows=500)) as journal:
+    with sealing(path, SegmentLimits(segment_rows=500)) as journal:
         await journal.commit([keyed := with_keys(messages(1_000))], None)
         await journal.commit([range_of(messages(5_000)[1_000:], after=1_000)], None)
-        await journal.sealer.compact()
+        await journal.compactor.compact()
         size = await journal.size()
         limit = size.bytes - journal.key_bytes - size.sealed_bytes // 10
 
@@ -156,10 +156,10 @@ async def test_the_journal_of_an_earlier_version_is_sealed_whole(path, version):
     unpack(version, path)
     with contextlib.closing(sqlite3.connect(path)) as connection:
         keys = [key for (key,) in connection.execute("SELECT key FROM keys")]
-    with sealing(path, Sizes(), meta(path)["cluster"]) as journal:
+    with sealing(path, SegmentLimits(), meta(path)["cluster"]) as journal:
         before, claims = await everything(journal), await journal.find_keys(keys)
         assert (True, False, True) == (journal.inherited, journal.has_sealed, meta(path)["format"] < "5")
-        await journal.sealer.compact()
+        await journal.compactor.compact()
         await journal.check()
         assert (before, claims) == (await everything(journal), await journal.find_keys(keys))
         assert (len(before), "5") == ((await journal.size()).sealed_messages, meta(path)["format"])
@@ -172,8 +172,8 @@ async def test_sqlite_returns_its_space(path, auto_vacuum):
     with sealing(path) as journal:
         await journal.commit([range_of(entries)], None)
     execute(path, f"PRAGMA auto_vacuum = {auto_vacuum}", "VACUUM")
-    with sealing(path, Sizes(segment_bytes=3_500_000)) as journal:
-        await journal.sealer.compact()
+    with sealing(path, SegmentLimits(segment_bytes=3_500_000)) as journal:
+        await journal.compactor.compact()
         assert (await journal.size()).bytes < 300_000
         assert (2, entries) == (len(files(path)), await everything(journal))
     with sealing(path) as journal:
@@ -186,7 +186,7 @@ async def test_fields_of_a_broken_peer_come_back_unchanged(path):
     entries = [message._replace(fields=fields) for message, fields in zip(messages(7), odd, strict=True)]
     with sealing(path) as journal:
         await journal.commit([range_of(entries)], None)
-        await journal.sealer.compact()
+        await journal.compactor.compact()
         assert entries == await everything(journal)
 
 
@@ -195,9 +195,9 @@ async def test_the_documented_queries_run_in_duckdb(tmp_path):
     fields = [{"service": "web", "level": "ERROR", "status": 499 + n % 2} for n in range(300)] + [{"other": 1}]
     fields[7]["coupon"] = "SPRING"
     entries = [message._replace(fields=canonical(f)) for message, f in zip(messages(301), fields, strict=True)]
-    with sealing(path := tmp_path / "journal-5002.sqlite", Sizes(segment_rows=300)) as journal:
+    with sealing(path := tmp_path / "journal-5002.sqlite", SegmentLimits(segment_rows=300)) as journal:
         await journal.commit([range_of(entries)], None)
-        await journal.sealer.compact()
+        await journal.compactor.compact()
     document = (ROOT / "docs/storage.md").read_text()
     queries = re.findall(r"```sql\n(.*?)```", document.replace("'data/", f"'{tmp_path}/"), re.DOTALL)
 

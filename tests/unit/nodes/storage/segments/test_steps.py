@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from common.errors import StoreError
-from nodes.storage.files import Files
-from nodes.storage.segments.folder import Folder
+from nodes.storage.db.files import Files
+from nodes.storage.db.folder import Folder
 from nodes.storage.values import ABOVE_ALL
 from tests.support.nodes.journals import range_of
 from tests.support.versions import ROOT
@@ -67,7 +67,7 @@ async def assert_whole(journal, path, expected):
     """The journal has exactly these messages; after compaction, so have its files."""
     assert expected == await everything(journal)
     await journal.check()
-    await journal.sealer.compact()
+    await journal.compactor.compact()
     await journal.check()
     assert expected == await everything(journal)
     assert [message.id for message in expected] == sealed_ids(path)
@@ -115,7 +115,7 @@ async def test_changes_during_a_job_are_kept(path, job):
 
     with with_fault(path, 1, lambda: asyncio.run_coroutine_threadsafe(change(), loop).result()) as journal:
         await JOBS[job](journal.sealer)
-        await journal.sealer.rewrite(waste=1)
+        await journal.compactor.rewrite(waste=1)
         assert not {message.id for message in erased}.intersection(sealed_ids(path))
         await assert_whole(journal, path, [message for message in KEPT if message not in erased])
         assert ["k3", "k14", "k16"] == [(await journal.load(100 + n, 0, 1)).records[0].key for n in (3, 14, 16)]

@@ -19,7 +19,7 @@ async def fill(path, sizes=TINY):
     """A journal with all messages sealed."""
     with sealing(path, sizes) as journal:
         await journal.commit([range_of(ALL)], None)
-        await journal.sealer.compact()
+        await journal.compactor.compact()
 
 
 async def test_a_missing_segment_fails_only_what_needs_it(path):
@@ -59,7 +59,7 @@ async def test_a_flipped_bit_never_changes_an_answer(path, flips):
         with sealing(path) as journal:
             try:
                 assert range_of(ALL[:20]) == await journal.load(ORIGIN, 0, 20)
-                await journal.sealer.verify()
+                await journal.repairs.verify()
             except StoreError:
                 assert not journal.broken.is_set()
             assert [file.name] == list(journal.segments.damaged)
@@ -75,12 +75,12 @@ async def test_segments_are_rebuilt_from_a_peer_with_other_files(path, tmp_path)
         await journal.commit([range_of([ALL[7]], origin=12, key="k")], None)  # it is a row again
         await erase(peer, ALL[39:])
         shutil.rmtree(files(path)[0].parent)
-        await journal.sealer.verify()
+        await journal.repairs.verify()
 
         for name in journal.segments.damaged:
             with pytest.raises(StoreError, match="missing for the repair"):
-                await journal.sealer.rebuild(name, [await peer.load(ORIGIN, 0, 10)])
-            await journal.sealer.rebuild(name, [await peer.load(*span) for span in await journal.sealer.spans(name)])
+                await journal.repairs.rebuild(name, [await peer.load(ORIGIN, 0, 10)])
+            await journal.repairs.rebuild(name, [await peer.load(*span) for span in await journal.repairs.spans(name)])
 
         await journal.check()
         assert ALL[2:5] + ALL[6:39] == await everything(journal)
@@ -92,11 +92,11 @@ async def test_an_old_sqlite_file_does_not_delete_the_files_that_replaced_its_ow
     await fill(path)
     old = path.read_bytes()
     with sealing(path, TINY._replace(segment_rows=50)) as journal:
-        await journal.sealer.compact()
+        await journal.compactor.compact()
     (merged,) = files(path)
     path.write_bytes(old)
     with sealing(path) as journal:
-        await journal.sealer.compact()
+        await journal.compactor.compact()
         assert (3, True) == (len(journal.segments.damaged), merged.exists())
 
 

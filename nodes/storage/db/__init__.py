@@ -1,0 +1,1 @@
+"""SQLite: connections, the schema, and the small tables."""

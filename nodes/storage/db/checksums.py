@@ -1,0 +1,86 @@
+"""Checksums of the schema, the version vector, and the tables whose rows have none of their own."""
+
+import itertools
+import sqlite3
+import zlib
+from collections.abc import Iterable
+
+import msgspec
+
+from nodes.storage.db.connections import UnusableError
+from nodes.storage.db.schema import columns
+
+# The table `checksums` has the sum of the checksums of the rows of these tables. Damage in the first ones would remove
+# messages at other replicas, so they are checked before a node joins.
+REMOVING = ("erasures", "erased_keys", "cutoffs", "segments", "spans")
+SUMMED = (*REMOVING, "keys", "aliases", "twins", "segment_hours", "slots")
+
+_DEFINITIONS = "SELECT 'definition of ' || name, checksum(type, name, tbl_name, sql) FROM sqlite_master"
+_RULES = {  # queries that find a row only in a damaged journal
+    "the version vector is damaged": "SELECT 1 FROM incarnations WHERE guard IS NOT incarnation - upto",
+    "the arrival numbers are damaged": """SELECT 1 FROM messages
+        WHERE arrival > coalesce((SELECT seq FROM sqlite_sequence WHERE name = 'messages'), 0)""",
+}
+
+
+def check_tables(connection: sqlite3.Connection, tables: Iterable[str]) -> None:
+    """Check the schema, the version vector, and some of the SUMMED tables. The caller provides the transaction."""
+    _define_checksum(connection)
+    actual = dict(connection.execute(_DEFINITIONS)) | {table: _sum(connection, table) for table in tables}
+    for name, expected in connection.execute("SELECT name, value FROM checksums"):
+        if actual.get(name, expected if name in SUMMED else None) != expected:
+            raise UnusableError(f"the {'table ' if name in SUMMED else ''}{name} is damaged")
+    for reason, query in _RULES.items():
+        if connection.execute(query).fetchone():
+            raise UnusableError(reason)
+
+
+def has_checksums(connection: sqlite3.Connection) -> bool:
+    """False if the journal is new, or was last opened by a version that does not maintain the checksums of tables.
+
+    Such a version leaves an incarnation without a guard each time that it opens the journal.
+    """
+    has_guards = bool(columns(connection, "segments"))
+    return has_guards and not connection.execute("SELECT 1 FROM incarnations WHERE guard IS NULL").fetchone()
+
+
+def compute_checksums(connection: sqlite3.Connection) -> None:
+    """Compute the checksums of the schema, the version vector and the SUMMED tables from their present content."""
+    _define_checksum(connection)
+    connection.execute("UPDATE incarnations SET guard = incarnation - upto")
+    connection.execute("DELETE FROM checksums")
+    sums = [*connection.execute(_DEFINITIONS), *((table, _sum(connection, table)) for table in SUMMED)]
+    connection.executemany("INSERT INTO checksums VALUES (?, ?)", sums)
+
+
+def maintain(connection: sqlite3.Connection) -> None:
+    """Update the checksums with each write of this connection. Temporary triggers leave the file usable elsewhere."""
+    connection.execute("PRAGMA recursive_triggers = ON")  # else REPLACE fires no trigger for the row that it deletes
+    for table in SUMMED:
+        new, old = (f"checksum({_values(connection, table, row)})" for row in ("new", "old"))
+        for event, difference in {"INSERT": f"+ {new}", "DELETE": f"- {old}", "UPDATE": f"+ {new} - {old}"}.items():
+            connection.execute(
+                f"""CREATE TEMP TRIGGER IF NOT EXISTS {table}_{event} AFTER {event} ON main.{table}
+                BEGIN UPDATE checksums SET value = value {difference} WHERE name = '{table}'; END"""  # noqa: S608
+            )
+
+
+def _sum(connection: sqlite3.Connection, table: str) -> int:
+    rows = connection.execute(f"SELECT {_values(connection, table, table)} FROM {table}")  # noqa: S608
+    return sum(itertools.starmap(_checksum, rows))
+
+
+def _values(connection: sqlite3.Connection, table: str, row: str) -> str:
+    """The columns of a row as SQL. Without the cast, SQLite may hand a whole REAL to a trigger as an integer."""
+    described = connection.execute(f"PRAGMA table_info({table})")
+    return ", ".join(
+        f"CAST({row}.{name} AS REAL)" if kind == "REAL" else f"{row}.{name}" for _, name, kind, *_ in described
+    )
+
+
+def _define_checksum(connection: sqlite3.Connection) -> None:
+    connection.create_function("checksum", -1, _checksum)
+
+
+def _checksum(*values: object) -> int:
+    return zlib.crc32(msgspec.msgpack.encode(values))

@@ -1,0 +1,363 @@
+"""Access to an SQLite file: exclusive lock, connections with a thread each, transactions, write-ahead log."""
+
+import asyncio
+import contextlib
+import fcntl
+import os
+import queue
+import sqlite3
+import sys
+import threading
+import weakref
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, TypeVar, cast
+
+from common.errors import FatalError, StoreError
+
+BUSY_MS = 900  # wait for a lock that another program, such as a backup, holds; below the facade's attempt timeout
+READERS_MS = 50  # wait for readers when the log must be emptied; commits wait meanwhile
+FREED_PAGES = 250  # 1 MB: pages freed in one transaction, so that commits get in between
+REBUILT_BYTES = 32_000_000  # limit on the content of a file that is rebuilt in one transaction
+LOG_PAGES = 1_000  # length of the log at which a checkpoint is due; SQLite's own default
+LOG_BYTES = 16_777_216  # size above which the log is emptied, because opening a journal reads the whole log
+SIZE_CHECK_COMMITS = 100  # commits between two checks of the size of the log file
+
+# Errors after which the content of the file cannot be trusted. After a failed flush, for example, the operating system
+# may report pages as written that are not on the disk, so nothing is retried.
+_FINAL = (sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_READONLY)
+# Writes that failed for lack of room: quota (EDQUOT), file size limit (EFBIG), and no page for the index of the log. A
+# full disk (ENOSPC) is SQLITE_FULL. Nothing was committed, and the next write may succeed.
+_NO_ROOM = (sqlite3.SQLITE_IOERR_WRITE, sqlite3.SQLITE_IOERR_SHMSIZE)
+
+_SETTINGS = (
+    "auto_vacuum = INCREMENTAL",  # lets a new file shrink after deletions
+    "journal_mode = WAL",
+    "synchronous = FULL",
+    "fullfsync = ON",  # on macOS a plain flush ends in the cache of the disk
+    "secure_delete = ON",  # overwrites what is deleted
+    "wal_autocheckpoint = 0",  # automatic checkpoints hide their errors
+)
+_NO_UTF_8 = "Could not decode to UTF-8"  # begins an error of Python's sqlite3, which has no code and quotes the text
+
+_KIND = 0xFF  # mask: the low byte of an error code is its kind, the other bytes are details
+
+# See "WAL-mode File Format" in SQLite's documentation.
+_INDEX_FRAMES = 16  # offset of the number of frames in the index of the log: 4 bytes in the machine's byte order
+
+T = TypeVar("T")
+
+
+class UnusableError(StoreError):
+    """Raised when the file is not what was written: it was removed or replaced, or is damaged."""
+
+
+class Database:
+    """A connection to an SQLite file in WAL mode, and the thread that uses it. Each commit is flushed to the disk.
+
+    Args:
+        path: the file; created if it is missing.
+        read_only: the connection never writes, so opening it waits for no lock.
+
+    Raises:
+        sqlite3.Error: the file cannot be opened, or is not a database.
+    """
+
+    def __init__(self, path: Path, *, read_only: bool = False) -> None:
+        self._path = path
+        uri = f"{path.absolute().as_uri()}?mode={'ro' if read_only else 'rwc'}"
+        self.connection = sqlite3.connect(uri, isolation_level=None, check_same_thread=False, uri=True)
+        try:
+            set_busy_ms(self.connection, BUSY_MS)
+            for setting in () if read_only else _SETTINGS:
+                self.connection.execute(f"PRAGMA {setting}").fetchone()
+        except BaseException:
+            self.connection.close()
+            raise
+        self._file = path.stat()
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="journal")
+        self._in_use = threading.Lock()
+        self._waits = True  # whether statements wait BUSY_MS for a lock
+
+    def start(self, work: Callable[[sqlite3.Connection], T]) -> "asyncio.Future[T]":
+        """Run `work` in the thread, after all work started before; it runs even if nobody awaits the future."""
+        return asyncio.get_running_loop().run_in_executor(self._thread, self._run, work)
+
+    def _run(self, work: Callable[[sqlite3.Connection], T]) -> T:
+        with self._in_use:
+            self._set_waits(waits=True)
+            return work(self.connection)
+
+    def _set_waits(self, *, waits: bool) -> None:
+        """Set whether statements wait for locks that other programs hold."""
+        if waits != self._waits:
+            self._waits = waits
+            set_busy_ms(self.connection, BUSY_MS if waits else 0)
+
+    def run_here(self, work: Callable[[sqlite3.Connection], object]) -> bool:
+        """Run `work` in the calling thread, ahead of work that is queued for the connection's thread.
+
+        Returns: True if it ran; False, with nothing done, while that thread is busy or another program holds a lock,
+        and after `close`.
+        """
+        if not self._in_use.acquire(blocking=False):
+            return False
+        try:
+            self._set_waits(waits=False)
+            work(self.connection)
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode & _KIND != sqlite3.SQLITE_BUSY:
+                raise
+            return False
+        finally:
+            self._in_use.release()
+        return True
+
+    def in_place(self) -> bool:
+        """True if the path still leads to the open file; writes to a removed file would be lost. Takes 2 us."""
+        try:
+            return os.path.samestat(self._path.stat(), self._file)
+        except OSError:
+            return False
+
+    def abort(self) -> None:
+        """Interrupt the statements of the work that runs, until it has ended."""
+        while not self._in_use.acquire(timeout=0.001):
+            self.connection.interrupt()
+        self.connection.close()  # so that work which has not begun fails
+        self._in_use.release()
+
+    def close(self) -> None:
+        """Finish the work that was started, and close the file."""
+        self._thread.shutdown()
+        self._in_use.acquire()  # never released, so that `run_here` does nothing after this
+        self.connection.close()
+
+
+class ConnectionPool:
+    """Connections for reads, each with its own thread. A read has its connection to itself.
+
+    Args:
+        databases: the connections; the caller closes them after this pool.
+    """
+
+    def __init__(self, databases: Sequence[Database]) -> None:
+        self.connection = databases[0].connection  # for the opening, while no thread runs
+        self._idle = queue.LifoQueue[sqlite3.Connection]()  # the last one that was used has the warmest cache
+        for database in databases:
+            self._idle.put(database.connection)
+        self._threads = ThreadPoolExecutor(len(databases), thread_name_prefix="journal")
+
+    def start(self, work: Callable[[sqlite3.Connection], T]) -> "asyncio.Future[T]":
+        """Run `work` in a thread, as soon as a connection is idle."""
+        return asyncio.get_running_loop().run_in_executor(self._threads, self._run, work)
+
+    def _run(self, work: Callable[[sqlite3.Connection], T]) -> T:
+        connection = self._idle.get()
+        try:
+            return work(connection)
+        finally:
+            self._idle.put(connection)
+
+    def close(self) -> None:
+        """Finish the work that was started."""
+        self._threads.shutdown()
+
+
+class WriteAheadLog:
+    """The write-ahead log of an SQLite file, and the checkpoints that copy it into the file.
+
+    Args:
+        path: the file, which a connection has opened in WAL mode.
+
+    Attributes:
+        error: why the last checkpoint failed; None if it succeeded.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._log = Path(f"{path}-wal")
+        self._index_path = f"{path}-shm"
+        self._index: int | None = None
+        self._unchecked = 0  # commits since the size was checked
+        self.error: sqlite3.Error | None = None
+
+    def is_due(self) -> bool:
+        """True if the log has more than LOG_PAGES pages. Valid after the first checkpoint; takes 1 us."""
+        try:
+            if self._index is None:
+                self._index = os.open(self._index_path, os.O_RDONLY)
+            frames = int.from_bytes(os.pread(self._index, 4, _INDEX_FRAMES), sys.byteorder)
+            return frames > LOG_PAGES or self._is_long()
+        except OSError:  # no descriptor is left, or the file is gone: checked again after the next write
+            return False
+
+    def _is_long(self) -> bool:
+        """True if the log file is longer than LOG_BYTES, as after a long read; checks once in SIZE_CHECK_COMMITS."""
+        self._unchecked = (self._unchecked + 1) % SIZE_CHECK_COMMITS
+        return self._unchecked == 0 and self._log.stat().st_size > LOG_BYTES
+
+    def checkpoint(self, connection: sqlite3.Connection) -> None:
+        """Copy the log into the file as far as readers allow; empty it if it exceeds LOG_BYTES and all was copied.
+
+        Raises:
+            sqlite3.Error: the checkpoint failed; `error` keeps it. Leaving pages to a later checkpoint is no failure.
+        """
+        try:
+            _, pages, copied = connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
+            if pages == copied and self._log.stat().st_size > LOG_BYTES:
+                set_busy_ms(connection, 0)  # do not wait for readers of the log: the next checkpoint is soon
+                connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+        except sqlite3.Error as error:
+            self.error = error
+            raise
+        finally:
+            set_busy_ms(connection, BUSY_MS)
+        self.error = None
+
+    def empty(self, connection: sqlite3.Connection) -> bool:
+        """Copy the log into the file and empty it; False if a reader still uses it. Raises sqlite3.Error."""
+        set_busy_ms(connection, READERS_MS)
+        try:
+            return not connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()[0]
+        finally:
+            set_busy_ms(connection, BUSY_MS)
+
+    def require(self, connection: sqlite3.Connection) -> None:
+        """Repeat a failed checkpoint, unless its error was final.
+
+        Raises:
+            sqlite3.Error: the last checkpoint failed with a final error, or failed again now.
+        """
+        if self.error and is_final(self.error):
+            raise self.error
+        if self.error:
+            self.checkpoint(connection)
+
+    def close(self) -> None:
+        """Close the index. Call it after closing the connections: it releases the locks that they hold on the index."""
+        if self._index is not None:
+            os.close(self._index)
+
+
+@contextlib.contextmanager
+def exclusive(path: Path) -> Iterator[None]:
+    """Lock a file against other users, by a lock on `<path>.lock` that ends with this process at the latest.
+
+    Raises:
+        FatalError: the lock is already held, in this process or in another one.
+    """
+    with Path(f"{path}.lock").open("w") as file:
+        for suffix in ("", "-wal", "-shm", ".lock"):
+            with contextlib.suppress(OSError):  # it is missing, or belongs to somebody else
+                if (part := Path(f"{path}{suffix}")).is_file():  # a folder would become inaccessible
+                    part.chmod(0o600)  # files of earlier versions were readable by everybody
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise FatalError(f"cannot use {path} as a journal: another logging node uses it") from error
+        yield
+
+
+def in_transaction(connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], T]) -> T:
+    """Run `work` in a transaction: commit and flush it to the disk, or roll it back if it fails."""
+    connection.execute("BEGIN IMMEDIATE")
+    try:
+        result = work(connection)
+        connection.execute("COMMIT")
+    except BaseException:
+        if connection.in_transaction:  # after some errors SQLite has already rolled back
+            connection.rollback()
+        raise
+    return result
+
+
+class _TrackingConnection:
+    """A connection that remembers the cursors of its statements."""
+
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        self._connection = connection
+        self.cursors: weakref.WeakSet[sqlite3.Cursor] = weakref.WeakSet()
+
+    def execute(self, statement: str, values: Any = ()) -> sqlite3.Cursor:
+        cursor = self._connection.execute(statement, values)
+        self.cursors.add(cursor)
+        return cursor
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._connection, name)
+
+
+@contextlib.contextmanager
+def snapshot(connection: sqlite3.Connection) -> Iterator[sqlite3.Connection]:
+    """Yield a connection whose reads all see one snapshot, which ends with the block.
+
+    A rollback does not end a half-read query, for example one that a traceback still refers to. Such a query would keep
+    all later reads of the connection on the old snapshot, so the cursors are closed.
+    """
+    tracked = _TrackingConnection(connection)
+    connection.execute("BEGIN")
+    try:
+        yield cast("sqlite3.Connection", tracked)
+    finally:
+        for cursor in list(tracked.cursors):
+            cursor.close()
+        connection.rollback()
+
+
+def is_final(error: BaseException) -> bool:
+    """True if the content of the file cannot be trusted after this error."""
+    code = getattr(error, "sqlite_errorcode", 0)
+    kind = code & _KIND
+    return is_damage(error) or (kind in _FINAL and code not in _NO_ROOM)
+
+
+def is_damage(error: BaseException) -> bool:
+    """True if the content of the file is wrong, though the disk may work."""
+    kind = getattr(error, "sqlite_errorcode", 0) & _KIND
+    is_corrupt = kind in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
+    return is_corrupt or isinstance(error, UnusableError) or str(error).startswith(_NO_UTF_8)
+
+
+def reason_of(error: BaseException) -> str:
+    """The text of an error, without any stored text that it quotes."""
+    return "a text is no valid UTF-8, so the file is damaged" if str(error).startswith(_NO_UTF_8) else str(error)
+
+
+@contextlib.contextmanager
+def suspecting_damage() -> Iterator[None]:
+    """Raise UnusableError for an unreadable schema or a value of the wrong type, in a block that takes no input."""
+    try:
+        yield
+    except (TypeError, ValueError, OverflowError, sqlite3.IntegrityError, sqlite3.DataError) as error:
+        raise UnusableError(f"the file is damaged: a value cannot be read ({type(error).__name__})") from error
+    except sqlite3.OperationalError as error:
+        if not str(error).startswith(("no such ", "unsupported file format")):
+            raise
+        raise UnusableError(f"the file is damaged: {error}") from error
+
+
+def is_full(error: sqlite3.Error) -> bool:
+    """True if a write failed for lack of room; nothing was committed."""
+    code = getattr(error, "sqlite_errorcode", 0)
+    return code & _KIND == sqlite3.SQLITE_FULL or code in _NO_ROOM
+
+
+def set_busy_ms(connection: sqlite3.Connection, busy_ms: int) -> None:
+    """Set how long a statement waits for a lock, in milliseconds."""
+    connection.execute(f"PRAGMA busy_timeout = {busy_ms}").fetchone()
+
+
+def free_pages(connection: sqlite3.Connection) -> int:
+    """Return FREED_PAGES free pages to the file system, in a transaction of its own; returns how many are left.
+
+    A file of the first version cannot shrink in steps. It is rebuilt once most of it is free and the rest is small.
+    """
+    query = """SELECT freelist_count * page_size, (page_count - freelist_count) * page_size, auto_vacuum
+        FROM pragma_freelist_count, pragma_page_count, pragma_page_size, pragma_auto_vacuum"""
+    free_bytes, used_bytes, can_shrink = connection.execute(query).fetchone()
+    if can_shrink and free_bytes:
+        connection.executescript(f"PRAGMA incremental_vacuum({FREED_PAGES})")  # `execute` would free only one page
+    elif used_bytes < min(free_bytes, REBUILT_BYTES):
+        connection.execute("VACUUM")  # also applies auto_vacuum of _SETTINGS
+    return int(connection.execute("PRAGMA freelist_count").fetchone()[0])

@@ -1,0 +1,105 @@
+"""The files of a journal, and the connections to them. The simulator replaces only this part of the storage."""
+
+import asyncio
+import contextlib
+import shutil
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import TypeVar
+
+from common.files import flush_folder
+from nodes.storage.db.connections import ConnectionPool, Database, WriteAheadLog, exclusive
+from nodes.storage.db.folder import Folder
+
+WRITER_CACHE_KB = 8_000  # holds the index pages that a commit of random keys changes, so that each is written once
+READERS = 4  # connections for short reads, so that one which decodes many segments holds up no other
+SCANNERS = 2  # for scans; each may take a core
+JOBS = 4  # for the sealer, the compactor, the archiver, and comparisons with peers
+REQUESTS = 16  # limit on the calls to the bucket at a time
+
+T = TypeVar("T")
+
+
+def segments_of(path: Path) -> Path:
+    """The folder with the segments of a journal."""
+    return Path(f"{path.resolve()}.segments")
+
+
+class Files:
+    """Locks and opens a journal's files, and creates them and their folder if they are missing.
+
+    Args:
+        path: the database.
+        stack: closes the files.
+
+    Attributes:
+        log: the write-ahead log.
+        writer: the connection for transactions.
+        readers, scanners, jobs: the connections for short reads, for long reads, and for background jobs.
+        folder: the segment files.
+    """
+
+    def __init__(self, path: Path, stack: contextlib.ExitStack) -> None:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        self.path = path.resolve()  # SQLite keeps its log beside the target of a symbolic link
+        self.folder = Folder(segments_of(path))
+        self._outdated = Path(f"{self.path}.outdated")
+        stack.enter_context(exclusive(self.path))
+        self.log = stack.enter_context(contextlib.closing(WriteAheadLog(self.path)))
+        self._stack = stack
+        self.writer = self._connect()
+        self.writer.connection.execute(f"PRAGMA cache_size = -{WRITER_CACHE_KB}")
+        self.readers, self.scanners, self.jobs = map(self._pool, (READERS, SCANNERS, JOBS))
+        self._requests = ThreadPoolExecutor(REQUESTS, thread_name_prefix="bucket")
+        stack.callback(self._requests.shutdown, cancel_futures=True)
+
+    def _connect(self) -> Database:
+        return self._stack.enter_context(contextlib.closing(Database(self.path)))
+
+    def _pool(self, size: int) -> ConnectionPool:
+        return self._stack.enter_context(contextlib.closing(ConnectionPool([self._connect() for _ in range(size)])))
+
+    def request(self, call: Callable[[], T]) -> "asyncio.Future[T]":
+        """Run a call to the bucket in a thread that has no connection."""
+        return asyncio.get_running_loop().run_in_executor(self._requests, call)
+
+    @contextlib.contextmanager
+    def checker(self) -> Iterator[Database]:
+        """A read-only connection with an empty cache, whose work is interrupted when the block ends."""
+        with contextlib.closing(Database(self.path, read_only=True)) as database:
+            try:
+                yield database
+            finally:
+                database.abort()
+
+    def sleep(self, seconds: float) -> None:
+        """Block the thread of a connection."""
+        time.sleep(seconds)
+
+    def size_bytes(self) -> int:
+        """The size of the database and its log."""
+        return sum(file.stat().st_size for file in (self.path, Path(f"{self.path}-wal")) if file.exists())
+
+    def free_bytes(self) -> int:
+        """The free space of the disk."""
+        return shutil.disk_usage(self.path.parent).free
+
+    def is_outdated(self) -> bool:
+        """True if the in-sync set in the journal is outdated, because there was no room for the new one."""
+        return self._outdated.exists()
+
+    def mark_outdated(self) -> bool:
+        """Durably mark the stored in-sync set as outdated, by an empty file, which needs no room; False on failure."""
+        try:
+            self._outdated.touch(mode=0o600)
+            flush_folder(self.path.parent)
+        except OSError:
+            return False
+        return True
+
+    def mark_current(self) -> None:
+        """Remove the mark of `mark_outdated`."""
+        with contextlib.suppress(OSError):  # a mark that stays only makes the next start wait for all replicas
+            self._outdated.unlink(missing_ok=True)

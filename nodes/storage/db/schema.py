@@ -1,0 +1,197 @@
+"""The tables of a journal, its format, and the statements that bring an earlier journal up to date."""
+
+import hashlib
+import sqlite3
+from collections.abc import Callable, Collection
+
+from nodes.storage.db.tables import Version, add_incarnation, advance, meta, new_incarnation
+from nodes.storage.values import RECORD_COLUMNS, RecordColumn, hour_of
+
+FORMAT_1 = "1"  # messages numbered by arrival, without origins and sequences
+# A journal names the lowest format whose programs can read it. A new table does not raise it, nor does a new column,
+# which `upgrade` adds to existing journals.
+FORMAT = "3"
+ERASURE_FORMAT = "4"  # of a journal with an erasure: programs of format 3 would store its message again
+SEGMENT_FORMAT = "5"  # of one with segments or implied claims: earlier programs would miss messages or keys
+BLOCK_FORMAT = "6"  # of one with blocks, which earlier programs would take for missing segments
+# Of one with unresolved ids or stale segments, whose removed messages earlier programs would show. It returns to
+# BLOCK_FORMAT when those are settled, unless it has followed a merge in the archive.
+DEFERRED_FORMAT = "7"
+FORMATS = (FORMAT, ERASURE_FORMAT, SEGMENT_FORMAT, BLOCK_FORMAT, DEFERRED_FORMAT)
+
+SCHEMA = (
+    "CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID",
+    # `number` represents the incarnation in the other tables; `address` is the node that drew it, "" if unknown; `upto`
+    # is its entry of the version vector; `guard` is `incarnation - upto` unless the row is damaged.
+    """CREATE TABLE IF NOT EXISTS incarnations (number INTEGER PRIMARY KEY, incarnation INTEGER NOT NULL UNIQUE,
+        address TEXT NOT NULL DEFAULT '', upto INTEGER NOT NULL DEFAULT 0, guard INTEGER)""",
+    # `upgrade` adds any further column of Record. AUTOINCREMENT: arrival numbers are never reused, because
+    # followers remember the last one that they have read.
+    """CREATE TABLE IF NOT EXISTS messages (arrival INTEGER PRIMARY KEY AUTOINCREMENT, id TEXT NOT NULL UNIQUE,
+        msg TEXT NOT NULL, key TEXT, origin INTEGER NOT NULL, sequence INTEGER, crc INTEGER NOT NULL,
+        term INTEGER NOT NULL DEFAULT 0, fields TEXT NOT NULL DEFAULT '', arrived_ms INTEGER NOT NULL DEFAULT 0)""",
+    "CREATE INDEX IF NOT EXISTS messages_by_origin ON messages (origin, sequence)",
+    # Records whose message was already stored by another record.
+    """CREATE TABLE IF NOT EXISTS aliases (origin INTEGER, sequence INTEGER, id TEXT NOT NULL,
+        term INTEGER NOT NULL, PRIMARY KEY (origin, sequence)) WITHOUT ROWID""",
+    "CREATE INDEX IF NOT EXISTS aliases_by_id ON aliases (id)",
+    """CREATE TABLE IF NOT EXISTS keys (key TEXT PRIMARY KEY, id TEXT, digest TEXT, made_s REAL,
+        term INTEGER NOT NULL DEFAULT 0) WITHOUT ROWID""",
+    "CREATE INDEX IF NOT EXISTS keys_by_age ON keys (made_s)",
+    # The ids of aliases that were merged into a message with the same key and content.
+    """CREATE TABLE IF NOT EXISTS twins (origin INTEGER, sequence INTEGER, id TEXT NOT NULL,
+        arrived_ms INTEGER NOT NULL, PRIMARY KEY (origin, sequence)) WITHOUT ROWID""",
+    "CREATE INDEX IF NOT EXISTS twins_by_id ON twins (id)",
+    # Ids that earlier versions merged into another message, without noting which. It may have been erased since.
+    "CREATE TABLE IF NOT EXISTS superseded (id TEXT PRIMARY KEY) WITHOUT ROWID",
+    # Records that erase a message. Retention keeps them, because a backup of any age may have the message.
+    """CREATE TABLE IF NOT EXISTS erasures (origin INTEGER, sequence INTEGER, id TEXT NOT NULL,
+        PRIMARY KEY (origin, sequence)) WITHOUT ROWID""",
+    # The digest is the sum of the checksums: below 2**63 for up to 2**31 messages.
+    """CREATE TABLE IF NOT EXISTS hours (hour INTEGER PRIMARY KEY, messages INTEGER NOT NULL,
+        digest INTEGER NOT NULL)""",
+    """CREATE TABLE IF NOT EXISTS erased_keys (id TEXT PRIMARY KEY, key TEXT NOT NULL, made_ms INTEGER NOT NULL,
+        fingerprint TEXT NOT NULL) WITHOUT ROWID""",
+    "CREATE INDEX IF NOT EXISTS erased_by_key ON erased_keys (key)",
+    # `target` is the incarnation whose records are removed; `pending` is 1 until no row or block has any.
+    """CREATE TABLE IF NOT EXISTS cutoffs (origin INTEGER, sequence INTEGER, target INTEGER NOT NULL,
+        upto INTEGER NOT NULL, bound TEXT NOT NULL, pending INTEGER NOT NULL, PRIMARY KEY (origin, sequence))
+        WITHOUT ROWID""",
+    "CREATE INDEX IF NOT EXISTS cutoffs_by_target ON cutoffs (target)",
+    "CREATE TABLE IF NOT EXISTS checksums (name TEXT PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID",
+    "CREATE INDEX IF NOT EXISTS messages_by_key ON messages (key, term, arrived_ms) WHERE key IS NOT NULL",
+    # See nodes.storage.segments.catalog. `origin` is the incarnation here, as in the files.
+    """CREATE TABLE IF NOT EXISTS segments (name TEXT PRIMARY KEY, size_bytes INTEGER, footer_crc INTEGER,
+        length INTEGER, content_bytes INTEGER, first_id TEXT, last_id TEXT, first_arrival INTEGER, last_arrival INTEGER,
+        first_key TEXT, last_key TEXT, keyed INTEGER, last_key_ms INTEGER, messages INTEGER, mask BLOB,
+        urgent INTEGER)""",
+    "CREATE INDEX IF NOT EXISTS segments_by_first_id ON segments (first_id, last_id)",
+    "CREATE INDEX IF NOT EXISTS segments_by_last_id ON segments (last_id, first_id)",
+    "CREATE INDEX IF NOT EXISTS segments_by_arrival ON segments (last_arrival)",
+    "CREATE INDEX IF NOT EXISTS segments_by_key_time ON segments (last_key_ms)",
+    """CREATE TABLE IF NOT EXISTS spans (origin INTEGER, after INTEGER, upto INTEGER, segment TEXT,
+        PRIMARY KEY (origin, upto, segment)) WITHOUT ROWID""",
+    """CREATE TABLE IF NOT EXISTS segment_hours (segment TEXT, hour INTEGER, messages INTEGER, digest INTEGER,
+        PRIMARY KEY (segment, hour)) WITHOUT ROWID""",
+    "CREATE INDEX IF NOT EXISTS segment_hours_by_hour ON segment_hours (hour)",
+    # See nodes.storage.segments.blocks.
+    "CREATE TABLE IF NOT EXISTS blocks (name TEXT PRIMARY KEY, header BLOB, packed BLOB)",
+    # See nodes.storage.archive.slots. `name` is the object in the last manifest, and `listed` the one in `segments`.
+    """CREATE TABLE IF NOT EXISTS slots (number INTEGER PRIMARY KEY, name TEXT NOT NULL, pending BLOB,
+        listed TEXT NOT NULL DEFAULT '', kept BLOB, moving INTEGER NOT NULL DEFAULT 0)""",
+    "CREATE INDEX IF NOT EXISTS pending_slots ON slots (number) WHERE pending IS NOT NULL",
+    "CREATE INDEX IF NOT EXISTS erasures_by_id ON erasures (id)",
+    "CREATE INDEX IF NOT EXISTS pending_cutoffs ON cutoffs (target) WHERE pending",
+    "CREATE INDEX IF NOT EXISTS spans_by_segment ON spans (segment)",
+    "CREATE INDEX IF NOT EXISTS slots_by_object ON slots (listed)",
+    # More columns of `segments`. Format 6 inserts into that table by position, so it cannot have them.
+    """CREATE TABLE IF NOT EXISTS segment_states (name TEXT PRIMARY KEY, newest_arrival INTEGER NOT NULL,
+        stale INTEGER NOT NULL, has_claims INTEGER NOT NULL) WITHOUT ROWID""",
+    "CREATE INDEX IF NOT EXISTS recent_segments ON segment_states (newest_arrival, stale, has_claims)",
+    "CREATE INDEX IF NOT EXISTS stale_segments ON segment_states (name) WHERE stale",
+    "CREATE INDEX IF NOT EXISTS segments_without_claims ON segment_states (name) WHERE NOT has_claims",
+    # See nodes.storage.values.Unresolved.
+    """CREATE TABLE IF NOT EXISTS unresolved (id TEXT PRIMARY KEY, key TEXT, made_ms INTEGER NOT NULL,
+        is_erased INTEGER NOT NULL) WITHOUT ROWID""",
+    "CREATE INDEX IF NOT EXISTS unresolved_by_key ON unresolved (key, made_ms, is_erased)",
+    # See nodes.storage.segments.claims.
+    """CREATE TABLE IF NOT EXISTS claim_pages (number INTEGER PRIMARY KEY, last_ms INTEGER NOT NULL,
+        size_bytes INTEGER NOT NULL, crc INTEGER NOT NULL, data BLOB NOT NULL)""",
+    "CREATE INDEX IF NOT EXISTS claim_pages_by_age ON claim_pages (last_ms, size_bytes)",
+    # No query needs these two. They are second copies, by which SQLite's integrity check finds damage.
+    "CREATE INDEX IF NOT EXISTS meta_copy ON meta (value)",
+    "CREATE INDEX IF NOT EXISTS addresses_copy ON incarnations (address)",
+)
+_TIER_INDEX = "CREATE INDEX IF NOT EXISTS segments_by_tier ON segments (tier, last_arrival)"
+# Derived from the name, so that it is also right in the rows that format 6 inserts; see catalog.Tier.
+_TIER = "TEXT AS (CASE WHEN name LIKE '+%' THEN 'block' WHEN name LIKE 'history/%' THEN 'object' ELSE 'file' END)"
+_COPY = """INSERT INTO messages (arrival, id, msg, key, origin, sequence, crc)
+    SELECT seq, id, msg, key, ?, row_number() OVER (ORDER BY seq), crc FROM messages_1 ORDER BY seq"""
+_TRACE_ERASED = "INSERT OR IGNORE INTO erased_keys SELECT id, key, round(1000 * made_s), '' FROM keys WHERE digest = ''"
+_COUNT = "INSERT INTO hours SELECT hour_of(id) AS hour, count(*), sum(crc) FROM messages GROUP BY hour"
+
+
+def format_of(connection: sqlite3.Connection) -> tuple[str, dict[str, str]]:
+    """The format of a journal, and its table `meta`."""
+    tables = {row[0] for row in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
+    settings = meta(connection) if "meta" in tables else {}
+    return settings.get("format") or (FORMAT_1 if "messages" in tables else FORMAT), settings
+
+
+def columns(connection: sqlite3.Connection, table: str) -> list[str]:
+    """The names of the columns of a table; [] if it does not exist."""
+    return [row[1] for row in connection.execute(f"PRAGMA table_xinfo({table})")]
+
+
+def is_current(connection: sqlite3.Connection) -> bool:
+    """True if `upgrade` has nothing to add."""
+    return bool(columns(connection, "claim_pages")) and set(columns(connection, "messages")) >= RECORD_COLUMNS.keys()
+
+
+def upgrade(connection: sqlite3.Connection) -> None:
+    """Add what a new journal, or that of an earlier version, lacks. That version can still open it afterwards."""
+    added = [("messages", name, _definition(column)) for name, column in RECORD_COLUMNS.items()]
+    added += [("incarnations", "guard", "INTEGER"), ("segments", "tier", _TIER)]
+    for statements in (SCHEMA, [_TIER_INDEX]):  # indexes need the added columns, and added columns need their tables
+        for table, name, definition in added:
+            if (present := columns(connection, table)) and name not in present:
+                connection.execute(f"ALTER TABLE {table} ADD COLUMN {name} {definition}")
+        for statement in statements:
+            connection.execute(statement)
+    connection.execute(_TRACE_ERASED)
+    # After a downgrade, the floor would make that version drop records which were accepted since.
+    connection.execute("UPDATE OR REPLACE meta SET name = 'old_floor' WHERE name = 'floor'")
+
+
+def convert(connection: sqlite3.Connection, name: str) -> int:
+    """Convert tables of format 1 (5 s for 1,000,000 messages); returns the number of messages.
+
+    All messages become records of one incarnation, in order of arrival. Arrival numbers are kept, because followers
+    remember them. Journals that were copies of each other may have diverged, so the incarnation is derived from their
+    content, too.
+    """
+    incarnation = derived_incarnation(connection, name)
+    connection.execute("ALTER TABLE messages RENAME TO messages_1")
+    connection.execute("ALTER TABLE keys ADD COLUMN term INTEGER NOT NULL DEFAULT 0")
+    for statement in SCHEMA:
+        connection.execute(statement)
+    number = add_incarnation(connection, incarnation).number
+    count = connection.execute(_COPY, (number,)).rowcount
+    advance(connection, [Version(number, count)])
+    connection.create_function("hour_of", 1, hour_of, deterministic=True)
+    connection.execute(_COUNT)
+    # Continue the arrival numbers, also of last messages that have been removed.
+    last = connection.execute("SELECT seq FROM sqlite_sequence WHERE name = 'messages_1'").fetchone()
+    connection.execute("DELETE FROM sqlite_sequence WHERE name = 'messages'")
+    connection.execute("INSERT INTO sqlite_sequence VALUES ('messages', ?)", last or (0,))
+    connection.execute("DROP TABLE messages_1")
+    connection.execute("DROP TABLE IF EXISTS cursors")
+    return count
+
+
+def derived_incarnation(connection: sqlite3.Connection, name: str) -> int:
+    """The incarnation of the messages of a journal of format 1 with this name."""
+    count, crcs, last = connection.execute("SELECT count(*), sum(crc), max(seq) FROM messages").fetchone()
+    digest = hashlib.sha256(f"{name} {count} {crcs} {last}".encode()).digest()
+    return int.from_bytes(digest[:8], "big") >> 1 | 1  # like a drawn one: 63 bits, never 0
+
+
+def messages_of_format_1(connection: sqlite3.Connection) -> sqlite3.Cursor:
+    """The id, text, key and checksum of each message of a file of format 1, in order of arrival."""
+    return connection.execute("SELECT id, msg, key, crc FROM messages ORDER BY seq")
+
+
+def number_repaired(connection: sqlite3.Connection, draw: Callable[[Collection[int]], int]) -> None:
+    """Give records to messages that 0.0.2 copied from a peer without any, so that joiners and positions get them."""
+    (last,) = connection.execute(
+        "SELECT max(arrival) FROM messages INDEXED BY messages_by_origin WHERE origin = 0"
+    ).fetchone()
+    if last:
+        number = add_incarnation(connection, new_incarnation(connection, "", draw)).number
+        connection.execute("UPDATE messages SET origin = ?, sequence = arrival WHERE origin = 0", (number,))
+        advance(connection, [Version(number, last)])
+
+
+def _definition(column: RecordColumn) -> str:
+    kind = "INTEGER" if column.is_integer else "TEXT"
+    return kind if column.default is None else f"{kind} NOT NULL DEFAULT {column.default!r}"

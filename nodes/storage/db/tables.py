@@ -1,0 +1,158 @@
+"""Access to the small tables of a journal, and helpers for statements with many values."""
+
+import functools
+import itertools
+import sqlite3
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple, TypeVar
+
+import msgspec
+
+from common.protocol.content import Message
+from common.protocol.replication import InSyncSet, Record
+from nodes.storage.db.connections import UnusableError
+from nodes.storage.values import RECORD_COLUMNS, checksum_of
+
+ARCHIVED_ARRIVAL = "archived_arrival"  # in `meta`: the highest arrival number of a message that moved to the archive
+RECENT_AFTER = "recent_after"  # in `meta`: a retry can repeat only messages with a higher arrival number
+RECORD = ", ".join(RECORD_COLUMNS)  # in the order of the attributes of Record
+IN_LIST = "IN (SELECT value FROM json_each(?))"  # for any number of values; see `as_list`
+NEAR_ROWS = 50  # see `select_among`
+
+_SET_META = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
+_ADVANCE = "UPDATE incarnations SET upto = ?, guard = incarnation - ? WHERE number = ?"
+_ROWS_AT_ONCE = (100, 10, 1)  # few distinct statements; old versions of SQLite take 999 parameters
+
+_IN_SYNC = msgspec.json.Decoder(InSyncSet)
+
+Content = TypeVar("Content", Message, Record)
+
+
+class Version(NamedTuple):
+    """The number of an incarnation in this file, and its entry of the version vector."""
+
+    number: int
+    upto: int
+
+
+def meta(connection: sqlite3.Connection) -> dict[str, str]:
+    """Read the table meta."""
+    return dict(connection.execute("SELECT name, value FROM meta").fetchall())
+
+
+def meta_number(connection: sqlite3.Connection, name: str) -> int:
+    """Read a number from the table meta; 0 if it is missing."""
+    row = connection.execute("SELECT value FROM meta WHERE name = ?", (name,)).fetchone()
+    return int(row[0]) if row else 0
+
+
+def raise_meta_number(connection: sqlite3.Connection, name: str, number: int) -> None:
+    """Write a number into the table meta, unless it has a higher one."""
+    if number > meta_number(connection, name):
+        set_meta(connection, {name: str(number)})
+
+
+def set_meta(connection: sqlite3.Connection, values: Mapping[str, str]) -> None:
+    """Write into the table meta."""
+    connection.executemany(_SET_META, values.items())
+
+
+def raise_format(connection: sqlite3.Connection, needed: str) -> None:
+    """Keep programs that cannot read a format from opening the journal."""
+    connection.execute("UPDATE meta SET value = ? WHERE name = 'format' AND value < ?", (needed, needed))
+
+
+def in_sync_set(connection: sqlite3.Connection) -> InSyncSet | None:
+    """Read the last in-sync set that was stored, or None."""
+    text = meta(connection).get("in_sync")
+    return _IN_SYNC.decode(text) if text else None
+
+
+def vector(connection: sqlite3.Connection) -> dict[int, int]:
+    """Read the version vector."""
+    return dict(connection.execute("SELECT incarnation, upto FROM incarnations WHERE upto"))
+
+
+def add_incarnation(connection: sqlite3.Connection, incarnation: int, address: str = "") -> Version:
+    """Add an incarnation if it is missing; return its number and entry of the version vector."""
+    connection.execute(
+        "INSERT OR IGNORE INTO incarnations (incarnation, guard, address) VALUES (?, ?, ?)",
+        (incarnation, incarnation, address),
+    )
+    query = "SELECT number, upto FROM incarnations WHERE incarnation = ?"
+    return Version(*connection.execute(query, (incarnation,)).fetchone())
+
+
+def new_incarnation(connection: sqlite3.Connection, address: str, draw: Callable[[Collection[int]], int]) -> int:
+    """Draw an incarnation that is not in the file yet, and store it."""
+    known = {incarnation for (incarnation,) in connection.execute("SELECT incarnation FROM incarnations")}
+    while (incarnation := draw(known)) in known:
+        pass
+    add_incarnation(connection, incarnation, address)
+    return incarnation
+
+
+def advance(connection: sqlite3.Connection, versions: Iterable[Version]) -> None:
+    """Write entries of the version vector."""
+    connection.executemany(_ADVANCE, [(upto, upto, number) for number, upto in versions])
+
+
+def last_arrival(connection: sqlite3.Connection) -> int:
+    """Read the highest arrival number that was given."""
+    row = connection.execute("SELECT seq FROM sqlite_sequence WHERE name = 'messages'").fetchone()
+    return int(row[0]) if row else 0
+
+
+def draw_arrivals(connection: sqlite3.Connection, count: int) -> range:
+    """Take the next arrival numbers for messages that get no rows."""
+    last = last_arrival(connection) + count
+    if not connection.execute("UPDATE sqlite_sequence SET seq = ? WHERE name = 'messages'", (last,)).rowcount:
+        connection.execute("INSERT INTO sqlite_sequence VALUES ('messages', ?)", (last,))
+    return range(last - count + 1, last + 1)
+
+
+def checked(content: Content, crc: int) -> Content:
+    """Return a message or record that was read; raises UnusableError when its checksum is wrong."""
+    # The checksum does not tell an empty text from an empty value of another type.
+    if crc != checksum_of(content.id, content.msg, content.fields) or type(content.fields) is not str:
+        raise UnusableError(f"the message {content.id} is damaged")
+    return content
+
+
+def as_list(values: Iterable[str]) -> str:
+    """The parameter of IN_LIST."""
+    return msgspec.json.encode(list(values)).decode()
+
+
+def select_among(connection: sqlite3.Connection, query: str, values: Collection[str]) -> list[Any]:
+    """Select the rows whose column has one of the values. `query` selects it first, and ends with `WHERE column`.
+
+    New ids and keys ascend, so few rows lie within their range. A range scan is then quicker than a lookup per value.
+    """
+    if len(values) > NEAR_ROWS:
+        near = connection.execute(f"{query} BETWEEN ? AND ? LIMIT ?", (min(values), max(values), NEAR_ROWS)).fetchall()
+        if len(near) < NEAR_ROWS:
+            wanted = set(values) if near else ()
+            return [row for row in near if row[0] in wanted]
+    return connection.execute(f"{query} {IN_LIST}", (as_list(values),)).fetchall()
+
+
+def insert_many(connection: sqlite3.Connection, insert: str, rows: Sequence[Sequence[object]]) -> tuple[int, int]:
+    """Complete an INSERT statement with the VALUES of some rows; returns how many were inserted, and the last rowid.
+
+    Each statement takes many rows, because Python has to regain the interpreter lock after it.
+    """
+    inserted = start = last_rowid = 0
+    for count in _ROWS_AT_ONCE:
+        while start + count <= len(rows):
+            values = list(itertools.chain.from_iterable(rows[start : start + count]))
+            cursor = connection.execute(_with_values(insert, len(rows[0]), count), values)
+            if cursor.rowcount:
+                inserted, last_rowid = inserted + cursor.rowcount, cursor.lastrowid or 0
+            start += count
+    return inserted, last_rowid
+
+
+@functools.cache
+def _with_values(insert: str, width: int, count: int) -> str:
+    return f"{insert} VALUES " + ", ".join([f"({', '.join('?' * width)})"] * count)

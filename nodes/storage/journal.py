@@ -1,0 +1,606 @@
+"""The journal of a logging node: an SQLite file and its segments, used by one process at a time."""
+
+import asyncio
+import contextlib
+import math
+import sqlite3
+import sys
+import time
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence, Set
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+import structlog
+
+from common import ids
+from common.errors import FatalError, StoreError
+from common.protocol.content import Message
+from common.protocol.messages import Count, Counted, Read, ReadSince, Survey, Surveyed
+from common.protocol.position import draw_incarnation
+from common.protocol.replication import HourDigest, InSyncSet, Record
+from common.protocol.search import NO_SEARCH, Search
+from nodes.storage.db import checksums, schema, tables
+from nodes.storage.db.cache import Change
+from nodes.storage.db.connections import (
+    ConnectionPool,
+    Database,
+    UnusableError,
+    free_pages,
+    in_transaction,
+    is_damage,
+    is_final,
+    is_full,
+    reason_of,
+    snapshot,
+    suspecting_damage,
+)
+from nodes.storage.db.files import Files
+from nodes.storage.log import totals
+from nodes.storage.log.snapshot import Log
+from nodes.storage.log.verification import MessageCheck
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.maintenance import integrity
+from nodes.storage.maintenance.compactor import Compactor
+from nodes.storage.maintenance.migrations import left_by_embedded
+from nodes.storage.maintenance.opening import ADVICE, INHERITED, open_tables, remember_damage
+from nodes.storage.maintenance.repair import Repairs
+from nodes.storage.maintenance.sealer import Sealer
+from nodes.storage.read import feed, lookups, ranges, scans
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Tier
+from nodes.storage.segments.remote import Downloads, Fetched, NotFetchedError, Remote
+from nodes.storage.values import (
+    ABOVE_ALL,
+    DEFAULT_LIMITS,
+    KEEP_ALL,
+    SCAN_S,
+    Claim,
+    DiskUsage,
+    Matches,
+    Range,
+    Retention,
+    SegmentLimits,
+)
+from nodes.storage.write import commit, erasures, keys, retention, screening
+
+logger = structlog.get_logger()
+
+START_MESSAGES = 10_000  # newest messages that the opening reads, because a crash most likely damaged those,
+START_S = 0.05  # and its time for them in seconds
+START_BYTES = 2_000_000  # size up to which the opening also checks the structure of the file
+PLANS = 3  # attempts to find a moment without a pending cut-off; other nodes decide, too
+SHORT_S = 0.002  # duration of the last transaction up to which the event loop's thread commits: it saves a hand-over
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+
+class SqliteJournal:
+    """A store of records by origin and sequence, and of messages by id, in an SQLite file and its segments.
+
+    Each method raises StoreError when it fails. It may be called again unless `broken` is set: a transaction that fails
+    for lack of room, or because of a lock, is rolled back. After any other error of the disk nothing more is read or
+    written, because the content of the file cannot be trusted. A damaged segment fails only the calls that need it.
+
+    Args:
+        path: the file; it and its folder are created if they are missing.
+        cluster_name: the cluster that the messages belong to.
+        address: host:port of this node.
+        on_commit: called in the writing thread with the duration of each transaction, including its flush, in seconds.
+        draw: takes the known incarnations, and draws another one, which is never 0.
+        clock: returns the time in seconds since 1970.
+        short_s: the longest transaction, in seconds, after which `commit_now` commits in the thread of the event loop.
+        retention: what the journal keeps.
+        sizes: of its segments.
+        remote: the bucket of the archive, if there is one.
+        files: opens the files.
+
+    Attributes:
+        opened: the content when the journal was opened, and the new incarnation.
+        name: a UUID of this journal; a copy that another node opens gets a new one.
+        inherited: an earlier version has written to the journal.
+        sealing: set it to allow segments, after which earlier versions cannot open the journal.
+        segments, sealer, compactor, repairs: the segment files, and the jobs that write them.
+        cache: what the writer keeps of the tables in memory.
+        broken: set when the content cannot be trusted any more.
+        why: the reason for `broken`, "" before.
+        scan_s: seconds after which a scan returns what it has, with a cursor.
+        key_bytes: the estimated size of the idempotency keys after the last `forget_keys`.
+        local_bytes: the size to which an archiver limits the segment files.
+        needs_scrub: the files may still hold removed messages, or the space that they took.
+        on_removed: called after a commit, in the thread that committed, with the ids of the messages that left the log
+            by erasure, retention, or the loss of their key. It may name ids that were never stored here.
+        on_expired: called likewise with the highest id that new cut-offs cover; `on_removed` omits sealed messages.
+
+    Raises:
+        FatalError: the file cannot be opened, is not a journal, is damaged, belongs to another cluster or has another
+            format, or another logging node uses it.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        cluster_name: str,
+        address: str,
+        *,
+        on_commit: Callable[[float], object] = lambda _seconds: None,
+        draw: Callable[[Collection[int]], int] = lambda known: draw_incarnation(known, time.time()),
+        clock: Callable[[], float] = time.time,
+        short_s: float = SHORT_S,
+        retention: Retention = KEEP_ALL,
+        sizes: SegmentLimits = DEFAULT_LIMITS,
+        remote: Remote | None = None,
+        files: Callable[[Path, contextlib.ExitStack], Files] = Files,
+    ) -> None:
+        self._path = path
+        self._address = address
+        self._on_commit = on_commit
+        self._draw = draw
+        self._clock, self._short_s = clock, short_s
+        self.cluster_name, self.retention, self.sizes = cluster_name, retention, sizes
+        self.sealing = False
+        self.scan_s = SCAN_S
+        self.key_bytes = 0
+        self.local_bytes = math.inf
+        self._flushed_ms = 0
+        self._checks_structure = False
+        self._commit_s = float("inf")  # duration of the last transaction; infinite if it failed
+        self._checkpoint: asyncio.Future[None] | None = None
+        self.broken = asyncio.Event()
+        self.why = ""
+        self.on_removed: Callable[[Collection[str]], object] = lambda _ids: None
+        self.on_expired: Callable[[str], object] = lambda _bound: None
+        self._fetches: dict[Hashable, asyncio.Future[Fetched]] = {}
+        self._has_deferred = False
+        try:
+            with contextlib.ExitStack() as stack, suspecting_damage():
+                self._open(files(path, stack), cluster_name)
+                self.segments.remote = remote
+                self._stack = stack.pop_all()
+        except (OSError, sqlite3.Error, UnusableError) as error:
+            advice = f"; {ADVICE}" if is_damage(error) else ""
+            raise FatalError(f"cannot use {path} as a journal: {reason_of(error)}{advice}") from error
+        self.sealer = Sealer(self)
+        self.compactor = Compactor(self, self.sealer)
+        self.repairs = Repairs(self, self.compactor)
+
+    def _open(self, files: Files, cluster_name: str) -> None:
+        self._files, self._path, self._wal = files, files.path, files.log
+        self._writer, self._readers, self._scanners = files.writer, files.readers, files.scanners
+        writer = self._writer.connection
+        with left_by_embedded(self._path.parent, cluster_name) as left:
+            self.name, self.segments, self.cache, self.opened = in_transaction(
+                writer, lambda one: open_tables(one, files, cluster_name, self._address, self._draw, left=left)
+            )
+        # Triggers need statement journals, which are slow as files. This is set only now, because an upgrade may sort a
+        # large index, and it drops the temporary triggers.
+        writer.execute("PRAGMA temp_store = MEMORY")
+        checksums.maintain(writer)
+        meta = tables.meta(writer)
+        self.inherited, self._had_sealed = INHERITED in meta, meta["format"] >= schema.SEGMENT_FORMAT
+        if files.is_outdated():
+            last = self.opened.in_sync or InSyncSet(1, ())
+            self.opened = replace(self.opened, in_sync=last._replace(members=()))
+        self.needs_scrub = bool(self.cache.erased or self.cache.expired)
+        self._wal.checkpoint(writer)
+        check, ends_s = MessageCheck(), time.perf_counter() + START_S
+        while check.step(self._scanners.connection):
+            if check.messages > START_MESSAGES or time.perf_counter() > ends_s:
+                return
+        if files.size_bytes() <= START_BYTES:
+            integrity.check_structure(self._scanners.connection)
+
+    # Writes
+
+    async def commit(self, new: Sequence[Range], in_sync: InSyncSet | None, listed: Collection[int] = ()) -> None:
+        """Store ranges, the version vector that results, and the in-sync set, in one flushed transaction.
+
+        A message whose id is already stored keeps its content; its new record is stored as an alias. Records up to the
+        vector are already stored and are ignored. Two messages with one key and one content are merged. Erasures and
+        cut-offs remove their messages whichever arrives first. The transaction touches only SQLite, and nothing waits
+        for the bucket: what concerns sealed messages is left to the compactor, and reads apply it until then.
+
+        The records of `listed` origins repeat no old id; see nodes.storage.write.screening.
+
+        An in-sync set without records is committed even if there is no room for it: then the journal remembers only
+        that its set is outdated, which has no members when it is opened again.
+        """
+
+        def screen_and_store(connection: sqlite3.Connection) -> None:
+            suspects = screening.NO_SUSPECTS
+            if new and self.segments.last_id:  # in this thread, nothing is sealed between the two steps
+                suspects = self._on_snapshot(connection, lambda log: screening.screen(log, new, listed))
+            self._store(connection, new, in_sync, suspects)
+
+        await self._write(screen_and_store)
+
+    def commit_now(self, new: Sequence[Range], in_sync: InSyncSet | None) -> bool:
+        """Commit before returning, if that takes less time than handing the commit to another thread.
+
+        Returns: True if it was committed, False if nothing was done. Raises StoreError like `commit`.
+        """
+        if self._commit_s > self._short_s or self._wal.error or not commit.is_short(new, self.segments.last_id):
+            return False
+        self._require_usable()
+        try:
+            done = self._writer.run_here(
+                lambda connection: self._store(connection, new, in_sync, screening.NO_SUSPECTS)
+            )
+        except (UnusableError, sqlite3.Error) as error:
+            raise self._failure(error) from error
+        if done:
+            self._checkpoint_if_due()
+        return done
+
+    def _store(
+        self,
+        connection: sqlite3.Connection,
+        new: Sequence[Range],
+        in_sync: InSyncSet | None,
+        suspects: screening.Suspects,
+    ) -> None:
+        limits = self.sizes if self.sealing else None
+        try:
+            self._change(
+                connection,
+                lambda log: commit.store(
+                    log, self.cache, new, in_sync, self._clock(), limits=limits, suspects=suspects
+                ),
+            )
+        except sqlite3.Error as error:
+            if new or not in_sync or not is_full(error) or not self._files.mark_outdated():
+                raise
+            logger.warning(
+                "there is no room for the in-sync set: the journal is marked as outdated", path=str(self._path)
+            )
+        else:
+            if in_sync:
+                self._files.mark_current()
+
+    async def new_incarnation(self) -> int:
+        """Draw an incarnation, store and return it."""
+        work = partial(tables.new_incarnation, address=self._address, draw=self._draw)
+        return await self._write(partial(self._transact, work=work))
+
+    async def mark_inherited(self) -> None:
+        """Set `inherited` for good, because an earlier version has written to the journal of a peer."""
+        await self.in_transaction(lambda log: tables.set_meta(log.sql, {INHERITED: "1"}))
+        self.inherited = True
+
+    async def forget_keys(self, now_s: float) -> None:
+        """Remove the idempotency keys that have expired at a time in seconds since 1970, and measure the others."""
+        while await self._write(partial(self._transact, work=partial(keys.forget, now_s=now_s))):
+            self.needs_scrub = True
+        self.key_bytes = await self._run(self._scanners, keys.size_bytes)
+
+    async def scrub(self) -> bool:
+        """Remove what the files still have of removed messages: free pages, and the write-ahead log.
+
+        Returns: False if a long read, such as a backup, keeps the log from being emptied.
+        """
+        self.needs_scrub = done = False
+        try:
+            await self._shrink()
+            # Commits would wait in vain for the snapshot of the check to end.
+            done = not self._checks_structure and await self._run(self._writer, self._wal.empty)
+        finally:
+            if not done:
+                self.needs_scrub = True
+        return done
+
+    async def _shrink(self) -> None:
+        """Return free pages, a few at a time so that commits get in between; a foreign file may free none."""
+        free = sys.maxsize
+        while 0 < (left := await self._write(free_pages)) < free:
+            free = left
+
+    # Records that remove messages; they take effect when they are numbered and committed
+
+    async def plan_cutoffs(self, until: str, *, above_bytes: int = 0) -> list[Record]:
+        """Cut-offs for the next batch of the oldest messages up to the id `until`.
+
+        Returns: [] if there is no such message, or if the journal, without its keys, takes at most `above_bytes`.
+        """
+
+        def plan(log: Log) -> list[Record] | None:
+            is_pending = log.pending.cutoffs or any(catalog.stale(log.sql))
+            return None if is_pending else retention.plan(log, until, above_bytes)
+
+        for _ in range(PLANS):
+            if (cutoffs := await self.in_background(plan)) is not None:
+                return cutoffs
+            await self.compactor.expire()
+        return []
+
+    async def plan_erasure(self, message_id: str) -> list[Record]:
+        """Erasures for all ids of a stored or erased message; [] if the id is unknown."""
+        return await self._read(self._readers, lambda log: erasures.plan(log, message_id))
+
+    @property
+    def unannounced(self) -> Set[str]:
+        """The ids that were erased here by their key, and that other replicas may not know."""
+        return self.cache.unannounced
+
+    # Reads
+
+    async def load(self, origin: int, after: int, upto: int) -> Range:
+        """The records of an origin in (after, upto]: at most PAGE_MESSAGES, about LOAD_BYTES, and at least one.
+
+        The range ends at its last record if it was cut short, else at `upto`. A missing sequence was removed by
+        retention or by an erasure.
+        """
+        return await self._read(self._readers, lambda log: ranges.load(log, origin, after, upto))
+
+    async def find_keys(self, wanted: Sequence[str]) -> dict[str, Claim]:
+        """The last claim of each known idempotency key; it may have expired."""
+        return await self._read(self._readers, lambda log: keys.find(log, wanted))
+
+    async def find_key(self, key: str) -> Claim | None:
+        """The last claim of an idempotency key, which may have expired; None if there is none."""
+        return (await self.find_keys([key])).get(key)
+
+    async def read(
+        self, after: str, limit: int, *, before: str = "", newest_first: bool = False, wanted: Search = NO_SEARCH
+    ) -> Matches:
+        """The first messages with an id above `after` and below `before` ("": no bound), in id order.
+
+        Only those that match `wanted`, at most `limit`, and about PAGE_BYTES. With `newest_first`: the last ones, in
+        descending order. The node that accepted a message is known if it was in an in-sync set that was committed here.
+        A search also ends after `scan_s`, with what it has found until then.
+        """
+        bounds = (after, before or ABOVE_ALL, limit)
+        if not wanted:
+            return await self._read(self._readers, lambda log: lookups.page(log, *bounds, newest_first=newest_first))
+        request = Read(after=after, before=before, limit=limit, newest_first=newest_first, search=wanted)
+        return await self._scan(scans.search, request)
+
+    async def get(self, message_ids: Collection[str]) -> list[Message]:
+        """The messages in the log that have one of up to PAGE_MESSAGES ids, in id order."""
+        return await self._read(self._readers, partial(lookups.get, message_ids=list(message_ids)))
+
+    async def newest_bound(self, count: int) -> str:
+        """The id of the message just below the newest `count` ones; "" if the log has no more than those."""
+        return await self._read(self._readers, lambda log: log.newest_bound(count))
+
+    async def since(self, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> feed.FeedPage:
+        """The first messages that a position lacks, in the order of their arrival.
+
+        Args:
+            wanted: the position, and which messages are wanted.
+            stored: a committed version vector; later records are not read.
+            live: the origins that may accept records now.
+
+        Raises:
+            InvalidMessageError: the position is not valid.
+        """
+        database = self._scanners if wanted.search else self._readers
+        return await self._read(database, lambda log: feed.read(log, wanted, stored, live))
+
+    async def count(self, wanted: Count) -> Counted:
+        """The messages in each step of time, as far as they are counted within `scan_s`."""
+        return await self._scan(scans.count, wanted)
+
+    async def survey(self, wanted: Survey) -> Surveyed:
+        """The fields of as many of the newest matches as are scanned within `scan_s`."""
+        return await self._scan(scans.survey, wanted)
+
+    async def lacking(self, entries: Sequence[Message]) -> list[Message]:
+        """Those of some messages that are neither stored, merged nor erased here."""
+        # What an earlier version expired only here will soon expire everywhere, unless retention was switched off.
+        floor = self.cache.old_floor if any(self.retention) else ""
+        known = await self.known_ids([entry.id for entry in entries if entry.id > floor])
+        return [entry for entry in entries if entry.id > floor and entry.id not in known]
+
+    async def known_ids(self, message_ids: Collection[str]) -> set[str]:
+        """Those of some ids whose messages are stored, merged into others, or erased."""
+        wanted = [message_id for message_id in message_ids if message_id not in self.erased]
+        return set(message_ids) - await self._read(self._readers, lambda log: log.unknown(wanted))
+
+    async def removals(self, after: str) -> list[Record]:
+        """Unnumbered erasures for the first PAGE_MESSAGES erased ids above `after`, in id order."""
+        return await self._read(self._scanners, lambda log: erasures.page(log.sql, after))
+
+    async def arrivals(self, after: int, upto: int) -> tuple[list[Message], int]:
+        """The first messages with an arrival number in (after, upto], and the number up to which these are all.
+
+        About PAGE_BYTES, at most PAGE_MESSAGES. Numbers may be missing, and are never reused.
+        """
+        return await self._read(self._readers, lambda log: lookups.arrivals(log, after, upto))
+
+    def last_arrival(self) -> int:
+        """The arrival number of the last message that was committed."""
+        return self.cache.last_arrival
+
+    @property
+    def erased(self) -> Set[str]:
+        """The ids of all erased messages. The writer's thread adds to it, so iterate over a copy."""
+        return self.cache.erased
+
+    async def hours(self, from_hour: int, until: str) -> dict[int, HourDigest]:
+        """The digest of each hour from `from_hour` to the id `until`."""
+        sums = await self.in_background(lambda log: totals.hours_until(log, from_hour, until))
+        return {hour: HourDigest(hour, messages, digest) for hour, messages, digest in sums}
+
+    async def size(self) -> DiskUsage:
+        """The size of the journal. Sealed messages count until the compactor has applied their removal."""
+
+        def measure(log: Log) -> DiskUsage:
+            files, objects = catalog.totals(log.sql, Tier.FILE), catalog.totals(log.sql, Tier.OBJECT)
+            sealed_bytes = files.size_bytes + self.segments.history_bytes
+            return DiskUsage(
+                messages=totals.message_count(log.sql),
+                bytes=self._files.size_bytes() + sealed_bytes,
+                flushed_ms=self._flushed_ms,
+                free_bytes=self._files.free_bytes(),
+                segments=files.segments + objects.segments,
+                sealed_messages=files.messages + objects.messages,
+                sealed_bytes=sealed_bytes,
+                archived_messages=objects.messages,
+                archived_bytes=objects.size_bytes,
+            )
+
+        return await self._read(self._readers, measure)
+
+    async def check(self, *, share: float = 1.0) -> None:
+        """Check for damage: first the segments and rows, in a `share` of the time, then everything else.
+
+        Raises:
+            StoreError: the SQLite file is damaged, or cannot be read. Segments are noted in `segments.damaged`.
+        """
+        await self.repairs.verify(share=share)
+        check, began_s = MessageCheck(), time.perf_counter()
+        try:
+            with self._files.checker() as checker, suspecting_damage():
+                while await checker.start(check.step):
+                    took_s = time.perf_counter() - began_s
+                    await asyncio.sleep(took_s / share - took_s)
+                    began_s = time.perf_counter()
+                self._checks_structure = True
+                await checker.start(integrity.check_structure)
+        except (UnusableError, OSError, sqlite3.Error) as error:
+            raise self._failure(error) from error
+        finally:
+            self._checks_structure = False
+
+    def close(self) -> None:
+        """Finish the work that was started, and close the file."""
+        self._stack.close()
+
+    # For background jobs
+
+    @property
+    def has_sealed(self) -> bool:
+        """True if the journal has, or once had, segments."""
+        return self._had_sealed or bool(self.segments.last_id)
+
+    def sleep(self, seconds: float) -> None:
+        """Block the calling thread."""
+        self._files.sleep(seconds)
+
+    async def in_background(self, work: Callable[[Log], T], fetched: Fetched | None = None) -> T:
+        """Run `work` on a snapshot, in a thread for which no request waits; `fetched` has objects that it needs."""
+        return await self._read(self._files.jobs, work, fetched)
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        """Run `work` in such a thread, without a snapshot."""
+        return await self._run(self._files.jobs, lambda _: work())
+
+    async def in_writer(self, work: Callable[[Log], T]) -> T:
+        """Run `work` on a snapshot, after all transactions that were started."""
+        return await self._read(self._writer, work)
+
+    async def in_transaction(self, work: Callable[[LogWriter], T]) -> T:
+        """Run `work` in a transaction. If that changes what `cache` has, it must return its Change."""
+        return await self._write(partial(self._change, work=work))
+
+    def request(self, call: Callable[[], T]) -> "asyncio.Future[T]":
+        """Run a call to the bucket in a thread that has no connection."""
+        return self._files.request(call)
+
+    # Internals
+
+    async def _scan(self, scan: Callable[[Log, R, Callable[[], bool]], T], request: R) -> T:
+        """Run a scan, which asks whether it is late. The time for which it waits for a thread or the bucket counts."""
+        ends_s = time.monotonic() + self.scan_s
+        return await self._read(self._scanners, lambda log: scan(log, request, lambda: time.monotonic() >= ends_s))
+
+    async def _read(
+        self, pool: Database | ConnectionPool, work: Callable[[Log], T], fetched: Fetched | None = None
+    ) -> T:
+        """Run `work` in a thread, on one snapshot. If it needs the bucket, fetch without a connection and repeat."""
+        downloads = Downloads(self.request, self._fetches)
+        downloads.fetched.update(fetched or {})
+
+        def attempt(log: Log) -> T:
+            try:
+                return work(log)
+            except NotFetchedError as miss:
+                from nodes.storage.log import read_ahead  # noqa: PLC0415 (imports pyarrow)
+
+                miss.ahead = read_ahead.plan(log, miss, downloads.missed)
+                raise
+
+        while True:
+            try:
+                return await self._run(
+                    pool, lambda connection: self._on_snapshot(connection, attempt, downloads.fetched)
+                )
+            except NotFetchedError as miss:
+                await downloads.complete(miss.with_traceback(None))  # its frames hold what the attempt has decoded
+
+    def _on_snapshot(
+        self, connection: sqlite3.Connection, work: Callable[[Log], T], fetched: Fetched | None = None
+    ) -> T:
+        with self.segments.pinned(), snapshot(connection) as sql:
+            return work(Log(sql, self.segments, fetched))
+
+    async def _write(self, work: Callable[[sqlite3.Connection], T]) -> T:
+        """Run `work` in the writer's thread, then start the jobs that it has made due."""
+        result = await self._run(self._writer, work)
+        self._checkpoint_if_due()
+        if self._has_deferred:
+            self._has_deferred = False
+            self.compactor.wake()
+        return result
+
+    def _checkpoint_if_due(self) -> None:
+        """Start a checkpoint in the writer's thread if one is due; do not wait for it."""
+        if self._wal.is_due() and (self._checkpoint is None or self._checkpoint.done()):
+            self._checkpoint = self._writer.start(self._wal.checkpoint)
+            self._checkpoint.add_done_callback(self._checkpointed)
+
+    def _checkpointed(self, checkpoint: "asyncio.Future[None]") -> None:
+        """Log a failed checkpoint. Earlier commits are safe; the next write repeats it, and fails if it fails again."""
+        if not checkpoint.cancelled() and (error := checkpoint.exception()):
+            logger.warning("the journal's log could not be copied into its file", reason=str(error))
+            self._failure(error)
+
+    def _change(self, connection: sqlite3.Connection, work: Callable[[LogWriter], T]) -> T:
+        """Run a transaction, then update the cache if it has returned a Change."""
+        result = self._transact(connection, lambda _: work(LogWriter(connection, self.segments)))
+        if isinstance(change := result, Change):
+            self.cache.apply(change)
+            self._has_deferred |= change.is_deferred
+            if change.removed:
+                self.needs_scrub = True
+                self.on_removed(change.removed)
+            if change.expired_until:
+                self.on_expired(change.expired_until)
+        return result
+
+    def _transact(self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], T]) -> T:
+        """Run `work` in a transaction, unless the last checkpoint failed and fails again."""
+        if not self._writer.in_place():
+            raise UnusableError("the file is gone or was replaced")
+        self._wal.require(connection)
+        began_s, self._commit_s = time.perf_counter(), float("inf")
+        result = in_transaction(connection, work)
+        self._commit_s = time.perf_counter() - began_s
+        self._on_commit(self._commit_s)
+        self._flushed_ms = ids.now_ms()
+        return result
+
+    async def _run(self, database: Database | ConnectionPool, work: Callable[[sqlite3.Connection], T]) -> T:
+        self._require_usable()
+        try:
+            return await database.start(work)
+        except (UnusableError, OSError, sqlite3.Error) as error:
+            raise self._failure(error) from error
+
+    def _require_usable(self) -> None:
+        if self.broken.is_set():
+            raise StoreError(f"the journal is broken: {self.why}")
+
+    def _failure(self, error: BaseException) -> StoreError:
+        """Convert an error to a StoreError, and mark the journal as broken if the error is final."""
+        if not is_final(error):
+            return StoreError(f"the journal failed: {error}")
+        if not self.why:
+            self.why = f"{self._path}: {reason_of(error)}"
+            if is_damage(error) and self._writer.in_place():
+                self.why += f"; {ADVICE}"
+                self._writer.start(partial(remember_damage, reason=reason_of(error)))
+        self.broken.set()
+        return StoreError(f"the journal is broken: {self.why}")

@@ -1,0 +1,1 @@
+"""One snapshot of rows, blocks and segments. Only this package decides what is visible, and keeps the sums."""

@@ -1,0 +1,115 @@
+"""Removals that are committed, but not applied to rows or masks yet. Every read applies them.
+
+A commit does not open segments. It only notes a cut-off, or an *unresolved* id whose sealed copies are erased or may be
+duplicates. So a removal holds from its commit on, whether or not its segment can be read.
+"""
+
+import sqlite3
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from functools import cached_property
+
+from nodes.storage.db.tables import IN_LIST, as_list
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Segment, Span
+from nodes.storage.segments.reader import Probe, Reader
+from nodes.storage.values import Cutoff, Unresolved
+
+_COVERED = """EXISTS (SELECT 1 FROM cutoffs AS c CROSS JOIN incarnations AS i ON i.incarnation = c.target
+    WHERE {0} AND i.number = {1}.origin AND {1}.sequence <= c.upto AND {2} <= c.bound)"""
+# A message stays as long as any of its records does.
+_SURVIVING_ALIASES = f"""FROM aliases AS a LEFT JOIN twins AS t USING (origin, sequence)
+    WHERE NOT {_COVERED.format("1", "a", "coalesce(t.id, a.id)")}"""
+_UNEXPIRED = f"""(NOT {_COVERED.format("c.pending", "messages", "messages.id")}
+    OR EXISTS (SELECT 1 {_SURVIVING_ALIASES} AND a.id = messages.id))"""
+
+
+class PendingRemovals:
+    """The pending removals of one snapshot."""
+
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        self._sql = connection
+
+    @cached_property
+    def cutoffs(self) -> list[Cutoff]:
+        """The cut-offs that may still cover rows or blocks."""
+        return list(map(Cutoff._make, self._sql.execute("SELECT target, upto, bound FROM cutoffs WHERE pending")))
+
+    @property
+    def row_condition(self) -> str:
+        """An SQL condition on the table `messages` that is false for expired rows."""
+        return _UNEXPIRED if self.cutoffs else "1"
+
+    @cached_property
+    def has_unresolved(self) -> bool:
+        """True if any id is unresolved."""
+        return bool(self._sql.execute("SELECT 1 FROM unresolved").fetchone())
+
+    def unresolved_between(self, first: str, last: str, *, only_erased: bool = False) -> list[str]:
+        """The unresolved ids within two inclusive bounds, in their order."""
+        query = "SELECT id FROM unresolved WHERE id BETWEEN ? AND ? AND is_erased >= ?"
+        return [row[0] for row in self._sql.execute(query, (first, last, only_erased))] if self.has_unresolved else []
+
+    def cutoffs_of(self, segment: Segment) -> list[Cutoff]:
+        """The cut-offs that may cover rows which the mask of a segment still shows."""
+        if segment.is_block:
+            return [cutoff for cutoff in self.cutoffs if segment.first_id <= cutoff.bound]
+        return cutoffs_within(self._sql, segment, catalog.spans(self._sql, segment.name)) if segment.stale else []
+
+    def has_expired(self, segment: Segment) -> bool:
+        """True if the catalog alone shows that cut-offs remove all messages of a segment."""
+        if not (cutoffs := self.cutoffs_of(segment)):
+            return False
+        return covers_all(cutoffs, segment, catalog.spans(self._sql, segment.name)) and not self.kept_ids(segment)
+
+    def kept_ids(self, segment: Segment) -> list[str]:
+        """The ids within the bounds of a segment that an alias keeps, whatever happens to their own records."""
+        query = f"SELECT DISTINCT a.id {_SURVIVING_ALIASES} AND a.id BETWEEN ? AND ?"
+        return [row[0] for row in self._sql.execute(query, (segment.first_id, segment.last_id))]
+
+    def covered_rows(self, reader: Reader) -> tuple[set[int], set[int]]:
+        """The visible rows whose records are covered by cut-offs: those that expire, and those that an alias keeps."""
+        covered = {row for cutoff in self.cutoffs_of(reader.segment) for row in reader.covered(cutoff)}
+        kept_ids = self.kept_ids(reader.segment) if covered else []
+        kept = covered.intersection(row for _, row in reader.find("id", Probe(kept_ids))) if kept_ids else set()
+        return covered - kept, kept
+
+
+def cutoffs_of_origins(connection: sqlite3.Connection, origins: Collection[int]) -> list[Cutoff]:
+    """The cut-offs for some origins, by descending `upto`, except those that another includes."""
+    query = f"""SELECT target, upto, bound FROM cutoffs WHERE target IN ({", ".join(map(str, origins))})
+        ORDER BY upto DESC, bound DESC"""  # noqa: S608 (integers)
+    cutoffs, highest = [], defaultdict[int, str](str)
+    for cutoff in map(Cutoff._make, connection.execute(query)):
+        if cutoff.bound > highest[cutoff.origin]:
+            highest[cutoff.origin] = cutoff.bound
+            cutoffs.append(cutoff)
+    return cutoffs
+
+
+def cutoffs_within(connection: sqlite3.Connection, segment: Segment, spans: Collection[Span]) -> list[Cutoff]:
+    """The cut-offs that reach into the bounds of a segment."""
+    return [
+        cutoff
+        for cutoff in cutoffs_of_origins(connection, {span.origin for span in spans})
+        if segment.first_id <= cutoff.bound
+        and any(span.origin == cutoff.origin and span.after < cutoff.upto for span in spans)
+    ]
+
+
+def covers_all(cutoffs: Collection[Cutoff], segment: Segment, spans: Iterable[Span]) -> bool:
+    """True if cut-offs cover every record within the bounds of a segment."""
+    beyond = [cutoff for cutoff in cutoffs if segment.last_id <= cutoff.bound]
+    return all(any(cutoff.origin == span.origin and span.upto <= cutoff.upto for cutoff in beyond) for span in spans)
+
+
+def unresolved_page(connection: sqlite3.Connection, after: str, limit: int) -> list[Unresolved]:
+    """The first unresolved entries above an id."""
+    query = "SELECT id, key, made_ms, is_erased FROM unresolved WHERE id > ? ORDER BY id LIMIT ?"
+    return list(map(Unresolved._make, connection.execute(query, (after, limit))))
+
+
+def unresolved_among(connection: sqlite3.Connection, message_ids: Iterable[str]) -> set[str]:
+    """Those of some ids that are unresolved."""
+    query = f"SELECT id FROM unresolved WHERE id {IN_LIST}"  # noqa: S608 (a constant)
+    return {row[0] for row in connection.execute(query, (as_list(message_ids),))}

@@ -1,0 +1,44 @@
+"""Plans the fetches ahead of an ordered read, so that it needs few round trips to the bucket in a row."""
+
+import itertools
+from collections.abc import Collection
+from functools import partial
+
+from nodes.storage.log.snapshot import Course, Log
+from nodes.storage.segments import catalog
+from nodes.storage.segments.file_reader import FileReader, fetch_for
+from nodes.storage.segments.remote import Fetch, NotFetchedError
+
+MOST_SEGMENTS = 16
+MOST_BYTES = 24_000_000  # well below the cache of fetched parts
+GROWTH = 4  # a page mostly needs one segment, so it looks further ahead only with each one that it has missed
+
+
+def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch]:
+    """The fetches for the segment of a miss and for those that follow it; `missed` names the read's earlier ones."""
+    if not (course := log.course) or not (first := catalog.find(log.sql, miss.name)):
+        return []
+    following = itertools.dropwhile(
+        lambda segment: segment.name != first.name,
+        log.overlapping(course.after, course.before, newest_first=course.newest_first),
+    )
+    count = MOST_SEGMENTS if course.is_scan else min(GROWTH ** len({*missed} - {first.name}), MOST_SEGMENTS)
+    names = None if course.reads_texts else tuple(miss.columns)
+    fetches, size = [], 0
+    for segment in filter(log.segments.is_remote, itertools.islice(following, 2 * MOST_SEGMENTS)):
+        key = (segment.name, names, None if course.is_scan else course)
+        fetches.append(Fetch(key, partial(fetch_for, log.segments, segment, partial(_require, course, names))))
+        size += segment.size_bytes if course.is_scan and course.reads_texts else 0
+        if len(fetches) == count or size >= MOST_BYTES:
+            break
+    return fetches
+
+
+def _require(course: Course, names: tuple[str, ...] | None, reader: FileReader) -> None:
+    """A scan needs some columns or all of them. A page needs the row group in which it begins."""
+    if course.is_scan:
+        reader.require(names)
+        return
+    bounds = enumerate(zip(reader.footer.first_ids, reader.footer.last_ids, strict=True))
+    groups = [group for group, (first_id, last_id) in bounds if last_id > course.after and first_id < course.before]
+    reader.require(None, groups[-1:] if course.newest_first else groups[:1])

@@ -1,0 +1,309 @@
+"""The one interface to a journal's messages: by id, by key, by origin and sequence, and by arrival.
+
+A message is either a row in SQLite, or a visible row of one block or segment. Segments overlap, so ordered reads merge
+lazily: one is opened only when the read reaches its bound, and only the rows that are returned are decoded.
+"""
+
+import bisect
+import itertools
+import sqlite3
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+from common.protocol.content import Message
+from common.protocol.replication import Record
+from nodes.storage.db import tables
+from nodes.storage.db.tables import IN_LIST, RECORD, as_list, checked, select_among
+from nodes.storage.log.pending import PendingRemovals
+from nodes.storage.log.streams import READ_AHEAD, Place, decoded, descending_id, merge
+from nodes.storage.segments import catalog
+from nodes.storage.segments.blocks import BlockReader
+from nodes.storage.segments.catalog import Segment, Span, Tier
+from nodes.storage.segments.reader import Probe, Reader
+from nodes.storage.segments.remote import Fetched, NotFetchedError
+from nodes.storage.segments.store import Segments
+from nodes.storage.values import ABOVE_ALL, Stored
+
+if TYPE_CHECKING:
+    from nodes.storage.segments.file_reader import FileReader
+
+_ROWS = f"""SELECT {RECORD}, crc, coalesce(incarnation, 0), arrival
+    FROM messages LEFT JOIN incarnations ON number = origin WHERE """  # noqa: S608 (made of constants, also below)
+_MERGED = "SELECT id FROM superseded UNION ALL SELECT id FROM twins"
+_new = tuple.__new__  # makes a named tuple in half the time of its constructor
+
+T = TypeVar("T")
+
+
+class Course(NamedTuple):
+    """The range and the direction of a read, from which the fetches ahead of it are planned.
+
+    Attributes:
+        is_scan: it takes the whole range, not one page.
+        reads_texts: it reads most columns.
+    """
+
+    after: str
+    before: str
+    newest_first: bool
+    is_scan: bool = False
+    reads_texts: bool = True
+
+
+class Log:
+    """The messages in one snapshot, which the caller provides. Rows, catalog and version vector all come from it.
+
+    Args:
+        sql: the connection, also for the tables that hold no messages.
+        segments: the files.
+        fetched: parts of archived segments that were fetched for this read.
+
+    Attributes:
+        pending: the removals that reads apply.
+        course: of the ordered read that is under way, if there is one.
+
+    Raises:
+        StoreError: a read needs a segment that is missing or damaged, or the bucket, which has failed.
+        NotFetchedError: a read needs parts of the bucket.
+    """
+
+    tiers: Collection[Tier] = tuple(Tier)  # in which look-ups search
+
+    def __init__(self, sql: sqlite3.Connection, segments: Segments, fetched: Fetched | None = None) -> None:
+        self.sql, self.segments, self.pending = sql, segments, PendingRemovals(sql)
+        self.course: Course | None = None
+        self._fetched = {} if fetched is None else fetched
+        self._origins: dict[int, tuple[int, str]] = {}
+        self._readers: dict[tuple[str, bool], Reader] = {}
+
+    @cached_property
+    def vector(self) -> dict[int, int]:
+        """The version vector."""
+        return tables.vector(self.sql)
+
+    @cached_property
+    def last_id(self) -> str:
+        """The highest id in any block or segment; "" if there is none."""
+        return catalog.last_id(self.sql)
+
+    @property
+    def row_condition(self) -> str:
+        """An SQL condition that is true for the rows of `messages` which this log shows."""
+        return self.pending.row_condition
+
+    # Look-ups
+
+    def get(self, message_ids: Collection[str]) -> dict[str, Stored]:
+        """The messages that have one of these ids."""
+        rows = {stored.record.id: stored for stored in self._rows(f"id {IN_LIST}", as_list(message_ids))}
+        places = self.places([message_id for message_id in message_ids if message_id not in rows])
+        return rows | dict(zip(places, decoded(places.values()), strict=True))
+
+    def places(self, message_ids: Collection[str]) -> dict[str, Place]:
+        """The places of those messages that are in blocks or segments."""
+        return dict(self.find(self.containing(message_ids, self.tiers), "id", message_ids, self.reader))
+
+    def unknown(self, message_ids: Collection[str]) -> set[str]:
+        """Those ids whose messages are neither stored nor merged into others."""
+        query = f"SELECT id FROM (SELECT id FROM messages WHERE {self.row_condition} UNION ALL {_MERGED}) WHERE id"  # noqa: S608
+        missing, known = set(message_ids), select_among(self.sql, query, message_ids)
+        missing.difference_update(message_id for (message_id,) in known)
+        missing.difference_update(self.places(missing if known else message_ids))  # a list in id order sorts faster
+        return missing
+
+    def unsealed_with_keys(self, keys: Collection[str]) -> list[Stored]:
+        """The messages in rows and blocks that have these idempotency keys, by arrival; also expired ones."""
+        in_rows = [key for (key,) in select_among(self.sql, "SELECT key FROM messages WHERE key", keys)]
+        messages = list(self._all_rows(f"key {IN_LIST}", as_list(in_rows))) if in_rows else []
+        if keys and self.last_id:
+            blocks = with_keys_between(catalog.in_tier(self.sql, Tier.BLOCK), keys)
+            messages += decoded(place for _, place in self.find(blocks, "key", keys, self.stored_reader))
+        return sorted(messages, key=lambda stored: stored.arrival)
+
+    def containing(self, message_ids: Collection[str], tiers: Collection[Tier]) -> list[Segment]:
+        """The segments of some tiers within whose bounds one of the ids lies."""
+        if not message_ids or min(message_ids) > self.last_id:
+            return []
+        ordered = sorted(message_ids)
+        if len(tiers) == 1 and Tier.BLOCK in tiers:
+            near = catalog.in_tier(self.sql, Tier.BLOCK)
+        else:
+            near = catalog.overlapping(self.sql, ordered[0][:-1], f"{ordered[-1]}~", tiers=tiers)
+        return [segment for segment in near if segment.messages and within(segment, ordered)]
+
+    def find(
+        self, segments: Iterable[Segment], column: str, values: Collection[str], open_: Callable[[Segment], Reader]
+    ) -> list[tuple[str, Place]]:
+        """Look up values of the column "id" or "key" in some segments, with the readers that `open_` returns."""
+        probe = Probe(values)
+
+        def find_in(segment: Segment) -> list[tuple[str, Place]]:
+            reader = open_(segment)
+            return [(value, Place(reader, row)) for value, row in reader.find(column, probe)]
+
+        return list(itertools.chain.from_iterable(together(find_in, segments)))
+
+    # Ordered reads
+
+    def between(
+        self, after: str, before: str, *, newest_first: bool = False, read_ahead: int = READ_AHEAD
+    ) -> Iterator[Stored]:
+        """The messages between two exclusive ids, in id order."""
+        rows = self._rows(f"id > ? AND id < ? ORDER BY id {'DESC' if newest_first else 'ASC'}", after, before)
+        if after >= self.last_id:
+            return rows
+        entries = self._merge_by_id(((row.record.id, row) for row in rows), Course(after, before, newest_first))
+        return decoded((message for _, message in entries), read_ahead)
+
+    def newest_bound(self, count: int) -> str:
+        """The id of the message just below the newest `count` ones, or ""."""
+        query = f"SELECT id, NULL FROM messages WHERE {self.row_condition} ORDER BY id DESC LIMIT ? OFFSET ?"  # noqa: S608
+        bound, _ = self.sql.execute(query, (1, count)).fetchone() or ("", None)
+        if bound < self.last_id:
+            rows = self.sql.execute(query, (count + 1, 0))
+            newest = self._merge_by_id(rows, Course(bound, ABOVE_ALL, newest_first=True))
+            bound, _ = next(itertools.islice(newest, count, None), ("", None))
+        return str(bound)
+
+    def of_origin(self, origin: int, after: int, upto: int, *, read_ahead: int = READ_AHEAD) -> Iterator[Stored]:
+        """The messages that are stored with an origin's records in (after, upto], in their order; without aliases."""
+        # sqlite3 caches one statement for each text, and several origins are read at once.
+        condition = f"origin = ? AND sequence > ? AND sequence <= ? ORDER BY sequence -- {origin % 8}"
+        rows = self._rows(condition, self.number(origin) or None, after, upto)
+        segments = catalog.of_origin(self.sql, Span(origin, after, upto))
+        if not (first := next(segments, None)):
+            return rows
+        sources = (
+            (bound, self._by_number(segment, origin, after, upto))
+            for bound, segment in itertools.chain([first], segments)
+        )
+        entries = merge(((row.record.sequence, row) for row in rows), sources, int)
+        return decoded((message for _, message in entries), read_ahead)
+
+    def arrivals(self, after: int, upto: int) -> Iterator[Stored]:
+        """The messages with arrival numbers in (after, upto], in their order."""
+        rows = self._rows("arrival > ? AND arrival <= ? ORDER BY arrival", after, upto)
+        sources = [
+            (segment.first_arrival, self._by_number(segment, None, after, upto))
+            for segment in catalog.arrived(self.sql, after, upto)
+        ]
+        entries = merge(((row.arrival, row) for row in rows), sources, int)
+        return decoded(message for _, message in entries) if sources else rows
+
+    # Origins
+
+    def message(self, stored: Stored) -> Message:
+        """A message as readers get it: with the node that accepted it, and without its key."""
+        record = stored.record
+        return _new(Message, (record.id, record.msg, record.fields, "", self._origin(stored.origin)[1]))
+
+    def number(self, origin: int) -> int:
+        """The number that represents an incarnation in the tables; 0 if it is unknown."""
+        return self._origin(origin)[0]
+
+    # Segments
+
+    def overlapping(self, after: str, before: str, *, newest_first: bool = False) -> Iterator[Segment]:
+        """The segments that may have messages between two exclusive ids, in the order in which a read reaches them."""
+        segments = catalog.overlapping(self.sql, after, before, newest_first=newest_first)
+        return itertools.filterfalse(self.pending.has_expired, segments)
+
+    def reader(self, segment: Segment, *, with_duplicates: bool = False) -> Reader:
+        """A reader that hides what pending removals cover.
+
+        A sealed copy of an unresolved id is erased, or a row has its message. In the second case it is still a record,
+        which `with_duplicates` shows.
+        """
+        if (key := (segment.name, with_duplicates)) not in self._readers:
+            reader = self.unexpired_reader(segment)
+            if not segment.is_block and reader.segment.messages:
+                bounds = segment.first_id, segment.last_id
+                if unresolved := self.pending.unresolved_between(*bounds, only_erased=with_duplicates):
+                    rows = (row for _, row in reader.find("id", Probe(unresolved)))
+                    reader = reader.showing(reader.segment.hiding(rows))
+            self._readers[key] = reader
+        return self._readers[key]
+
+    def unexpired_reader(self, segment: Segment) -> Reader:
+        """A reader that hides what pending cut-offs cover, and shows the sealed copies of unresolved ids."""
+        reader = self.stored_reader(segment)
+        if self.pending.has_expired(segment):
+            return reader.showing(segment.showing(bytes(segment.length)))
+        expired, _ = self.pending.covered_rows(reader)
+        return reader.showing(segment.hiding(expired)) if expired else reader
+
+    def stored_reader(self, segment: Segment) -> Reader:
+        """A reader that shows what the mask in the catalog does."""
+        return BlockReader(self.sql, self.segments, segment) if segment.is_block else self.file_reader(segment)
+
+    def file_reader(self, segment: Segment) -> "FileReader":
+        """`stored_reader` for a file or an object."""
+        from nodes.storage.segments.file_reader import FileReader  # noqa: PLC0415 (pyarrow takes 0.3 s and 50 MB)
+
+        return FileReader(self.segments, segment, self._fetched)
+
+    # Internals
+
+    def _origin(self, origin: int) -> tuple[int, str]:
+        if origin not in self._origins:
+            query = "SELECT number, address FROM incarnations WHERE incarnation = ?"
+            self._origins[origin] = self.sql.execute(query, (origin,)).fetchone() or (0, "")
+        return self._origins[origin]
+
+    def _rows(self, condition: str, *values: object) -> Iterator[Stored]:
+        return self._all_rows(f"{self.row_condition} AND {condition}", *values)
+
+    def _all_rows(self, condition: str, *values: object) -> Iterator[Stored]:
+        for row in self.sql.execute(_ROWS + condition, values):
+            yield _new(Stored, (checked(_new(Record, row[:-3]), row[-3]), row[-2], row[-1]))
+
+    def _merge_by_id(self, rows: Iterator[tuple[str, Any]], course: Course) -> Iterator[tuple[str, Any]]:
+        """Merge ordered (id, anything) pairs with the (id, Place) of each message in a block or a segment."""
+        self.course, (after, before, newest_first, *_) = course, course
+
+        def places(segment: Segment) -> Iterator[tuple[str, Place]]:
+            reader = self.reader(segment)
+            for message_id, row in reader.by_id(after, before, newest_first=newest_first):
+                yield message_id, Place(reader, row)
+
+        sources = (
+            (segment.last_id if newest_first else segment.first_id, places(segment))
+            for segment in self.overlapping(after, before, newest_first=newest_first)
+        )
+        return merge(rows, sources, descending_id if newest_first else str)
+
+    def _by_number(self, segment: Segment, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, Place]]:
+        if self.pending.has_expired(segment):
+            return
+        if segment.is_archived:
+            self.file_reader(segment).require(None)  # records in this order lie in all row groups
+        reader = self.reader(segment, with_duplicates=origin is not None)
+        for number, row in reader.by_number(origin, after, upto):
+            yield number, Place(reader, row)
+
+
+def within(segment: Segment, ordered_ids: Sequence[str]) -> Sequence[str]:
+    """Those of some ascending ids that lie within the bounds of a segment."""
+    return ordered_ids[bisect.bisect_left(ordered_ids, segment.first_id) : bisect.bisect(ordered_ids, segment.last_id)]
+
+
+def with_keys_between(segments: Iterable[Segment], keys: Collection[str]) -> list[Segment]:
+    """The segments whose range of keys overlaps that of some keys, at least one."""
+    lowest, highest = min(keys), max(keys)
+    return [segment for segment in segments if segment.last_key >= lowest and segment.first_key <= highest]
+
+
+def together(work: Callable[[Segment], T], segments: Iterable[Segment]) -> list[T]:
+    """Do some work for each segment. If several need the bucket, one NotFetchedError fetches for all in parallel."""
+    results, first = [], None
+    for segment in segments:
+        try:
+            results.append(work(segment))
+        except NotFetchedError as miss:
+            if first:
+                first.needed += miss.needed
+            first = first or miss
+    if first:
+        raise first
+    return results

@@ -1,0 +1,86 @@
+"""Lazy streams of messages: an ordered merge that opens its sources late, and decoding in chunks."""
+
+import heapq
+import itertools
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, NamedTuple
+
+from nodes.storage.segments.reader import Reader
+from nodes.storage.values import LOAD_BYTES, Stored
+
+READ_AHEAD = 501  # sealed records that an iterator decodes at once: twice that is a full page and a look beyond it
+
+
+class Place(NamedTuple):
+    """Where a message is in a block or a file."""
+
+    reader: Reader
+    row: int
+
+    def content_bytes(self) -> int:
+        """Estimate the uncompressed size of the message."""
+        return self.reader.row_bytes(self.row)
+
+
+def descending_id(message_id: str) -> int:
+    """A sort key that reverses the order of ids."""
+    return -int(message_id.replace("-", ""), 16)
+
+
+def merge(
+    first: Iterator[tuple[Any, Any]],
+    others: Iterable[tuple[Any, Iterator[tuple[Any, Any]]]],
+    key: Callable[[Any], Any],
+) -> Iterator[tuple[Any, Any]]:
+    """Merge iterators of pairs that are ordered by the `key` of their first element.
+
+    `others` come with, and are ordered by, a bound that none of their pairs precedes. Each is started when needed.
+    """
+    heap: list[tuple[Any, int, tuple[Any, Any], Iterator[tuple[Any, Any]]]] = []
+    tiebreaks = itertools.count()
+
+    def push(source: Iterator[tuple[Any, Any]]) -> None:
+        if pair := next(source, None):
+            heapq.heappush(heap, (key(pair[0]), next(tiebreaks), pair, source))
+
+    def pop_before(limit: Any) -> Iterator[tuple[Any, Any]]:
+        while heap and (limit is None or heap[0][0] < limit):
+            _, _, pair, source = heapq.heappop(heap)
+            yield pair
+            push(source)
+
+    push(first)
+    for bound, source in others:
+        yield from pop_before(key(bound))
+        push(source)
+    yield from pop_before(None)
+
+
+def decoded(messages: Iterable[Stored | Place], read_ahead: int = READ_AHEAD) -> Iterator[Stored]:
+    """Replace places by their messages, decoding up to `read_ahead` or LOAD_BYTES of them at once."""
+    messages = iter(messages)
+    for first in messages:
+        if isinstance(first, Stored):
+            yield first
+            continue
+        chunk, size = [], 0
+        for message in itertools.chain([first], messages):
+            chunk.append(message)
+            if isinstance(message, Stored):
+                size += len(message.record.msg) + len(message.record.fields)
+            else:
+                size += message.content_bytes()
+            if len(chunk) >= read_ahead or size > LOAD_BYTES:
+                break
+        places = by_reader(message for message in chunk if isinstance(message, Place))
+        records = {reader: iter(reader.stored(rows)) for reader, rows in places.items()}
+        yield from [next(records[message.reader]) if isinstance(message, Place) else message for message in chunk]
+
+
+def by_reader(places: Iterable[Place]) -> dict[Reader, list[int]]:
+    """The rows of some places, by their readers."""
+    rows = defaultdict(list)
+    for reader, row in places:
+        rows[reader].append(row)
+    return rows

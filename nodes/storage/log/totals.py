@@ -1,0 +1,92 @@
+"""Counts and sizes of the log, mostly from the precomputed sums."""
+
+import sqlite3
+from collections.abc import Iterator
+
+from common import ids
+from nodes.storage.log.snapshot import Log, together
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import SEALED, Segment, Tier
+from nodes.storage.segments.sums import Sums, last_id_of, negated, sums_of, total
+from nodes.storage.values import HOUR_MS, hour_of
+
+
+def message_count(connection: sqlite3.Connection) -> int:
+    """The number of messages, including those that pending removals cover."""
+    return int(connection.execute("SELECT coalesce(sum(messages), 0) FROM hours").fetchone()[0])
+
+
+def used_bytes(log: Log) -> int:
+    """The size that the journal would have without free pages and hidden rows, the bucket included."""
+    query = """SELECT (page_count - freelist_count) * page_size
+        FROM pragma_page_count, pragma_freelist_count, pragma_page_size"""
+    tiers = {tier: catalog.totals(log.sql, tier) for tier in Tier}
+    database = int(log.sql.execute(query).fetchone()[0]) - tiers[Tier.BLOCK].size_bytes
+    return database + sum(tier.visible_bytes for tier in tiers.values())
+
+
+def count_between(log: Log, after: str, before: str) -> int:
+    """The number of messages between two exclusive ids."""
+    query = f"SELECT count(*) FROM messages WHERE id > ? AND id < ? AND {log.row_condition}"  # noqa: S608 (a constant)
+
+    def count_in(segment: Segment) -> int:
+        reader = log.reader(segment)
+        is_inside = after < segment.first_id and segment.last_id < before
+        return reader.segment.messages if is_inside else reader.count_between(after, before)
+
+    rows = int(log.sql.execute(query, (after, before)).fetchone()[0])
+    return rows + sum(together(count_in, log.overlapping(after, before)))
+
+
+def hours(log: Log, first: int, last: int) -> list[Sums]:
+    """The exact sums of the hours from `first` to `last` that have messages."""
+    query = "SELECT hour, messages, digest FROM hours WHERE hour >= ? AND hour <= ?"
+    removed = _pending(log, ids.previous(ids.first_id(first * HOUR_MS)), f"{last_id_of(last)}~")
+    corrections = negated(sums for sums in removed if first <= sums[0] <= last)
+    return total([*log.sql.execute(query, (first, last)), *corrections])
+
+
+def hours_until(log: Log, first: int, until: str) -> list[Sums]:
+    """The exact sums of the hours from `first` on, up to the id `until`."""
+    last = hour_of(until)
+    sums = hours(log, first, last)
+    if not sums or sums[-1][0] != last:
+        return sums
+    later = (until, f"{last_id_of(last)}~")
+    query = f"SELECT ?, count(*), coalesce(sum(crc), 0) FROM messages WHERE id > ? AND id < ? AND {log.row_condition}"  # noqa: S608
+    surplus = list(log.sql.execute(query, (last, *later)))
+
+    def later_sums(segment: Segment) -> list[Sums]:
+        reader = log.reader(segment)
+        if segment.first_id > until and reader.segment.messages == segment.messages:
+            return [share for share in catalog.hours(log.sql, segment.name) if share[0] == last]
+        return reader.sums(reader.visible_between(*later))
+
+    for shares in together(later_sums, log.overlapping(*later)):
+        surplus += shares
+    return total([*sums, *negated(surplus)])
+
+
+def _pending(log: Log, after: str, before: str) -> Iterator[Sums]:
+    """The sums of the messages that pending removals cover, at least of those between two exclusive ids."""
+    segments = list(catalog.stale(log.sql))
+    if log.pending.cutoffs:
+        highest = max(cutoff.bound for cutoff in log.pending.cutoffs)
+        query = f"SELECT id, crc FROM messages WHERE id > ? AND id <= ? AND NOT {log.row_condition}"  # noqa: S608
+        yield from sums_of(log.sql.execute(query, (after, min(highest, before))))
+        segments += catalog.in_tier(log.sql, Tier.BLOCK)
+    if unresolved := log.pending.unresolved_between(after, before):
+        segments += log.containing(unresolved, SEALED)
+
+    def hidden(segment: Segment) -> list[Sums]:
+        if log.pending.has_expired(segment):
+            return catalog.hours(log.sql, segment.name)
+        reader = log.reader(segment)
+        if reader.segment.messages == segment.messages:
+            return []
+        pairs = enumerate(zip(segment.visible(), reader.visible, strict=True))
+        return reader.sums([row for row, (stored, shown) in pairs if stored != shown])
+
+    affected = {segment.name: segment for segment in segments if segment.last_id > after and segment.first_id < before}
+    for sums in together(hidden, affected.values()):
+        yield from sums

@@ -1,0 +1,67 @@
+"""Compares rows and blocks with their checksums, and with the hourly sums. Damage raises UnusableError."""
+
+import sqlite3
+import time
+
+from common.ids import first_id, text_of_ms
+from common.protocol.replication import Record
+from nodes.storage.db.connections import UnusableError, snapshot
+from nodes.storage.db.tables import RECORD, checked
+from nodes.storage.segments import blocks, catalog
+from nodes.storage.values import ABOVE_ALL, AFTER_ARRIVALS, HOUR_MS, hour_of
+
+STEP_S = 0.001  # duration of one step; it holds the interpreter lock, for which a commit in another thread waits
+
+_NEWEST = f"SELECT {RECORD}, crc, arrival FROM messages WHERE arrival < ? ORDER BY arrival DESC"  # noqa: S608
+_HOUR = """SELECT coalesce(sum(messages), 0), coalesce(sum(digest), 0) FROM (
+    SELECT messages, digest FROM segment_hours WHERE hour = ? UNION ALL
+    SELECT count(*), sum(crc) FROM messages WHERE id >= ? AND id < ?)"""
+_TOTALS_DIFFER = """SELECT total(messages) <> (SELECT count(*) FROM messages) + (SELECT total(messages) FROM segments)
+    FROM hours"""
+
+
+class MessageCheck:
+    """Compares the messages with their checksums in short steps: blocks, then rows, the newest of each first.
+
+    Attributes:
+        messages: the number of rows that were read.
+    """
+
+    def __init__(self) -> None:
+        self._before_block = AFTER_ARRIVALS  # the last arrival number of the last block that was read
+        self._before = AFTER_ARRIVALS  # the arrival number of the last row that was read
+        self.messages = 0
+
+    def step(self, connection: sqlite3.Connection) -> bool:
+        """Read messages for STEP_S; False if all have been read."""
+        with snapshot(connection) as sql:
+            return self._step(sql)
+
+    def _step(self, connection: sqlite3.Connection) -> bool:
+        ends_s = time.perf_counter() + STEP_S
+        for block in catalog.blocks_before(connection, self._before_block):
+            blocks.read(connection, block)
+            self._before_block = block.last_arrival
+            if time.perf_counter() > ends_s:
+                return True
+        for row in connection.execute(_NEWEST, (self._before,)):
+            record, self._before = checked(Record._make(row[:-2]), row[-2]), row[-1]
+            if record.key is None and (record.term, record.arrived_ms) != (0, 0):  # with a key, an index has both
+                raise UnusableError(f"the message {record.id} is damaged")
+            self.messages += 1
+            if time.perf_counter() > ends_s:
+                return True
+        return False
+
+
+def check_sums(connection: sqlite3.Connection) -> None:
+    """Compare the table `hours` with the rows and the segments, one hour in each snapshot."""
+    for (hour,) in connection.execute("SELECT hour FROM hours").fetchall():
+        with snapshot(connection):
+            expected = connection.execute("SELECT messages, digest FROM hours WHERE hour = ?", (hour,)).fetchone()
+            end = first_id((hour + 1) * HOUR_MS) if hour < hour_of("ffffffff-ffff") else ABOVE_ALL
+            if connection.execute(_HOUR, (hour, first_id(hour * HOUR_MS), end)).fetchone() != (expected or (0, 0)):
+                begin = text_of_ms(max(hour, 0) * HOUR_MS)
+                raise UnusableError(f"messages are gone, or another program added some, in the hour from {begin} on")
+    if connection.execute(_TOTALS_DIFFER).fetchone()[0]:
+        raise UnusableError("messages are gone, or another program added some")

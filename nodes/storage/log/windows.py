@@ -1,0 +1,196 @@
+"""Divides a scan into windows: consecutive ranges of ids, each with a bounded amount of work.
+
+Windows start small, so that a search with many hits reads little, and grow so that a full scan has few of them. They
+end where a row group ends, which saves reading ids.
+"""
+
+import bisect
+import itertools
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from functools import cache
+from operator import attrgetter
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common import ids
+from common.batches import batched
+from common.protocol.content import Message
+from nodes.storage.db.connections import UnusableError
+from nodes.storage.log.snapshot import Course, Log, together
+from nodes.storage.log.streams import Place, decoded, descending_id, merge
+from nodes.storage.segments.batch import Batch, JsonBatch
+from nodes.storage.segments.blocks import BlockReader
+from nodes.storage.segments.catalog import Segment
+from nodes.storage.segments.file_batch import FileBatch
+from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.segments.reader import Reader
+
+FIRST_ROWS, MOST_ROWS = 256, 8_192  # SQLite rows in a window
+ROW_BYTES = 3_000_000  # limit on their texts and fields
+BLOCK_BYTES = 3_000_000  # limit on the texts and fields of the blocks in one batch
+MOST_GROUPS = 16  # row groups that end in a window, unless more segments than that overlap
+MOST_OVERLAP = 128  # limit on those in that case; each overlapping segment costs a row group in any window
+GROWTH = 4
+
+_EXTENT = """SELECT count(*), total(size), min(id), max(id) FROM (
+    SELECT id, length(CAST(msg AS BLOB)) + length(CAST(fields AS BLOB)) AS size FROM messages
+    WHERE id > ? AND id < ? ORDER BY id {} LIMIT ?)"""
+# One value instead of many rows: Python would take the interpreter lock again for each row. UTF-8 has no byte ff.
+_COLUMN = """SELECT CAST(coalesce(group_concat({0}, x'ff'), '') AS BLOB)
+    FROM (SELECT {0} FROM messages WHERE id > ? AND id < ? AND {1} ORDER BY id)"""
+
+
+class ScanWindow(NamedTuple):
+    """All messages in a range of ids.
+
+    Attributes:
+        batches: each is ascending by id and not empty; they may overlap.
+        end: the last id of the range in the direction of the scan; None for the last window.
+    """
+
+    batches: Iterator[Batch]
+    end: str | None
+
+
+def windows(
+    log: Log,
+    after: str,
+    before: str,
+    *,
+    newest_first: bool = False,
+    cost: int = 1,
+    reads_texts: bool = True,
+    may_match: Callable[[Reader], bool] = lambda _reader: True,
+) -> Iterator[ScanWindow]:
+    """The windows between two exclusive ids.
+
+    Args:
+        log: the snapshot.
+        after: the lower bound.
+        before: the upper bound.
+        newest_first: the direction.
+        cost: the work for a message, in searches for one word.
+        reads_texts: the scan reads most columns, so archived segments are fetched whole.
+        may_match: returns False for a block or a segment that the scan can skip.
+    """
+    log.course = Course(after, before, newest_first, is_scan=True, reads_texts=reads_texts)
+    most_groups = MOST_GROUPS / cost
+    rows, groups = FIRST_ROWS, min(1, most_groups)
+    while True:
+        end, rows = _end_of_rows(log, (after, before), rows, ROW_BYTES * min(1, most_groups), newest_first)
+        end = _end_of_groups(log, _bounds(after, before, end, newest_first), groups, cost, newest_first) or end
+        yield ScanWindow(_batches(log, *_bounds(after, before, end, newest_first), may_match), end)
+        if end is None:
+            return
+        after, before = (after, end) if newest_first else (end, before)
+        rows, groups = min(GROWTH * rows, MOST_ROWS), min(GROWTH * groups, most_groups)
+
+
+def _bounds(after: str, before: str, end: str | None, newest_first: bool) -> tuple[str, str]:
+    """The exclusive bounds of the window that includes `end`."""
+    if end is None:
+        return after, before
+    return (ids.previous(end), before) if newest_first else (after, f"{end}~")
+
+
+def _end_of_rows(
+    log: Log, bounds: tuple[str, str], limit: int, most_bytes: float, newest_first: bool
+) -> tuple[str | None, int]:
+    """The id of the last SQLite row that fits into a window, or None if all do; and the limit that made them fit."""
+    query = _EXTENT.format("DESC" if newest_first else "ASC")
+    while True:
+        count, size, first, last = log.sql.execute(query, (*bounds, limit)).fetchone()
+        if size <= most_bytes or count == 1:
+            return (first if newest_first else last) if count == limit else None, limit
+        limit = max(1, int(0.9 * count * most_bytes / size))
+
+
+def _end_of_groups(log: Log, bounds: tuple[str, str], limit: float, cost: int, newest_first: bool) -> str | None:
+    """The id at which `limit` row groups have ended, or that fraction of one; None if there are fewer.
+
+    From half of the limit on, the end of a segment is preferred, so that the next window need not open it again.
+    """
+    after, before = bounds
+    unfinished = 0  # segments; each costs a row group that the next window reads again
+
+    def ends(segment: Segment) -> Iterator[tuple[str, bool]]:
+        nonlocal unfinished
+        unfinished += 1
+        reader = log.reader(segment)
+        if limit < 1:
+            rows = int(limit * ROW_BYTES / reader.row_bytes())
+            places = itertools.islice(reader.by_id(after, before, newest_first=newest_first), rows, rows + 1)
+            yield from ((end, False) for end, _ in places)
+            return
+        group_ends = reader.group_ends(newest_first=newest_first)
+        for end in group_ends:
+            if end < before if newest_first else end > after:
+                yield end, end == group_ends[-1]
+        unfinished -= 1
+
+    segments = log.overlapping(after, before, newest_first=newest_first)
+    sources = ((segment.last_id if newest_first else segment.first_id, ends(segment)) for segment in segments)
+    for count, (end, is_last) in enumerate(merge(iter(()), sources, descending_id if newest_first else str), 1):
+        if not after < end < before:
+            break
+        if count >= max(limit, min(unfinished, MOST_OVERLAP / cost)) or (
+            is_last and unfinished == 1 and 2 * count > limit
+        ):
+            return str(end)
+    return None
+
+
+def _batches(log: Log, after: str, before: str, may_match: Callable[[Reader], bool]) -> Iterator[Batch]:
+    @cache
+    def strings(name: str) -> pa.Array:
+        (joined,) = log.sql.execute(_COLUMN.format(name, log.row_condition), (after, before)).fetchone()
+        values = pa.array(joined.split(b"\xff"), pa.binary())
+        if len(values) == count:
+            with suppress(pa.ArrowInvalid):
+                return values.cast(pa.string())
+        raise UnusableError(f"the column {name} of a message is not UTF-8")
+
+    def messages(rows: Sequence[int]) -> list[Message]:
+        wanted = strings("id").take(pa.array(rows, pa.int64())).to_pylist()
+        found = log.get(wanted)
+        return [log.message(found[message_id]) for message_id in wanted]
+
+    def opened(segment: Segment) -> tuple[Reader, range]:
+        reader = log.reader(segment)
+        return reader, reader.rows_between(after, before) if may_match(reader) else range(0)
+
+    readers = together(opened, log.overlapping(after, before))
+    query = f"SELECT count(*) FROM messages WHERE id > ? AND id < ? AND {log.row_condition}"  # noqa: S608 (a constant)
+    if count := log.sql.execute(query, (after, before)).fetchone()[0]:
+        yield JsonBatch(count, strings, messages)
+    for reader, rows in readers:
+        if isinstance(reader, FileReader) and (batch := FileBatch(reader, rows, log.message)):
+            yield batch
+    blocks = [reader for reader, rows in readers if rows and isinstance(reader, BlockReader)]
+    for some in batched(blocks, attrgetter("segment.content_bytes"), max_bytes=BLOCK_BYTES, max_items=len(blocks)):
+        if joined := _block_batch(log, some, after, before):
+            yield joined
+
+
+def _block_batch(log: Log, readers: Sequence[BlockReader], after: str, before: str) -> Batch:
+    """Combine blocks into one batch, because a scan has a fixed cost for each batch."""
+    parts = [(reader, reader.visible_between(after, before)) for reader in readers]
+    starts = list(itertools.accumulate((len(rows) for _, rows in parts), initial=0))
+
+    def unsorted(name: str) -> pa.Array:
+        values = itertools.chain.from_iterable(reader.values(name, rows) for reader, rows in parts if rows)
+        return pa.array(list(values), pa.string())
+
+    def place(index: int) -> Place:
+        number = bisect.bisect(starts, index) - 1
+        reader, rows = parts[number]
+        return Place(reader, rows[index - starts[number]])
+
+    def messages(rows: Sequence[int]) -> list[Message]:
+        return list(map(log.message, decoded(map(place, order.take(pa.array(rows, pa.int64())).to_pylist()))))
+
+    order = pc.sort_indices(unsorted("id"))
+    return JsonBatch(len(order), lambda name: unsorted(name).take(order), messages)

@@ -1,0 +1,268 @@
+"""Changes of the log. LogWriter alone changes rows, masks and the catalog, and keeps the hourly sums equal to them."""
+
+from collections.abc import Collection, Iterable, Sequence
+from operator import itemgetter
+
+from common.errors import StoreError
+from common.protocol.packed import Packed
+from common.protocol.replication import Record
+from nodes.storage.db import schema
+from nodes.storage.db.tables import IN_LIST, RECORD, as_list, insert_many, meta, raise_format, set_meta
+from nodes.storage.log import unsealed
+from nodes.storage.log.snapshot import Log
+from nodes.storage.log.streams import by_reader, decoded
+from nodes.storage.segments import blocks, catalog
+from nodes.storage.segments.catalog import Segment, Span, Tier
+from nodes.storage.segments.claims import ClaimPage
+from nodes.storage.segments.reader import Reader
+from nodes.storage.segments.sums import Sums, negated, sums_of
+from nodes.storage.values import (
+    CONTENT_COLUMNS,
+    OPTIONAL_COLUMNS,
+    RECORD_COLUMNS,
+    Cutoff,
+    Stored,
+    Unresolved,
+    checksum,
+    checksum_of,
+    checksums_of,
+)
+
+Numbered = tuple[int, Record]  # a record with the number of its origin in the table `incarnations`
+
+FOLLOWED_MERGE = "followed_merge"  # in `meta` if the archive has manifests that earlier versions cannot read
+
+_COLUMNS = ("crc", "origin", *RECORD_COLUMNS)
+_PLAIN_COLUMNS = ("crc", "origin", *CONTENT_COLUMNS)  # binding the defaults of the others costs a tenth
+_INSERT, _INSERT_PLAIN = (
+    f"INSERT OR IGNORE INTO messages ({', '.join(names)})" for names in (_COLUMNS, _PLAIN_COLUMNS)
+)
+_OPTIONAL, _ID_AND_CRC, _PLAIN = (
+    itemgetter(*map(_COLUMNS.index, names)) for names in (OPTIONAL_COLUMNS, ["id", "crc"], _PLAIN_COLUMNS)
+)
+_DEFAULTS = tuple(RECORD_COLUMNS[name].default for name in OPTIONAL_COLUMNS)
+_INSERTED = "SELECT id, origin, sequence, crc FROM messages ORDER BY arrival DESC LIMIT ?"
+# A repair guesses arrival numbers. If one is taken, NULL draws a new one.
+_RESTORE = f"""INSERT OR IGNORE INTO messages (arrival, {RECORD}, origin, crc) VALUES
+    (nullif(?, (SELECT arrival FROM messages WHERE arrival = ?)), {"?, " * len(RECORD_COLUMNS)} ?, ?)"""  # noqa: S608
+_ADD_HOUR = """INSERT INTO hours VALUES (?, ?, ?)
+    ON CONFLICT (hour) DO UPDATE SET messages = messages + excluded.messages, digest = digest + excluded.digest"""
+_DEFER = """INSERT INTO unresolved VALUES (?, ?, ?, ?) ON CONFLICT (id) DO UPDATE SET key = coalesce(excluded.key, key),
+    made_ms = CASE WHEN excluded.key IS NULL THEN made_ms ELSE excluded.made_ms END,
+    is_erased = is_erased OR excluded.is_erased"""
+
+
+class ChangedError(StoreError):
+    """Raised when a job's transaction finds that a segment has changed since the job read it."""
+
+
+class LogWriter(Log):
+    """The log in a transaction, which the caller provides. It touches only SQLite.
+
+    Its look-ups see rows and blocks, also expired ones, and no segment. What a change needs to know about a segment,
+    the caller has read beforehand.
+    """
+
+    tiers = (Tier.BLOCK,)
+    row_condition = "1"
+
+    @property
+    def last_id(self) -> str:
+        """A bound of the ids in blocks and segments. It is current, because only this thread raises it."""
+        return self.segments.last_id
+
+    def reader(self, segment: Segment, *, with_duplicates: bool = False) -> Reader:  # noqa: ARG002
+        """The reader of a block, without pending removals."""
+        return blocks.BlockReader(self.sql, self.segments, segment)
+
+    # Rows and blocks
+
+    def insert_rows(self, new: Sequence[Numbered]) -> tuple[list[Numbered], int]:
+        """Insert records as rows; returns those whose ids a row or a block has, and the last arrival number or 0."""
+        in_blocks = self.places([record.id for _, record in new])
+        fresh = [pair for pair in new if pair[1].id not in in_blocks] if in_blocks else new
+        rows = [(checksum_of(record.id, record.msg, record.fields), number, *record) for number, record in fresh]
+        if all(map(_DEFAULTS.__eq__, map(_OPTIONAL, rows))):
+            count, last_arrival = insert_many(self.sql, _INSERT_PLAIN, list(map(_PLAIN, rows)))
+        else:
+            count, last_arrival = insert_many(self.sql, _INSERT, rows)
+        if count == len(new):
+            self._add_hours(sums_of(map(_ID_AND_CRC, rows)))
+            return [], last_arrival
+        inserted = self.sql.execute(_INSERTED, (count,)).fetchall()
+        self._add_hours(sums_of((message_id, crc) for message_id, _, _, crc in inserted))
+        stored = {(origin, sequence) for _, origin, sequence, _ in inserted}
+        return [(number, record) for number, record in new if (number, record.sequence) not in stored], last_arrival
+
+    def insert_block(self, packed: Packed, header: blocks.Header, last_key_ms: int) -> Segment:
+        """Store records whose ids and keys are new and distinct as a block."""
+        block, span = blocks.write(self.sql, packed, header, last_key_ms)
+        self.add(block, [span], sums_of(zip(packed.columns.ids, checksums_of(*packed.columns), strict=True)))
+        return block
+
+    def remove(self, message_ids: Collection[str]) -> None:
+        """Delete rows, and hide messages in blocks."""
+        listed = (as_list(message_ids),)
+        crcs = dict(self.sql.execute(f"SELECT id, crc FROM messages WHERE id {IN_LIST}", listed))  # noqa: S608
+        self.sql.execute(f"DELETE FROM messages WHERE id {IN_LIST}", listed)  # noqa: S608
+        self._add_hours(negated(sums_of(crcs.items())))
+        places = self.places([message_id for message_id in message_ids if message_id not in crcs])
+        for reader, rows in by_reader(places.values()).items():
+            self.hide(reader.segment.name, rows, reader.sums(rows))
+
+    def unpack(self, message_ids: Collection[str]) -> None:
+        """Turn messages in blocks into rows, so that they can be updated."""
+        if places := self.places(message_ids):
+            messages = list(decoded(places.values()))
+            for reader, rows in by_reader(places.values()).items():
+                self.hide(reader.segment.name, rows, reader.sums(rows))
+            self.restore_rows(messages)
+
+    def restore_rows(self, messages: Iterable[Stored]) -> list[Stored]:
+        """Insert hidden messages as rows with their arrival numbers; returns those whose ids other rows have."""
+        restored, taken = list[Stored](), list[Stored]()
+        for stored in messages:
+            record, origin, arrival = stored
+            cursor = self.sql.execute(_RESTORE, (arrival, arrival, *record, self.number(origin), checksum(record)))
+            (restored if cursor.rowcount else taken).append(stored)
+        self._add_hours(sums_of((record.id, checksum(record)) for record, *_ in restored))
+        return taken
+
+    def set_holder(self, number: int, record: Record) -> None:
+        """Let another of its records hold a message. It keeps its arrival number, so followers do not get it again."""
+        self.unpack([record.id])
+        values = (number, record.sequence, record.term, record.id)
+        self.sql.execute("UPDATE messages SET origin = ?, sequence = ?, term = ? WHERE id = ?", values)
+
+    def complete_keys(self, records: Sequence[Record]) -> None:
+        """Give the keys of some records to the messages with their ids that have none."""
+        holders = self.get([record.id for record in records])
+        self.unpack([message_id for message_id, stored in holders.items() if not stored.record.key])
+        update = "UPDATE messages SET key = ?, arrived_ms = ? WHERE id = ? AND key IS NULL"
+        self.sql.executemany(update, [(record.key, record.arrived_ms, record.id) for record in records])
+
+    def release_rows(self, step: unsealed.RowStep) -> bool:
+        """Delete rows that a new segment has; False, with nothing done, if one has changed since it was read."""
+        if unsealed.state_of(self, step.arrivals) != step.state:
+            return False
+        unsealed_rows = f"FROM messages WHERE {unsealed.step_condition(self)}"
+        if self.sql.execute("SELECT 1 FROM keys").fetchone():  # the pages of claims take over from these
+            implied = f"SELECT key, id, term {unsealed_rows}"
+            self.sql.execute(f"DELETE FROM keys WHERE (key, id, term) IN ({implied}) AND digest <> ''", step.arrivals)  # noqa: S608
+        self.sql.execute(f"DELETE {unsealed_rows}", step.arrivals)
+        self._add_hours(negated(step.sums))
+        return True
+
+    def release_block(self, block: Segment) -> bool:
+        """Delete a block that a new segment has; False, with nothing done, if it has changed since it was read."""
+        if is_unchanged := catalog.find(self.sql, block.name) == block:
+            self.drop(block.name)
+        return is_unchanged
+
+    # The catalog
+
+    def add(self, segment: Segment, spans: Iterable[Span], sums: Sequence[Sums]) -> None:
+        """List a block or a durable file; `sums` are those of its visible rows."""
+        catalog.add(self.sql, segment, spans)
+        self.segments.last_id = max(self.segments.last_id, segment.last_id)
+        self._add_hours(sums, segment.name)
+        if segment.stale:
+            raise_format(self.sql, schema.DEFERRED_FORMAT)
+
+    def drop(self, name: str) -> None:
+        """Remove a block or a segment with all of its messages."""
+        self._add_hours(negated(catalog.hours(self.sql, name)))
+        catalog.drop(self.sql, name)
+
+    def hide(self, name: str, rows: Iterable[int], sums: Sequence[Sums]) -> None:
+        """Hide visible rows of a block or a segment; `sums` are theirs."""
+        catalog.set_mask(self.sql, self._entry(name).hiding(rows))
+        self._add_hours(negated(sums), name)
+
+    def hide_all(self, name: str) -> None:
+        """Hide every row of a segment, without reading it."""
+        segment = self._entry(name)
+        catalog.set_mask(self.sql, segment.showing(bytes(segment.length)))
+        self._add_hours(negated(catalog.hours(self.sql, name)), name)
+
+    def show(self, name: str, rows: Iterable[int], sums: Sequence[Sums]) -> None:
+        """Show hidden rows of a new segment, whose messages have just left SQLite; `sums` are theirs."""
+        segment = self._entry(name)
+        visible = bytearray(segment.visible())
+        for row in rows:
+            visible[row] = 1
+        catalog.set_mask(self.sql, segment.showing(visible))
+        self._add_hours(sums, name)
+        if self.pending.cutoffs:
+            self.add_stale(name, 1)
+
+    def require_unchanged(self, segments: Iterable[Segment]) -> list[Segment]:
+        """The present entries of segments that a job has read; raises ChangedError if one shows other rows now."""
+        entries = []
+        for segment in segments:
+            entries.append(now := self._entry(segment.name))
+            if (now.messages, now.mask) != (segment.messages, segment.mask):
+                raise ChangedError(f"the segment {segment.name} has changed during a job")
+        return entries
+
+    def mark_urgent(self, erased: Iterable[str]) -> None:
+        """Have the blocks and segments rewritten soon that may still contain erased messages."""
+        catalog.mark_urgent(self.sql, erased)
+
+    def add_claims(self, pages: Iterable[ClaimPage], *, of_segment: str = "") -> None:
+        """Store the claims of messages that leave SQLite, or those of a whole segment."""
+        self.segments.claims.add(self.sql, pages)
+        if of_segment:
+            catalog.mark_claimed(self.sql, of_segment)
+
+    # Pending removals
+
+    def defer(self, entries: Sequence[Unresolved]) -> None:
+        """Hide the sealed copies of some ids until the compactor has looked them up."""
+        self.sql.executemany(_DEFER, entries)
+        if entries:
+            raise_format(self.sql, schema.DEFERRED_FORMAT)
+
+    def resolve(self, entries: Iterable[Unresolved]) -> None:
+        """Remove entries that were looked up, unless a commit has added to them since."""
+        delete = "DELETE FROM unresolved WHERE id = ? AND key IS ? AND made_ms = ? AND is_erased = ?"
+        self.sql.executemany(delete, entries)
+        self._lower_format()
+
+    def mark_stale(self, cutoff: Cutoff) -> bool:
+        """Hide what a cut-off covers in segments; False if it reaches none."""
+        if is_marked := catalog.mark_stale(self.sql, cutoff):
+            raise_format(self.sql, schema.DEFERRED_FORMAT)
+        return is_marked
+
+    def add_stale(self, name: str, count: int) -> None:
+        """Note that more cut-offs, or with a negative count fewer, are not applied to the mask of a segment."""
+        catalog.add_stale(self.sql, name, count)
+        if count > 0:
+            raise_format(self.sql, schema.DEFERRED_FORMAT)
+        else:
+            self.finish_cutoffs()
+
+    def finish_cutoffs(self) -> None:
+        """Tidy up after cut-offs were applied."""
+        self.sql.execute("DELETE FROM hours WHERE messages = 0")
+        self._lower_format()
+
+    def _lower_format(self) -> None:
+        """Let earlier versions open the journal again if no removal is pending in its segments."""
+        settings = meta(self.sql)
+        if settings["format"] == schema.DEFERRED_FORMAT and FOLLOWED_MERGE not in settings:
+            is_pending = self.sql.execute("SELECT 1 FROM unresolved").fetchone() or any(catalog.stale(self.sql))
+            set_meta(self.sql, {} if is_pending else {"format": schema.BLOCK_FORMAT})
+
+    # Internals
+
+    def _entry(self, name: str) -> Segment:
+        if segment := catalog.find(self.sql, name):
+            return segment
+        raise ChangedError(f"the segment {name} was removed during a job")
+
+    def _add_hours(self, sums: Sequence[Sums], segment_name: str = "") -> None:
+        self.sql.executemany(_ADD_HOUR, sums)
+        if segment_name:
+            catalog.add_hours(self.sql, segment_name, sums)

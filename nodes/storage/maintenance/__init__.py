@@ -1,0 +1,1 @@
+"""Background jobs, and what happens to a closed journal."""

@@ -1,0 +1,225 @@
+"""Snapshots of a journal, for backups and for joining nodes.
+
+A snapshot has the layout of a journal: a copy of the database, and beside it the segments that this copy lists.
+Segments are immutable and named after their content, so one that the target already has is not copied again. The
+database is put in place last, so an interrupted copy leaves the target as it was.
+
+All functions block. They raise OSError, sqlite3.Error or StoreError, and FatalError if the target is locked.
+"""
+
+import contextlib
+import os
+import shutil
+import sqlite3
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from common.errors import StoreError
+from common.files import flush_folder
+from nodes.storage.db import checksums, tables
+from nodes.storage.db.connections import UnusableError, exclusive, snapshot
+from nodes.storage.db.files import segments_of
+from nodes.storage.db.folder import Folder
+from nodes.storage.log import totals
+from nodes.storage.log.verification import MessageCheck
+from nodes.storage.segments import catalog
+from nodes.storage.values import covers
+
+DATABASE = "journal.sqlite"  # the name of the database in the folder of a snapshot
+LATE_SEGMENTS = 8  # may be copied inside the read transaction, during which the node's write-ahead log grows
+ATTEMPTS = 50  # to get all listed segments before the node merges or rewrites one of them
+SUFFIXES = ("", "-wal", "-shm", ".lock", ".outdated", ".draft", ".segments", ".snapshots")  # of a journal's files
+
+
+class Manifest(NamedTuple):
+    """What a database holds: the name of its cluster, its version vector, its messages, and its local segments by name.
+
+    Archived segments are not part of a snapshot: `archived` is the number of messages that need the bucket.
+    """
+
+    cluster: str
+    vector: dict[int, int]
+    messages: int
+    segments: list[str]
+    archived: int = 0
+
+    def includes(self, other: "Manifest") -> bool:
+        """True if this is a later state of the same log."""
+        return covers(self.vector, other.vector) and self.cluster == other.cluster
+
+
+def manifest_of(database: Path) -> Manifest:
+    """Describe a journal or a snapshot."""
+    with _connected(database) as connection, snapshot(connection):
+        return _manifest(connection)
+
+
+def back_up(journal: Path, folder: Path) -> tuple[Manifest, int]:
+    """Create or update the backup in a folder while the journal may be in use; return it, and the new segments."""
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    target, copied = folder / DATABASE, list[bool]()
+    with exclusive(target), drafted(target) as draft:
+        if target.exists() and not manifest_of(journal).includes(manifest_of(target)):
+            raise StoreError(f"the backup in {folder} has records that this journal lacks, so use another folder")
+        manifest = _copy(journal, draft, lambda name: copied.append(_copy_segment(journal, target, name)))
+        _check(draft)
+        _put_in_place(draft, target)
+        _remove_unlisted(target, manifest)
+    return manifest, sum(copied)
+
+
+def restore(folder: Path, journal: Path) -> Manifest:
+    """Make a journal from the backup in a folder. The backup is only read."""
+    journal.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    source = folder / DATABASE
+    with exclusive(journal), drafted(journal) as draft:
+        manifest = _copy(source, draft, lambda name: _copy_segment(source, journal, name))
+        _check(draft)
+        install(draft, journal)
+    return manifest
+
+
+def link(journal: Path, folder: Path) -> Manifest:
+    """Make a snapshot in a new folder on the journal's disk. Its segments are hard links, which take no space."""
+    target = folder / DATABASE
+    segments_of(target).mkdir(mode=0o700, parents=True)
+    if shutil.disk_usage(folder).free < 2 * journal.stat().st_size:
+        raise StoreError("the disk has too little free space for a copy of the database")
+    return _copy(journal, target, lambda name: os.link(segments_of(journal) / name, segments_of(target) / name))
+
+
+@contextlib.contextmanager
+def drafted(target: Path) -> Iterator[Path]:
+    """An empty private file for the next version of a database; it is removed unless the block has renamed it."""
+    draft = Path(f"{target}.draft")
+    draft.unlink(missing_ok=True)
+    draft.touch(mode=0o600)
+    try:
+        yield draft
+    finally:
+        draft.unlink(missing_ok=True)
+
+
+def write_segment(database: Path, name: str, data: bytes) -> None:
+    """Verify a segment, and store it durably beside a database."""
+    if Path(name).name != name or not catalog.is_intact(name, data):
+        raise StoreError(f"the segment {name} is damaged")
+    Folder(segments_of(database)).write(name, data)
+
+
+def install(draft: Path, journal: Path) -> None:
+    """Make a copied database the closed, locked journal, whose folder already has the copy's segments.
+
+    The journal gets a new name, because followers remember arrival numbers by name. If it exists, it keeps its own
+    in-sync set: founders of the next set rely on what each replica remembers.
+    """
+    own: dict[str, str] = {}
+    if journal.exists():
+        if not manifest_of(draft).includes(manifest_of(journal)):
+            raise StoreError("the copy lacks records that this journal has")
+        with _connected(journal, "rw") as connection:
+            connection.execute("PRAGMA journal_mode = DELETE").fetchone()  # empties and removes the write-ahead log
+            own = tables.meta(connection)
+    with _connected(draft, "rw") as connection:
+        connection.execute("DELETE FROM meta WHERE name IN ('journal', 'address', 'in_sync')")
+        tables.set_meta(connection, {name: own[name] for name in own.keys() & {"in_sync"}})
+    for suffix in ("-wal", "-shm"):  # SQLite would apply the log of a deleted database to the new one
+        Path(f"{journal}{suffix}").unlink(missing_ok=True)
+    _put_in_place(draft, journal)
+
+
+def remove(journal: Path) -> list[Path]:
+    """Remove the files and folders of a closed journal, the database first; return those that existed."""
+    databases = dict.fromkeys((journal.resolve(), journal))  # most files lie beside the target of a symbolic link
+    paths = [Path(f"{database}{suffix}") for database in databases for suffix in SUFFIXES]
+    removed = []
+    for path in filter(os.path.lexists, paths):
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
+        removed.append(path)
+    return removed
+
+
+def _copy(source: Path, draft: Path, copy_segment: Callable[[str], object]) -> Manifest:
+    """Copy one state of a database, after `copy_segment` has been called for each segment of that state."""
+    copied: set[str] = set()
+    vanished: set[str] = set()
+
+    def copy_all(names: list[str]) -> bool:
+        for name in names:
+            if name in vanished:  # a node deletes a file only after it has ceased to list it
+                raise StoreError(f"the segment {segments_of(source) / name} is missing")
+            try:
+                copy_segment(name)
+                copied.add(name)
+            except FileNotFoundError:
+                vanished.add(name)
+        return copied.issuperset(names)
+
+    with _connected(source) as connection:
+        for _ in range(ATTEMPTS):
+            with snapshot(connection):
+                manifest = _manifest(connection)
+                missing = [name for name in manifest.segments if name not in copied]
+                if len(missing) <= LATE_SEGMENTS and copy_all(missing):
+                    with _connected(draft, "rwc") as copy:
+                        connection.backup(copy)
+                        copy.execute("PRAGMA journal_mode = DELETE").fetchone()  # one file, readable on any medium
+                    return manifest
+            if len(missing) > LATE_SEGMENTS:
+                copy_all(missing)
+    raise StoreError("the segments change faster than they can be copied")
+
+
+def _copy_segment(source: Path, target: Path, name: str) -> bool:
+    """Copy a segment from one database's folder to another's; False if it was there already."""
+    file = segments_of(target) / name
+    if file.exists() and catalog.is_intact(name, file.read_bytes()):
+        return False
+    write_segment(target, name, (segments_of(source) / name).read_bytes())
+    return True
+
+
+def _remove_unlisted(database: Path, manifest: Manifest) -> None:
+    """Remove the segments that were merged, have expired, or were rewritten without their erased messages."""
+    folder = Folder(segments_of(database))
+    for name in folder.sizes().keys() - manifest.segments:
+        folder.remove(name)
+
+
+def _manifest(connection: sqlite3.Connection) -> Manifest:
+    meta = tables.meta(connection)
+    if "damage" in meta:
+        raise StoreError(meta["damage"])
+    vector = tables.vector(connection)
+    segments, archived = list(catalog.file_sizes(connection)), catalog.archived_messages(connection)
+    return Manifest(meta.get("cluster", ""), vector, totals.message_count(connection), segments, archived)
+
+
+def _check(database: Path) -> None:
+    """Verify the pages of a database and the checksums of its messages."""
+    with _connected(database) as connection:
+        (verdict,) = connection.execute("PRAGMA quick_check(1)").fetchone()
+        if verdict != "ok":
+            raise StoreError(f"the database is damaged: {verdict.splitlines()[-1]}")
+        check = MessageCheck()
+        try:
+            while checksums.has_checksums(connection) and check.step(connection):  # earlier versions have other columns
+                pass
+        except UnusableError as error:
+            raise StoreError(str(error)) from error
+
+
+def _connected(database: Path, mode: str = "ro") -> contextlib.closing[sqlite3.Connection]:
+    uri = f"{database.resolve().as_uri()}?mode={mode}"
+    return contextlib.closing(sqlite3.connect(uri, uri=True, isolation_level=None))
+
+
+def _put_in_place(draft: Path, target: Path) -> None:
+    with draft.open("rb") as file:
+        os.fsync(file.fileno())
+    draft.replace(target)
+    flush_folder(target.parent)

@@ -1,0 +1,22 @@
+"""Finds damage in a journal. Every stored value is covered by a checksum, or by an index that SQLite compares it with.
+
+All checks raise UnusableError or sqlite3.Error when they find damage.
+"""
+
+import sqlite3
+
+from nodes.storage.db import checksums
+from nodes.storage.db.connections import UnusableError, snapshot
+from nodes.storage.log import verification
+from nodes.storage.segments import claims
+
+
+def check_structure(connection: sqlite3.Connection) -> None:
+    """Check all but the checksums of messages. It reads the whole file, mostly without the interpreter lock."""
+    (verdict,) = connection.execute("PRAGMA integrity_check(1)").fetchone()
+    if verdict != "ok":
+        raise UnusableError(f"the file is damaged: {verdict.splitlines()[-1]}")
+    with snapshot(connection) as sql:
+        checksums.check_tables(sql, checksums.SUMMED)
+        claims.check(sql)
+    verification.check_sums(connection)

@@ -1,0 +1,118 @@
+"""Adopts the messages of the embedded engine of 0.0.1, and recognises journals that must be converted."""
+
+import contextlib
+import fcntl
+import os
+import sqlite3
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import structlog
+
+from common.errors import FatalError
+from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.replication import Record
+from nodes.storage.db import schema
+from nodes.storage.db.cache import read_cache
+from nodes.storage.db.connections import UnusableError
+from nodes.storage.db.tables import checked, meta
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.values import Range
+from nodes.storage.write import commit
+from nodes.storage.write.screening import NO_SUSPECTS, Suspects
+
+log = structlog.get_logger()
+
+
+EMBEDDED = "messages.sqlite"  # of format 1: all nodes of a machine shared it with the embedded engine of 0.0.1
+ADOPTED = ".adopted"  # is added to its name when a node has its messages
+
+
+@contextlib.contextmanager
+def left_by_embedded(folder: Path, cluster_name: str) -> Iterator[Path | None]:
+    """The file with the messages of the embedded engine of 0.0.1; None if there is none to adopt.
+
+    Nodes that start at once wait here for the one that adopts it, and then get its messages by replication. It is put
+    aside when the block has ended without an error, so what a crash interrupts is repeated at the next start.
+
+    Raises:
+        FatalError: another program uses the file, or it cannot be read.
+    """
+    file = folder / EMBEDDED
+    if not file.exists():
+        yield None
+        return
+    lock = os.open(folder, os.O_RDONLY)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not file.exists() or (found := _cluster_of(file)) != cluster_name:
+            if file.exists():
+                log.warning("a file with no messages of this cluster is not adopted", path=str(file), cluster=found)
+            yield None
+            return
+        yield file
+        file.rename(f"{file}{ADOPTED}")
+        os.fsync(lock)
+    finally:
+        os.close(lock)
+
+
+def _cluster_of(file: Path) -> str | None:
+    """The cluster of a file of the embedded engine; None if it is no such file.
+
+    This also writes its log into the file, which only its last user can.
+    """
+    try:
+        with contextlib.closing(sqlite3.connect(file, isolation_level=None)) as connection:
+            connection.execute("PRAGMA journal_mode = DELETE").fetchone()
+            tables = {row[0] for row in connection.execute("SELECT name FROM sqlite_master")}
+            return meta(connection).get("cluster") if {"meta", "messages", "keys"} <= tables else None
+    except sqlite3.Error as error:
+        raise _not_adopted(file, error) from error
+
+
+def _not_adopted(file: Path, error: Exception) -> FatalError:
+    cure = "stop every process of the earlier version, or move the file away to start without its messages"
+    return FatalError(f"cannot adopt the messages in {file}: {error}; {cure}")
+
+
+def adopt(target: LogWriter, file: Path) -> None:
+    """Store the messages of a file of format 1 as records of an incarnation that is derived from them.
+
+    A second attempt gives them the same numbers, so it stores nothing twice. Messages that the journal has stay.
+    """
+    cache, count = read_cache(target.sql), 0
+    for part in _left_records(file):
+        suspects = Suspects({record.id for record in part.records}, set()) if target.last_id else NO_SUSPECTS
+        cache.apply(commit.store(target, cache, [part], None, time.time(), suspects=suspects))
+        count += len(part.records)
+    log.info("the messages of the embedded engine were adopted", messages=count, path=str(file))
+
+
+def _left_records(file: Path) -> Iterator[Range]:
+    """The messages of a file of format 1, as records; an error in it is not one of the journal."""
+    count = 0
+    try:
+        with contextlib.closing(sqlite3.connect(file)) as left:
+            incarnation = schema.derived_incarnation(left, meta(left).get("journal", ""))
+            keys = dict(left.execute("SELECT id, key FROM keys"))
+            rows = schema.messages_of_format_1(left)
+            while part := rows.fetchmany(PAGE_MESSAGES):
+                records = tuple(
+                    checked(Record(number, message_id, text, key or keys.get(message_id)), crc)
+                    for number, (message_id, text, key, crc) in enumerate(part, count + 1)
+                )
+                yield Range(incarnation, count, count + len(records), records)
+                count += len(records)
+    except (sqlite3.Error, UnusableError) as error:
+        raise _not_adopted(file, error) from error
+
+
+def must_be_converted(path: Path) -> bool:
+    """True if opening the journal would convert it, so that the version which wrote it could not open it again."""
+    try:
+        with contextlib.closing(sqlite3.connect(f"{path.resolve().as_uri()}?mode=rw", uri=True)) as connection:
+            return schema.format_of(connection)[0] == schema.FORMAT_1
+    except sqlite3.Error:  # there is none, or the opening says what is wrong
+        return False

@@ -1,0 +1,101 @@
+"""Opens a journal: checks its identity and format, and begins a new incarnation."""
+
+import contextlib
+import sqlite3
+import uuid
+from collections.abc import Callable, Collection
+from pathlib import Path
+
+import structlog
+
+from common.errors import FatalError
+from nodes.storage.db import checksums, schema
+from nodes.storage.db.cache import WriterCache, read_cache
+from nodes.storage.db.connections import in_transaction
+from nodes.storage.db.files import Files
+from nodes.storage.db.schema import FORMAT, FORMAT_1, FORMATS
+from nodes.storage.db.tables import in_sync_set, new_incarnation, set_meta
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.maintenance import migrations
+from nodes.storage.segments import catalog
+from nodes.storage.segments.store import Segments
+from nodes.storage.values import Opened
+
+log = structlog.get_logger()
+
+
+INHERITED = "inherited"  # in the table `meta` if an earlier version has written to the journal
+ADVICE = "remove it with `threefold cluster wipe N`, with the number of this node, then the peers fill it again"
+
+
+def open_tables(
+    connection: sqlite3.Connection,
+    files: Files,
+    cluster_name: str,
+    address: str,
+    draw: Callable[[Collection[int]], int],
+    *,
+    left: Path | None = None,
+) -> tuple[str, Segments, WriterCache, Opened]:
+    """Create, check or convert the tables; returns the journal's name, segments, and content.
+
+    The caller runs this in a transaction. `left` is a file whose messages are adopted; see `left_by_embedded`.
+
+    Raises:
+        FatalError: the tables are damaged or lost, belong to another cluster, or have another format.
+    """
+    if not schema.columns(connection, "messages") and files.folder.sizes():  # a new journal would delete them
+        raise FatalError(
+            f"{files.path} is missing or empty, but {files.folder.path} has segments, which may be the only copy of "
+            f"their messages: put the file back, or {ADVICE}"
+        )
+    name = _identify(connection, files.path, cluster_name, address)
+    catalog.complete_states(connection)
+    segments = Segments(files.folder, catalog.file_sizes(connection))
+    segments.last_id = catalog.last_id(connection)
+    segments.claims.load(connection)
+    if left:
+        migrations.adopt(LogWriter(connection, segments), left)
+        set_meta(connection, {INHERITED: "1"})
+    connection.execute("DELETE FROM incarnations WHERE upto = 0")  # incarnations that stored nothing
+    schema.number_repaired(connection, draw)
+    incarnation = new_incarnation(connection, address, draw)
+    cache = read_cache(connection)
+    vector = {origin: version.upto for origin, version in cache.versions.items() if version.upto}
+    return name, segments, cache, Opened(incarnation, vector, in_sync_set(connection))
+
+
+def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, address: str) -> str:
+    """Create missing tables and store whose journal this is; return the name of the journal."""
+    found_format, found = schema.format_of(connection)
+    if found_format not in (FORMAT_1, *FORMATS):
+        raise FatalError(f"{path} is a journal of format {found_format!r}, not {FORMATS[0]!r} to {FORMATS[-1]!r}")
+    if found.get("cluster", cluster_name) != cluster_name:
+        raise FatalError(f"{path} is a journal of cluster {found['cluster']!r}, not {cluster_name!r}")
+    if "damage" in found:
+        raise FatalError(f"{path}: {found['damage']}; {ADVICE}")
+    name = found.get("journal") or str(uuid.uuid4())
+    has_checksums, is_new = checksums.has_checksums(connection), not schema.columns(connection, "messages")
+    if found_format == FORMAT_1:
+        log.info("the journal was converted", messages=schema.convert(connection, name), format=FORMAT)
+        found_format = FORMAT
+    is_current = has_checksums and schema.is_current(connection)
+    if has_checksums:  # an upgrade computes all checksums again, which would hide damage
+        checksums.check_tables(connection, checksums.REMOVING if is_current else checksums.SUMMED)
+    if not is_current:
+        schema.upgrade(connection)
+        checksums.compute_checksums(connection)
+    if not (has_checksums or is_new):
+        set_meta(connection, {INHERITED: "1"})
+    checksums.maintain(connection)
+    if found.get("address", address) != address:
+        log.warning("the journal was made by another node", path=str(path), node=found["address"])
+        name = str(uuid.uuid4())
+    set_meta(connection, {"format": found_format, "cluster": cluster_name, "journal": name, "address": address})
+    return name
+
+
+def remember_damage(connection: sqlite3.Connection, reason: str) -> None:
+    """Keep the journal from being opened again, if it can still be written; else the damage must be found again."""
+    with contextlib.suppress(sqlite3.Error):
+        in_transaction(connection, lambda _: set_meta(connection, {"damage": reason}))

@@ -1,0 +1,117 @@
+"""Finds damaged segments, and rebuilds them from the records of a peer."""
+
+import asyncio
+import heapq
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from common.errors import StoreError
+from common.protocol.replication import Record
+from nodes.storage.log import pending, unsealed
+from nodes.storage.log.snapshot import Log
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.maintenance.compactor import Compactor, verify_listed
+from nodes.storage.maintenance.jobs import JobHost
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import SEALED, Segment, Span
+from nodes.storage.values import RECORD_COLUMNS, Range, SegmentLimits
+from nodes.storage.write import aliases, erasures, retention
+
+if TYPE_CHECKING:
+    from nodes.storage.maintenance.rewriting import NewSegment
+
+
+class Repairs:
+    """Verifies and rebuilds the segments of a journal. All methods raise StoreError."""
+
+    def __init__(self, journal: JobHost, compactor: Compactor) -> None:
+        self._journal, self._segments, self._compactor = journal, journal.segments, compactor
+
+    async def verify(self, *, share: float = 1.0) -> None:
+        """Compare each file with its hash, in a `share` of the time; `Segments.damaged` has the result."""
+        journal, clock = self._journal, asyncio.get_running_loop().time
+        files = await journal.in_background(lambda log: catalog.file_sizes(log.sql))
+        for name in [*files, *await journal.in_thread(self._segments.copies)]:
+            began_s = clock()
+            await journal.in_background(partial(verify_listed, name=name))
+            await asyncio.sleep(min(clock() - began_s, 0.1) * (1 / share - 1))  # a longer time was spent in the queue
+
+    async def spans(self, name: str) -> list[Span]:
+        """The ranges of records from which a segment can be rebuilt."""
+        return await self._journal.in_background(lambda log: catalog.spans(log.sql, name))
+
+    async def rebuild(self, name: str, ranges: Sequence[Range]) -> None:
+        """Replace a damaged segment, given another replica's records for all of its spans."""
+        journal = self._journal
+        async with self._compactor.lock:
+            old = await journal.in_background(lambda log: catalog.find(log.sql, name))
+            if not old or name not in self._segments.damaged:
+                return
+            written = await journal.in_background(lambda log: _write(log, old, ranges, journal.sizes))
+            await journal.in_transaction(partial(_swap, old=old, written=written))
+            self._segments.clear_damage([name])
+        await self._compactor.sweep()
+
+
+def _write(log: Log, old: Segment, ranges: Sequence[Range], limits: SegmentLimits) -> "list[NewSegment]":
+    """Write a damaged segment again, if any of its messages is left; raises StoreError if the ranges lack a span."""
+    from nodes.storage.maintenance import rewriting  # noqa: PLC0415 (imports pyarrow)
+    from nodes.storage.segments.columns import records_of  # noqa: PLC0415
+
+    by_origin: dict[int, list[tuple[Record, int]]] = {}
+    for span in sorted(catalog.spans(log.sql, old.name)):
+        for records in _covering(span, ranges):
+            lost = _lost(log, old, span.origin, records)
+            by_origin.setdefault(span.origin, []).extend((record, span.origin) for record in lost)
+    merged = heapq.merge(*by_origin.values(), key=lambda pair: pair[0].id)  # keeps the order within each origin
+    if not (unique := list({record.id: (record, origin) for record, origin in merged}.values())):
+        return []
+    # The arrival numbers were only in the file. New ones would make followers read the messages again.
+    arrivals = [
+        max(arrival, old.first_arrival) for arrival in range(old.last_arrival - len(unique) + 1, old.last_arrival + 1)
+    ]
+    lists = dict(zip(RECORD_COLUMNS, zip(*(record for record, _ in unique), strict=True), strict=True))
+    batch = records_of({**lists, "origin": [origin for _, origin in unique], "arrival": arrivals})
+    (new,) = rewriting.encode([batch.sort_by("id")], limits, rest=lambda: None)
+    log.segments.folder.write(new.segment.name, new.data)
+    return [new]
+
+
+def _swap(log: LogWriter, old: Segment, written: "Sequence[NewSegment]") -> None:
+    """List the result of `_write` in place of the damaged segment. The peer may have removed messages."""
+    (now,) = log.require_unchanged([old])
+    log.drop(old.name)
+    for _, segment, spans, sums in written:
+        log.add(segment._replace(stale=now.stale, has_claims=now.has_claims), spans, sums)
+
+
+def _covering(span: Span, ranges: Iterable[Range]) -> Iterator[list[Record]]:
+    """The records in a span, in parts."""
+    reached = span.after
+    for part in sorted(ranges, key=lambda part: part.after):
+        if part.origin == span.origin and part.after <= reached < min(part.upto, span.upto):
+            yield [record for record in part.records if reached < record.sequence <= span.upto]
+            reached = part.upto
+    if reached < span.upto:
+        raise StoreError(f"the records {reached + 1} to {span.upto} of origin {span.origin} are missing for the repair")
+
+
+def _lost(log: Log, old: Segment, origin: int, records: list[Record]) -> list[Record]:
+    """Those records whose messages belong in a damaged segment, because they are in no row or intact segment."""
+    records = [
+        record
+        for record in retention.surviving(log.sql, origin, records)
+        if record.term >= 0 and old.first_id <= record.id <= old.last_id
+    ]
+    if not (ids := [record.id for record in records]):
+        return []
+    first, last = min(ids), max(ids)
+    query = "SELECT sequence FROM aliases WHERE origin = ? AND sequence BETWEEN ? AND ?"
+    bounds = (log.number(origin), records[0].sequence, records[-1].sequence)
+    aliased = {row[0] for row in log.sql.execute(query, bounds)}
+    intact = (segment for segment in log.containing(ids, SEALED) if segment.name not in log.segments.damaged)
+    known = {message_id for message_id, _ in log.find(intact, "id", ids, log.stored_reader)}
+    known.update(set(unsealed.ids_between(log, first, last)) - pending.unresolved_among(log.sql, ids))
+    known.update(erasures.between(log.sql, first, last), aliases.merged_between(log, first, last))
+    return [record for record in records if record.id not in known and record.sequence not in aliased]

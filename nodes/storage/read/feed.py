@@ -1,0 +1,168 @@
+"""Reads the messages that a position lacks, in the order in which this journal received them.
+
+The records of one origin arrive in the order of their numbers. So a page is a merge of the origins that the reader
+lacks, and after each message the position is exact.
+
+A message that was sent twice has two records, and journals differ in which of them is the alias. So an alias is passed
+over only if the position covers the record that has its message here.
+
+A reader is told once that retention has removed records which it has not read. For that, its position carries a hash of
+the cut-offs that were ahead of it when the position was made.
+"""
+
+import contextlib
+import heapq
+import itertools
+import math
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from common.batches import batched
+from common.errors import StoreError
+from common.protocol.content import Message, content_bytes
+from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, ReadSince
+from common.protocol.position import BEGINNING, GAPS, NOW, Position, birth
+from common.protocol.replication import Record
+from common.protocol.search import Search
+from nodes.storage.log import pending
+from nodes.storage.log.snapshot import Log
+from nodes.storage.log.streams import READ_AHEAD, decoded
+from nodes.storage.segments.catalog import SEALED
+from nodes.storage.values import Stored
+from nodes.storage.write import aliases
+
+MERGED = 6  # limit on the origins of one page, because its positions name them
+COMPARED = 256  # limit on the origins, the oldest first, among which those of a page are chosen
+SCANNED = 2 * PAGE_MESSAGES  # limit on the records that one page looks at
+SCANNED_COST = 50 * SCANNED  # and on their number times the cost of the search
+
+_Arrival = tuple[int, bool, int, int, Stored]  # see `_records`
+
+
+class FeedPage(NamedTuple):
+    """The members of `common.protocol.messages.Arrived` that a journal knows."""
+
+    entries: list[Message]
+    positions: list[str]
+    next: str
+    more: bool
+    truncated: bool = False
+
+
+def read(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> FeedPage:
+    """The next page of a position, up to the version vector `stored`; `live` are the origins that may still grow."""
+    present = log.vector  # a position must not pass records that this snapshot lacks
+    stored = {origin: min(upto, present[origin]) for origin, upto in stored.items() if origin in present}
+    if wanted.position == NOW:
+        return FeedPage(
+            [], [], Position.of(stored, stored, recent=sorted(stored, key=birth), active=live).text(), False
+        )
+    return _page(log, wanted, stored, live)
+
+
+def _page(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> FeedPage:
+    position = Position.parse(wanted.position)
+    told = position.named.pop(GAPS, 0)
+    got = position.vector(stored)
+    lacking = sorted((origin for origin, upto in stored.items() if upto > got.get(origin, 0)), key=birth)
+    cutoffs = pending.cutoffs_of_origins(log.sql, lacking) if lacking else []
+    gaps = sorted((origin, upto, bound) for origin, upto, bound in cutoffs if upto > got.get(origin, 0))
+    truncated = wanted.position != BEGINNING and bool(gaps) and _hash(gaps) != told
+
+    def text() -> str:
+        ahead = [gap for gap in gaps if gap[1] > got.get(gap[0], 0)]
+        return (position._replace(named=position.named | {GAPS: _hash(ahead)}) if ahead else position).text()
+
+    origins, last_arrival = lacking, math.inf
+    if len(begun := [origin for origin in lacking if got.get(origin)]) > MERGED:
+        origins = begun[:MERGED]  # a position names each of them, so they are finished before others are begun
+    elif len(lacking) > MERGED:
+        origins, last_arrival = _earliest(log, lacking[:COMPARED], got, stored)
+    if not position.named.keys() >= {*lacking, *live} or len(lacking) > MERGED:  # else only its numbers change
+        position = Position.of(got, stored, recent=position.named, active=[*origins, *live])
+
+    entries, positions, used_bytes = list[Message](), list[str](), 0
+    ahead = READ_AHEAD if wanted.search else min(wanted.limit + 1, READ_AHEAD)
+    merged = heapq.merge(*(_records(log, origin, got.get(origin, 0), stored[origin], ahead) for origin in origins))
+    tested, most = _tested(log, merged, wanted.search)
+    for scanned, ((arrival, is_alias, origin, sequence, holder), is_match) in enumerate(tested):
+        if len(entries) == wanted.limit or used_bytes >= PAGE_BYTES or scanned == most or arrival > last_arrival:
+            break
+        is_repeat = is_alias and holder.record.sequence <= got.get(holder.origin, 0)
+        got[origin] = position.named[origin] = sequence
+        message = log.message(holder)
+        used_bytes += content_bytes(message)
+        if is_match and not is_repeat:
+            entries.append(message)
+            if wanted.each:
+                positions.append(text())
+                used_bytes += len(positions[-1])
+    else:
+        for origin in origins:  # its last numbers may have no messages
+            got[origin] = position.named[origin] = stored[origin]
+    return FeedPage(entries, positions, text(), any(got.get(one, 0) < stored[one] for one in lacking), truncated)
+
+
+def _tested(log: Log, records: Iterator[_Arrival], search: Search) -> tuple[Iterator[tuple[_Arrival, bool]], int]:
+    """Each record with whether a search finds it, and how many of them one page has time for."""
+    if not search:
+        return ((record, True) for record in records), SCANNED
+    from nodes.storage.read import filters  # noqa: PLC0415
+    from nodes.storage.segments.batch import MessageBatch  # noqa: PLC0415 (imports pyarrow)
+
+    def test(part: Sequence[_Arrival]) -> Iterator[tuple[_Arrival, bool]]:
+        batch = MessageBatch([log.message(record[-1]) for record in part])
+        return zip(part, filters.matching(batch, search).to_pylist(), strict=True)
+
+    most = min(SCANNED, 1 + SCANNED_COST // filters.cost(search))
+    parts = batched(
+        records, lambda record: content_bytes(record[-1].record), max_bytes=PAGE_BYTES, max_items=most // 4 + 1
+    )
+    return itertools.chain.from_iterable(map(test, parts)), most
+
+
+def _records(log: Log, origin: int, after: int, upto: int, ahead: int) -> Iterator[_Arrival]:
+    """For each record: the arrival of its message, whether it is an alias, its origin and sequence, and the message."""
+    records = aliases.of_origin(log, origin, after, upto, read_ahead=ahead)
+    if log.pending.has_unresolved:
+        chunks = batched(records, lambda pair: content_bytes(pair[0]), max_bytes=PAGE_BYTES, max_items=ahead)
+        records = itertools.chain.from_iterable(_with_sealed_holders(log, chunk) for chunk in chunks)
+    for record, holder in records:
+        yield holder.arrival, record is not holder.record, origin, record.sequence, holder
+
+
+def _with_sealed_holders(log: Log, records: Sequence[tuple[Record, Stored]]) -> Iterator[tuple[Record, Stored]]:
+    """Treat unresolved rows as the aliases of their sealed copies, which they will become.
+
+    While those cannot be read, a consumer gets such a message again rather than nothing at all.
+    """
+    copies: dict[str, Stored] = {}
+    unresolved = pending.unresolved_among(log.sql, (holder.record.id for _, holder in records))
+    with contextlib.suppress(StoreError):
+        places = dict(log.find(log.containing(unresolved, SEALED), "id", unresolved, log.unexpired_reader))
+        copies = dict(zip(places, decoded(places.values()), strict=True))
+    for record, holder in records:
+        copy = copies.get(holder.record.id, holder)
+        yield record, holder if (copy.origin, copy.record.sequence) == (holder.origin, holder.record.sequence) else copy
+
+
+def _hash(gaps: Sequence[tuple[int, int, str]]) -> int:
+    return 1 + zlib.crc32(repr(gaps).encode())
+
+
+def _earliest(
+    log: Log, origins: Sequence[int], got: dict[int, int], stored: Mapping[int, int]
+) -> tuple[list[int], float]:
+    """The MERGED origins whose next messages arrived first, and the arrival at which another origin has its turn.
+
+    Origins without any further message are entered into `got` as read.
+    """
+    arrivals = {}
+    for origin in origins:
+        if row := next(_records(log, origin, got.get(origin, 0), stored[origin], 1), None):
+            arrivals[origin] = row[0]
+        else:
+            got[origin] = stored[origin]
+    ordered = sorted(arrivals, key=arrivals.__getitem__)
+    return ordered[:MERGED], arrivals[ordered[MERGED]] if len(ordered) > MERGED else math.inf

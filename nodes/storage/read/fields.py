@@ -1,0 +1,58 @@
+"""Lists the fields of the matching messages, with their most frequent values."""
+
+from collections import defaultdict
+from collections.abc import Callable
+
+import pyarrow as pa
+
+from common.protocol.messages import Survey, Surveyed
+from common.protocol.summaries import SENT_VALUES, SentSummary
+from common.query.summaries import FIELD_NAMES, KEPT_VALUES, Summary, Tally, most_common
+from nodes.storage.log.snapshot import Log
+from nodes.storage.read import aggregates, filters
+from nodes.storage.segments.batch import Batch
+
+REPLY_VALUES = 8_000  # limit on the values of all fields in a reply; each has at most 400 bytes
+SURVEY_COST = 7  # in the unit of `filters.cost`
+
+
+def scan(log: Log, request: Survey, is_late: Callable[[], bool]) -> Surveyed:
+    """The fields of the newest matches."""
+    limit = KEPT_VALUES if request.name else SENT_VALUES
+    fields: dict[str, Summary] = defaultdict(lambda: Summary(values=Tally(limit)))
+    messages, cursor, skipped = 0, None, set[str]()
+    cost = filters.cost(request.search) + SURVEY_COST
+    for window in filters.windows_of(log, request, cost=cost, newest_first=True):
+        for batch in window.batches:
+            mask = filters.matching(batch, request.search)
+            if not mask.true_count:
+                continue
+            messages += mask.true_count
+            names = [request.name] if request.name else _names(batch, mask)
+            skipped.update(names[FIELD_NAMES:])
+            for name in names[:FIELD_NAMES]:
+                for column in filters.columns_named(batch, name) if request.name else [batch.field(name)]:
+                    if column is not None and len(values := column.filter(mask).drop_null()):
+                        fields[name].messages += len(values)
+                        aggregates.add_values(
+                            fields[name].values, aggregates.groups(values.dictionary_encode(), keeps_empty=True)
+                        )
+        cursor = window.end
+        if is_late():
+            break
+    listed = most_common(fields)
+    for name in skipped.intersection(listed):
+        listed[name].values.is_approximate = True
+    return Surveyed(
+        messages=messages,
+        fields=tuple((name, SentSummary.of(summary, REPLY_VALUES // len(listed))) for name, summary in listed.items()),
+        has_more=bool(skipped) or len(fields) > len(listed),
+        next=cursor,
+    )
+
+
+def _names(batch: Batch, mask: pa.Array) -> list[str]:
+    """The names that the selected messages may have, the frequent ones first."""
+    members = batch.overflow()
+    counted = members.names.indices.filter(mask.take(members.rows)).value_counts().sort("descending", by="counts")
+    return [*batch.columns, *members.names.dictionary.take(counted.field("values")).to_pylist()]

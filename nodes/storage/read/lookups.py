@@ -1,0 +1,40 @@
+"""Plain pages of messages: by id, and by arrival."""
+
+from collections.abc import Collection, Iterable
+
+from common.errors import StoreError
+from common.protocol.content import Message, content_bytes
+from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
+from nodes.storage.db.tables import ARCHIVED_ARRIVAL, meta_number
+from nodes.storage.log.snapshot import Log
+from nodes.storage.values import Matches, Stored
+
+
+def page(log: Log, after: str, before: str, limit: int, *, newest_first: bool) -> Matches:
+    """The first messages between two exclusive ids."""
+    messages, last = _fill(log, log.between(after, before, newest_first=newest_first, read_ahead=limit), limit)
+    return Matches(messages, last.record.id if last else None)
+
+
+def arrivals(log: Log, after: int, upto: int) -> tuple[list[Message], int]:
+    """The first messages with an arrival number in (after, upto], and the number up to which these are all."""
+    if after < meta_number(log.sql, ARCHIVED_ARRIVAL):
+        raise StoreError(f"messages that arrived after number {after} are archived, and have lost their numbers")
+    messages, last = _fill(log, log.arrivals(after, upto), PAGE_MESSAGES)
+    return messages, last.arrival if last else upto
+
+
+def _fill(log: Log, source: Iterable[Stored], limit: int) -> tuple[list[Message], Stored | None]:
+    """The messages of a page, and the last of them if it has reached `limit` or PAGE_BYTES."""
+    messages, used_bytes = [], 0
+    for stored in source:
+        messages.append(log.message(stored))
+        used_bytes += content_bytes(stored.record)
+        if used_bytes >= PAGE_BYTES or len(messages) >= limit:
+            return messages, stored
+    return messages, None
+
+
+def get(log: Log, message_ids: Collection[str]) -> list[Message]:
+    """The stored messages with these ids, in id order."""
+    return sorted(map(log.message, log.get(message_ids).values()))

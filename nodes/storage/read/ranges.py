@@ -1,0 +1,47 @@
+"""Loads ranges of records for peers."""
+
+import heapq
+
+from common.errors import StoreError
+from common.protocol.content import content_bytes
+from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.replication import Record
+from nodes.storage.log.snapshot import Log
+from nodes.storage.values import LOAD_BYTES, Range
+from nodes.storage.write import aliases, erasures, retention
+
+_IN_RANGE = """r.origin = (SELECT number FROM incarnations WHERE incarnation = :origin)
+    AND r.sequence > :after AND r.sequence <= :upto"""
+_ERASURES = f"SELECT sequence, id FROM erasures AS r WHERE {_IN_RANGE} ORDER BY 1"  # noqa: S608 (constants)
+# A cut-off is sent twice: as a record of the node that decided, and in place of the last record that it removed.
+# The second copy ensures that a replica which receives the gap can report it to readers as truncation.
+_CUTOFFS = f"""SELECT sequence, target, upto, bound FROM cutoffs AS r WHERE {_IN_RANGE} UNION ALL
+    SELECT upto, target, upto, bound FROM cutoffs WHERE target = :origin AND upto > :after AND upto <= :upto
+    ORDER BY 1, 4 DESC"""  # noqa: S608
+
+
+def load(log: Log, origin: int, after: int, upto: int) -> Range:
+    """The first records of an origin in (after, upto], within PAGE_MESSAGES and LOAD_BYTES.
+
+    The range ends where the snapshot's version vector does, because the receiver takes a missing record as removed.
+    """
+    if (stored := log.vector.get(origin, 0)) <= after < upto:
+        raise StoreError(f"the journal has no records of origin {origin} after number {after}")
+    upto = min(upto, max(stored, after))
+    bounds = {"origin": origin, "after": after, "upto": upto}
+    records: list[Record] = []
+    used_bytes = 0
+    messages = (record for record, _ in aliases.of_origin(log, origin, after, upto))
+    erasing = (
+        erasures.repeated(log.sql, message_id)._replace(sequence=sequence)
+        for sequence, message_id in log.sql.execute(_ERASURES, bounds)
+    )
+    cutting = (retention.record_of(*row) for row in log.sql.execute(_CUTOFFS, bounds))
+    for record in heapq.merge(messages, erasing, cutting, key=lambda record: record.sequence):
+        if records and record.sequence == records[-1].sequence:
+            continue
+        used_bytes += content_bytes(record)
+        if records and (used_bytes > LOAD_BYTES or len(records) == PAGE_MESSAGES):
+            return Range(origin, after, records[-1].sequence, tuple(records))
+        records.append(record)
+    return Range(origin, after, upto, tuple(records))

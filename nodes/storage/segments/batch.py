@@ -1,0 +1,141 @@
+"""Batches: messages as Arrow columns. A scan sees rows and segments only in this form."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import cache
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.protocol.content import Message
+from common.query.levels import LEVELS, MAY_NAME_LEVEL, level_fields, level_of
+from nodes.storage.segments.fields import FieldArrays, split
+
+_LEVELS = pa.array(LEVELS)
+
+
+def times_of(message_ids: pa.Array) -> pa.Array:
+    """The times in some ids, in milliseconds since 1970."""
+    digits = pc.binary_replace_slice(pc.binary_replace_slice(message_ids, 13, 36, ""), 8, 9, "")
+    return pc.binary_replace_slice(digits, 0, 0, "0x").cast(pa.int64())
+
+
+class Batch(ABC):
+    """Some messages, whose columns are read on demand. Each column is an array with one element per message.
+
+    Attributes:
+        columns: the names of the fields that have a column of their own. All others are in `overflow`.
+    """
+
+    columns: Collection[str] = ()
+
+    @abstractmethod
+    def __len__(self) -> int: ...
+
+    @abstractmethod
+    def ids(self) -> pa.Array:
+        """The ids, as strings."""
+
+    @abstractmethod
+    def texts(self) -> pa.Array:
+        """The texts."""
+
+    @abstractmethod
+    def overflow(self) -> FieldArrays:
+        """The fields that are not in `columns`."""
+
+    @abstractmethod
+    def messages(self, rows: Sequence[int]) -> list[Message]:
+        """The whole messages at some indices."""
+
+    def times(self) -> pa.Array:
+        """The times in the ids, in milliseconds since 1970."""
+        return times_of(self.ids())
+
+    def levels(self) -> pa.Array:
+        """The result of `level_of` for each message, as a dictionary array with null for no level."""
+
+        def numbers(levels: Iterable[str]) -> pa.Array:
+            return pc.index_in(pa.array(levels, pa.string()), _LEVELS)
+
+        found = pa.nulls(len(self), pa.int32())
+        for name, _ in level_fields(tuple(name for name in self.names() if level_fields((name,)))):
+            if (column := self.field(name)) is not None:
+                values = column.dictionary_encode()
+                of_values = numbers(level_of("", {name: value}) for value in values.dictionary.to_pylist())
+                found = pc.coalesce(found, of_values.take(values.indices))
+        if found.null_count:
+            texts = self.texts().filter(found.is_null())
+            texts = pc.if_else(pc.match_substring_regex(texts, MAY_NAME_LEVEL), texts, "").dictionary_encode()
+            of_texts = numbers(level_of(text, {}) for text in texts.dictionary.to_pylist())
+            found = pc.replace_with_mask(found, found.is_null(), of_texts.take(texts.indices))
+        return pa.DictionaryArray.from_arrays(found, _LEVELS)
+
+    def names(self) -> list[str]:
+        """The names of all fields. It may include names that only neighbours of these messages have."""
+        return [*self.columns, *self.overflow().names.dictionary.to_pylist()]
+
+    def field(self, name: str) -> pa.Array | None:
+        """The values of a field as plain or dictionary-encoded strings, null where it is absent; None if unknown."""
+        members = self.overflow()
+        if (index := members.names.dictionary.index(name).as_py()) < 0:
+            return None
+        is_named = pc.equal(members.names.indices, pa.scalar(index, pa.int32()))
+        used = members.values.indices.filter(is_named).dictionary_encode()
+        indices = pc.scatter(used.indices, members.rows.filter(is_named), max_index=len(self) - 1)
+        return pa.DictionaryArray.from_arrays(indices, members.values.dictionary.take(used.dictionary))
+
+    def vocabulary(self, name: str) -> pa.Array | None:
+        """A short array with at least all values of one of the `columns`; None if there is none."""
+        raise KeyError(name)
+
+    def is_text(self, name: str) -> pa.Array:
+        """Whether the value of one of the `columns` is a JSON string."""
+        raise KeyError(name)
+
+
+class JsonBatch(Batch):
+    """A batch whose fields are stored as JSON texts.
+
+    Args:
+        length: the number of messages.
+        strings: reads "id", "msg" or "fields" of all messages.
+        messages: reads the messages at some indices.
+    """
+
+    def __init__(
+        self, length: int, strings: Callable[[str], pa.Array], messages: Callable[[Sequence[int]], list[Message]]
+    ) -> None:
+        self._length, self._messages = length, messages
+        self._array = array = cache(strings)
+        self._members = cache(lambda: split(array("fields"))[0])
+
+    def __len__(self) -> int:
+        return self._length
+
+    def ids(self) -> pa.Array:
+        """The ids, as strings."""
+        return self._array("id")
+
+    def texts(self) -> pa.Array:
+        """The texts."""
+        return self._array("msg")
+
+    def overflow(self) -> FieldArrays:
+        """All fields."""
+        return self._members()
+
+    def messages(self, rows: Sequence[int]) -> list[Message]:
+        """The whole messages at some indices."""
+        return self._messages(rows)
+
+
+class MessageBatch(JsonBatch):
+    """A list of messages as a batch."""
+
+    def __init__(self, messages: Sequence[Message]) -> None:
+        super().__init__(
+            len(messages),
+            lambda name: pa.array([getattr(message, name) for message in messages], pa.string()),
+            lambda rows: [messages[row] for row in rows],
+        )

@@ -1,0 +1,169 @@
+"""The idempotency keys of messages that have left SQLite, in about 20 bytes each.
+
+Claims are stored in compressed pages of the table `claim_pages`, apart from their messages. So retention and the
+archive need not care about keys, and a look-up reads no segment. An index in memory names the pages of a key.
+"""
+
+import bisect
+import sqlite3
+import zlib
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
+
+import cramjam
+import msgspec
+
+from common.protocol.replication import Record
+from nodes.storage.db.connections import UnusableError
+from nodes.storage.db.tables import meta_number, raise_meta_number
+from nodes.storage.values import Claim
+
+PAGE_CLAIMS = 512  # a retry decodes one page
+FORGOTTEN_PAGES = 50  # limit on the pages that one transaction deletes
+SHARD_BITS = 16  # 20 million keys make shards of 2 kB, which take 0.2 us to search
+TAG_BYTES, NUMBER_BYTES = 3, 4  # an entry of the index: more bits of the key's hash, and the number of its page
+PRUNED_SHARE = 1 / 16  # of the index may name deleted pages
+
+_FORGOTTEN_MS = "forgotten_claims_ms"  # in `meta`
+_ENTRY_BYTES = TAG_BYTES + NUMBER_BYTES
+_SHARD_MASK, _TAG_MASK = 2**SHARD_BITS - 1, 2 ** (8 * TAG_BYTES) - 1
+
+
+class ClaimPage(NamedTuple):
+    """The keys of a page, when the last of them arrived, and the encoded page."""
+
+    keys: Sequence[str]
+    last_ms: int
+    data: bytes
+
+
+def pages_of(records: Iterable[Record]) -> list[ClaimPage]:
+    """Encode the claims of those records that have a key."""
+    claims = [(record.key, Claim.implied_by(record)) for record in records if record.key]
+    return [_encode(claims[start : start + PAGE_CLAIMS]) for start in range(0, len(claims), PAGE_CLAIMS)]
+
+
+class ClaimIndex:
+    """Stores and finds claims. It may name pages that a snapshot lacks, but never omits one; any thread may read it."""
+
+    def __init__(self) -> None:
+        self._shards: dict[int, bytearray] = defaultdict(bytearray)
+        self._first = self._last = 0  # the numbers of the pages that it covers
+
+    def load(self, connection: sqlite3.Connection) -> None:
+        """Index the stored pages, which takes about a second for a million keys."""
+        for number, crc, data in connection.execute("SELECT number, crc, data FROM claim_pages ORDER BY number"):
+            self._index(number, _columns(crc, data)[0])
+
+    def add(self, connection: sqlite3.Connection, pages: Iterable[ClaimPage]) -> None:
+        """Store pages, in a transaction."""
+        for page in pages:
+            self._index(self._last + 1, page.keys)
+            _write(connection, self._last, page)
+
+    def find(self, connection: sqlite3.Connection, keys: Collection[str]) -> list[tuple[str, Claim]]:
+        """All claims of some keys, the oldest first."""
+        numbers = self._pages_with(keys)
+        wanted = set(keys) if numbers else ()
+        return [pair for number in numbers for pair in _read(connection, number, wanted)]
+
+    def erase(self, connection: sqlite3.Connection, key: str, message_ids: Collection[str]) -> None:
+        """Remove the fingerprints of erased messages, from which a short text could be guessed."""
+        for number in self._pages_with([key]):
+            claims = _read(connection, number, None)
+            blank = [(name, old._replace(digest="") if old.message_id in message_ids else old) for name, old in claims]
+            if blank != claims:
+                _write(connection, number, _encode(blank))
+
+    def prune(self, connection: sqlite3.Connection) -> None:
+        """Free the entries of deleted pages, if they are many."""
+        first, last = connection.execute("SELECT min(number), max(number) FROM claim_pages").fetchone()
+        if first is None or first - self._first <= PRUNED_SHARE * (last - self._first):
+            return
+        self._first, lowest = first, first.to_bytes(NUMBER_BYTES)
+        for shard in list(self._shards.values()):
+            starts = range(TAG_BYTES, len(shard), _ENTRY_BYTES)
+            count = bisect.bisect_left(starts, lowest, key=lambda start: shard[start : start + NUMBER_BYTES])
+            del shard[: count * _ENTRY_BYTES]
+
+    def _index(self, number: int, keys: Iterable[str]) -> None:
+        self._last, shards = number, self._shards
+        for code in map(hash, keys):
+            entry = (code >> SHARD_BITS & _TAG_MASK) << 8 * NUMBER_BYTES | number
+            shards[code & _SHARD_MASK] += entry.to_bytes(_ENTRY_BYTES)
+
+    def _pages_with(self, keys: Iterable[str]) -> list[int]:
+        numbers: set[int] = set()
+        for code in map(hash, keys) if self._shards else ():
+            tag = (code >> SHARD_BITS & _TAG_MASK).to_bytes(TAG_BYTES)
+            if (shard := self._shards.get(code & _SHARD_MASK)) and tag in shard:
+                numbers.update(_numbers(bytes(shard), tag))  # a copy, because other threads change the shard
+        return sorted(numbers)
+
+
+def forget(connection: sqlite3.Connection, before_ms: int) -> int:
+    """Delete up to FORGOTTEN_PAGES pages whose keys all arrived before a time; returns their number."""
+    query = "SELECT number, last_ms FROM claim_pages WHERE last_ms < ? ORDER BY last_ms LIMIT ?"
+    if expired := connection.execute(query, (before_ms, FORGOTTEN_PAGES)).fetchall():
+        connection.executemany("DELETE FROM claim_pages WHERE number = ?", [row[:1] for row in expired])
+        mark_forgotten(connection, expired[-1][1])
+    return len(expired)
+
+
+def mark_forgotten(connection: sqlite3.Connection, until_ms: int) -> None:
+    """Note that the pages lack claims which arrived up to a time."""
+    raise_meta_number(connection, _FORGOTTEN_MS, until_ms + 1)
+
+
+def complete_since_ms(connection: sqlite3.Connection) -> int:
+    """The time from which no claim has been forgotten, in milliseconds since 1970."""
+    return meta_number(connection, _FORGOTTEN_MS)
+
+
+def size_bytes(connection: sqlite3.Connection) -> int:
+    """The size of the pages."""
+    query = "SELECT total(size_bytes) FROM claim_pages INDEXED BY claim_pages_by_age"
+    return int(connection.execute(query).fetchone()[0])
+
+
+def check(connection: sqlite3.Connection) -> None:
+    """Raise UnusableError if a page is damaged."""
+    for crc, data in connection.execute("SELECT crc, data FROM claim_pages"):
+        _verified(crc, data)
+
+
+def _numbers(shard: bytes, tag: bytes) -> Iterator[int]:
+    start = -1
+    while (start := shard.find(tag, start + 1)) >= 0:
+        if start % _ENTRY_BYTES == 0:
+            yield int.from_bytes(shard[start + TAG_BYTES : start + _ENTRY_BYTES])
+
+
+def _encode(claims: Sequence[tuple[str, Claim]]) -> ClaimPage:
+    keys = [key for key, _ in claims]
+    columns = [keys, *zip(*(claim for _, claim in claims), strict=True)]
+    data = bytes(cramjam.zstd.compress(msgspec.msgpack.encode(columns), level=3))
+    return ClaimPage(keys, max(claim.made_ms for _, claim in claims), data)
+
+
+def _write(connection: sqlite3.Connection, number: int, page: ClaimPage) -> None:
+    values = (number, page.last_ms, len(page.data), zlib.crc32(page.data), page.data)
+    connection.execute("INSERT OR REPLACE INTO claim_pages VALUES (?, ?, ?, ?, ?)", values)
+
+
+def _read(connection: sqlite3.Connection, number: int, wanted: Collection[str] | None) -> list[tuple[str, Claim]]:
+    """The claims of some keys in a page, or all of its claims."""
+    row = connection.execute("SELECT crc, data FROM claim_pages WHERE number = ?", (number,)).fetchone()
+    entries = zip(*_columns(*row), strict=True) if row else ()
+    return [(entry[0], Claim(*entry[1:])) for entry in entries if wanted is None or entry[0] in wanted]
+
+
+def _columns(crc: int, data: bytes) -> list[list[Any]]:
+    return msgspec.msgpack.decode(cramjam.zstd.decompress(_verified(crc, data)), type=list)
+
+
+def _verified(crc: int, data: bytes) -> bytes:
+    if type(data) is not bytes or zlib.crc32(data) != crc:
+        raise UnusableError("a page of idempotency keys is damaged")
+    return data

@@ -1,0 +1,108 @@
+"""Converts the fields of many messages between JSON texts and Arrow arrays, mostly without the interpreter lock.
+
+Fields are stored as canonical JSON, in which `,"` separates the members of an object. Logs repeat most members, so the
+texts are split there and only the distinct members are parsed. A text that does not split into valid members, for
+example because a string ends with a comma, is decoded in Python.
+"""
+
+import json
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.protocol.content import canonical
+from common.protocol.search import fields_of
+
+_CHARACTER = r'[^"\\\x00-\x1f]'
+_ESCAPE = r'\\(["\\bfnrt]|u00(0[0-7bef]|1[0-9a-f]))'  # only those that `canonical` writes
+_MEMBER = rf'^{_CHARACTER}*":("({_CHARACTER}|{_ESCAPE})*"|-?[0-9][0-9.e+-]*|true|false)$'  # without its first quote
+
+_dumps = partial(json.dumps, ensure_ascii=False, separators=(",", ":"))
+
+
+class FieldArrays(NamedTuple):
+    """Fields in long form: equally long arrays with one element for each field of each message.
+
+    Attributes:
+        rows: the index of the message, ascending.
+        names, values: dictionary arrays of strings. A number or a boolean is its JSON token.
+        is_text: whether the value is a JSON string.
+    """
+
+    rows: pa.Array
+    names: pa.Array
+    values: pa.Array
+    is_text: pa.Array
+
+    def filter(self, mask: pa.Array) -> "FieldArrays":
+        """The members for which the mask is true."""
+        return FieldArrays(*(array.filter(mask) for array in self))
+
+
+def split(fields: pa.Array) -> tuple[FieldArrays, list[int]]:
+    """The members of JSON objects, and the indices of the texts that `join` would not restore exactly."""
+    is_object = pc.and_(pc.starts_with(fields, '{"'), pc.ends_with(fields, "}"))
+    objects = pc.if_else(is_object, fields, None) if is_object.false_count else fields
+    lists = pc.split_pattern(pc.utf8_slice_codeunits(objects, 2, -1), ',"')
+    members = lists.flatten().dictionary_encode()
+    is_invalid = pc.invert(pc.match_substring_regex(members.dictionary, _MEMBER))
+    odd = set(pc.indices_nonzero(pc.and_not(pc.not_equal(fields, ""), is_object)).to_pylist())
+    if is_invalid.true_count:
+        odd.update(lists.value_parent_indices().filter(is_invalid.take(members.indices)).to_pylist())
+    inexact = []
+    if odd:
+        replaced: list[list[bytes] | None] = [None] * len(fields)
+        for row in odd:
+            decoded = fields_of(text := fields[row].as_py())
+            replaced[row] = [_member(name, value) for name, value in decoded.items()]
+            if not decoded or _dumps(decoded) != text or {list, dict} & set(map(type, decoded.values())):
+                inexact.append(row)
+        lists = pc.coalesce(pa.array(replaced, lists.type), lists)
+        members = lists.flatten().dictionary_encode()
+
+    pairs = pc.split_pattern(members.dictionary, '":', max_splits=1)
+    names, tokens = pc.list_element(pairs, 0), pc.list_element(pairs, 1)
+    is_text = pc.starts_with(tokens, '"')
+    values = pc.if_else(is_text, _unescape(pc.utf8_slice_codeunits(pc.if_else(is_text, tokens, ""), 1, -1)), tokens)
+    distinct = (_unescape(names).dictionary_encode(), values.dictionary_encode(), is_text)
+    return FieldArrays(lists.value_parent_indices(), *(array.take(members.indices) for array in distinct)), inexact
+
+
+def join(members: FieldArrays, count: int) -> pa.Array:
+    """The fields of `count` messages as canonical JSON; "" for a message without fields."""
+    names = _escape(members.names.dictionary).take(members.names.indices)
+    escaped = _escape(members.values.dictionary).take(members.values.indices)
+    quote = pc.if_else(members.is_text, '"', "")
+    texts = pc.binary_join_element_wise('"', names, '":', quote, escaped, quote, "")
+    joined = pc.binary_join(pa.ListArray.from_arrays(offsets(members.rows, count), texts), ",")
+    return pc.if_else(pc.equal(joined, ""), "", pc.binary_join_element_wise("{", joined, "}", ""))
+
+
+def offsets(rows: pa.Array, count: int) -> pa.Array:
+    """The offsets of a list array with `count` lists, whose elements belong to these ascending rows."""
+    return pc.search_sorted(rows, pa.arange(0, count + 1)).cast(pa.int32())
+
+
+def _member(name: str, value: object) -> bytes:
+    """A member in the form of _MEMBER. Only a broken peer sends nested values or lone surrogates."""
+    unquoted = _dumps(name)[1:-1].replace('\\"', "\\u0022")
+    token = _dumps(_dumps(value) if isinstance(value, list | dict) else value)
+    return f'{unquoted}":{token}'.encode(errors="replace")
+
+
+def _unescape(texts: pa.Array) -> pa.Array:
+    return _convert(texts, pc.match_substring(texts, "\\"), lambda text: msgspec.json.decode(f'"{text}"'))
+
+
+def _escape(texts: pa.Array) -> pa.Array:
+    return _convert(texts, pc.match_substring_regex(texts, r'["\\\x00-\x1f]'), lambda text: canonical(text)[1:-1])
+
+
+def _convert(texts: pa.Array, mask: pa.Array, convert: Callable[[str], str]) -> pa.Array:
+    if not mask.true_count:
+        return texts
+    return pc.replace_with_mask(texts, mask, pa.array(map(convert, texts.filter(mask).to_pylist()), pa.string()))

@@ -1,0 +1,389 @@
+"""Reads one segment file, from the disk or from fetched parts of its object."""
+
+import bisect
+import contextlib
+import itertools
+import zlib
+from collections.abc import Callable, Iterator, Sequence
+from functools import cached_property, partial
+from typing import Any, NamedTuple
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from nodes.storage.segments import columns
+from nodes.storage.segments.catalog import Segment
+from nodes.storage.segments.columns import FIELD, FOOTER_KEY, HASHES, RECORDS, UNCHANGED, Footer, tuples
+from nodes.storage.segments.reader import Probe, Reader
+from nodes.storage.segments.remote import Fetch, Fetched, NotFetchedError, Part
+from nodes.storage.segments.store import Segments
+from nodes.storage.segments.sums import Sums, sums_of
+from nodes.storage.values import OPTIONAL_COLUMNS, RECORD_COLUMNS, Cutoff, Stored
+
+STEP = 128  # values that an iterator converts to Python objects at once
+CHUNK_METADATA_BYTES = 1_000  # memory for the metadata of one column in one row group
+VOCABULARY_BYTES = 65_536  # limit on the distinct values of a column that stay cached
+OBJECT_BYTES = 600  # memory for a decoded record or a cached array, besides its content
+FEW_ROWS = 200  # the checksums of more rows are computed and cached by row group
+TAIL_BYTES = 32_768  # fetched from the end of an archived file, in the hope that this is its whole footer
+
+_KEY_COLUMNS = ("key", "term", "arrived_ms")  # have their defaults in a record without a key
+_FOOTER = msgspec.json.Decoder(Footer)
+
+
+class _Metadata(NamedTuple):
+    parquet: pq.FileMetaData
+    footer: Footer
+    leaves: dict[str, list[int]]  # the numbers of the physical columns of each column
+
+
+class FileReader(Reader):
+    """A file or an object as one snapshot lists it. It needs no connection.
+
+    Args:
+        segments: the files and caches.
+        segment: the entry in the catalog.
+        fetched: parts of objects that the caller has fetched.
+    """
+
+    def __init__(self, segments: Segments, segment: Segment, fetched: Fetched) -> None:
+        segments.require_intact(segment.name)
+        super().__init__(segment)
+        self._segments, self._fetched = segments, fetched
+
+    # Finding rows
+
+    def rows_between(self, after: str, before: str) -> range:
+        """Reads ids only if a bound lies inside a row group."""
+        return range(self._first_row_from(f"{after}\0"), self._first_row_from(before))
+
+    def by_id(self, after: str, before: str, *, newest_first: bool) -> Iterator[tuple[str, int]]:
+        """Reads the ids of a row group when it reaches that group."""
+        rows, direction = self.rows_between(after, before), -1 if newest_first else 1
+        for group in self.groups_of(rows)[::direction]:
+            base, end = self.footer.starts[group : group + 2]
+            for start in range(max(base, rows.start), min(end, rows.stop), STEP)[::direction]:
+                stop = min(start + STEP, end, rows.stop)
+                if 1 in (visible := self.visible[start:stop]):
+                    ids = self._ids(group)[start - base : stop - base].to_pylist()
+                    yield from list(itertools.compress(zip(ids, itertools.count(start)), visible))[::direction]
+
+    def by_number(self, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, int]]:
+        """Sorts the numbers of the whole file once, and caches that order."""
+
+        def sort() -> pa.RecordBatch:
+            numbers = self.column("arrival" if origin is None else "sequence")
+            index = pa.record_batch({"number": numbers, "row": pa.arange(0, len(numbers))})
+            if origin is not None:
+                index = index.filter(pc.equal(self.column("origin"), origin))
+            return index.take(pc.sort_indices(index["number"]))
+
+        index = self._cached(("order", origin), sort)
+        start, stop = pc.search_sorted(index["number"], pa.array([after, upto], pa.int64()), side="right").to_pylist()
+        index = index[start:stop]
+        if self.segment.mask:
+            index = index.filter(self.mask().take(index["row"]))
+        for start in range(0, len(index), STEP):
+            yield from tuples(index.slice(start, STEP))
+
+    def covered(self, cutoff: Cutoff) -> list[int]:
+        """Reads the columns `origin` and `sequence`."""
+        if not (stop := self._first_row_from(f"{cutoff.bound}~")):
+            return []
+        numbers = self._numbers()[:stop]
+        is_covered = pc.and_(
+            pc.equal(numbers["origin"], cutoff.origin), pc.less_equal(numbers["sequence"], cutoff.upto)
+        )
+        return list(pc.indices_nonzero(pc.and_(is_covered, self.mask()[:stop])).to_pylist())
+
+    def last_sequences(self, before: str) -> dict[int, int]:
+        """Reads the columns `origin` and `sequence`."""
+        stop = self._first_row_from(before)
+        numbers = pa.table(self._numbers()[:stop].filter(self.mask()[:stop]))
+        return dict(tuples(numbers.group_by("origin", use_threads=False).aggregate([("sequence", "max")])))
+
+    def candidates(self, column: str, wanted: Probe) -> list[str]:
+        """The wanted ids or keys whose hashes the file has. It reads only its index."""
+        (values, hashes), known = wanted.for_files, self.hashes(f"{column}_hashes")
+        if not len(known):
+            return []
+        return list(values.filter(pc.equal(known.take(pc.search_sorted(known[:-1], hashes)), hashes)).to_pylist())
+
+    def find(self, column: str, wanted: Probe) -> list[tuple[str, int]]:
+        """Reads ids or keys only for the `candidates`."""
+        if not (likely := self.candidates(column, wanted)):
+            return []
+        if column == "id":
+            groups = sorted({bisect.bisect_left(self.footer.last_ids[:-1], message_id) for message_id in likely})
+            self.require(["id"], [group for group in groups if not self._is_cached(("id", group))])
+            parts = [(self.footer.starts[group], self._ids(group)) for group in groups]
+        else:
+            parts = [(0, self._cached(column, lambda: self.column(column)))]
+        pairs = list[tuple[str, int]]()
+        for base, values in parts:
+            rows = pc.indices_nonzero(pc.is_in(values, pa.array(likely)))
+            pairs += zip(values.take(rows).to_pylist(), (base + row for row in rows.to_pylist()), strict=True)
+        return [(value, row) for value, row in pairs if self.visible[row]]
+
+    def may_have(self, field: str, value: str) -> bool:
+        """Uses the hashes of a field whose values are mostly distinct."""
+        if HASHES + field not in self._metadata.leaves:
+            return True
+        return bool(pc.equal(self.hashes(HASHES + field), columns.hashes([value])[0]).true_count)
+
+    # Reading rows
+
+    def stored(self, rows: Sequence[int]) -> list[Stored]:
+        """Decodes the row groups of these rows, and caches the result."""
+
+        def load() -> tuple[list[Stored], int]:
+            records = columns.decode(self._take(rows), self.footer.fields)
+            return columns.stored_of(records), records.nbytes + OBJECT_BYTES * len(rows)
+
+        return self._segments.decoded.get((self.segment.name, tuple(rows)), load)
+
+    def sums(self, rows: Sequence[int]) -> list[Sums]:
+        """Caches the checksums of whole row groups."""
+        if len(rows) <= FEW_ROWS:
+            return super().sums(rows)
+
+        def checksums(group: int) -> pa.Array:
+            records = columns.decode(self._read_group(group), self.footer.fields)
+            return pa.array([crc for _, crc in columns.checksums(records)], pa.uint32())
+
+        sums = []
+        for group, within in self._by_group(sorted(rows)):
+            crcs = self._cached(("crc", group), partial(checksums, group)).take(within)
+            sums += sums_of(zip(self._ids(group).take(within).to_pylist(), crcs.to_pylist(), strict=True))
+        return sums
+
+    def identities(self, rows: range) -> pa.RecordBatch:
+        """The columns `row`, `id`, `origin`, `sequence`, `key` and `arrival` of the visible ones of some rows."""
+        groups = self.groups_of(rows)
+        table = self._read(groups, ["id", "origin", "sequence", "key", "arrival"]).combine_chunks()
+        part = table.to_batches()[0].slice(rows.start - self.footer.starts[groups[0]], len(rows))
+        return part.append_column("row", pa.arange(rows.start, rows.stop)).filter(self.mask()[rows.start : rows.stop])
+
+    def records(self) -> Iterator[pa.RecordBatch]:
+        """Yields one row group at a time, and skips those without a visible row."""
+        for group, (start, stop) in enumerate(itertools.pairwise(self.footer.starts)):
+            if 1 in self.visible[start:stop]:
+                rows = self._read_group(group)
+                yield columns.decode(
+                    rows.filter(self.mask()[start:stop]) if self.segment.mask else rows, self.footer.fields
+                )
+
+    def column(self, name: str, groups: Sequence[int] | None = None) -> pa.Array:
+        """A column of some row groups, by default of all, with hidden rows."""
+        groups = range(len(self.footer.first_ids)) if groups is None else groups
+        chunks = self._read(groups, [name]).column(0)
+        return chunks.chunk(0) if chunks.num_chunks == 1 else chunks.combine_chunks()
+
+    def vocabulary(self, name: str) -> pa.Array | None:
+        """The distinct values of a column, with those of hidden rows; None if they are too many to keep in memory."""
+
+        def read() -> pa.Array:
+            values = self.column(name).dictionary
+            return values if values.nbytes <= VOCABULARY_BYTES else pa.nulls(0)
+
+        return self._cached(("vocabulary", name), read) or None if name in self.footer.dictionaries else None
+
+    def mask(self) -> pa.Array:
+        """Whether each row is visible."""
+        return pa.Array.from_buffers(pa.uint8(), self.segment.length, [None, pa.py_buffer(self.visible)]).cast("bool")
+
+    def hashes(self, name: str) -> pa.Array:
+        """A column of sorted hashes. It stays in a cache of its own."""
+
+        def load() -> tuple[pa.Array, int]:
+            hashes = self.column(name).drop_null()
+            return hashes, hashes.nbytes + OBJECT_BYTES
+
+        return self._segments.hashes.get((self.segment.name, name), load)
+
+    # Fetching
+
+    def require(self, names: Sequence[str] | None, groups: Sequence[int] | None = None) -> None:
+        """Raise NotFetchedError unless some columns of some row groups can be read; None stands for all."""
+        if not self._segments.is_remote(self.segment):
+            return
+        if names is None and groups is None:
+            self._contents([(0, self.segment.size_bytes)], ())
+            return
+        leaves = self._metadata.leaves
+        names = [name for name in (leaves if names is None else names) if name in leaves]
+        self._contents(self._chunks(range(len(self.footer.first_ids)) if groups is None else groups, names), names)
+
+    # The structure of the file
+
+    @cached_property
+    def footer(self) -> Footer:
+        """The description of the file."""
+        return self._metadata.footer
+
+    def row_bytes(self, row: int | None = None) -> int:
+        """The footer has the average of each row group."""
+        return max(self.footer.row_bytes) if row is None else self.footer.row_bytes[self.group_of(row)]
+
+    def group_ends(self, *, newest_first: bool) -> Sequence[str]:
+        """The footer has the bounds of each row group."""
+        return self.footer.first_ids[::-1] if newest_first else self.footer.last_ids
+
+    def group_of(self, row: int) -> int:
+        """The row group of a row."""
+        return bisect.bisect_right(self.footer.starts, row) - 1
+
+    def groups_of(self, rows: range) -> range:
+        """The row groups of consecutive rows."""
+        return range(self.group_of(rows[0]), self.group_of(rows[-1]) + 1) if rows else rows
+
+    @cached_property
+    def _metadata(self) -> _Metadata:
+        def load() -> tuple[_Metadata, int]:
+            with self._open(self._footer_parts, ()) as file:
+                data = columns.footer_bytes(file)
+            if zlib.crc32(data) != self.segment.footer_crc:
+                raise self._segments.report(self.segment.name, "the checksum of its footer is wrong")
+            parquet = pq.ParquetReader()
+            parquet.open(pa.BufferReader(b"PAR1" + data))
+            metadata, leaves = parquet.metadata, dict[str, list[int]]()
+            for number, path in enumerate(parquet.column_paths):
+                leaves.setdefault(path[0], []).append(number)
+            size = CHUNK_METADATA_BYTES * metadata.num_columns * (metadata.num_row_groups + 1)
+            return _Metadata(metadata, _FOOTER.decode(metadata.metadata[FOOTER_KEY]), leaves), size
+
+        return self._segments.footers.get(self.segment.name, load)
+
+    def _first_row_from(self, bound: str) -> int:
+        group = bisect.bisect_left(self.footer.last_ids, bound)
+        if group == len(self.footer.last_ids) or bound <= self.footer.first_ids[group]:
+            return self.footer.starts[group]
+        return self.footer.starts[group] + int(pc.search_sorted(self._ids(group), bound).as_py())
+
+    def _take(self, rows: Sequence[int]) -> pa.RecordBatch:
+        ordered = sorted(rows)
+        parts = [self._whole_group(group).take(within) for group, within in self._by_group(ordered)]
+        taken = pa.concat_batches(parts) if len(parts) > 1 else parts[0]
+        return taken if ordered == rows else taken.take(pc.index_in(pa.array(rows), pa.array(ordered)))
+
+    def _by_group(self, rows: Sequence[int]) -> Iterator[tuple[int, pa.Array]]:
+        """The row groups of ascending rows, each with the indices of those rows in it."""
+        for group, (start, stop) in enumerate(itertools.pairwise(self.footer.starts)):
+            if within := rows[bisect.bisect_left(rows, start) : bisect.bisect_left(rows, stop)]:
+                yield group, pc.subtract(pa.array(within, pa.int64()), start)
+
+    def _numbers(self) -> pa.RecordBatch:
+        groups = range(len(self.footer.first_ids))
+        return self._cached(
+            "numbers", lambda: self._read(groups, ["origin", "sequence"]).combine_chunks().to_batches()[0]
+        )
+
+    def _ids(self, group: int) -> pa.Array:
+        return self._cached(("id", group), lambda: self.column("id", [group]))
+
+    def _whole_group(self, group: int) -> pa.RecordBatch:
+        return self._cached(group, lambda: self._read_group(group))
+
+    def _read_group(self, group: int) -> pa.RecordBatch:
+        """The columns that `columns.decode` needs. Even an empty one takes time to read."""
+        ids = self._ids(group)
+        known = {"id": ids}
+        for name in OPTIONAL_COLUMNS:
+            if name not in self._metadata.leaves or (name in _KEY_COLUMNS and not self.segment.keyed):
+                known[name] = pa.repeat(pa.scalar(RECORD_COLUMNS[name].default, RECORDS.field(name).type), len(ids))
+        if not self.footer.has_overflow:
+            known["overflow"] = pa.nulls(len(ids), columns.OVERFLOW_TYPE)
+        names = [*UNCHANGED, *(FIELD + name for name in self.footer.fields), "layout", "verbatim", "overflow"]
+        (rest,) = self._read([group], [name for name in names if name not in known]).combine_chunks().to_batches()
+        return pa.record_batch([*known.values(), *rest.columns], [*known, *rest.column_names])
+
+    def _is_cached(self, key: object) -> bool:
+        return self._segments.decoded.peek((self.segment.name, key)) is not None
+
+    def _cached(self, key: object, read: Callable[[], Any]) -> Any:
+        def load() -> tuple[Any, int]:
+            value = read()
+            return value, value.get_total_buffer_size() + OBJECT_BYTES * getattr(value, "num_columns", 1)
+
+        return self._segments.decoded.get((self.segment.name, key), load)
+
+    def _read(self, groups: Sequence[int], names: Sequence[str]) -> pa.Table:
+        metadata, footer, leaves = self._metadata
+        dictionaries = [leaves[name][0] for name in names if name in footer.dictionaries]
+        numbers = [number for name in names for number in leaves[name]]
+        with self._open(lambda: self._chunks(groups, names), names) as file:
+            parquet = pq.ParquetReader()
+            parquet.open(file, metadata=metadata, read_dictionary=dictionaries, page_checksum_verification=True)
+            table = parquet.read_row_groups(groups, column_indices=numbers, use_threads=False)
+        if len(table) != sum(footer.starts[group + 1] - footer.starts[group] for group in groups):
+            raise self._segments.report(self.segment.name, "a page header is damaged")  # it has no checksum
+        return table
+
+    @contextlib.contextmanager
+    def _open(self, needed: Callable[[], Sequence[Part]], names: Sequence[str]) -> Iterator[pa.NativeFile]:
+        try:
+            with self._file(needed, names) as file:
+                yield file
+        except (OSError, pa.ArrowException) as error:
+            raise self._segments.report(self.segment.name, error) from error
+
+    def _file(self, needed: Callable[[], Sequence[Part]], names: Sequence[str]) -> pa.NativeFile:
+        """The file on the disk, or else one in memory that has at least the needed parts of the bucket's object."""
+        try:
+            source = self._segments.folder.source(self.segment.name)
+            return pa.BufferReader(source) if isinstance(source, bytes) else pa.OSFile(str(source))
+        except FileNotFoundError:
+            if not self.segment.is_archived:
+                raise
+        if whole := self._part((0, self.segment.size_bytes)):
+            return pa.BufferReader(whole)
+        sparse = bytearray(self.segment.size_bytes)
+        for (start, end), data in self._contents(needed(), names).items():
+            sparse[start:end] = data
+        return pa.BufferReader(pa.py_buffer(sparse))
+
+    def _chunks(self, groups: Sequence[int], names: Sequence[str]) -> list[Part]:
+        metadata, _, leaves = self._metadata
+        return [_chunk_of(metadata, group, number) for group in groups for name in names for number in leaves[name]]
+
+    def _footer_parts(self) -> list[Part]:
+        size = self.segment.size_bytes
+        tail = (max(size - TAIL_BYTES, 0), size)
+        (data,) = self._contents([tail], ()).values()
+        start = max(size - 8 - int.from_bytes(data[-8:-4], "little"), 0)
+        return [tail] if start >= tail[0] else [(start, tail[0]), tail]
+
+    def _contents(self, parts: Sequence[Part], names: Sequence[str]) -> dict[Part, bytes]:
+        """Some parts of the object, or the whole of it; raises NotFetchedError if one is missing."""
+        if whole := self._part((0, self.segment.size_bytes)):
+            return {(0, len(whole)): whole}
+        present = {part: data for part in parts if (data := self._part(part)) is not None}
+        if missing := tuple(part for part in parts if part not in present):
+            self._segments.require_remote()
+            fetch = Fetch((self.segment.name, missing), partial(self._segments.fetch, self.segment, missing))
+            raise NotFetchedError(self.segment.name, names, [fetch])
+        return present
+
+    def _part(self, part: Part) -> bytes | None:
+        return self._fetched.get((self.segment.name, part)) or self._segments.cached(self.segment.name, part)
+
+
+def fetch_for(segments: Segments, segment: Segment, read: Callable[[FileReader], object]) -> Fetched:
+    """Fetch what a read of one segment needs. It blocks, and raises StoreError."""
+    fetched: Fetched = {}
+    while True:
+        try:
+            read(FileReader(segments, segment, fetched))
+        except NotFetchedError as miss:
+            for fetch in miss.needed:
+                fetched.update(fetch.call())
+        else:
+            return fetched
+
+
+def _chunk_of(metadata: pq.FileMetaData, group: int, column: int) -> Part:
+    chunk = metadata.row_group(group).column(column)
+    start = chunk.dictionary_page_offset if chunk.has_dictionary_page else chunk.data_page_offset
+    return start, start + chunk.total_compressed_size

@@ -1,0 +1,42 @@
+"""Hourly sums: the number of messages in an hour and the sum of their checksums. Replicas are compared by them."""
+
+import bisect
+from collections.abc import Iterable
+from operator import itemgetter
+
+from common.ids import HIGHEST_MS, last_id
+from nodes.storage.values import HOUR_MS, hour_of
+
+Sums = tuple[int, int, int]  # an hour since 1970, a number of messages, and the sum of their checksums
+
+_ID, _CRC = itemgetter(0), itemgetter(1)
+
+
+def sums_of(messages: Iterable[tuple[str, int]]) -> list[Sums]:
+    """The sums of (id, checksum) pairs."""
+    ordered, sums, start = sorted(messages, key=_ID), [], 0
+    while start < len(ordered):
+        hour = hour_of(ordered[start][0])
+        stop = bisect.bisect_right(ordered, last_id_of(hour), start + 1, key=_ID)
+        sums.append((hour, stop - start, sum(map(_CRC, ordered[start:stop]))))
+        start = stop
+    return sums
+
+
+def total(sums: Iterable[Sums]) -> list[Sums]:
+    """One entry for each hour that has messages, in the order of time."""
+    by_hour: dict[int, tuple[int, int]] = {}
+    for hour, messages, digest in sums:
+        earlier, earlier_digest = by_hour.get(hour, (0, 0))
+        by_hour[hour] = earlier + messages, earlier_digest + digest
+    return [(hour, messages, digest) for hour, (messages, digest) in sorted(by_hour.items()) if messages]
+
+
+def negated(sums: Iterable[Sums]) -> list[Sums]:
+    """The sums that undo these."""
+    return [(hour, -messages, -digest) for hour, messages, digest in sums]
+
+
+def last_id_of(hour: int) -> str:
+    """The highest possible id of an hour."""
+    return last_id(min((hour + 1) * HOUR_MS - 1, HIGHEST_MS))

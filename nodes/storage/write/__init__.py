@@ -1,0 +1,1 @@
+"""What a commit does with records: aliases, idempotency keys, erasures and cut-offs."""

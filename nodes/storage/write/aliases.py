@@ -1,0 +1,163 @@
+"""Maps records to messages.
+
+Several records may carry one message. One of them is stored in the message's row, and the others are aliases. A *twin*
+is an alias with an id of its own: replicas that were apart stored one idempotency key and content twice. Records keep
+their identity, so which messages a journal shows depends only on the records that it has, not on their order.
+"""
+
+import heapq
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Any
+
+from common.protocol.replication import Record
+from nodes.storage.db.cache import Change
+from nodes.storage.db.tables import IN_LIST, as_list, insert_many
+from nodes.storage.log.snapshot import Log
+from nodes.storage.log.streams import READ_AHEAD
+from nodes.storage.log.writer import LogWriter, Numbered
+from nodes.storage.values import Cutoff, Stored
+
+_ALIAS = "INSERT OR IGNORE INTO aliases"
+_ALIASES = """SELECT origin, sequence, term, twins.id, arrived_ms
+    FROM aliases LEFT JOIN twins USING (origin, sequence) WHERE aliases.id = ?"""
+_ALIASES_OF_ORIGIN = """SELECT sequence, aliases.id, term, twins.id, arrived_ms
+    FROM aliases LEFT JOIN twins USING (origin, sequence)
+    WHERE origin = ? AND sequence > ? AND sequence <= ? ORDER BY sequence LIMIT 100"""
+_SHOWN_AS = "SELECT aliases.id FROM twins JOIN aliases USING (origin, sequence) WHERE twins.id = ?"
+_DROP_TWINS = "DELETE FROM twins WHERE (origin, sequence) IN (SELECT origin, sequence FROM aliases WHERE id = ?)"
+
+
+def insert(log: LogWriter, change: Change, new: Sequence[Numbered]) -> list[Record]:
+    """Insert records as messages, or as aliases if a row or a block has their ids; returns the aliases.
+
+    A message keeps its content, but one that was stored without its key gets that of an alias.
+    """
+    repeated, last_arrival = log.insert_rows(new)
+    change.last_arrival = last_arrival or change.last_arrival
+    if repeated:
+        add(log, repeated)
+        log.complete_keys([record for _, record in repeated if record.key])
+    return [record for _, record in repeated]
+
+
+def add(log: LogWriter, records: Sequence[Numbered]) -> None:
+    """Store records as aliases of the messages with their ids."""
+    insert_many(log.sql, _ALIAS, [(number, record.sequence, record.id, record.term) for number, record in records])
+
+
+def add_to_twin(log: LogWriter, number: int, record: Record) -> bool:
+    """Store a record without a key as another record of the twin with its id; False if there is no such twin.
+
+    Imports and repairs carry no keys.
+    """
+    query = "SELECT aliases.id, arrived_ms FROM twins JOIN aliases USING (origin, sequence) WHERE twins.id = ?"
+    if twin := log.sql.execute(query, (record.id,)).fetchone():
+        _add_twin(log, number, record._replace(term=0, arrived_ms=twin[1]), twin[0])
+    return bool(twin)
+
+
+def swap(log: LogWriter, old_holder: Stored, new_holder: Stored) -> None:
+    """Note that another record holds a message from now on. The old one becomes an alias."""
+    place = (log.number(new_holder.origin), new_holder.record.sequence)
+    log.sql.execute("DELETE FROM aliases WHERE origin = ? AND sequence = ?", place)
+    if (old_holder.origin, old_holder.record.sequence) != (new_holder.origin, new_holder.record.sequence):
+        add(log, [(log.number(old_holder.origin), old_holder.record)])
+
+
+def ids_of(log: Log, message_id: str) -> list[str]:
+    """All ids of the message that has this id or a twin with it, the one that is shown first."""
+    (shown,) = log.sql.execute(_SHOWN_AS, (message_id,)).fetchone() or (message_id,)
+    return list(dict.fromkeys([shown, *(row[3] for row in log.sql.execute(_ALIASES, (shown,)) if row[3])]))
+
+
+def merged_between(log: Log, first: str, last: str) -> list[str]:
+    """The ids within two inclusive bounds that were merged into other messages."""
+    query = """SELECT id FROM twins WHERE id BETWEEN :first AND :last UNION SELECT id FROM superseded
+        WHERE id BETWEEN :first AND :last AND id NOT IN (SELECT id FROM aliases)"""
+    return [row[0] for row in log.sql.execute(query, {"first": first, "last": last})]
+
+
+def records_of(log: Log, message_id: str) -> list[Numbered]:
+    """All records of the message that has this id or a twin with it, its holder first; [] if the log lacks it."""
+    found = log.get([message_id]) or log.get(log.sql.execute(_SHOWN_AS, (message_id,)).fetchone() or ())
+    if not found:
+        return []
+    ((first, origin, _),) = found.values()
+    records = [(log.number(origin), first)]
+    for number, sequence, term, twin_id, arrived_ms in log.sql.execute(_ALIASES, (first.id,)):
+        alias = first._replace(sequence=sequence, term=term)
+        records.append((number, alias._replace(id=twin_id, arrived_ms=arrived_ms) if twin_id else alias))
+    return records
+
+
+def of_origin(
+    log: Log, origin: int, after: int, upto: int, *, read_ahead: int = READ_AHEAD
+) -> Iterator[tuple[Record, Stored]]:
+    """The records of an origin in (after, upto] that carry messages, in their order, each with its message."""
+
+    def aliases(part: list[Any]) -> Iterator[tuple[Record, Stored]]:
+        while part:
+            holders = log.get({row[1] for row in part})
+            for sequence, message_id, term, twin_id, arrived_ms in part:
+                if holder := holders.get(message_id):
+                    alias = holder.record._replace(sequence=sequence, term=term)
+                    yield alias._replace(id=twin_id, arrived_ms=arrived_ms) if twin_id else alias, holder
+            part = next_part(part[-1][0])
+
+    def next_part(start: int) -> list[Any]:
+        return log.sql.execute(_ALIASES_OF_ORIGIN, (log.number(origin), start, upto)).fetchall()
+
+    own = ((stored.record, stored) for stored in log.of_origin(origin, after, upto, read_ahead=read_ahead))
+    first = next_part(after)
+    return iter(heapq.merge(own, aliases(first), key=lambda pair: pair[0].sequence)) if first else own
+
+
+def replace(log: LogWriter, change: Change, message_ids: Sequence[str], records: Sequence[Numbered]) -> None:
+    """Replace some messages by one with these records. It has the id with the highest term, then the lowest id."""
+    winner = min((-record.term, record.id) for _, record in records)[1]
+    holder = next(numbered for numbered in records if numbered[1].id == winner)
+    remove(log, change, [message_id for message_id in message_ids if message_id != winner])
+    if winner in message_ids:
+        _drop_aliases(log, [winner])
+        log.set_holder(*holder)
+    else:
+        insert(log, change, [holder])
+    for number, record in (numbered for numbered in records if numbered is not holder):
+        if record.id == winner:
+            add(log, [(number, record)])
+        else:
+            _add_twin(log, number, record, winner)
+            change.last_twin = max(change.last_twin, record.id)
+
+
+def remove_covered(log: LogWriter, cutoff: Cutoff, message_ids: Collection[str]) -> None:
+    """Remove those aliases of some messages that a cut-off covers."""
+    query = f"""SELECT origin, sequence FROM aliases AS a LEFT JOIN twins USING (origin, sequence)
+        WHERE a.id {IN_LIST} AND +origin = ? AND +sequence <= ? AND coalesce(twins.id, a.id) <= ?"""  # noqa: S608
+    covered = log.sql.execute(query, (as_list(message_ids), log.number(cutoff.origin), *cutoff[1:])).fetchall()
+    for table in ("aliases", "twins"):
+        log.sql.executemany(f"DELETE FROM {table} WHERE origin = ? AND sequence = ?", covered)  # noqa: S608
+
+
+def remove(log: LogWriter, change: Change, message_ids: Sequence[str]) -> None:
+    """Remove messages from rows and blocks, and all their aliases."""
+    _drop_aliases(log, aliased(log, message_ids))
+    log.remove(message_ids)
+    change.removed += message_ids
+
+
+def aliased(log: Log, message_ids: Iterable[str]) -> set[str]:
+    """Those messages that have more than one record."""
+    return {row[0] for row in log.sql.execute(f"SELECT id FROM aliases WHERE id {IN_LIST}", (as_list(message_ids),))}  # noqa: S608
+
+
+def _add_twin(log: LogWriter, number: int, record: Record, shown_as: str) -> None:
+    add(log, [(number, record._replace(id=shown_as))])
+    twin = (number, record.sequence, record.id, record.arrived_ms)
+    log.sql.execute("INSERT OR REPLACE INTO twins VALUES (?, ?, ?, ?)", twin)
+
+
+def _drop_aliases(log: Log, message_ids: Iterable[str]) -> None:
+    for message_id in message_ids:
+        log.sql.execute(_DROP_TWINS, (message_id,))
+        log.sql.execute("DELETE FROM aliases WHERE id = ?", (message_id,))

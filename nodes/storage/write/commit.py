@@ -1,0 +1,176 @@
+"""Stores ranges of records, the unit of replication. A commit touches only SQLite."""
+
+from collections.abc import Sequence
+
+import msgspec
+
+from common.protocol.replication import CUTOFF, ERASURE, InSyncSet, PackedRecords, Record
+from nodes.storage.db.cache import Change, WriterCache
+from nodes.storage.db.tables import Version, add_incarnation, advance, set_meta
+from nodes.storage.log import pending
+from nodes.storage.log.writer import LogWriter, Numbered
+from nodes.storage.segments import blocks
+from nodes.storage.values import Range, SegmentLimits, Unresolved, key_time_bounds, key_time_ms, records_after
+from nodes.storage.write import aliases, erasures, keys, retention
+from nodes.storage.write.screening import NO_SUSPECTS, Suspects
+
+SHORT_RECORDS = 64  # limit on the records of a commit in the event loop's thread
+SHORT_CHARACTERS = 65_536  # limit on their texts and fields
+
+_NAME_NODE = """INSERT INTO incarnations (address, incarnation, guard) VALUES (?, ?, ?)
+    ON CONFLICT (incarnation) DO UPDATE SET address = excluded.address"""
+
+
+def store(
+    log: LogWriter,
+    cache: WriterCache,
+    ranges: Sequence[Range],
+    in_sync: InSyncSet | None,
+    now_s: float,
+    *,
+    limits: SegmentLimits | None = None,
+    suspects: Suspects = NO_SUSPECTS,
+) -> Change:
+    """Insert records, advance the version vector, and write the in-sync set. The caller provides the transaction.
+
+    A journal that seals passes its `limits`. Then a long range of new messages is stored as a block, and the claims of
+    new keys are not written; see nodes.storage.write.keys. The `suspects` are stored as unresolved rows.
+    """
+    commit = _Commit(log, cache, now_s, limits, suspects)
+    for part in ranges:
+        commit.add(part)
+    commit.store_rows()
+    change = commit.change
+    advance(log.sql, change.versions.values())
+    _store_in_sync(log, in_sync)
+    if change.erased:
+        log.mark_urgent(change.erased)
+    if change.expired:
+        retention.apply(log, change)
+    return change
+
+
+class _Commit:
+    """Stores the records of one transaction. Messages that get rows are collected, and inserted together."""
+
+    def __init__(
+        self, log: LogWriter, cache: WriterCache, now_s: float, limits: SegmentLimits | None, suspects: Suspects
+    ) -> None:
+        self._log, self._cache, self._now_s, self._limits, self._suspects = log, cache, now_s, limits, suspects
+        self._new: list[Numbered] = []
+        self.change = cache.new_change()
+
+    def add(self, part: Range) -> None:
+        """Take the records of a range that the journal lacks."""
+        log, cache, change = self._log, self._cache, self.change
+        known = change.versions.get(part.origin) or cache.versions.get(part.origin)
+        number, upto = known or add_incarnation(log.sql, part.origin)
+        change.versions[part.origin] = Version(number, max(upto, part.upto))
+        unseen = records_after(part.records, upto)
+        if upto < cache.expired.get(part.origin, 0):
+            unseen = retention.surviving(log.sql, part.origin, unseen)
+        if self._store_block(part.origin, unseen):
+            return
+        if len(erased := [record.id for record in unseen if record.term == ERASURE]) > 1:
+            log.unpack(erased)  # one by one, each would decode its block
+        for record in unseen:
+            if record.term == ERASURE:
+                erasures.store(log, change, number, record)
+            elif record.term == CUTOFF:
+                retention.store(log, change, number, record)
+            elif record.id not in cache.superseded or self._can_merge(record):
+                self._collect(number, record)
+
+    def store_rows(self) -> None:
+        """Insert the messages that were collected."""
+        log, new, self._new = self._log, self._new, []
+        if new and (self.change.erased or self._cache.erased):
+            new = _not_erased(log, self._cache, self.change, new)
+        if not new:
+            return
+        keys.store(log, self.change, new, self._now_s, imply=self._limits is not None)
+        if self._suspects and (suspects := [record for _, record in new if self._suspects.include(record)]):
+            checked = log.places([record.id for record in suspects])  # when their blocks were stored
+            log.defer([_unresolved(record) for record in suspects if record.id not in checked])
+            self.change.is_deferred = True
+
+    def _collect(self, number: int, record: Record) -> None:
+        if not record.key:
+            if record.term or record.arrived_ms:  # a check would take them for damage
+                record = record._replace(term=0, arrived_ms=0)
+            last_twin = max(self._cache.last_twin, self.change.last_twin)
+            if record.id <= last_twin and aliases.add_to_twin(self._log, number, record):
+                return
+        self._new.append((number, record))
+
+    def _can_merge(self, record: Record) -> bool:
+        """True if the key of a record links it with a stored or erased message."""
+        if not (key := record.key):
+            return False
+        return bool(
+            key in self._suspects.keys or self._log.unsealed_with_keys([key]) or erasures.traced(self._log, [key])
+        )
+
+    def _store_block(self, origin: int, records: Sequence[Record]) -> bool:
+        """Store enough records as a block if all are new messages with unused keys, or none; else return False."""
+        if not (self._limits and self._limits.block_rows <= len(records) <= self._limits.segment_rows):
+            return False
+        if type(records) is not PackedRecords and not all(map(_is_message, records)):
+            return False
+        self.store_rows()  # an origin's records must arrive in their order, and the checks must see these messages
+        log, (packed, header) = self._log, blocks.split(origin, records)
+        new_ids = log.unknown(packed.columns.ids)
+        if len(new_ids) < len(records) or any(
+            new_ids & taken for taken in (self._cache.erased, self.change.erased, self._suspects.ids)
+        ):
+            return False
+        if log.sql.execute("SELECT 1 FROM unresolved").fetchone() and pending.unresolved_among(log.sql, new_ids):
+            return False
+        last_ms = 0
+        if new_keys := header.keys:
+            first_ms, last_ms = key_time_bounds([record for record in records if record.key])
+            is_unused = self._suspects.keys.isdisjoint(new_keys) and keys.are_unused(
+                log, new_keys, first_ms, self._now_s
+            )
+            if not is_unused or erasures.traced(log, new_keys):
+                return False
+        self.change.last_arrival = log.insert_block(packed, header, last_ms).last_arrival
+        return True
+
+
+def _unresolved(record: Record) -> Unresolved:
+    return Unresolved(record.id, record.key, key_time_ms(record) if record.key else 0)
+
+
+def _is_message(record: Record) -> bool:
+    """False for erasures, cut-offs, and keyless records with a term or an arrival time, which a commit resets."""
+    return record.term >= 0 if record.key else not (record.term or record.arrived_ms)
+
+
+def _store_in_sync(log: LogWriter, in_sync: InSyncSet | None) -> None:
+    if in_sync:
+        set_meta(log.sql, {"in_sync": msgspec.json.encode(in_sync).decode()})
+        log.sql.executemany(_NAME_NODE, [(*member.identity, member.incarnation) for member in in_sync.members])
+
+
+def _not_erased(log: LogWriter, cache: WriterCache, change: Change, new: list[Numbered]) -> list[Numbered]:
+    """The records that carry no erased message. Each one that does may reveal another id or the key of that message."""
+    while True:
+        traced, kept = erasures.traced(log, (record.key for _, record in new if record.key)), []
+        for number, record in new:
+            is_erased = record.id in cache.erased or record.id in change.erased
+            if not ((is_erased or record.key in traced) and erasures.absorbs(log, change, record, is_erased=is_erased)):
+                kept.append((number, record))
+        if len(kept) == len(new):
+            return kept
+        new = kept
+
+
+def is_short(ranges: Sequence[Range], last_sealed_id: str = "") -> bool:
+    """True for a few small, plain records. Keys and removals may delete many rows; old ids are screened."""
+    if sum(len(part.records) for part in ranges) > SHORT_RECORDS:
+        return False
+    records = [record for part in ranges for record in part.records]
+    if any(record.key or record.term or record.id <= last_sealed_id for record in records):
+        return False
+    return sum(len(record.msg) + len(record.fields) for record in records) <= SHORT_CHARACTERS

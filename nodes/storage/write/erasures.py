@@ -1,0 +1,142 @@
+"""Erasures: records that remove a message for good, under all of its ids.
+
+A replica that was away may hold the message under an id that nobody else knows. So the erasure of a keyed message also
+applies to each message with the same key, time of arrival and fingerprint.
+"""
+
+import hashlib
+import sqlite3
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from common.ids import time_ms
+from common.protocol.content import canonical
+from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.replication import ERASURE, Record
+from common.protocol.search import fields_of
+from nodes.storage.db.cache import Change
+from nodes.storage.db.schema import ERASURE_FORMAT
+from nodes.storage.db.tables import raise_format, select_among
+from nodes.storage.log.snapshot import Log
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.values import Unresolved, is_same_use, key_time_ms
+from nodes.storage.write import aliases, keys
+
+_TRACES = "SELECT key, made_ms, fingerprint FROM erased_keys WHERE "
+
+
+class Trace(NamedTuple):
+    """What is kept of an erased message with an idempotency key.
+
+    Attributes:
+        key, made_ms: the key, and when it arrived.
+        fingerprint: 8 bits of the hash of the text. They tell 255 of 256 other texts apart, and are too few to recover
+            the text. Erasures of wire version 5 have "", which matches any text.
+    """
+
+    key: str
+    made_ms: int
+    fingerprint: str
+
+    @classmethod
+    def of(cls, record: Record) -> "Trace":
+        """The trace of a keyed message, or the one that an erasure carries."""
+        if record.term == ERASURE:
+            fingerprint = ascii(fields_of(record.fields).get("fingerprint", "")).strip("'")[:2]
+        else:
+            fingerprint = hashlib.sha256(f"{record.key} {record.msg}".encode()).hexdigest()[:2]
+        return cls(str(record.key), key_time_ms(record), fingerprint)
+
+    def matches(self, record: Record) -> bool:
+        """True if a record with the same key carries the erased message."""
+        other = Trace.of(record)
+        return is_same_use(self.made_ms, other.made_ms) and self.fingerprint in ("", other.fingerprint)
+
+
+def plan(log: Log, message_id: str) -> list[Record]:
+    """An unnumbered erasure for each id of a stored or erased message; [] if no message has this id."""
+    if between(log.sql, message_id, message_id):
+        return [repeated(log.sql, message_id)]
+    by_id = {record.id: record for _, record in aliases.records_of(log, message_id)}
+    return [_erasure(record.id, Trace.of(record) if record.key else None) for record in by_id.values()]
+
+
+def repeated(connection: sqlite3.Connection, message_id: str) -> Record:
+    """An unnumbered erasure for an id that is erased already."""
+    row = connection.execute(f"{_TRACES} id = ?", (message_id,)).fetchone()
+    return _erasure(message_id, Trace(*row) if row else None)
+
+
+def page(connection: sqlite3.Connection, after: str) -> list[Record]:
+    """Unnumbered erasures for the first PAGE_MESSAGES erased ids above `after`."""
+    query = "SELECT DISTINCT id FROM erasures WHERE id > ? ORDER BY id LIMIT ?"
+    return [repeated(connection, row[0]) for row in connection.execute(query, (after, PAGE_MESSAGES)).fetchall()]
+
+
+def _erasure(message_id: str, trace: Trace | None) -> Record:
+    if not trace:
+        return Record(0, message_id, "", term=ERASURE)
+    arrived_ms = 0 if trace.made_ms == time_ms(message_id) else trace.made_ms
+    return Record(0, message_id, "", trace.key, ERASURE, canonical({"fingerprint": trace.fingerprint}), arrived_ms)
+
+
+def store(log: LogWriter, change: Change, number: int, erasure: Record) -> None:
+    """Store an erasure, remove its message from rows and blocks, and hide it in segments."""
+    log.sql.execute("INSERT OR IGNORE INTO erasures VALUES (?, ?, ?)", (number, erasure.sequence, erasure.id))
+    raise_format(log.sql, ERASURE_FORMAT)
+    change.erased.add(erasure.id)
+    change.announced.add(erasure.id)
+    stored = aliases.records_of(log, erasure.id)
+    if keyed := next((record for _, record in [*stored, (0, erasure)] if record.key), None):
+        erase_by_key(log, change, erasure.id, Trace.of(keyed))
+        return
+    # If a sealed message has twins, it also has a key. Its aliases stay until the compactor has read that key.
+    message_ids = aliases.ids_of(log, erasure.id)
+    if stored or len(message_ids) == 1:
+        aliases.remove(log, change, [erasure.id])
+    _hide_sealed(log, change, [Unresolved(message_id, is_erased=True) for message_id in message_ids])
+
+
+def between(connection: sqlite3.Connection, first: str, last: str) -> list[str]:
+    """The erased ids within two inclusive bounds."""
+    query = """SELECT id FROM erasures WHERE id BETWEEN :first AND :last
+        UNION SELECT id FROM erased_keys WHERE id BETWEEN :first AND :last"""
+    return [row[0] for row in connection.execute(query, {"first": first, "last": last})]
+
+
+def traced(log: Log, wanted: Iterable[str]) -> set[str]:
+    """Those keys that an erased message had."""
+    return {row[0] for row in select_among(log.sql, f"{_TRACES} key", list(wanted))}
+
+
+def has_trace(log: Log, record: Record) -> bool:
+    """True if a record has the key, the time and the fingerprint of an erased message."""
+    traces = log.sql.execute(f"{_TRACES} key = ?", (record.key,)).fetchall() if record.key else ()
+    return any(Trace(*trace).matches(record) for trace in traces)
+
+
+def absorbs(log: LogWriter, change: Change, record: Record, *, is_erased: bool) -> bool:
+    """True if a record carries an erased message; then its id and its key count as erased, too."""
+    if record.key and (is_erased or has_trace(log, record)):
+        erase_by_key(log, change, record.id, Trace.of(record))
+        return True
+    return is_erased
+
+
+def erase_by_key(log: LogWriter, change: Change, message_id: str, trace: Trace) -> None:
+    """Remove all messages that match a trace, and remember their ids. The key stays taken."""
+    groups = [group for group in keys.uses(log, trace.key, trace.made_ms) if trace.matches(group[0][1])]
+    own_ids = aliases.ids_of(log, message_id)
+    erased = list(dict.fromkeys([message_id, *own_ids, *(record.id for group in groups for _, record in group)]))
+    keys.blank(log, trace.key, trace.made_ms, erased)
+    aliases.remove(log, change, erased)
+    insert = "INSERT OR IGNORE INTO erased_keys VALUES (?, ?, ?, ?)"
+    new = [erased_id for erased_id in erased if log.sql.execute(insert, (erased_id, *trace)).rowcount]
+    change.erased.update(erased)
+    _hide_sealed(log, change, [Unresolved(erased_id, trace.key, trace.made_ms, is_erased=True) for erased_id in new])
+
+
+def _hide_sealed(log: LogWriter, change: Change, entries: list[Unresolved]) -> None:
+    if log.last_id and (entries := [entry for entry in entries if entry.key or entry.id <= log.last_id]):
+        log.defer(entries)
+        change.is_deferred = True

@@ -1,0 +1,171 @@
+"""Idempotency keys: which message owns a key, and the merge of messages that were stored with the same key.
+
+A key that only one message has needs no row in the table `keys`: a message in a row or a block *implies* its claim,
+which moves to nodes.storage.segments.claims when the message leaves SQLite. A row of `keys` would take more time than
+the message. It is written when a key is used again, and as long as earlier versions may open the journal.
+"""
+
+import sqlite3
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
+
+from common.ids import HIGHEST_MS, first_id
+from common.protocol.replication import Record
+from nodes.storage.db.cache import Change
+from nodes.storage.db.schema import SEGMENT_FORMAT
+from nodes.storage.db.tables import insert_many, meta_number, raise_format, select_among, set_meta
+from nodes.storage.log.snapshot import Log, with_keys_between
+from nodes.storage.log.streams import decoded
+from nodes.storage.log.writer import LogWriter, Numbered
+from nodes.storage.segments import catalog, claims
+from nodes.storage.segments.catalog import Segment
+from nodes.storage.values import (
+    ABOVE_ALL,
+    KEY_S,
+    SAME_USE_MS,
+    Claim,
+    decide,
+    digest,
+    is_same_use,
+    key_time_bounds,
+    key_time_ms,
+)
+from nodes.storage.write import aliases
+
+FORGOTTEN = 1_000  # limit on the keys that one transaction removes, so that commits get in between
+
+_HORIZON = "key_horizon_ms"  # in `meta`
+_FORGET = "DELETE FROM keys WHERE key IN (SELECT key FROM keys WHERE made_s < ? LIMIT ?)"
+_BYTES = """SELECT (SELECT count(*) FROM keys) * coalesce(avg(80 + length(id || digest || key || key)), 0)
+    FROM (SELECT * FROM keys LIMIT 1000)"""
+
+
+def find(log: Log, keys: Collection[str]) -> dict[str, Claim]:
+    """The last claim of each known key; it may have expired.
+
+    It reads no segment, except those whose claims are still being indexed after an upgrade or a restore.
+    """
+    known, since_ms = _written(log, keys), horizon_ms(log.sql)
+    if not (others := [key for key in keys if key not in known]):
+        return known
+    holders = log.unsealed_with_keys(others)
+    if not isinstance(log, LogWriter):
+        unindexed = with_keys_between(catalog.keyed(log.sql, since_ms, ABOVE_ALL, only_without_claims=True), others)
+        holders[:0] = decoded(place for _, place in log.find(unindexed, "key", others, log.stored_reader))
+    implied = [(str(record.key), Claim.implied_by(record)) for record, *_ in holders]
+    for key, candidate in [*log.segments.claims.find(log.sql, others), *implied]:
+        if candidate.made_ms >= since_ms:
+            known[key] = decide(known.get(key), candidate)
+    return known
+
+
+def unindexed(log: Log, keys: Collection[str], first_ms: int, last_ms: int) -> list[Segment]:
+    """The segments that may have keys which arrived near some time, although the pages of claims lack them."""
+    since_ms, until_ms = first_ms - SAME_USE_MS, min(last_ms + SAME_USE_MS + 1, HIGHEST_MS)
+    segments = catalog.keyed(log.sql, since_ms, first_id(until_ms), only_without_claims=True)
+    if since_ms < (complete_ms := claims.complete_since_ms(log.sql)):
+        forgotten = catalog.keyed(log.sql, since_ms, first_id(min(until_ms, complete_ms)), only_without_claims=False)
+        segments += [segment for segment in forgotten if segment not in segments]
+    return with_keys_between(segments, keys)
+
+
+def claim(log: LogWriter, records: Sequence[Record]) -> None:
+    """Write the claims of some keyed records, or the known ones where those take precedence."""
+    known = find(log, {str(record.key) for record in records})
+    for record in records:
+        key, new = str(record.key), _claim_of(record)
+        if (old := known.get(key)) and old.matches(record):  # `decide` compares digests, and this may be a fingerprint
+            old = old._replace(digest=new.digest)
+        known[key] = decide(old, new)
+    _write(log, known.items())
+
+
+def blank(log: LogWriter, key: str, made_ms: int, erased_ids: Sequence[str]) -> None:
+    """Keep the key of erased messages taken, but without the hash from which a short text could be guessed."""
+    known = decide(find(log, [key]).get(key), Claim(erased_ids[0], "", 0, made_ms))
+    _write(log, [(key, known._replace(digest="") if known.message_id in erased_ids else known)])
+    log.segments.claims.erase(log.sql, key, erased_ids)
+
+
+def keep(log: LogWriter, message_ids: Collection[str]) -> None:
+    """Store the claims that messages in rows and blocks imply, before they are removed."""
+    since_ms, records = horizon_ms(log.sql), (stored.record for stored in log.get(message_ids).values())
+    live = {record.key: record for record in records if record.key and key_time_ms(record) >= since_ms}
+    log.add_claims(claims.pages_of(live[key] for key in sorted(live.keys() - _written(log, live).keys())))
+
+
+def store(log: LogWriter, change: Change, new: Sequence[Numbered], now_s: float, *, imply: bool) -> None:
+    """Insert records, claim their keys, merge their duplicates in rows and blocks, and forget expired keys.
+
+    A key is forgotten only if it has expired by `now_s` and by the times of the records, because either may be wrong.
+    """
+    if not (keyed := [record for _, record in new if record.key]):
+        aliases.insert(log, change, new)
+        return
+    forget(log.sql, min(now_s, key_time_bounds(keyed)[0] / 1_000))
+    counts = Counter(str(record.key) for record in keyed)
+    contested: set[str | None] = {stored.record.key for stored in log.unsealed_with_keys(counts)}
+    contested.update(_written(log, counts), (key for key, count in counts.items() if count > 1))
+    contested.update(record.key for record in aliases.insert(log, change, new))
+    if imply:
+        raise_format(log.sql, SEGMENT_FORMAT)
+    else:
+        _write(log, [(str(record.key), _claim_of(record)) for record in keyed if record.key not in contested])
+    merge(log, change, [record for record in keyed if record.key in contested])
+
+
+def are_unused(log: LogWriter, keys: Sequence[str], first_ms: int, now_s: float) -> bool:
+    """True if keys that arrived from `first_ms` on are distinct, and in no row, block or written claim."""
+    forget(log.sql, min(now_s, first_ms / 1_000))
+    return len(set(keys)) == len(keys) and not _written(log, keys) and not log.unsealed_with_keys(keys)
+
+
+def merge(log: LogWriter, change: Change, records: Sequence[Record]) -> None:
+    """Write the claims of stored keyed records, and merge each message with others of the same key and content."""
+    if not records:
+        return
+    claim(log, records)
+    holders = [stored.record for stored in log.unsealed_with_keys({str(record.key) for record in records})]
+    counts = Counter(holder.key for holder in holders)
+    log.unpack([holder.id for holder in holders if counts[holder.key] > 1])
+    for record in (record for record in records if counts[record.key] > 1):
+        groups = uses(log, str(record.key), key_time_ms(record))
+        if len(same := [group for group in groups if digest(group[0][1]) == digest(record)]) > 1:
+            aliases.replace(log, change, [group[0][1].id for group in same], [pair for group in same for pair in group])
+
+
+def uses(log: LogWriter, key: str, made_ms: int) -> list[list[Numbered]]:
+    """The records of each message in a row or a block that arrived with a key within its lifetime around `made_ms`."""
+    holders = (stored.record for stored in log.unsealed_with_keys([key]))
+    return [aliases.records_of(log, holder.id) for holder in holders if is_same_use(made_ms, key_time_ms(holder))]
+
+
+def forget(connection: sqlite3.Connection, now_s: float) -> int:
+    """Expire implied claims, and remove some stored ones that have expired; returns 0 if none was left."""
+    if (since_ms := 1_000 * int(now_s - KEY_S)) != horizon_ms(connection):
+        set_meta(connection, {_HORIZON: str(since_ms)})
+    return connection.execute(_FORGET, (now_s - KEY_S, FORGOTTEN)).rowcount + claims.forget(connection, since_ms)
+
+
+def horizon_ms(connection: sqlite3.Connection) -> int:
+    """The time before which messages no longer imply claims, in milliseconds since 1970."""
+    return meta_number(connection, _HORIZON)
+
+
+def size_bytes(connection: sqlite3.Connection) -> int:
+    """Estimate the space that claims take in SQLite."""
+    return int(connection.execute(_BYTES).fetchone()[0]) + claims.size_bytes(connection)
+
+
+def _claim_of(record: Record) -> Claim:
+    return Claim(record.id, digest(record), record.term, key_time_ms(record))
+
+
+def _written(log: Log, keys: Collection[str]) -> dict[str, Claim]:
+    found = select_among(log.sql, "SELECT key, id, digest, term, made_s FROM keys WHERE key", keys)
+    return {row[0]: Claim(row[1], row[2], row[3], round(1_000 * row[4])) for row in found}
+
+
+def _write(log: Log, claims: Iterable[tuple[str, Claim]]) -> None:
+    values = [(key, new.message_id, new.digest, new.made_ms / 1_000, new.term) for key, new in claims]
+    insert_many(log.sql, "INSERT OR REPLACE INTO keys", values)

@@ -1,0 +1,177 @@
+"""Cut-offs: the replicated decisions of retention.
+
+A cut-off is a record. It removes the records of one origin up to a sequence number whose ids are not above a bound, so
+it never affects a record that is accepted later. A message stays as long as any of its records does.
+"""
+
+import bisect
+import itertools
+import math
+import sqlite3
+import uuid
+from collections.abc import Iterable, Sequence
+from typing import Annotated
+
+import msgspec
+
+from common.protocol.content import Incarnation
+from common.protocol.replication import CUTOFF, Record
+from nodes.storage.db.cache import Change
+from nodes.storage.log import pending, totals, unsealed
+from nodes.storage.log.snapshot import Log, together
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Segment
+from nodes.storage.values import Cutoff
+from nodes.storage.write import aliases, keys
+
+# Limits on the rows that one decision covers and that one transaction removes, so that commits get in between.
+EXPIRE_MESSAGES = 900
+EXPIRE_BYTES = 1_000_000
+EXPIRE_SEGMENTS = 200  # limit on the segments that end within one decision; its commit marks each of them
+
+_PENDING = "SELECT origin, sequence, target, upto, bound FROM cutoffs WHERE pending"
+
+
+class Extent(msgspec.Struct):
+    """The text of a cut-off as JSON: the origin whose records it removes, and the number of the last of them."""
+
+    origin: Incarnation
+    upto: Annotated[int, msgspec.Meta(ge=1, le=2**63 - 1)]
+
+
+_EXTENT = msgspec.json.Decoder(Extent)
+
+
+def record_of(sequence: int, origin: int, upto: int, bound: str) -> Record:
+    """The record of a cut-off."""
+    return Record(sequence, bound, msgspec.json.encode(Extent(origin, upto)).decode(), term=CUTOFF)
+
+
+def plan(log: Log, until: str, above_bytes: int) -> list[Record]:
+    """Unnumbered cut-offs for the oldest messages up to the id `until`, as far as the log exceeds `above_bytes`.
+
+    Idempotency keys do not count. It opens only the segments within which the bound lies. No cut-off may be pending.
+    """
+    excess = totals.used_bytes(log) - keys.size_bytes(log.sql) - above_bytes if above_bytes else math.inf
+    if excess <= 0:
+        return []
+    rows, is_cut_short = _first(unsealed.oldest(log, until))
+    until = rows[-1][0] if is_cut_short else until
+    if len(first := list(itertools.islice(log.overlapping("", f"{until}~"), EXPIRE_SEGMENTS))) == EXPIRE_SEGMENTS:
+        until = min(until, max(segment.last_id for segment in first))
+    segments = list(log.overlapping("", f"{until}~"))
+    bound = _bound_for(log, excess, until, rows, segments) if above_bytes else until
+
+    def last_sequences(segment: Segment) -> Iterable[tuple[int, int]]:
+        if segment.last_id <= bound:
+            return [(span.origin, span.upto) for span in catalog.spans(log.sql, segment.name)]
+        return log.reader(segment, with_duplicates=True).last_sequences(f"{bound}~").items()
+
+    reached = together(last_sequences, (segment for segment in segments if segment.first_id <= bound))
+    last = dict(sorted(itertools.chain(unsealed.last_sequences(log, bound).items(), *reached)))
+    return [record_of(0, origin, upto, bound) for origin, upto in last.items() if origin]
+
+
+def _bound_for(
+    log: Log, excess: float, until: str, rows: Sequence[tuple[str, int]], segments: Sequence[Segment]
+) -> str:
+    """The lowest id up to which the messages take `excess` bytes; `until` if those up to it take less."""
+    row_ids, row_bytes = [row[0] for row in rows], list(itertools.accumulate((row[1] for row in rows), initial=0))
+
+    def is_enough(bound: str) -> bool:
+        def bytes_of(segment: Segment) -> float:
+            return segment.size_bytes * log.stored_reader(segment).count_between("", f"{bound}~") / segment.length
+
+        certain = row_bytes[bisect.bisect(row_ids, bound)]
+        certain += sum(segment.share(segment.size_bytes) for segment in segments if segment.last_id <= bound)
+        divided = [segment for segment in segments if segment.first_id <= bound < segment.last_id]
+        if certain >= excess or certain + sum(segment.size_bytes for segment in divided) < excess:
+            return certain >= excess
+        return certain + sum(together(bytes_of, divided)) >= excess
+
+    low, high = 0, uuid.UUID(until).int
+    while low < high:
+        middle = (low + high) // 2
+        low, high = (low, middle) if is_enough(str(uuid.UUID(int=middle))) else (middle + 1, high)
+    return str(uuid.UUID(int=low))
+
+
+def _first(messages: Iterable[tuple[str, int]]) -> tuple[list[tuple[str, int]], bool]:
+    """The first of some (id, size) pairs, and whether they have reached EXPIRE_MESSAGES or EXPIRE_BYTES."""
+    taken, size = [], 0
+    for message in messages:
+        taken.append(message)
+        size += message[1]
+        if len(taken) == EXPIRE_MESSAGES or size >= EXPIRE_BYTES:
+            return taken, True
+    return taken, False
+
+
+def store(log: LogWriter, change: Change, number: int, record: Record) -> None:
+    """Store a cut-off as pending, and drop earlier ones of the same origin that it includes."""
+    try:
+        extent = _EXTENT.decode(record.msg)
+    except (msgspec.DecodeError, RecursionError):  # from a broken peer; every replica ignores it
+        return
+    cutoff = Cutoff(extent.origin, extent.upto, record.id)
+    log.sql.execute(
+        "DELETE FROM cutoffs WHERE origin = ? AND target = ? AND upto <= ? AND bound <= ?", (number, *cutoff)
+    )
+    log.sql.execute("INSERT OR IGNORE INTO cutoffs VALUES (?, ?, ?, ?, ?, 1)", (number, record.sequence, *cutoff))
+    log.mark_stale(cutoff)
+    change.expired[cutoff.origin] = max(cutoff.upto, change.expired.get(cutoff.origin, 0))
+    change.expired_until = max(change.expired_until, cutoff.bound)
+    change.expiring = change.is_deferred = True
+
+
+def reopen(log: LogWriter, change: Change, cutoffs: Iterable[Cutoff]) -> None:
+    """Make cut-offs pending again, because messages that they cover have become rows."""
+    log.sql.executemany("UPDATE cutoffs SET pending = 1 WHERE target = ? AND upto = ? AND bound = ?", cutoffs)
+    change.expiring = change.is_deferred = True
+
+
+def apply(log: LogWriter, change: Change) -> None:
+    """Remove what pending cut-offs cover in rows, blocks and aliases: a first part of it, if it is much."""
+    handled = 0
+    for origin, sequence, *extent in log.sql.execute(_PENDING).fetchall():
+        cutoff = Cutoff(*extent)
+        covered = dict(_first(unsealed.covered(log, cutoff, change.swept))[0])
+        _remove_covered(log, change, cutoff, list(covered))
+        handled += len(covered)
+        change.swept = max(covered, default="")
+        if any(unsealed.covered(log, cutoff, change.swept)):
+            return
+        change.swept = ""  # a last pass from the start, because commits in between may have moved records
+        if handled > EXPIRE_MESSAGES or any(unsealed.covered(log, cutoff, "")):
+            return
+        log.sql.execute("UPDATE cutoffs SET pending = 0 WHERE origin = ? AND sequence = ?", (origin, sequence))
+    log.finish_cutoffs()
+    change.expiring = False
+
+
+def _remove_covered(log: LogWriter, change: Change, cutoff: Cutoff, message_ids: Sequence[str]) -> None:
+    """Remove those records of some messages that a cut-off covers, and each message that has no other."""
+    keys.keep(log, message_ids)
+    number, aliased = log.number(cutoff.origin), aliases.aliased(log, message_ids)
+    log.unpack(aliased)
+    sealed = aliased - log.get(aliased).keys()
+    aliases.remove_covered(log, cutoff, sealed)
+    gone = []
+    for message_id in (message_id for message_id in message_ids if message_id not in sealed):
+        records = aliases.records_of(log, message_id) if message_id in aliased else ()
+        if kept := [(n, r) for n, r in records if n != number or r.sequence > cutoff.upto or r.id > cutoff.bound]:
+            aliases.replace(log, change, [message_id], kept)
+        else:
+            gone.append(message_id)
+    aliases.remove(log, change, gone)
+
+
+def surviving(connection: sqlite3.Connection, origin: int, records: Iterable[Record]) -> list[Record]:
+    """Those arriving records of an origin that no stored cut-off covers."""
+    known = pending.cutoffs_of_origins(connection, [origin])
+    return [
+        record
+        for record in records
+        if record.term < 0 or not any(record.sequence <= upto and record.id <= bound for _, upto, bound in known)
+    ]
