@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 import urllib3
 
 from common.telemetry.metrics import quantile
-from nodes.storage.segments.catalog import BLOCKS, totals
+from nodes.storage.segments.catalog import Tier, totals
 from nodes.storage.values import DEFAULT_LIMITS
 from scripts.client import Client
 from scripts.launcher.processes import ROOT
@@ -100,7 +100,7 @@ def posts_during_sealing(side, records):
     def unsealed():
         for number in range(1, len(side.parts["logging"]) + 1):
             with closing(sqlite3.connect(f"file:{side.cluster.journal(number)}?mode=ro", uri=True)) as journal:
-                yield journal.execute("SELECT count(*) FROM messages").fetchone()[0] + totals(journal, BLOCKS)[1]
+                yield journal.execute("SELECT count(*) FROM messages").fetchone()[0] + totals(journal, Tier.BLOCK).messages
 
     def send(count):
         post_all(side.address, map(b"".join, batches(lines_of(records, count))), NDJSON[0].split("&")[0], NDJSON[1])

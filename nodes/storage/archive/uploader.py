@@ -193,7 +193,7 @@ class Uploader:
         return added
 
     async def _commit(self, changed: Sequence[Slot], *, is_merge: bool = False, **progress: Any) -> bool:
-        """Create the manifest after `head`; False if another node was faster, whose manifest the archiver reads next."""
+        """Create the manifest after `head`; False if another node was faster."""
         async with self.lock:
             head = self.head
             vector, removals, twins = await self._journal.in_background(

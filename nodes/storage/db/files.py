@@ -49,14 +49,14 @@ class Files:
         stack.enter_context(exclusive(self.path))
         self.log = stack.enter_context(contextlib.closing(WriteAheadLog(self.path)))
         self._stack = stack
-        self.writer = self._connect()
+        self.writer = self._connect(read_only=False)
         self.writer.connection.execute(f"PRAGMA cache_size = -{WRITER_CACHE_KB}")
         self.readers, self.scanners, self.jobs = map(self._pool, (READERS, SCANNERS, JOBS))
         self._requests = ThreadPoolExecutor(REQUESTS, thread_name_prefix="bucket")
         stack.callback(self._requests.shutdown, cancel_futures=True)
 
-    def _connect(self) -> Database:
-        return self._stack.enter_context(contextlib.closing(Database(self.path)))
+    def _connect(self, *, read_only: bool = True) -> Database:
+        return self._stack.enter_context(contextlib.closing(Database(self.path, read_only=read_only)))
 
     def _pool(self, size: int) -> ConnectionPool:
         return self._stack.enter_context(contextlib.closing(ConnectionPool([self._connect() for _ in range(size)])))

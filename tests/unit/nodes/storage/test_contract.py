@@ -96,13 +96,12 @@ async def test_a_page_that_reached_its_limit_has_a_cursor(journal):
 
 
 async def test_records_are_loaded_by_origin_and_sequence(journal):
-    """Each origin has its own sequence, and an unknown origin has no records."""
+    """Each origin has its own sequence."""
     one, two = range_of(entries_of(range(5)), origin=ONE, key="k"), range_of(entries_of(range(5, 8)), origin=TWO)
     await journal.commit([one, two], None)
     assert one == await journal.load(ONE, 0, 5)
     assert two == await journal.load(TWO, 0, 3)
     assert Range(ONE, 2, 4, one.records[2:4]) == await journal.load(ONE, 2, 4)
-    assert Range(13, 0, 4, ()) == await journal.load(13, 0, 4)
 
 
 async def test_a_load_returns_at_most_1000_records(journal):

@@ -12,7 +12,7 @@ from common.errors import FatalError, StoreError
 from common.protocol.content import Message
 from common.protocol.replication import InSyncSet, Member
 from nodes import retention
-from nodes.storage import integrity
+from nodes.storage.db import checksums
 from nodes.storage.archive import slots
 from nodes.storage.archive.manifest import ArchiveManifest, Head, Slot
 from nodes.storage.journal import SqliteJournal
@@ -94,7 +94,7 @@ def test_a_flipped_bit_is_found_or_changes_nothing(tmp_path, intact, flips):
         "UPDATE sqlite_sequence SET seq = 1",
         "DROP INDEX messages_by_origin",
         "ALTER TABLE messages RENAME COLUMN msg TO msf",
-        *(f"DELETE FROM {table}" for table in integrity.SUMMED),  # noqa: S608
+        *(f"DELETE FROM {table}" for table in checksums.SUMMED),  # noqa: S608
     ],
 )
 async def test_the_check_of_a_running_node_finds_damage(tmp_path, intact, damage):

@@ -9,7 +9,7 @@ from common.ids import last_id
 from common.protocol.content import Message
 from common.protocol.messages import ReadSince
 from common.protocol.replication import CUTOFF, ERASURE, Record
-from nodes.storage import cutoffs
+from nodes.storage.write import retention
 from nodes.storage.values import ABOVE_ALL, KEY_S, Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, commit_own, expire, numbered_entries, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables, SealingJournal
@@ -60,7 +60,7 @@ async def test_a_backlog_of_cutoffs_is_applied_in_small_transactions(count, leng
     entries, removals = numbered_entries(count, "x" * length), []
     journal = await journal_of(range_of(entries))
     journal.on_removed = removals.append
-    await commit_own(journal, [cutoffs.record_of(0, ORIGIN, upto, entries[upto - 1].id) for upto in (5, count - 1)])
+    await commit_own(journal, [retention.record_of(0, ORIGIN, upto, entries[upto - 1].id) for upto in (5, count - 1)])
 
     assert (3, [entry.id for entry in entries[:-1]]) == (len(removals), sorted(itertools.chain(*removals)))
     assert entries[-1:] == await journal.get([entries[0].id, entries[-1].id])

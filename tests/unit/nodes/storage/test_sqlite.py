@@ -12,7 +12,9 @@ import pytest
 from common.errors import FatalError, StoreError
 from common.ids import new_id
 from common.protocol.replication import ERASURE, Record
-from nodes.storage import integrity, ranges, sqlite
+from nodes.storage import journal as journal_module
+from nodes.storage.maintenance import integrity
+from nodes.storage.write import commit
 from nodes.storage.db.connections import BUSY_MS, Database
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import Range, digest
@@ -24,7 +26,7 @@ QUICK_S = 60.0  # a limit for quick transactions that the disk of every machine 
 @pytest.fixture
 def short_start(monkeypatch):
     """Each step of a check reads one message, and the opening takes one step."""
-    monkeypatch.setattr(sqlite, "START_S", 0.0)
+    monkeypatch.setattr(journal_module, "START_S", 0.0)
     monkeypatch.setattr(integrity, "STEP_S", 0.0)
 
 
@@ -216,8 +218,8 @@ async def test_a_short_commit_is_done_within_the_call(tmp_path):
 
         assert journal.commit_now([range_of(numbered_entries(1), after=1)], None)
         assert 2 == journal.last_arrival()
-        assert not journal.commit_now([range_of(numbered_entries(ranges.SHORT_RECORDS + 1), after=2)], None)
-        assert not journal.commit_now([range_of(numbered_entries(1, "x" * ranges.SHORT_CHARACTERS), after=2)], None)
+        assert not journal.commit_now([range_of(numbered_entries(commit.SHORT_RECORDS + 1), after=2)], None)
+        assert not journal.commit_now([range_of(numbered_entries(1, "x" * commit.SHORT_CHARACTERS), after=2)], None)
         assert not journal.commit_now(
             [range_of(numbered_entries(1), after=2, key="key")], None
         )  # also forgets old keys

@@ -22,7 +22,7 @@ from nodes.storage.archive.uploader import Uploader
 from nodes.storage.db.files import segments_of
 from nodes.storage.maintenance import backup
 from nodes.storage.values import SegmentLimits
-from tests.support.nodes.journals import commit_own, expire, range_of
+from tests.support.nodes.journals import ORIGIN, commit_own, expire, range_of
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages, sealing
 
@@ -80,7 +80,7 @@ async def test_a_node_keeps_the_newest_segments_that_fit(node, tmp_path):
     await first.journal.commit([range_of(messages(51)[50:], after=50)], None)
 
     assert 5 == len((await first.journal.read("", 5, newest_first=True)).entries)
-    for read in (everything(first.journal), first.journal.prefetch(IDS[:1]), first.journal.plan_cutoffs(IDS[3])):
+    for read in (everything(first.journal), first.journal.known_ids(IDS[:1]), first.journal.plan_cutoffs(IDS[3])):
         with pytest.raises(StoreError, match="needs archived messages, but the bucket is away"):
             await read
     assert ("the bucket is away", 1) == ((report := await first.report()).problem, report.waiting)
@@ -305,8 +305,8 @@ async def test_archiving_resumes_after_a_kill_at_any_transaction_of_dropping_an_
             shutil.rmtree(folder)
 
 
-async def test_keys_of_archived_messages_are_found_without_the_bucket(node):
-    """Only a retry needs its message."""
+async def test_keys_of_archived_messages_need_no_bucket(node):
+    """Neither new keys nor retries. A retry is stored once, as soon as its message can be read again."""
     first = node("first", leads=True)
     for number, message in enumerate(ENTRIES[:3]):
         await first.journal.commit([range_of([message], after=number, key=f"key-{2 * number}")], None)
@@ -315,19 +315,15 @@ async def test_keys_of_archived_messages_are_found_without_the_bucket(node):
     first.bucket.requests_left, first.bucket.failure = 0, "the bucket is away"
 
     assert {} == await first.journal.find_keys(["key-1"])
-    await first.journal.commit([range_of(ENTRIES[3:4], after=3, key="key-1")], None)
-    with pytest.raises(StoreError, match="away"):
-        await first.journal.find_keys(["key-2"])
+    claim = await first.journal.find_key("key-2")
+    assert (IDS[1], True, False) == (claim.message_id, claim.matches(ENTRIES[1]), claim.matches(ENTRIES[2]))
+    await first.journal.commit([range_of(ENTRIES[1:2], after=3, key="key-2")], None, listed=[ORIGIN])
     first.open()
-    (key_file,) = segments_of(first.path).rglob("*.keys")
-    key_file.write_bytes(b"damaged")
-    with pytest.raises(StoreError, match="cannot be read"):
-        await first.journal.find_keys(["key-2"])
-    await first.archiver.step()
-    assert (IDS[1], True) == ((await first.journal.find_key("key-2")).message_id, key_file.exists())
+    assert ENTRIES[:3] == await everything(first.journal)
+    await first.journal.compactor.settle()
+    assert (3, 0) == ((report := await first.report()).messages, report.waiting)
     await first.journal.forget_keys(BEGIN_S + 3 * 86_400)
-    await first.archiver.step()
-    assert not key_file.exists()
+    assert ({}, 0) == (await first.journal.find_keys(["key-0"]), first.journal.key_bytes)
 
 
 async def test_damage_is_never_served(node, tmp_path):
@@ -356,7 +352,7 @@ async def test_a_copy_with_an_erased_message_is_not_put_back(node, tmp_path):
     first, second = await archived(node, local_bytes=10**9)
     await erase(first.journal, ENTRIES[:1])
     await first.settle()
-    await second.journal.in_background(lambda log: copies.trim(log, second.bucket, 0))
+    await copies.trim(second.journal, second.bucket, 0)
 
     assert IDS[1:] == archived_ids(tmp_path)
 
@@ -446,7 +442,9 @@ async def test_a_restore_has_what_was_archived_and_not_what_was_removed(node, tm
     await first.archiver.flush()
     await erase(first.journal, [ENTRIES[32]])
     await first.journal.commit([range_of(messages(53)[52:], after=52)], None)
-    await Uploader(first.journal, first.bucket, GRACE_S, float).publish(await first.head())
+    uploader = Uploader(first.journal, first.bucket, GRACE_S, float)
+    uploader.head = await first.head()
+    await uploader.publish()
     third, head = await restored(node, tmp_path)
 
     expected = [message for message in messages(52)[2:] if message not in (ENTRIES[30], ENTRIES[32])]
@@ -485,14 +483,16 @@ async def test_a_restore_shows_a_message_once_that_the_archive_has_twice(node, t
     [
         ("manifest/*1.json.gz", None, "1.json.gz is missing"),
         ("manifest/*1.json.gz", b"x", "is damaged"),
-        ("manifest/*1.json.gz", gzip.compress(b'{"format":2}', mtime=0), "needs a later version"),
-        ("history/*2_*", None, "parquet is missing"),
+        ("manifest/*1.json.gz", gzip.compress(b'{"format":3}', mtime=0), "needs a later version"),
+        ("history/*", None, "parquet is missing"),
         ("manifest/*", None, "has no manifest"),
     ],
 )
 async def test_an_incomplete_archive_is_not_restored(node, tmp_path, pattern, content, reason):
     """A shorter log would look like a success."""
-    await archived(node, entries=ENTRIES[:25])
+    first, _ = await archived(node, entries=ENTRIES[:5])
+    await first.journal.commit([range_of(ENTRIES[5:25], after=5)], None)
+    await first.archiver.flush()
     for file in (tmp_path / "bucket").glob(pattern):
         file.write_bytes(content) if content else file.unlink()
 
@@ -538,7 +538,7 @@ async def test_a_snapshot_has_no_history_and_needs_the_bucket(node, tmp_path):
 async def test_uploads_wait_for_a_full_segment_or_the_interval(node, tmp_path):
     """So a quiet log makes few objects. Followers by arrival are told that numbers are gone."""
     first = node("first", leads=True, local_bytes=10**9)
-    for after, upto, count in ((0, 1, 1), (1, 15, 1), (15, 25, 2)):
+    for after, upto, count in ((0, 1, 1), (1, 15, 1), (15, 21, 2), (21, 25, 2)):
         await first.journal.commit([range_of(ENTRIES[after:upto], after=after)], None)
         await first.journal.sealer.seal_all()
         while await first.archiver.step():

@@ -50,7 +50,7 @@ async def test_every_read_equals_that_of_a_list(seed, node, tmp_path):
     """In the end the bucket has exactly these messages, and a restore has them, too."""
     model = ArchivedModel(seed, node)
     names = ["append", "back_date"] * 2 + ["seal", "repeat", "erase", "expire", "merge", "restart"]
-    names += ["archive", "peer_archives", "change_uploader"]
+    names += ["archive", "peer_archives", "change_uploader", "settle", "decide"]
     for _ in range(4):
         for name in model.rng.sample(names, len(names)):
             await getattr(model, name)()

@@ -39,8 +39,9 @@ async def everything(journal):
 
 
 async def erase(journal, erased):
-    """Erase some messages."""
+    """Erase some messages, and apply that to their segments."""
     await commit_own(journal, [record for message in erased for record in await journal.plan_erasure(message.id)])
+    await journal.compactor.settle()
 
 
 def files(path):

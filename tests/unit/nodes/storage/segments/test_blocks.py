@@ -9,8 +9,9 @@ import pytest
 
 from common.errors import FatalError, StoreError
 from common.protocol.replication import Record
-from nodes.storage import backup, integrity
-from nodes.storage.segments import blocks, sealer
+from nodes.storage.db import checksums
+from nodes.storage.maintenance import backup, sealer
+from nodes.storage.segments import blocks
 from nodes.storage.values import ABOVE_ALL, Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, execute, expire, packed_range, range_of
 from tests.support.virtual_time import in_virtual_time
@@ -181,7 +182,7 @@ async def test_a_journal_from_before_blocks_gets_their_table(path):
         await journal.sealer.seal()
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         connection.execute("DROP TABLE blocks")
-        integrity.compute_checksums(connection)
+        checksums.compute_checksums(connection)
     with sealing(path, SIZES) as journal:
         await journal.commit([packed_range(ALL[3:10], after=3)], None)
         await journal.check()

@@ -9,12 +9,13 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message, canonical
-from common.protocol.messages import ReadSince
+from common.protocol.messages import Count, ReadSince
 from common.protocol.position import BEGINNING
 from common.protocol.replication import Record
 from common.query.levels import level_of
 from common.query.text import as_text
-from nodes.storage.values import ABOVE_ALL, HOUR_MS, Range, SegmentLimits, checksum, digest, hour_of
+from nodes.storage.values import ABOVE_ALL, HOUR_MS, Range, SegmentLimits, checksum, hour_of
+from nodes.storage.log.windows import windows
 from tests.support.nodes.journals import commit_own, expire, packed_range
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
@@ -56,7 +57,7 @@ class Model:
             part = packed_range([Message(r.id, r.msg, r.fields) for r in records], origin=origin, after=after)
         await self.journal.commit([part], None)
         self.records += [(origin, record) for record in records]
-        self.claims |= {record.key: (record.id, digest(record)) for record in records if record.key}
+        self.claims |= {record.key: (record.id, record) for record in records if record.key}
 
     def some(self, count):
         return [record for _, record in self.rng.sample(self.records, min(count, len(self.records)))]
@@ -85,11 +86,17 @@ class Model:
         for record in self.some(2):
             await commit_own(self.journal, await self.journal.plan_erasure(record.id))
             self.remove(record.id.__eq__)
-            self.claims |= {record.key: (record.id, "")} if record.key else {}
+            self.claims |= {record.key: (record.id, None)} if record.key else {}
 
     async def expire(self):
         until = min((record.id for record in self.some(5)), default=ids.first_id(0))
         await expire(self.journal, until)
+        self.remove(until.__ge__)
+
+    async def decide(self):
+        """Commit a cut-off, and leave it pending."""
+        until = min((record.id for record in self.some(5)), default=ids.first_id(0))
+        await commit_own(self.journal, await self.journal.plan_cutoffs(until))
         self.remove(until.__ge__)
 
     async def seal(self):
@@ -106,10 +113,22 @@ class Model:
 
     # Comparisons
 
+    async def settle(self):
+        await self.journal.compactor.settle()
+
     async def compare(self):
+        """Reads are right before and after the compactor has settled what commits have deferred."""
+        await self.compare_reads()
+        await self.settle()
+        arrived = await self.compare_reads()
+        assert len(arrived) == (await self.journal.size()).messages
+        await self.compare_arrivals(arrived)
+        await self.journal.check()
+        assert not self.journal.segments.damaged
+
+    async def compare_reads(self):
         arrived = list(dict.fromkeys(Message(r.id, r.msg, r.fields) for _, r in self.records))
         await self.compare_lookups(sorted(arrived))
-        await self.compare_arrivals(arrived)
         await self.compare_sequences(arrived)
         bounds = sorted(record.id for record in self.some(2))
         for (after, before), reverse in itertools.product(
@@ -118,16 +137,22 @@ class Model:
             expected = sorted((message for message in arrived if after < message.id < before), reverse=reverse)
             assert expected == await self.pages(after, before, reverse)
             assert expected == await self.scan(after, before, reverse)
-        await self.journal.check()
-        assert not self.journal.segments.damaged
+        return arrived
 
     async def compare_lookups(self, messages):
         journal, unknown = self.journal, Message(ids.first_id(NOW_MS), "x")
         assert messages == await journal.get([*self.gone, *(message.id for message in messages)])
         assert [unknown] == await journal.lacking([*messages, unknown])
-        assert len(messages) == (await journal.size()).messages
+        counted = await journal.count(Count(step_ms=HOUR_MS))
+        assert Counter(hour_of(message.id) for message in messages) == {
+            step.begin_ms // HOUR_MS: step.messages for step in counted.steps
+        }
         assert (messages[-8].id if len(messages) > 7 else "") == await journal.newest_bound(7)
-        assert self.claims == {key: claim[:2] for key, claim in (await journal.find_keys([*self.claims, "k"])).items()}
+        claims = await journal.find_keys([*self.claims, "k"])
+        assert self.claims.keys() == claims.keys()
+        for key, (message_id, record) in self.claims.items():
+            assert message_id == claims[key].message_id
+            assert claims[key].matches(record) if record else not claims[key].digest
         until, counts, crcs = self.rng.choice([*messages, unknown]).id, Counter(), Counter()
         for message in (message for message in messages if message.id <= until):
             counts[hour_of(message.id)] += 1
@@ -160,8 +185,8 @@ class Model:
 
     async def scan(self, after, before, reverse):
         def read(log):
-            windows = log.windows(after, before, newest_first=reverse, cost=self.rng.choice([1, 8, 20_000]))
-            parts = ([message for batch in window.batches for message in checked(batch)] for window in windows)
+            ranges = windows(log, after, before, newest_first=reverse, cost=self.rng.choice([1, 8, 20_000]))
+            parts = ([message for batch in window.batches for message in checked(batch)] for window in ranges)
             return [message for part in parts for message in sorted(part, reverse=reverse)]
 
         return await self.journal.in_background(read)
@@ -188,7 +213,7 @@ async def test_every_read_equals_that_of_a_list(seed):
     """With odd texts, mixed field types, overlapping segments and repeated records."""
     model = Model(seed, SegmentLimits(segment_rows=40, group_rows=9, step_rows=7, block_rows=3))
     names = ["append", "back_date", "seal"] * 2 + ["repeat", "erase", "expire", "merge", "rewrite", "restart"]
-    names.append("append_packed")
+    names += ["append_packed", "settle", "decide"]
     for _ in range(5):
         for name in model.rng.sample(names, len(names)):
             await getattr(model, name)()
@@ -206,7 +231,7 @@ async def test_ten_thousand_field_names_need_few_columns():
     await model.merge()
     await model.compare()
 
-    (batch,) = await model.journal.in_background(lambda log: list(next(log.windows("", ABOVE_ALL)).batches))
+    (batch,) = await model.journal.in_background(lambda log: list(next(windows(log, "", ABOVE_ALL)).batches))
     assert len(batch.columns) <= 100
     assert len(batch.names()) >= 10_000
     assert [None] * 99 + ["7"] == batch.field("f99_7").to_pylist()

@@ -18,7 +18,7 @@ from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.replication import ERASURE, Record
 from nodes.storage.db import tables
-from nodes.storage.segments import sealer
+from nodes.storage.maintenance import compactor, sealer
 from nodes.storage.values import Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
@@ -29,12 +29,12 @@ from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY, everything
 
 @contextlib.contextmanager
 def running(**options):
-    """A journal in memory whose sealer runs."""
+    """A journal in memory whose sealer and compactor run."""
     journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, **options)
     journal.sealing = True
-    task = asyncio.create_task(journal.sealer.run())
+    tasks = [asyncio.create_task(job.run()) for job in (journal.sealer, journal.compactor)]
     yield journal
-    assert task.cancel()
+    assert all([task.cancel() for task in tasks])  # noqa: C419 (all are cancelled)
 
 
 async def sealed_after(journal, seconds):
@@ -105,7 +105,7 @@ async def test_erased_texts_leave_the_files_within_a_minute():
             await asyncio.sleep(60)
             assert kept == numbers_in_files(journal)
         await expire(journal, entries[0].id)
-        await asyncio.sleep(sealer.EXPIRED_S)
+        await asyncio.sleep(compactor.EXPIRED_S)
         assert kept - {0} == numbers_in_files(journal)
 
 

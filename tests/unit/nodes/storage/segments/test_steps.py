@@ -15,14 +15,14 @@ from common.errors import StoreError
 from nodes.storage.db.files import Files
 from nodes.storage.db.folder import Folder
 from nodes.storage.values import ABOVE_ALL
-from tests.support.nodes.journals import range_of
+from tests.support.nodes.journals import commit_own, range_of
 from tests.support.versions import ROOT
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealed_ids, sealing
 
 JOBS = {
-    "seal": lambda sealer: sealer.seal(),
-    "merge": lambda sealer: sealer.merge(eager=True),
-    "rewrite": lambda sealer: sealer.rewrite(),
+    "seal": lambda journal: journal.sealer.seal(),
+    "merge": lambda journal: journal.compactor.merge(eager=True),
+    "rewrite": lambda journal: journal.compactor.rewrite(),
 }
 ERASED, *KEPT = ALL = messages(21)
 
@@ -95,7 +95,7 @@ async def test_a_full_disk_at_each_step_that_writes(path, job, step):
     with with_fault(path, step, lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (1_000, limits[1]))) as journal:
         try:
             with pytest.raises(StoreError, match="failed"):
-                await JOBS[job](journal.sealer)
+                await JOBS[job](journal)
             assert KEPT == await everything(journal)
         finally:
             resource.setrlimit(resource.RLIMIT_FSIZE, limits)
@@ -110,11 +110,12 @@ async def test_changes_during_a_job_are_kept(path, job):
     loop, erased = asyncio.get_running_loop(), [ALL[2], ALL[11], ALL[17]]
 
     async def change():
-        await erase(journal, erased)
+        await commit_own(journal, [record for one in erased for record in await journal.plan_erasure(one.id)])
         await journal.commit([range_of([ALL[n]], origin=100 + n, key=f"k{n}") for n in (3, 14, 16)], None)
 
     with with_fault(path, 1, lambda: asyncio.run_coroutine_threadsafe(change(), loop).result()) as journal:
-        await JOBS[job](journal.sealer)
+        await JOBS[job](journal)
+        await journal.compactor.settle()
         await journal.compactor.rewrite(waste=1)
         assert not {message.id for message in erased}.intersection(sealed_ids(path))
         await assert_whole(journal, path, [message for message in KEPT if message not in erased])
@@ -130,14 +131,14 @@ async def test_a_read_keeps_its_snapshot(path):
         stored = log.between("", ABOVE_ALL, read_ahead=1)
         first = next(stored)
         for job in JOBS.values():
-            asyncio.run_coroutine_threadsafe(job(journal.sealer), loop).result()
+            asyncio.run_coroutine_threadsafe(job(journal), loop).result()
         return [log.message(message) for message in (first, *stored)]
 
     with sealing(path) as journal:
-        assert KEPT == await journal._read(journal._scanner, read)
+        assert KEPT == await journal._read(journal._scanners, read)
         await assert_whole(journal, path, KEPT)
 
 
 if __name__ == "__main__":
     with with_fault(Path(sys.argv[1]), int(sys.argv[3]), lambda: os.kill(os.getpid(), signal.SIGKILL)) as victim:
-        asyncio.run(JOBS[sys.argv[2]](victim.sealer))
+        asyncio.run(JOBS[sys.argv[2]](victim))

@@ -9,6 +9,7 @@ from common.errors import FatalError, StoreError
 from common.protocol.messages import ReadSince
 from common.protocol.position import BEGINNING
 from nodes.storage.segments.store import Cache
+from nodes.storage.log.windows import windows
 from tests.support.nodes.journals import ORIGIN, execute, expire, range_of
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealing
 
@@ -37,11 +38,10 @@ async def test_a_missing_segment_fails_only_what_needs_it(path):
             journal.lacking(ALL),
             journal.since(ReadSince(position=BEGINNING, limit=9), {ORIGIN: 50}, []),
             journal.plan_erasure(ALL[3].id),
-            journal.commit([range_of(ALL[:1], origin=12)], None),
         ):
             with pytest.raises(StoreError, match=lost.name):
                 await call
-        await journal.commit([range_of(messages(51)[50:], after=50)], None)
+        await journal.commit([range_of(ALL[:1], origin=12), range_of(messages(51)[50:], after=50)], None)
         assert messages(51)[:-11:-1] == (await journal.read("", 10, newest_first=True)).entries
 
         lost.write_bytes(data)
@@ -73,6 +73,7 @@ async def test_segments_are_rebuilt_from_a_peer_with_other_files(path, tmp_path)
         await erase(journal, [ALL[5]])
         await expire(journal, ALL[1].id)
         await journal.commit([range_of([ALL[7]], origin=12, key="k")], None)  # it is a row again
+        await journal.compactor.settle()
         await erase(peer, ALL[39:])
         shutil.rmtree(files(path)[0].parent)
         await journal.repairs.verify()
@@ -127,7 +128,7 @@ async def test_reads_and_commits_open_only_the_files_that_they_need(path):
         file.write_bytes(bytes(file.stat().st_size))
 
     def scan(log):
-        return sum(len(batch.texts()) for window in log.windows(ALL[21].id, ALL[28].id) for batch in window.batches)
+        return sum(len(batch.texts()) for window in windows(log, ALL[21].id, ALL[28].id) for batch in window.batches)
 
     with sealing(path) as journal:
         assert 6 == await journal.in_background(scan)

@@ -8,7 +8,7 @@ import pytest
 from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.search import as_text
-from nodes.storage import members
+from nodes.storage.segments import fields as field_arrays
 from nodes.storage.segments.batch import MessageBatch
 
 PIECES = [*'",:\\{}\n\0\x1f\x7faA1é😀', ',"', '":', "\\u0041", "true"]
@@ -29,20 +29,20 @@ def test_fields_come_back_exactly(count):
     ]
     texts = [canonical(fields) if fields else "" for fields in objects]
 
-    parsed, inexact = members.split(pa.array(texts))
+    parsed, inexact = field_arrays.split(pa.array(texts))
 
     assert list(zip(*(array.to_pylist() for array in parsed), strict=True)) == [
         (row, name, as_text(value), isinstance(value, str))
         for row, fields in enumerate(objects)
         for name, value in fields.items()
     ]
-    assert (texts, []) == (members.join(parsed, count).to_pylist(), inexact)
+    assert (texts, []) == (field_arrays.join(parsed, count).to_pylist(), inexact)
 
 
 @pytest.mark.parametrize("text", ["{}", "é", '{"}', '{"a": 1}', '{"a":"\\u0041"}', '{"a":["b"]}', '{"a":"\\ud800"}'])
 def test_fields_that_are_not_canonical_are_reported(text):
     """A broken peer may send them; a segment then keeps the original text."""
-    assert [1] == members.split(pa.array(['{"a":1}', text, ""]))[1]
+    assert [1] == field_arrays.split(pa.array(['{"a":1}', text, ""]))[1]
 
 
 def test_a_batch_has_the_columns_of_its_messages():
