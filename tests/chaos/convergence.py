@@ -58,12 +58,12 @@ def differing(cluster, texts):
 def _texts_of(transport, node):
     after = ""
     while after is not None:
-        page = _page(transport, node, after)
+        page = page_of(transport, node, after)
         yield from (entry.msg for entry in page.entries)
         after = page.next
 
 
-def _page(transport, node, after):
+def page_of(transport, node, after):
     """One page of one node; retries for HEAL_S, because on a busy machine the node may have to rejoin first."""
     ends = time.monotonic() + HEAL_S
     request = messages.Read(after=after, limit=messages.PAGE_MESSAGES)

@@ -65,7 +65,8 @@ class HttpClient:
         except exceptions.HTTPError as error:
             raise BrokenConnectionError(str(error)) from error
         names = {name.lower(): value for name, value in response.headers.items()}
-        return HttpReply(response.status, names, json.loads(response.data))
+        document = {} if response.status == HTTPStatus.NO_CONTENT else json.loads(response.data)
+        return HttpReply(response.status, names, document)
 
 
 @contextlib.contextmanager

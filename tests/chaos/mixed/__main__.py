@@ -1,0 +1,204 @@
+"""`python -m tests.chaos.mixed`: runs every kind of client and fault at once, and judges each answer."""
+
+import json
+import math
+import random
+import sys
+import tempfile
+import threading
+import time
+import traceback
+from contextlib import contextmanager
+from pathlib import Path
+
+import click
+
+from common import process
+from scripts.launcher import processes
+from tests.chaos import convergence
+from tests.chaos.mixed.clients import Client
+from tests.chaos.mixed.faults import Faults
+from tests.chaos.mixed.ledger import Ledger, Query
+from tests.chaos.mixed.stage import LATENCY_S, LIMIT_BYTES, NODES, staged
+from tests.support.clusters import quiet
+from tests.support.http_client import client
+from tests.support.versions import checkout_of
+
+# The step of each activity, and the mean pause after it in seconds; None runs it once.
+ACTIVITIES = {
+    "posts": (Client.post, 0.08),
+    "late-clock": (Client.ship_late, 0.5),
+    "unset-clock": (Client.ship_unset, 3.0),
+    "backfills": (Client.backfill, 20.0),
+    "keyed-backfill": (Client.backfill_keyed, None),
+    "retries": (Client.retry_key, 0.7),
+    "imports": (Client.import_lines, 12.0),
+    "erasures": (Client.erase, 0.8),
+    "compact": (Client.compact, 90.0),
+    "history": (Client.browse, 0.3),
+    "newest": (Client.read_newest, 0.5),
+    "counts": (Client.count, 0.7),
+    "look-ups": (Client.look_up, 0.2),
+    "consumer": (Client.consume, 0.1),
+}
+FAULTS = {
+    "outage": Faults.outage,
+    "kill-uploader": Faults.kill_uploader,
+    "kill2": Faults.kill2,
+    "kill": Faults.kill,
+    "kill-in-outage": Faults.kill_in_outage,
+}
+CALM_S = (1.0, 5.0)  # between two faults
+FINAL_S = 90.0  # for each of the final checks to succeed
+ALL_PAGES = 1_000_000
+
+
+def run(stage, ledger, seed, seconds, without, say):
+    """Load a history, run the clients and the faults for some seconds, and check the final state.
+
+    Raises:
+        FatalError: the cluster did not heal. See `convergence.FAILURES` for other errors that end a run.
+    """
+    faults = Faults(stage, ledger, chance := random.Random(seed))
+    with client(stage.address) as http:
+        operator = Client(stage, ledger, http, chance)
+        convergence.converge(stage.cluster)
+        if not (operator.load_history() and operator.compact()):
+            return
+        stage.bucket.latency_s = LATENCY_S
+        say("the history is in the bucket")
+        with _running(stage, ledger, seed, [name for name in ACTIVITIES if name not in without]) as clients:
+            ends_s, names = time.monotonic() + seconds, [name for name in FAULTS if name not in without]
+            for name in _rounds(names, chance):
+                time.sleep(chance.uniform(*CALM_S))
+                if not faults.await_archiver() or time.monotonic() > ends_s:
+                    break
+                if name:
+                    say(name)
+                    FAULTS[name](faults)
+                    ledger.note(name)
+        say("final checks")
+        stage.bucket.latency_s = 0.0  # only saves time
+        if consumer := clients.get("consumer"):
+            _finally(ledger, "the consumer does not catch up", lambda: consumer.consume(delivery_s=0.0))
+        _finally(ledger, "the log cannot be compacted", operator.compact)
+        _compare_replicas(ledger, faults)
+        say("restore")
+        _restore(stage, ledger, operator)
+
+
+def _rounds(names, chance):
+    """All names in their order, and then shuffled again and again; None for ever if there are none."""
+    while True:
+        yield from names or [None]
+        names = chance.sample(names, len(names))
+
+
+@contextmanager
+def _running(stage, ledger, seed, names):
+    """Run some activities during the block, each in a thread; yields their clients by name."""
+    stop, clients = threading.Event(), {}
+
+    def repeat(name):
+        (step, pause_s), chance = ACTIVITIES[name], random.Random(f"{seed} {name}")
+        with client(stage.address) as http:
+            clients[name] = Client(stage, ledger, http, chance)
+            while not stop.wait(chance.uniform(0, 2 * (pause_s or 0))):
+                try:
+                    step(clients[name])
+                except Exception:  # such as a malformed answer; a thread that ended silently would pass the run
+                    ledger.violate("error", f"{name}: {traceback.format_exc()}")
+                if pause_s is None:
+                    return
+
+    threads = [threading.Thread(target=repeat, args=[name]) for name in names]
+    for thread in threads:
+        thread.start()
+    try:
+        yield clients
+    finally:
+        stop.set()
+        for thread in threads:
+            thread.join()
+
+
+def _finally(ledger, complaint, succeeds):
+    if not processes.wait_until(succeeds, FINAL_S):
+        ledger.violate("unavailable", complaint)
+
+
+def _compare_replicas(ledger, faults):
+    """Check that all nodes have the same messages. Retention may still be at work, so a difference must last."""
+    replicas = []
+
+    def agree():
+        replicas[:] = [faults.read_replica(number) for number in NODES]
+        return all(replica == replicas[0] for replica in replicas)
+
+    if not processes.wait_until(agree, FINAL_S / 3):
+        disputed = set.union(*replicas) - set.intersection(*replicas)
+        sizes = [len(replica) for replica in replicas]
+        ledger.violate("diverged", f"the nodes have {sizes} messages; not all have {sorted(disputed)[:3]}")
+    kept = set.union(*replicas)
+    stored = (entry for entry in ledger.entries if entry.stored_s < math.inf and entry.erasing_s == math.inf)
+    ledger.note("expired", sum(entry.id not in kept for entry in stored))
+
+
+def _restore(stage, ledger, reader):
+    """Lose every disk, and judge the log that the bucket alone restores. It was compacted, so nothing may be lost."""
+    with stage.failover.active():
+        stage.cluster.end()
+        for words in (("cluster", "wipe", "--yes"), ("restore", stage.bucket.url)):
+            if (ended := stage.command(*words)).returncode:
+                ledger.violate("error", f"{' '.join(words)}: {ended.stderr.strip()[-300:]}")
+                return
+        stage.cluster.up(quiet)
+        _finally(ledger, "the restored log cannot be read", lambda: reader.read_pages(Query(), ALL_PAGES))
+    ledger.note("restore")
+
+
+@click.command()
+@click.option("--seconds", default=180.0, show_default=True, help="Duration of the load; a fault is always completed.")
+@click.option("--seed", default=1, show_default=True, help="Seed of the random choices.")
+@click.option("--checkout", help="Folder or commit whose code the cluster runs; by default this checkout.")
+@click.option("--without", default="", help=f"What to leave out, with commas: {', '.join([*ACTIVITIES, *FAULTS])}.")
+@click.option("--min-in-sync", default=1, show_default=True, help="The setting [storage] min_in_sync.")
+@click.option("--keep", type=click.Path(path_type=Path), help="New folder in which journals and logs stay.")
+@click.option("--report", type=click.Path(path_type=Path), help="JSON file for the result.")
+def main(seconds, seed, checkout, without, min_in_sync, keep, report):
+    """Run every kind of client and fault at once on a real cluster; exit with 1 if a promise was broken."""
+    without = set(filter(None, without.split(",")))
+    if unknown := without - {*ACTIVITIES, *FAULTS}:
+        raise click.BadParameter(f"unknown activity or fault {min(unknown)!r}", param_hint="--without")
+    if keep and keep.exists():
+        raise click.BadParameter(f"{keep} exists already", param_hint="--keep")
+    process.exit_on_signal("mixed")
+    began_s = time.monotonic()
+
+    def say(text):
+        click.echo(f"{time.monotonic() - began_s:7.1f} s  {text}")
+
+    ledger = Ledger(LIMIT_BYTES, announce=lambda kind, text: say(f"BROKEN {kind}: {text}"))
+    with tempfile.TemporaryDirectory(prefix="threefold-mixed-") as temporary:
+        (folder := (keep or Path(temporary)).resolve()).mkdir(parents=True, exist_ok=True)
+        code = Path(checkout or processes.ROOT)
+        with staged(folder, code.resolve() if code.is_dir() else checkout_of(checkout, folder), min_in_sync) as stage:
+            try:
+                run(stage, ledger, seed, seconds, without, say)
+            except convergence.FAILURES as error:
+                ledger.violate("unhealed", str(error))
+            for crash in stage.crashes():
+                ledger.violate("crash", crash)
+    if report:
+        result = {"seed": seed, "tally": ledger.tally, "violations": ledger.violations, "examples": ledger.examples}
+        report.write_text(json.dumps(result, indent=1))
+    say(f"seed {seed}: {_listed(ledger.tally)}")
+    sys.exit(f"mixed: broken promises: {_listed(ledger.violations)}" if ledger.violations else 0)
+
+
+def _listed(counts):
+    return ", ".join(f"{name} {count:,}" for name, count in sorted(counts.items()))
+
+
+if __name__ == "__main__":
+    process.entry("mixed", main)()

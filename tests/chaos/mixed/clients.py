@@ -1,0 +1,289 @@
+"""The clients of the mixed workload. Each activity does one step, and has the ledger judge the answers."""
+
+import json
+import time
+from http import HTTPStatus
+from urllib.parse import urlencode
+
+from common import ids
+from tests.chaos.mixed.ledger import WORDS, Query, word_of
+from tests.chaos.mixed.stage import LIMIT_BYTES, SEGMENT_RECORDS
+from tests.support.http_client import CLIENT_ERRORS
+
+MINUTE_MS, HOUR_MS, DAY_MS = 60_000, 3_600_000, 86_400_000
+UNSET_CLOCK_MS = 1_000_000_000_000  # September 2001
+RANDOM_BYTES = 360  # in the text of an ordinary message
+SEALED_BYTES = 440  # what such a message takes in a segment, roughly
+HISTORY_MS = 2 * HOUR_MS  # the time that the initial history spans
+# The keys of this many messages would fill most of the size limit if each took a row of 220 bytes.
+KEYED_BACKFILL = LIMIT_BYTES // 280
+HOSTS = ("web-1", "web-2", "web-3", "web-4")
+SHIP = "/v1/messages?msg_field=log&time_field=t&key_field=key&results=all"
+JSON = {"Content-Type": "application/json"}
+TRIES = 5  # of a request that is safe to repeat
+RETRY_S = 0.5  # between two tries
+
+
+class Client:
+    """One connection with its own random choices.
+
+    Args:
+        stage, ledger: the cluster, and the judge of its answers.
+        http: an HttpClient for the facade.
+        chance: a random.Random.
+    """
+
+    def __init__(self, stage, ledger, http, chance):
+        self._stage, self._ledger, self._http, self._chance = stage, ledger, http, chance
+        self._position = ""
+
+    # Writers
+
+    def load_history(self):
+        """Fill the log almost to its limit with the last two hours, in order; False if a batch is refused."""
+        count, start_ms = int(0.9 * LIMIT_BYTES / SEALED_BYTES), ids.now_ms() - HISTORY_MS
+        entries = [
+            self._ledger.new(HOSTS[n % len(HOSTS)], start_ms + n * HISTORY_MS // count, RANDOM_BYTES)
+            for n in range(count)
+        ]
+        return all(self._ship(entries[at : at + SEGMENT_RECORDS]) for at in range(0, count, SEGMENT_RECORDS))
+
+    def post(self):
+        """Post a message, a quarter of them with a key, and read it back."""
+        if entry := self._post_new(is_keyed=self._chance.random() < 0.25):
+            self._get(entry)
+
+    def ship_late(self):
+        """Ship a batch from a host whose clock is an hour behind."""
+        self._ship([self._ledger.new("late", ids.now_ms() - HOUR_MS, RANDOM_BYTES) for _ in range(5)])
+
+    def ship_unset(self):
+        """Ship a batch of current records, one of which is dated 2001."""
+        times_ms = [ids.now_ms()] * 9 + [UNSET_CLOCK_MS + self._chance.randrange(DAY_MS)]
+        self._ship([self._ledger.new("unset", ms, RANDOM_BYTES) for ms in times_ms])
+
+    def backfill(self):
+        """Ship the same period once for each host, so that the batches overlap in time."""
+        span_ms = self._chance.choice([5 * MINUTE_MS, HOUR_MS, DAY_MS])
+        start_ms, count, is_keyed = ids.now_ms() - span_ms, self._chance.choice([40, 250]), self._chance.random() < 0.3
+        for host in HOSTS:
+            times_ms = sorted(start_ms + self._chance.randrange(span_ms) for _ in range(count))
+            self._ship([self._ledger.new(host, ms, RANDOM_BYTES // 6, is_keyed=is_keyed) for ms in times_ms])
+
+    def backfill_keyed(self):
+        """Ship a month-old file of short lines with keys, which takes the log a little over its limit."""
+        start_ms = ids.now_ms() - 30 * DAY_MS
+        for first in range(0, KEYED_BACKFILL, 1_000):
+            seconds = range(first, min(first + 1_000, KEYED_BACKFILL))
+            self._ship([self._ledger.new("file", start_ms + 1_000 * second, 0, is_keyed=True) for second in seconds])
+
+    def retry_key(self):
+        """Repeat a keyed message of any age: it may be archived, erased or expired by now."""
+        drawn = (self._draw() for _ in range(30))
+        if entry := next((entry for entry in drawn if entry and entry.is_keyed), None):
+            self._ledger.note("keyed retries")
+            if entry.is_dated:
+                self._ship([entry], is_new=False)
+            else:
+                self._post(entry, is_new=False)
+
+    def import_lines(self):
+        """Import messages that the log has or had, erased ones too, and some from another cluster's export."""
+        known = {entry for _ in range(30) if (entry := self._draw())}
+        known.update(entry for entry in self._ledger.entries[-500:] if entry.erased_s < time.monotonic())
+        known = [entry for entry in known if not entry.is_keyed or entry.time_ms > self._ledger.horizon_ms]
+        foreign = {}
+        for _ in range(10):
+            entry = self._ledger.new("foreign", self._protected_ms(), RANDOM_BYTES)
+            foreign[entry] = ids.id_at(1_000_000 * entry.time_ms, self._chance.getrandbits(62))
+        for entry in known:
+            self._ledger.importing(entry)
+        lines = [
+            {"id": message_id, "time": ids.time_text(message_id), "msg": entry.text, "fields": entry.fields}
+            for entry, message_id in ({entry: entry.id for entry in known} | foreign).items()
+        ]
+        if self._run("import", given="".join(json.dumps(line) + "\n" for line in lines)):
+            for entry, message_id in foreign.items():
+                self._ledger.acknowledged(entry, message_id)
+
+    def erase(self):
+        """Erase a new message or one of any age, and try to read it."""
+        entry = self._post_new(is_keyed=self._chance.random() < 0.25) if self._chance.random() < 0.6 else self._draw()
+        if not entry or (entry.is_keyed and entry.time_ms <= self._ledger.horizon_ms):  # its id may change
+            return
+        began_s = time.monotonic()
+        was_required = self._ledger.is_required(entry, began_s)
+        self._ledger.erasing(entry)
+        for attempt in range(TRIES):
+            reply = self._call("DELETE", f"/v1/messages/{entry.id}", (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_FOUND))
+            if reply and reply.status == HTTPStatus.NO_CONTENT:
+                self._ledger.erased(entry)
+                self._get(entry)
+            elif reply:
+                was_repeated = attempt or self._stage.failover.since(began_s)  # an earlier try may have erased it
+                if was_required and not was_repeated and entry.time_ms > self._ledger.horizon_ms:
+                    self._ledger.violate("missing", "404 for an erasure", entry)
+            if reply:
+                return
+            time.sleep(RETRY_S)
+
+    def compact(self):
+        """Run `cluster compact`; True if it succeeded."""
+        return self._run("cluster", "compact")
+
+    # Readers
+
+    def browse(self):
+        """Read a few pages from some moment on, in either order, perhaps with a search."""
+        at_ms = self._chance.choice([0, self._ledger.horizon_ms, self._protected_ms(), self._protected_ms()])
+        descending = at_ms > self._ledger.horizon_ms and self._chance.random() < 0.5
+        query = Query(to_ms=at_ms) if descending else Query(from_ms=at_ms)
+        self.read_pages(self._filtered(query), 3, limit=self._chance.choice([50, 300, 1_000]), descending=descending)
+
+    def read_newest(self):
+        """Read the newest page."""
+        self.read_pages(Query(), 1, limit=50, descending=True)
+
+    def read_pages(self, query, most, *, limit=1_000, descending=False):
+        """Read up to `most` pages; True if that reached the end."""
+        after = None
+        for _ in range(most):
+            began_s, order = time.monotonic(), "desc" if descending else "asc"
+            if not (reply := self._call("GET", _path("/v1/messages", query, limit=limit, order=order, after=after))):
+                return False
+            messages, following = reply.document["messages"], reply.document["next"]
+            self._ledger.page(query, messages, began_s, after=after, following=following, descending=descending)
+            if not (after := following):
+                return True
+        return False
+
+    def count(self):
+        """Count the messages of a period that retention must not have touched."""
+        query = self._filtered(Query(*sorted([self._protected_ms(), self._protected_ms() + MINUTE_MS])))
+        began_s, step, after, total = time.monotonic(), self._chance.choice(["all", "1m", "1h"]), None, 0
+        while query.from_ms < query.to_ms and (
+            reply := self._call("GET", _path("/v1/counts", query, step=step, after=after))
+        ):
+            total += sum(counted["messages"] for counted in reply.document["counts"])
+            if not (after := reply.document["next"]):
+                self._ledger.count(query, total, began_s)
+                return
+
+    def look_up(self):
+        """Read a message of any age by its id."""
+        if entry := self._draw():
+            self._get(entry)
+
+    def consume(self, **options):
+        """Read the next page by position; True if the consumer has caught up."""
+        began_s = time.monotonic()
+        if not (reply := self._call("GET", f"/v1/messages?limit=1000&position={self._position}")):
+            return False
+        self._ledger.consumed(reply.document, began_s, **options)
+        self._position = reply.document["next"]
+        return not reply.document["more"]
+
+    # Requests
+
+    def _post_new(self, *, is_keyed):
+        """The entry of a new undated message; None if it was not acknowledged."""
+        entry = self._ledger.new("app", ids.now_ms(), RANDOM_BYTES, is_dated=False, is_keyed=is_keyed)
+        for attempt in range(TRIES if is_keyed else 1):
+            if self._post(entry, is_new=not attempt):
+                return entry
+            time.sleep(RETRY_S)
+        return None
+
+    def _post(self, entry, *, is_new):
+        body = {"msg": entry.text, "fields": entry.fields} | ({"key": entry.key} if entry.key else {})
+        statuses = (HTTPStatus.CREATED, HTTPStatus.UNPROCESSABLE_ENTITY)
+        reply = self._call("POST", "/v1/messages", statuses, body, is_new=is_new)
+        if reply:
+            self._judge_result(entry, reply.document)
+        return reply and reply.status == HTTPStatus.CREATED
+
+    def _ship(self, entries, *, is_new=True):
+        """Send a batch, repeatedly if it has keys; True if the facade answered for each record."""
+        body = [
+            {"log": entry.text, "t": ids.text_of_ms(entry.time_ms), **entry.fields, "key": entry.key}
+            for entry in entries
+        ]
+        for attempt in range(TRIES if entries[0].is_keyed else 1):
+            statuses = (HTTPStatus.OK, HTTPStatus.BAD_REQUEST)
+            if reply := self._call("POST", SHIP, statuses, body, is_new=is_new and not attempt):
+                results = reply.document.get("results") or [reply.document] * len(entries)
+                for entry, result in zip(entries, results, strict=True):
+                    self._judge_result(entry, result)
+                return True
+            time.sleep(RETRY_S)
+        return False
+
+    def _judge_result(self, entry, result):
+        if "message" not in result:
+            self._ledger.acknowledged(entry, result["id"])
+        elif entry.erasing_s > time.monotonic():  # only the key of an erased message may be rejected
+            self._ledger.violate("error", f"rejected with {result['message']!r}", entry)
+
+    def _get(self, entry):
+        began_s = time.monotonic()
+        if reply := self._call("GET", f"/v1/messages/{entry.id}", (HTTPStatus.OK, HTTPStatus.NOT_FOUND)):
+            self._ledger.by_id(entry, reply.document if reply.status == HTTPStatus.OK else None, began_s)
+
+    def _call(self, method, path, statuses=(HTTPStatus.OK,), body=None, *, is_new=False):
+        """The reply if it has one of the statuses; else the failure is judged, and None is returned."""
+        began_s, request = time.monotonic(), f"{method} {path[:150]}"
+        try:
+            reply = self._http.call(method, path, body and json.dumps(body).encode(), JSON if body else None)
+        except CLIENT_ERRORS as error:
+            self._failed(f"{request}: {error}", began_s, is_new=is_new)
+            return None
+        if reply.status in statuses:
+            return reply
+        description = f"{request}: {reply.status} {reply.document.get('message') or str(reply.document)[:300]}"
+        if reply.status == HTTPStatus.SERVICE_UNAVAILABLE:
+            self._failed(description, began_s, is_new=is_new)
+        else:
+            self._ledger.violate("error", description)
+        return None
+
+    def _run(self, *words, given=""):
+        began_s = time.monotonic()
+        ended = self._stage.command(*words, given=given)
+        if ended.returncode:
+            self._failed(f"{' '.join(words)}: {ended.stderr.strip()[-300:]}", began_s, is_new=False)
+        else:
+            self._ledger.note(" ".join(words))
+        return not ended.returncode
+
+    def _failed(self, description, began_s, *, is_new):
+        """Judge a 503 or a timeout. A failover excuses every request, an outage all but new messages."""
+        is_outage = self._stage.outage.since(began_s)
+        if self._stage.failover.since(began_s) or (is_outage and not is_new):
+            self._ledger.note("excused failures")
+        else:
+            self._ledger.violate("refused" if is_outage else "unavailable", description)
+
+    # Random choices
+
+    def _protected_ms(self):
+        """The time of a random message above the horizon."""
+        entry = self._ledger.choose(self._chance, self._ledger.horizon_ms + 1)
+        return entry.time_ms if entry else ids.now_ms()
+
+    def _draw(self):
+        """A stored entry or None; mostly one that retention must not have removed."""
+        return self._ledger.choose(self._chance, self._ledger.horizon_ms + 1 if self._chance.random() < 0.8 else 0)
+
+    def _filtered(self, query):
+        host, word = self._chance.choice([*HOSTS, "app"]), word_of(self._chance.randrange(WORDS))
+        return query._replace(**self._chance.choice([{}, {}, {"host": host}, {"word": word}]))
+
+
+def _path(route, query, **more):
+    parameters = {
+        "from": query.from_ms and ids.text_of_ms(query.from_ms),
+        "to": query.to_ms < ids.HIGHEST_MS and ids.text_of_ms(query.to_ms),
+        "field.host": query.host,
+        "contains": query.word,
+    }
+    return f"{route}?{urlencode({name: value for name, value in (parameters | more).items() if value})}"

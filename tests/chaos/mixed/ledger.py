@@ -1,0 +1,339 @@
+"""The checker of the mixed workload: it records what clients have sent, and judges each answer when it arrives.
+
+Every message has a number, from which its content follows, so the ledger stores no texts. A read must show a message
+that was acknowledged before the read began, unless its erasure has begun or retention may have removed it.
+
+Retention removes the oldest messages, so the newest ones that surely fit into the limit are safe from it. The time that
+separates them from the rest is the *horizon*. Judging an answer takes time in proportion to the answer and to the
+messages above the horizon, however long the run is.
+"""
+
+import base64
+import bisect
+import collections
+import functools
+import hashlib
+import heapq
+import itertools
+import math
+import threading
+import time
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from common import ids
+
+# The share of the size limit that the newest messages may count on. The rest allows for the one segment that retention
+# may remove beyond the excess, and for the catalog and the indexes.
+PROTECTED_SHARE = 0.6
+MESSAGE_BYTES = 150  # allowance for a message besides its text, and for each repeated import
+ERASURE_BYTES = 200  # allowance for an erasure, which stays for good
+ARRIVAL_MS = 60_000  # limit on the time from sending an undated message until the facade gives it an id
+DELIVERY_S = 10.0  # after which a consumer that has caught up must have received an acknowledged message
+MASS_LOSS = 20  # if a page lacks this many of the oldest protected messages, retention has removed them
+WORDS = 16  # distinct search words; each text starts with one
+EXAMPLES = 3  # that are kept for each kind of violation
+
+
+@dataclass(slots=True, eq=False)
+class Entry:
+    """A message that was sent. Times that end in `_s` are monotonic, and infinite until the event has happened.
+
+    Attributes:
+        time_ms: the time of its id; for an undated message without a known id, the time of sending.
+        random_bytes: the size of the incompressible part of its text.
+        stored_s: when it was first acknowledged or shown.
+        erasing_s, erased_s: when its erasure was first requested, and when it was acknowledged.
+    """
+
+    number: int
+    host: str
+    time_ms: int
+    is_dated: bool
+    is_keyed: bool
+    random_bytes: int
+    sent_s: float
+    id: str = ""
+    stored_s: float = math.inf
+    erasing_s: float = math.inf
+    erased_s: float = math.inf
+    is_consumed: bool = False
+
+    @property
+    def word(self):
+        return word_of(self.number)
+
+    @property
+    def text(self):
+        noise = hashlib.shake_128(str(self.number).encode()).digest(self.random_bytes)
+        return self.word + base64.b64encode(noise).decode()
+
+    @property
+    def fields(self):
+        return {"n": self.number, "host": self.host}
+
+    @property
+    def key(self):
+        return f"key-{self.number}" if self.is_keyed else None
+
+    def __str__(self):
+        return f"message {self.number} of {self.host} ({self.id or 'no id'})"
+
+
+class Query(NamedTuple):
+    """What a read asks for: the times [from_ms, to_ms), and optionally one host and one word."""
+
+    from_ms: int = 0
+    to_ms: int = ids.HIGHEST_MS
+    host: str = ""
+    word: str = ""
+
+    def matches(self, entry):
+        """True if an entry passes the filters; its time is not compared."""
+        return self.host in ("", entry.host) and self.word in ("", entry.word)
+
+
+def word_of(number):
+    """The search word of a message. Its brackets occur nowhere else in a text."""
+    return f"[w{number % WORDS}]"
+
+
+def _locked(method):
+    @functools.wraps(method)
+    def call(self, *arguments, **options):
+        with self.lock:
+            return method(self, *arguments, **options)
+
+    return call
+
+
+class Ledger:
+    """All messages of a run, and the broken promises. Threads may share it.
+
+    Args:
+        limit_bytes: the size limit of retention.
+        clock: returns monotonic seconds.
+        announce: is called with the kind and the description of the first EXAMPLES violations of each kind.
+
+    Attributes:
+        entries: all messages, by number.
+        horizon_ms: retention may have removed the messages up to this time, but no later ones.
+        violations, examples: the number of violations of each kind, and some descriptions.
+        tally: the number of judged answers of each kind.
+    """
+
+    def __init__(self, limit_bytes, *, clock=time.monotonic, announce=lambda _kind, _text: None):
+        self.lock, self._clock, self._announce = threading.RLock(), clock, announce
+        self.entries, self.horizon_ms = [], 0
+        self.violations, self.examples = collections.Counter(), collections.defaultdict(list)
+        self.tally = collections.Counter()
+        self._timeline = []  # sorted (time_ms, number) of all entries
+        self._protected = []  # a heap of (time_ms, bytes) above the horizon
+        self._spare_bytes = PROTECTED_SHARE * limit_bytes
+        self._undelivered = collections.deque()  # stored entries that the consumer is yet to be checked for
+        self._truncated_s = -math.inf  # when the consumer was last told of a gap
+        self._reported = set()
+
+    @_locked
+    def violate(self, kind, description, entry=None):
+        """Record a broken promise; each kind counts once for an entry."""
+        if entry:
+            if (kind, entry.number) in self._reported:
+                return
+            self._reported.add((kind, entry.number))
+            age = f", stored {self._clock() - entry.stored_s:.1f} s ago" if entry.stored_s < math.inf else ""
+            description = f"{description}: {entry}{age}"
+        self.violations[kind] += 1
+        if len(self.examples[kind]) < EXAMPLES:
+            self.examples[kind].append(description)
+            self._announce(kind, description)
+
+    @_locked
+    def note(self, what, count=1):
+        """Add to the tally."""
+        self.tally[what] += count
+
+    # Writes
+
+    @_locked
+    def new(self, host, time_ms, random_bytes, *, is_dated=True, is_keyed=False):
+        """Record a message that is about to be sent."""
+        entry = Entry(len(self.entries), host, time_ms, is_dated, is_keyed, random_bytes, self._clock())
+        self.entries.append(entry)
+        bisect.insort(self._timeline, (time_ms, entry.number))
+        self._reserve(time_ms, len(entry.text) + MESSAGE_BYTES)
+        return entry
+
+    @_locked
+    def importing(self, entry):
+        """Record that a message is about to be stored again under its id."""
+        self._reserve(entry.time_ms, MESSAGE_BYTES)
+
+    @_locked
+    def acknowledged(self, entry, message_id):
+        """Judge the id with which a write, or a retry with its key, was answered."""
+        self.tally["acknowledged"] += 1
+        self._identify(entry, message_id)
+
+    @_locked
+    def erasing(self, entry):
+        """Record that an erasure is about to be requested."""
+        entry.erasing_s = min(entry.erasing_s, self._clock())
+        self._reserve(ids.HIGHEST_MS, ERASURE_BYTES)
+
+    @_locked
+    def erased(self, entry):
+        """Record that an erasure was acknowledged."""
+        self.tally["erasures"] += 1
+        entry.erased_s = min(entry.erased_s, self._clock())
+
+    # Reads. `began_s` is the time just before the request was sent.
+
+    @_locked
+    def is_required(self, entry, began_s):
+        """True if a read that has just ended had to show an entry."""
+        return entry.stored_s < began_s and entry.erasing_s == math.inf and entry.time_ms > self.horizon_ms
+
+    @_locked
+    def by_id(self, entry, message, began_s):
+        """Judge a read of one message; `message` is None for a 404."""
+        self.tally["reads by id"] += 1
+        if message is None:
+            if self.is_required(entry, began_s):
+                self.violate("missing", "404", entry)
+        elif self._shown([message], began_s, "a read by id") not in ([entry], []):
+            self.violate("altered", "a read by id shows another message", entry)
+
+    @_locked
+    def page(self, query, messages, began_s, *, after=None, following=None, descending=False, replica=""):
+        """Judge a page.
+
+        Args:
+            query: what was asked for.
+            messages: the page, as dicts with `id`, `msg` and `fields`.
+            began_s: when it was requested.
+            after: the cursor of the request; None for the first page.
+            following: the cursor in the response; None for the last page.
+            descending: True if the newest message comes first.
+            replica: the name of the node if it was asked directly.
+        """
+        self.tally["pages"] += 1
+        source = f"a page of {replica}" if replica else "a page"
+        shown, order = self._shown(messages, began_s, source), [message["id"] for message in messages]
+        if order != sorted(order, reverse=descending):
+            self.violate("disorder", f"{source} is not sorted by id")
+
+        def is_covered(entry):
+            if descending:
+                return (not after or entry.id < after) and (not following or entry.id >= following)
+            return (not after or entry.id > after) and (not following or entry.id <= following)
+
+        for entry in shown:
+            if not (query.from_ms <= entry.time_ms < query.to_ms and query.matches(entry) and is_covered(entry)):
+                self.violate("unwanted", f"{source} shows what was not asked for", entry)
+        low, high = (following, after) if descending else (after, following)
+        from_ms = max(query.from_ms, ids.time_ms(low) if low else 0)
+        to_ms = min(query.to_ms, ids.time_ms(high) + 1 if high else ids.HIGHEST_MS)
+        required = self._required(query._replace(from_ms=from_ms, to_ms=to_ms), began_s)
+        present = set(shown)
+        if lacking := [entry for entry in required if entry not in present and is_covered(entry)]:
+            self._blame_retention(lacking, began_s)
+        for entry in lacking:
+            if entry.time_ms > self.horizon_ms:
+                self.violate("replica" if replica else "missing", f"{source} lacks", entry)
+
+    @_locked
+    def count(self, query, total, began_s):
+        """Judge the number of messages that match a query."""
+        self.tally["counts"] += 1
+        least = sum(1 for _ in self._required(query, began_s))
+        most = sum(
+            entry.time_ms >= query.from_ms or not (entry.id or entry.is_dated)
+            for entry in self._between(query.from_ms - ARRIVAL_MS, query.to_ms)
+            if query.matches(entry) and entry.erased_s >= began_s
+        )
+        if not least <= total <= most:
+            self.violate("miscounted", f"{total} messages instead of {least} to {most} for {query}")
+
+    @_locked
+    def consumed(self, page, began_s, *, delivery_s=DELIVERY_S):
+        """Judge a page of the consumer by position: a dict with `messages`, `more` and perhaps `truncated`."""
+        self.tally["pages by position"] += 1
+        for entry in self._shown(page["messages"], began_s, "the consumer", may_repeat=True):
+            entry.is_consumed = True
+        if page.get("truncated"):
+            self.tally["truncated"] += 1
+            self._truncated_s = self._clock()
+        while not page["more"] and self._undelivered and self._undelivered[0].stored_s < began_s - delivery_s:
+            entry = self._undelivered.popleft()
+            has_expired = entry.time_ms <= self.horizon_ms and entry.sent_s < self._truncated_s
+            if not (entry.is_consumed or has_expired or entry.erasing_s < math.inf):
+                self.violate("skipped", "the consumer has caught up without", entry)
+
+    @_locked
+    def choose(self, chance, from_ms=0, to_ms=ids.HIGHEST_MS):
+        """A random stored entry with a time in [from_ms, to_ms); None if the draw finds none."""
+        start, end = (bisect.bisect_left(self._timeline, (ms,)) for ms in (from_ms, to_ms))
+        entry = self.entries[self._timeline[chance.randrange(start, end)][1]] if start < end else None
+        return entry if entry and entry.stored_s < math.inf else None
+
+    def _reserve(self, time_ms, size_bytes):
+        """Count some bytes against the limit, and advance the horizon until the rest fits."""
+        if time_ms > self.horizon_ms:
+            heapq.heappush(self._protected, (time_ms, size_bytes))
+            self._spare_bytes -= size_bytes
+        while self._spare_bytes < 0:
+            oldest_ms, freed_bytes = heapq.heappop(self._protected)
+            self.horizon_ms, self._spare_bytes = max(self.horizon_ms, oldest_ms), self._spare_bytes + freed_bytes
+
+    def _between(self, from_ms, to_ms):
+        start, end = (bisect.bisect_left(self._timeline, (ms,)) for ms in (from_ms, to_ms))
+        return (self.entries[number] for _, number in self._timeline[start:end])
+
+    def _required(self, query, began_s):
+        candidates = self._between(max(query.from_ms, self.horizon_ms + 1), query.to_ms)
+        return (entry for entry in candidates if query.matches(entry) and self.is_required(entry, began_s))
+
+    def _blame_retention(self, lacking, began_s):
+        """If the oldest protected messages are all gone, report that once, and move the horizon past them."""
+        gone = list(itertools.takewhile(set(lacking).__contains__, self._required(Query(), began_s)))
+        if len(gone) >= MASS_LOSS:
+            self.violate("overcut", f"the oldest {len(gone)} messages that fit into the limit are gone, to", gone[-1])
+            self.horizon_ms = gone[-1].time_ms
+
+    def _shown(self, messages, began_s, source, *, may_repeat=False):
+        """Judge the content of an answer; returns the entries of its messages."""
+        shown = {}
+        for message in messages:
+            number = message.get("fields", {}).get("n")
+            if not isinstance(number, int) or not 0 <= number < len(self.entries):
+                self.violate("phantom", f"{source} shows {str(message)[:200]}")
+                continue
+            entry = self.entries[number]
+            if (message["msg"], message["fields"]) != (entry.text, entry.fields):
+                self.violate("altered", f"{source} shows other content for", entry)
+            if entry.erased_s < began_s:
+                self.violate("unerased", f"{source} shows, {began_s - entry.erased_s:.1f} s after its erasure", entry)
+            if number in shown and not may_repeat:
+                self.violate("duplicate", f"{source} shows twice", entry)
+            self._identify(entry, message["id"])
+            shown[number] = entry
+        return list(shown.values())
+
+    def _identify(self, entry, message_id):
+        """Record that an entry is stored under an id."""
+        if message_id != entry.id:
+            # A retry of a keyed message that has expired stores it again, possibly under a new id.
+            if entry.id and not (entry.is_keyed and entry.time_ms <= self.horizon_ms):
+                self.violate("duplicate", f"{message_id} is a second id of", entry)
+                return
+            entry.id = message_id
+            if (time_ms := ids.time_ms(message_id)) != entry.time_ms:
+                if entry.is_dated:
+                    self.violate("altered", f"the id does not have the time {entry.time_ms}", entry)
+                del self._timeline[bisect.bisect_left(self._timeline, (entry.time_ms, entry.number))]
+                bisect.insort(self._timeline, (time_ms, entry.number))
+                entry.time_ms = time_ms
+        if entry.stored_s == math.inf:
+            entry.stored_s = self._clock()
+            self._undelivered.append(entry)

@@ -1,0 +1,116 @@
+"""The cluster and the bucket of the mixed workload, and the faults that are in effect."""
+
+import json
+import math
+import os
+import re
+import subprocess
+import sys
+import time
+from contextlib import contextmanager
+from pathlib import Path
+
+from scripts.cluster import Cluster
+from scripts.launcher.ports import write_config
+from tests.support.clusters import up_until_killed
+from tests.support.s3 import s3_mock
+
+NODES = (1, 2, 3)
+LIMIT_BYTES = 4_000_000  # retention_gb
+LOCAL_BYTES = 300_000  # local_gb
+SEGMENT_RECORDS = 500
+LATENCY_S = (0.03, 0.1)  # of the bucket
+COMMAND_S = 240.0  # timeout of a command
+RECOVERY_S = 8.0  # after an outage, until the nodes must have noticed that the bucket is back
+CRASH = re.compile(r"a background task crashed|unexpected exception")  # in the log of a process
+
+
+class Disturbance:
+    """The periods in which one kind of fault excuses failed requests."""
+
+    def __init__(self, aftermath_s=0.0):
+        self._aftermath_s, self._until_s = aftermath_s, -math.inf
+
+    @contextmanager
+    def active(self):
+        """The fault is in effect during the block, and for the aftermath."""
+        self._until_s = math.inf
+        try:
+            yield
+        finally:
+            self._until_s = time.monotonic() + self._aftermath_s
+
+    def since(self, began_s):
+        """True if the fault was in effect at any time since a monotonic time."""
+        return began_s < self._until_s
+
+
+class Stage:
+    """A cluster that runs the code of a checkout, with its bucket.
+
+    Attributes:
+        outage, failover: when the bucket is away, and when nodes are dead or not yet in sync again.
+        uploader: the number of the node that last wrote to the bucket.
+        written_s: when it did so, by the monotonic clock.
+        on_request: is called with the number of a node and its request, just before the bucket answers.
+    """
+
+    def __init__(self, folder, bucket, checkout, min_in_sync):
+        self.bucket, self._checkout = bucket, checkout
+        own_python = checkout / ".venv/bin/python"
+        self._python = str(own_python if own_python.exists() else Path(sys.executable))
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "THREEFOLD_"))}
+        self._environ = inherited | bucket.environ
+        write_config(
+            path := folder / "config.toml",
+            more=f'[storage]\nengine = "embedded"\nretention_gb = {LIMIT_BYTES / 1e9}\n'
+            f"segment_records = {SEGMENT_RECORDS}\nmin_in_sync = {min_in_sync}\n"
+            f'[archive]\nurl = "{bucket.url}"\nlocal_gb = {LOCAL_BYTES / 1e9}\ninterval_minutes = 0.2\n',
+        )
+        self.cluster = Cluster(path, environ=self._environ, within=self._prefix)
+        self.address = self.cluster.settings.facade.address
+        self.outage, self.failover = Disturbance(RECOVERY_S), Disturbance()
+        self.uploader, self.written_s = NODES[0], -math.inf
+        self.on_request = lambda _node, _request: None
+        bucket.hook = self._observe
+
+    def command(self, *words, given=""):
+        """Run `threefold WORDS` of the checkout; a timeout gives the exit code -1."""
+        command = [self._python, "-m", "scripts.cli", "--config", str(self.cluster.path), *words]
+        options = {"cwd": self._checkout, "env": self._environ, "capture_output": True, "text": True}
+        try:
+            return subprocess.run(command, input=given, timeout=COMMAND_S, check=False, **options)
+        except subprocess.TimeoutExpired:
+            return subprocess.CompletedProcess(command, -1, "", f"not done within {COMMAND_S:.0f} s")
+
+    def node(self, number):
+        """The Part of a logging node."""
+        return next(part for part in self.cluster.parts if part.name == f"logging-{number}")
+
+    def crashes(self):
+        """A description of each crash that a process has logged."""
+        for path in sorted((self.cluster.folder / "logs").glob("*.log")):
+            with path.open(errors="replace") as log:
+                for line in filter(CRASH.search, log):
+                    cause = json.loads(line).get("exception", line) if line.startswith("{") else line
+                    yield f"{path.stem}: {CRASH.search(line)[0]}: {str(cause).strip()[-200:]!r}"
+
+    def _prefix(self, part):
+        """Run a part in the checkout with its Python. Its access key tells the bucket who is asking."""
+        swap_python = ("sh", "-c", 'shift && exec "$0" "$@"', self._python)
+        return "env", f"--chdir={self._checkout}", f"AWS_ACCESS_KEY_ID={part.name}", *swap_python
+
+    def _observe(self, request):
+        if sender := re.search(r"Credential=logging-(\d)", request.headers.get("Authorization", "")):
+            if request.method == "PUT" and request.body:  # every node probes the bucket with an empty object
+                self.uploader, self.written_s = int(sender[1]), time.monotonic()
+            self.on_request(int(sender[1]), request)
+
+
+@contextmanager
+def staged(folder, checkout, min_in_sync):
+    """A running Stage with its files in a folder. Its bucket has no latency yet."""
+    with s3_mock() as bucket:
+        stage = Stage(folder, bucket, checkout, min_in_sync)
+        with up_until_killed(stage.cluster):
+            yield stage
