@@ -84,8 +84,10 @@ sbom: $(TESTABLE)
 	mkdir -p build
 	$(BIN)/cyclonedx-py requirements --pyproject pyproject.toml --output-reproducible --output-file build/sbom.json .ci/requirements.txt
 
-# Faults on real clusters under load, and the checker's verdict: about 25 s a fault.
+# Faults on real clusters under load: everything at once for MIXED_S seconds, then each fault alone, about 25 s a fault.
+MIXED_S ?= 180
 torture: $(INSTALLED)
+	$(BIN)/python -m tests.chaos.mixed --seconds $(MIXED_S) --seed $(SEED)
 	$(BIN)/python -m tests.chaos.torture
 
 # A loaded cluster with a random fault every half minute, for so many minutes; a report in data/.

@@ -45,6 +45,7 @@ FAULTS = {
     "outage": Faults.outage,
     "kill-uploader": Faults.kill_uploader,
     "kill2": Faults.kill2,
+    "kill-expiring": Faults.kill_expiring,
     "kill": Faults.kill,
     "kill-in-outage": Faults.kill_in_outage,
 }
@@ -59,7 +60,7 @@ def run(stage, ledger, seed, seconds, without, say):
     Raises:
         FatalError: the cluster did not heal. See `convergence.FAILURES` for other errors that end a run.
     """
-    faults = Faults(stage, ledger, chance := random.Random(seed))
+    chance = random.Random(seed)
     with client(stage.address) as http:
         operator = Client(stage, ledger, http, chance)
         convergence.converge(stage.cluster)
@@ -69,6 +70,7 @@ def run(stage, ledger, seed, seconds, without, say):
         say("the history is in the bucket")
         with _running(stage, ledger, seed, [name for name in ACTIVITIES if name not in without]) as clients:
             ends_s, names = time.monotonic() + seconds, [name for name in FAULTS if name not in without]
+            faults = Faults(stage, ledger, chance, ends_s)
             for name in _rounds(names, chance):
                 time.sleep(chance.uniform(*CALM_S))
                 if not faults.await_archiver() or time.monotonic() > ends_s:

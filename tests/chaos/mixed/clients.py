@@ -108,6 +108,8 @@ class Client:
 
     def erase(self):
         """Erase a new message or one of any age, and try to read it."""
+        if not self._stage.may_erase:
+            return
         entry = self._post_new(is_keyed=self._chance.random() < 0.25) if self._chance.random() < 0.6 else self._draw()
         if not entry or (entry.is_keyed and entry.time_ms <= self._ledger.horizon_ms):  # its id may change
             return

@@ -4,6 +4,7 @@ import json
 import threading
 import time
 from contextlib import contextmanager
+from pathlib import Path
 
 from common import ids
 from scripts.launcher import processes
@@ -14,8 +15,9 @@ from tests.support.clusters import quiet
 
 OUTAGE_S = (5.0, 12.0)
 DEAD_S = (0.5, 3.0)  # until a killed node is started again
-AMBUSH_S = 10.0  # wait for the request that triggers a kill
-AMBUSH_DELAY_S = 0.015  # longest time from that request to the kill: a few transactions
+UPLOAD_S, EXPIRY_S = 10.0, 65.0  # wait for an upload; for retention, which runs once a minute
+MANIFEST_SERIES = 3  # the first may belong to an object, and the second to the last erasure
+COMMIT_S, STAT_S = 0.05, 0.000_1  # wait for the next commit of a node; between two checks of its write-ahead log
 RECENT_MS = 30_000  # the part of the log that is read from a node after its restart
 ARCHIVER_S = 60.0  # within which the archiver must write to a working bucket
 
@@ -26,10 +28,11 @@ class Faults:
     Args:
         stage, ledger: the cluster, and the judge of its answers.
         chance: a random.Random.
+        ends_s: the monotonic time after which no fault waits for its moment.
     """
 
-    def __init__(self, stage, ledger, chance):
-        self._stage, self._ledger, self._chance = stage, ledger, chance
+    def __init__(self, stage, ledger, chance, ends_s):
+        self._stage, self._ledger, self._chance, self._ends_s = stage, ledger, chance, ends_s
 
     def outage(self):
         """The bucket closes every connection for some seconds."""
@@ -54,28 +57,27 @@ class Faults:
             time.sleep(self._chance.uniform(*DEAD_S))
 
     def kill_uploader(self):
-        """Kill the uploader just after an upload, or just after it has found no further manifest.
+        """Kill the uploader during an upload: the bucket gets its object or manifest, but it may not learn that."""
+        victim = self._stage.uploader
+        self._ambush(victim, lambda request: request.method == "PUT", UPLOAD_S)
 
-        At these moments it changes its journal to match the bucket, which a kill at a random time would rarely hit.
+    def kill_expiring(self):
+        """Kill the uploader while it notes in its journal that expired objects have left the bucket.
+
+        A kill at a random time would hardly ever fall between two of these transactions. While nobody erases, the sign
+        for them is a series of manifests without a new object.
         """
-        stage, victim, delay_s = self._stage, self._stage.uploader, self._chance.uniform(0, AMBUSH_DELAY_S)
-        method = self._chance.choice(["PUT", "GET", "GET", "GET"])
-        process, has_written, due = stage.cluster.process(stage.node(victim)), threading.Event(), threading.Event()
+        stage, manifests = self._stage, 0
 
-        def watch(node, request):
-            if node == victim and request.method == "PUT":
-                has_written.set()
-            is_absent = request.key not in stage.bucket.objects
-            if node == victim and has_written.is_set() and request.method == method and is_absent:
-                due.set()
+        def has_read_back(request):
+            nonlocal manifests
+            if request.method == "PUT":
+                manifests = manifests + 1 if "/manifest/" in request.key else 0
+                return False
+            return manifests >= MANIFEST_SERIES and request.key not in stage.bucket.objects
 
-        stage.on_request = watch
-        due.wait(AMBUSH_S)
-        with self._restarting([victim]):
-            time.sleep(delay_s)
-            process.kill()
-            stage.on_request = lambda _node, _request: None
-            processes.wait_until(lambda: processes.gone(process), processes.END_S)
+        stage.may_erase = False
+        self._ambush(stage.uploader, has_read_back, EXPIRY_S)
 
     def await_archiver(self):
         """Wait for the next write to the bucket; False if the archiver has stopped. Clients must be writing."""
@@ -96,6 +98,21 @@ class Faults:
             message_ids.update(entry.id for entry in page.entries)
             after = page.next
         return message_ids
+
+    def _ambush(self, victim, is_trigger, timeout_s):
+        """Wait until a request of a node to the bucket is a trigger, and kill the node during its next commit."""
+        stage, triggered = self._stage, threading.Event()
+        process, log = stage.cluster.process(stage.node(victim)), Path(f"{stage.cluster.journal(victim)}-wal")
+        stage.on_request = lambda node, request: node == victim and is_trigger(request) and triggered.set()
+        if triggered.wait(min(timeout_s, max(self._ends_s - time.monotonic(), 0))):
+            self._ledger.note("aimed kills")
+        with self._restarting([victim]):
+            written_ns, ends_s = log.stat().st_mtime_ns, time.monotonic() + COMMIT_S
+            while log.stat().st_mtime_ns == written_ns and time.monotonic() < ends_s:
+                time.sleep(STAT_S)
+            process.kill()
+            stage.on_request, stage.may_erase = lambda _node, _request: None, True
+            processes.wait_until(lambda: processes.gone(process), processes.END_S)
 
     @contextmanager
     def _bucket_away(self):

@@ -52,6 +52,7 @@ class Stage:
         outage, failover: when the bucket is away, and when nodes are dead or not yet in sync again.
         uploader: the number of the node that last wrote to the bucket.
         written_s: when it did so, by the monotonic clock.
+        may_erase: False while a fault needs a time without erasures.
         on_request: is called with the number of a node and its request, just before the bucket answers.
     """
 
@@ -71,7 +72,7 @@ class Stage:
         self.address = self.cluster.settings.facade.address
         self.outage, self.failover = Disturbance(RECOVERY_S), Disturbance()
         self.uploader, self.written_s = NODES[0], -math.inf
-        self.on_request = lambda _node, _request: None
+        self.on_request, self.may_erase = lambda _node, _request: None, True
         bucket.hook = self._observe
 
     def command(self, *words, given=""):

@@ -41,10 +41,12 @@ class History:
 
 
 def id_of(entry):
+    """The id that the cluster gives to an entry."""
     return ids.id_at(1_000_000 * entry.time_ms, entry.number)
 
 
 def shown(entry, **changes):
+    """An entry as a read returns it."""
     return {"id": id_of(entry), "msg": entry.text, "fields": entry.fields} | changes
 
 

@@ -1,0 +1,20 @@
+"""A short form of the mixed workload of `make torture`."""
+
+import json
+
+from tests.support.processes import run_program
+
+EXPECTED = ("erasures", "keyed retries", "counts", "reads by id", "pages by position", "outage", "expired", "restore")
+
+
+def test_history_that_moves_breaks_no_promise(tmp_path):
+    """Clients write, read and erase while history moves to a slow bucket and expires, the bucket fails, and nodes die.
+
+    Every answer is right, the nodes agree, and the bucket restores the log without the erased messages.
+    """
+    report = tmp_path / "report.json"
+    ended = run_program("tests.chaos.mixed", "--seconds", "45", "--report", str(report), timeout_s=500)
+    assert 0 == ended.returncode, ended.stdout + ended.stderr
+    tally = json.loads(report.read_text())["tally"]
+
+    assert [] == [name for name in EXPECTED if not tally.get(name)]
