@@ -16,7 +16,7 @@ import click
 from common import process
 from scripts.launcher import processes
 from tests.chaos import convergence
-from tests.chaos.mixed.clients import Client
+from tests.chaos.mixed.clients import TRIES, Client
 from tests.chaos.mixed.faults import Faults
 from tests.chaos.mixed.ledger import Ledger, Query
 from tests.chaos.mixed.stage import LATENCY_S, LIMIT_BYTES, NODES, staged
@@ -83,7 +83,8 @@ def run(stage, ledger, seed, seconds, without, say):
         stage.bucket.latency_s = 0.0  # only saves time
         if consumer := clients.get("consumer"):
             _finally(ledger, "the consumer does not catch up", lambda: consumer.consume(delivery_s=0.0))
-        _finally(ledger, "the log cannot be compacted", operator.compact)
+        if not any(operator.compact() for _ in range(TRIES)):
+            ledger.violate("unavailable", "the log cannot be compacted")
         _compare_replicas(ledger, faults)
         say("restore")
         _restore(stage, ledger, operator)

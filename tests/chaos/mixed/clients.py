@@ -233,6 +233,8 @@ class Client:
 
     def _call(self, method, path, statuses=(HTTPStatus.OK,), body=None, *, is_new=False):
         """The reply if it has one of the statuses; else the failure is judged, and None is returned."""
+        if method != "GET":
+            self._stage.writable.wait()
         began_s, request = time.monotonic(), f"{method} {path[:150]}"
         try:
             reply = self._http.call(method, path, body and json.dumps(body).encode(), JSON if body else None)

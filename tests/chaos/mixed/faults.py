@@ -1,10 +1,13 @@
 """The faults of the mixed workload, and the checks of single nodes that follow them. Each fault heals itself."""
 
 import json
+import shutil
+import subprocess
 import threading
 import time
 from contextlib import contextmanager
-from pathlib import Path
+
+import psutil
 
 from common import ids
 from scripts.launcher import processes
@@ -16,8 +19,9 @@ from tests.support.clusters import quiet
 OUTAGE_S = (5.0, 12.0)
 DEAD_S = (0.5, 3.0)  # until a killed node is started again
 UPLOAD_S, EXPIRY_S = 10.0, 65.0  # wait for an upload; for retention, which runs once a minute
-MANIFEST_SERIES = 3  # the first may belong to an object, and the second to the last erasure
-COMMIT_S, STAT_S = 0.05, 0.000_1  # wait for the next commit of a node; between two checks of its write-ahead log
+PUBLISH_S = 2.0  # until the bucket has the last erasure
+HOLD_S = 2.0  # for which the bucket may delay a request; less than a node waits for it
+DRAIN_S, COMMIT_S = 0.2, 1.0  # wait for the posts in flight; for the next commit of a node
 RECENT_MS = 30_000  # the part of the log that is read from a node after its restart
 ARCHIVER_S = 60.0  # within which the archiver must write to a working bucket
 
@@ -65,18 +69,20 @@ class Faults:
         """Kill the uploader while it notes in its journal that expired objects have left the bucket.
 
         A kill at a random time would hardly ever fall between two of these transactions. While nobody erases, the sign
-        for them is a series of manifests without a new object.
+        for them is a manifest without a new object, which the uploader then reads back.
         """
-        stage, manifests = self._stage, 0
+        stage, manifests = self._stage, 0  # in a row
 
         def has_read_back(request):
             nonlocal manifests
+            is_manifest = "/manifest/" in request.key
             if request.method == "PUT":
-                manifests = manifests + 1 if "/manifest/" in request.key else 0
+                manifests = manifests + 1 if is_manifest else 0
                 return False
-            return manifests >= MANIFEST_SERIES and request.key not in stage.bucket.objects
+            return manifests > 1 and is_manifest and request.key not in stage.bucket.objects
 
         stage.may_erase = False
+        time.sleep(PUBLISH_S)
         self._ambush(stage.uploader, has_read_back, EXPIRY_S)
 
     def await_archiver(self):
@@ -100,19 +106,29 @@ class Faults:
         return message_ids
 
     def _ambush(self, victim, is_trigger, timeout_s):
-        """Wait until a request of a node to the bucket is a trigger, and kill the node during its next commit."""
-        stage, triggered = self._stage, threading.Event()
-        process, log = stage.cluster.process(stage.node(victim)), Path(f"{stage.cluster.journal(victim)}-wal")
-        stage.on_request = lambda node, request: node == victim and is_trigger(request) and triggered.set()
+        """Wait until a request of a node to the bucket is a trigger, and kill the node at the commit that follows."""
+        stage, triggered, armed = self._stage, threading.Event(), threading.Event()
+        process = stage.cluster.process(stage.node(victim))
+
+        def hold(node, request):
+            if node == victim and not triggered.is_set() and is_trigger(request):
+                triggered.set()
+                armed.wait(HOLD_S)
+
+        stage.on_request = hold
         if triggered.wait(min(timeout_s, max(self._ends_s - time.monotonic(), 0))):
             self._ledger.note("aimed kills")
         with self._restarting([victim]):
-            written_ns, ends_s = log.stat().st_mtime_ns, time.monotonic() + COMMIT_S
-            while log.stat().st_mtime_ns == written_ns and time.monotonic() < ends_s:
-                time.sleep(STAT_S)
-            process.kill()
-            stage.on_request, stage.may_erase = lambda _node, _request: None, True
-            processes.wait_until(lambda: processes.gone(process), processes.END_S)
+            stage.writable.clear()  # else the next commit would be that of a post
+            try:
+                time.sleep(DRAIN_S)
+                with _killed_at_next_flush(process) as is_traced:
+                    armed.set()
+                    processes.wait_until(lambda: processes.gone(process), COMMIT_S if is_traced else 0)
+                processes.end([process], psutil.Process.kill)
+            finally:
+                stage.on_request, stage.may_erase = lambda _node, _request: None, True
+                stage.writable.set()
 
     @contextmanager
     def _bucket_away(self):
@@ -134,3 +150,21 @@ class Faults:
             convergence.converge(self._stage.cluster)
         for number in victims:
             self.read_replica(number, from_ms)
+
+
+@contextmanager
+def _killed_at_next_flush(process):
+    """During the block, a flush kills the process: its commit is written, but nothing follows it.
+
+    Yields False if strace is missing or may not trace the process.
+    """
+    if not shutil.which("strace"):
+        yield False
+        return
+    command = ["strace", "-f", "-p", str(process.pid), "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]
+    command += ["-e", "inject=fsync,fdatasync:signal=KILL"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
+        try:
+            yield "attached" in tracer.stderr.readline()
+        finally:
+            tracer.kill()

@@ -6,6 +6,7 @@ import os
 import re
 import subprocess
 import sys
+import threading
 import time
 from contextlib import contextmanager
 from pathlib import Path
@@ -53,6 +54,7 @@ class Stage:
         uploader: the number of the node that last wrote to the bucket.
         written_s: when it did so, by the monotonic clock.
         may_erase: False while a fault needs a time without erasures.
+        writable: an event that is cleared while a fault needs a moment without writes.
         on_request: is called with the number of a node and its request, just before the bucket answers.
     """
 
@@ -73,6 +75,8 @@ class Stage:
         self.outage, self.failover = Disturbance(RECOVERY_S), Disturbance()
         self.uploader, self.written_s = NODES[0], -math.inf
         self.on_request, self.may_erase = lambda _node, _request: None, True
+        self.writable = threading.Event()
+        self.writable.set()
         bucket.hook = self._observe
 
     def command(self, *words, given=""):
