@@ -100,7 +100,10 @@ def posts_during_sealing(side, records):
     def unsealed():
         for number in range(1, len(side.parts["logging"]) + 1):
             with closing(sqlite3.connect(f"file:{side.cluster.journal(number)}?mode=ro", uri=True)) as journal:
-                yield journal.execute("SELECT count(*) FROM messages").fetchone()[0] + totals(journal, Tier.BLOCK).messages
+                yield (
+                    journal.execute("SELECT count(*) FROM messages").fetchone()[0]
+                    + totals(journal, Tier.BLOCK).messages
+                )
 
     def send(count):
         post_all(side.address, map(b"".join, batches(lines_of(records, count))), NDJSON[0].split("&")[0], NDJSON[1])

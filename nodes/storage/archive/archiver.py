@@ -146,6 +146,8 @@ class Archiver:
     async def flush(self) -> None:
         """Archive the present messages now if this node leads, adopt all uploads, and trim; raises StoreError."""
         sample = await self._sample()
+        with contextlib.suppress(StoreError):  # the rounds report a failed bucket
+            await self._journal.compactor.settle()  # unresolved messages cannot be uploaded
         while await self.step(flushed=sample.vector):
             pass
 
@@ -379,6 +381,7 @@ class Archiver:
             await journal.sealer.seal_all()
         else:
             return False
+        journal.segments.clear_damage([segment.name for segment in old])  # a node that was away has missed them
         with contextlib.suppress(
             StoreError
         ):  # the compactor and the end of the round repeat these, and report failures

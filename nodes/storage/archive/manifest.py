@@ -89,9 +89,9 @@ class NewObject(NamedTuple):
     data: bytes
 
 
-def object_name(manifest: int, data: bytes) -> str:
+def object_name(manifest: int, index: int, data: bytes) -> str:
     """A unique name for a segment that is uploaded while `manifest` is the next number. It ends like a local one."""
-    return f"{HISTORY}/{manifest:012}_{secrets.token_hex(4)}-{hash_of(data)}.parquet"
+    return f"{HISTORY}/{manifest:012}_{index:04x}{secrets.token_hex(4)}-{hash_of(data)}.parquet"
 
 
 def is_object_name(name: str) -> bool:

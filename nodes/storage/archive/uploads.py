@@ -158,5 +158,5 @@ def _objects(
 ) -> Iterator[NewObject]:
     for index, (data, segment, spans, sums) in enumerate(rewriting.encode(parts, limits, rest)):
         yield NewObject(
-            Slot(number * SLOTS + index, segment._replace(name=object_name(number, data)), spans, sums), data
+            Slot(number * SLOTS + index, segment._replace(name=object_name(number, index, data)), spans, sums), data
         )

@@ -1,6 +1,7 @@
 """The tables of a journal, its format, and the statements that bring an earlier journal up to date."""
 
 import hashlib
+import re
 import sqlite3
 from collections.abc import Callable, Collection
 
@@ -125,7 +126,9 @@ def columns(connection: sqlite3.Connection, table: str) -> list[str]:
 
 def is_current(connection: sqlite3.Connection) -> bool:
     """True if `upgrade` has nothing to add."""
-    return bool(columns(connection, "claim_pages")) and set(columns(connection, "messages")) >= RECORD_COLUMNS.keys()
+    present = {name for (name,) in connection.execute("SELECT name FROM sqlite_master")}
+    expected = re.findall(r"IF NOT EXISTS (\w+)", " ".join([*SCHEMA, _TIER_INDEX]))
+    return present.issuperset(expected) and set(columns(connection, "messages")).issuperset(RECORD_COLUMNS)
 
 
 def upgrade(connection: sqlite3.Connection) -> None:

@@ -20,6 +20,7 @@ from nodes.storage.db.tables import meta_number, raise_meta_number
 from nodes.storage.values import Claim
 
 PAGE_CLAIMS = 512  # a retry decodes one page
+SLACK_BYTES = 450  # that SQLite leaves unused for each page, on average
 FORGOTTEN_PAGES = 50  # limit on the pages that one transaction deletes
 SHARD_BITS = 16  # 20 million keys make shards of 2 kB, which take 0.2 us to search
 TAG_BYTES, NUMBER_BYTES = 3, 4  # an entry of the index: more bits of the key's hash, and the number of its page
@@ -122,9 +123,9 @@ def complete_since_ms(connection: sqlite3.Connection) -> int:
 
 
 def size_bytes(connection: sqlite3.Connection) -> int:
-    """The size of the pages."""
-    query = "SELECT total(size_bytes) FROM claim_pages INDEXED BY claim_pages_by_age"
-    return int(connection.execute(query).fetchone()[0])
+    """The space that the pages take in SQLite."""
+    query = "SELECT total(size_bytes + ?) FROM claim_pages INDEXED BY claim_pages_by_age"
+    return int(connection.execute(query, (SLACK_BYTES,)).fetchone()[0])
 
 
 def check(connection: sqlite3.Connection) -> None:

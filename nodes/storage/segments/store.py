@@ -85,7 +85,7 @@ class Segments:
         self.folder, self.claims = folder, ClaimIndex()
         self.unfinished: frozenset[str] = frozenset()
         self.remote: Remote | None = None
-        self._lost = "", 0.0
+        self._lost = "", "", 0.0  # the name of an unreadable object, the reason, and until when that is reported
         self.damaged: dict[str, str] = {}
         self.last_id, self.history_bytes = "", 0
         self._fetched = Cache(FETCHED_BYTES)
@@ -160,13 +160,15 @@ class Segments:
         """Note that files were repaired or are no longer needed."""
         with self._lock:
             self.damaged = {name: reason for name, reason in self.damaged.items() if name not in names}
+            if self._lost[0] in names:
+                self._lost = "", "", 0.0
 
     # Archived segments
 
     @property
     def lost(self) -> str:
         """Why an archived segment could not be read although the bucket answered, for LOST_S after that; else ""."""
-        reason, until_s = self._lost
+        _, reason, until_s = self._lost
         return reason if time.monotonic() < until_s else ""
 
     def copies(self) -> dict[str, int]:
@@ -217,5 +219,5 @@ class Segments:
             with contextlib.suppress(OSError):
                 self.folder.remove(name)
         else:
-            self._fetched, self._lost = Cache(FETCHED_BYTES), (sentence, time.monotonic() + LOST_S)
+            self._fetched, self._lost = Cache(FETCHED_BYTES), (name, sentence, time.monotonic() + LOST_S)
         return StoreError(sentence)

@@ -36,7 +36,8 @@ FORGOTTEN = 1_000  # limit on the keys that one transaction removes, so that com
 
 _HORIZON = "key_horizon_ms"  # in `meta`
 _FORGET = "DELETE FROM keys WHERE key IN (SELECT key FROM keys WHERE made_s < ? LIMIT ?)"
-_BYTES = """SELECT (SELECT count(*) FROM keys) * coalesce(avg(80 + length(id || digest || key || key)), 0)
+_BYTES = "SELECT total(pgsize) FROM dbstat WHERE name IN ('keys', 'keys_by_age') AND aggregate = TRUE AND ncell"
+_ESTIMATED_BYTES = """SELECT (SELECT count(*) FROM keys) * coalesce(avg(50 + length(id || digest || key || key)), 0)
     FROM (SELECT * FROM keys LIMIT 1000)"""
 
 
@@ -153,8 +154,12 @@ def horizon_ms(connection: sqlite3.Connection) -> int:
 
 
 def size_bytes(connection: sqlite3.Connection) -> int:
-    """Estimate the space that claims take in SQLite."""
-    return int(connection.execute(_BYTES).fetchone()[0]) + claims.size_bytes(connection)
+    """The space that claims take in SQLite."""
+    try:
+        (written,) = connection.execute(_BYTES).fetchone()
+    except sqlite3.OperationalError:  # dbstat is an optional part of SQLite
+        (written,) = connection.execute(_ESTIMATED_BYTES).fetchone()
+    return int(written) + claims.size_bytes(connection)
 
 
 def _claim_of(record: Record) -> Claim:

@@ -14,6 +14,7 @@ from typing import Annotated
 
 import msgspec
 
+from common.ids import HIGHEST_MS, last_id
 from common.protocol.content import Incarnation
 from common.protocol.replication import CUTOFF, Record
 from nodes.storage.db.cache import Change
@@ -57,7 +58,7 @@ def plan(log: Log, until: str, above_bytes: int) -> list[Record]:
     if excess <= 0:
         return []
     rows, is_cut_short = _first(unsealed.oldest(log, until))
-    until = rows[-1][0] if is_cut_short else until
+    until = rows[-1][0] if is_cut_short else min(until, last_id(HIGHEST_MS))
     if len(first := list(itertools.islice(log.overlapping("", f"{until}~"), EXPIRE_SEGMENTS))) == EXPIRE_SEGMENTS:
         until = min(until, max(segment.last_id for segment in first))
     segments = list(log.overlapping("", f"{until}~"))

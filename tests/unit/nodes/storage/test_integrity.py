@@ -12,9 +12,9 @@ from common.errors import FatalError, StoreError
 from common.protocol.content import Message
 from common.protocol.replication import InSyncSet, Member
 from nodes import retention
-from nodes.storage.db import checksums
 from nodes.storage.archive import slots
 from nodes.storage.archive.manifest import ArchiveManifest, Head, Slot
+from nodes.storage.db import checksums
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import commit_own, execute, expire, numbered_entries, opened, range_of

@@ -9,9 +9,9 @@ from common.ids import last_id
 from common.protocol.content import Message
 from common.protocol.messages import ReadSince
 from common.protocol.replication import CUTOFF, ERASURE, Record
-from nodes.storage.write import retention
 from nodes.storage.values import ABOVE_ALL, KEY_S, Range, SegmentLimits
-from tests.support.nodes.journals import ORIGIN, commit_own, expire, numbered_entries, range_of
+from nodes.storage.write import retention
+from tests.support.nodes.journals import ORIGIN, commit_own, expire, messages_in, numbered_entries, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables, SealingJournal
 from tests.support.nodes.replicas import new_journal
 
@@ -61,6 +61,8 @@ async def test_a_backlog_of_cutoffs_is_applied_in_small_transactions(count, leng
     journal = await journal_of(range_of(entries))
     journal.on_removed = removals.append
     await commit_own(journal, [retention.record_of(0, ORIGIN, upto, entries[upto - 1].id) for upto in (5, count - 1)])
+    assert entries[-1:] == await messages_in(journal)
+    await journal.compactor.settle()
 
     assert (3, [entry.id for entry in entries[:-1]]) == (len(removals), sorted(itertools.chain(*removals)))
     assert entries[-1:] == await journal.get([entries[0].id, entries[-1].id])
@@ -92,13 +94,13 @@ async def test_a_reader_is_told_once_if_retention_has_removed_what_it_had_not_re
     assert (await since(journal, told.next)).truncated
 
 
-async def test_keys_count_for_the_size_until_they_expire():
+async def test_keys_do_not_count_for_the_size():
     """They outlive their messages, so that a retry still gets its first id."""
     records = [Record(0, last_id(number), "x", f"key {number:036}") for number in range(1, 2_001)]
     await commit_own(journal := new_journal(), records)
     await journal.forget_keys(KEY_S)
     assert 400_000 < journal.key_bytes
-    assert 2_000 == await expire(journal, ABOVE_ALL, above_bytes=500_000)
+    assert 0 < await expire(journal, ABOVE_ALL, above_bytes=500_000) < 1_000
     assert records[0].id == (await journal.find_key(records[0].key)).message_id
     await journal.forget_keys(KEY_S + 3)
     assert (0, None) == (journal.key_bytes, await journal.find_key(records[0].key))

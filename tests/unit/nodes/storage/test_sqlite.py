@@ -13,11 +13,11 @@ from common.errors import FatalError, StoreError
 from common.ids import new_id
 from common.protocol.replication import ERASURE, Record
 from nodes.storage import journal as journal_module
-from nodes.storage.maintenance import integrity
-from nodes.storage.write import commit
 from nodes.storage.db.connections import BUSY_MS, Database
 from nodes.storage.journal import SqliteJournal
+from nodes.storage.log import verification
 from nodes.storage.values import Range, digest
+from nodes.storage.write import commit
 from tests.support.nodes.journals import ORIGIN, execute, expire, messages_in, numbered_entries, opened, range_of
 
 QUICK_S = 60.0  # a limit for quick transactions that the disk of every machine meets
@@ -27,7 +27,7 @@ QUICK_S = 60.0  # a limit for quick transactions that the disk of every machine 
 def short_start(monkeypatch):
     """Each step of a check reads one message, and the opening takes one step."""
     monkeypatch.setattr(journal_module, "START_S", 0.0)
-    monkeypatch.setattr(integrity, "STEP_S", 0.0)
+    monkeypatch.setattr(verification, "STEP_S", 0.0)
 
 
 def test_a_file_that_is_no_journal_is_refused(tmp_path):
@@ -169,7 +169,7 @@ async def test_a_check_finds_damage_anywhere(path, damage, reason):
         await journal.commit([range_of(numbered_entries(1_000, "x" * 500))], None)
     if not damage:
         with path.open("r+b") as file:
-            file.seek(100 * 4_096)
+            file.seek(150 * 4_096)
             file.write(b"\xff" * 4_096 * 20)
     with opened(path) as journal:
         if damage:

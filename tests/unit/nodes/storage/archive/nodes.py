@@ -1,5 +1,7 @@
 """Journals with archivers, which share a folder as their bucket."""
 
+import contextlib
+
 import pyarrow.parquet as pq
 
 from common.errors import StoreError
@@ -42,7 +44,7 @@ class Node:
     def __init__(self, folder, name, *, leads=False, local_bytes=0, cluster="test", sizes=TINY, now_s=BEGIN_S):
         self.path, self.folder, self.leads, self.now_s = folder / name / "journal.sqlite", folder, leads, 0.0
         self._options = cluster, sizes, now_s, ArchiveLimits(local_bytes, interval_s=3_600, grace_s=GRACE_S, settle_s=0)
-        self.journal, self.is_in_sync = None, True
+        self.journal, self.is_in_sync, self.is_upgraded = None, True, True
         self.open()
 
     def open(self):
@@ -56,7 +58,7 @@ class Node:
         async def leads(_vector):
             return self.leads
 
-        role = ArchiveRole(lambda: self.is_in_sync, leads)
+        role = ArchiveRole(lambda: self.is_in_sync, leads, lambda: self.is_upgraded)
         self.archiver = Archiver(self.journal, self.bucket, limits, role, clock=lambda: self.now_s)
 
     def close(self):
@@ -84,7 +86,8 @@ class Node:
         for origin, upto in source.vector.items():
             while (after := self.vector.get(origin, 0)) < upto:
                 await self.journal.commit([await source.journal.load(origin, after, upto)], None)
-        await self.journal.compactor.settle()
+        with contextlib.suppress(StoreError):  # the objects that it lists may be gone
+            await self.journal.compactor.settle()
 
     def local_bytes(self):
         return sum(file.stat().st_size for file in segments_of(self.path).rglob("*.parquet*"))

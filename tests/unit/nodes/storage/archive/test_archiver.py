@@ -8,6 +8,7 @@ import random
 import shutil
 import threading
 
+import pyarrow.parquet as pq
 import pytest
 
 from common import ids
@@ -71,9 +72,10 @@ async def test_messages_are_uploaded_once_and_leave_both_disks(node, tmp_path):
 
 async def test_a_node_keeps_the_newest_segments_that_fit(node, tmp_path):
     """They are read while the bucket is away; a read of older ones fails, and is never short."""
-    first, _ = await archived(node, local_bytes=8_000)
-    assert 0 < first.local_bytes() <= 8_000 < sum(file.stat().st_size for file in objects(tmp_path))
+    first, _ = await archived(node, local_bytes=12_000)
+    assert 0 < first.local_bytes() <= 12_000 < sum(file.stat().st_size for file in objects(tmp_path))
     assert ENTRIES == await everything(first.journal)
+    first.open()  # without the fetched parts
     first.bucket.requests_left = 0
     with pytest.raises(StoreError):
         await first.archiver.step()
@@ -259,7 +261,7 @@ async def test_an_uploader_may_die_at_any_step(node, tmp_path, cut):
         is_erased = has_died = False
         try:
             await first.archiver.flush()
-            await erase(first.journal, entries[3:4])
+            await commit_own(first.journal, await first.journal.plan_erasure(IDS[3]))
             is_erased = True
             await first.settle()
         except StoreError:
@@ -410,7 +412,7 @@ async def test_the_time_of_completeness_ignores_a_node_that_was_behind(node):
     first = node("first")
     first.is_in_sync = False
     await first.archiver.step()
-    await first.journal.commit([range_of(ENTRIES)], None)
+    await first.journal.commit([range_of(messages(400))], None)  # more than one upload takes
     first.is_in_sync = first.leads = True
     await first.archiver.step()
     await first.archiver.step()
@@ -466,11 +468,11 @@ async def test_a_restore_shows_a_message_once_that_the_archive_has_twice(node, t
     await first.archiver.flush()
     twin = ENTRIES[1]._replace(id=IDS[0])
     await first.journal.commit([range_of([twin], origin=13, key="k"), range_of(ENTRIES[2:3], origin=14, key="l")], None)
-    await first.journal.sealer.seal_all()
+    first.is_upgraded = False  # so the objects are not merged
     await first.settle()
+    assert [*IDS[:3], IDS[2]] == archived_ids(tmp_path)
     third, _ = await restored(node, tmp_path)
 
-    assert [*IDS[:3], IDS[2]] == archived_ids(tmp_path)
     assert [twin, ENTRIES[2]] == await everything(first.journal) == await everything(third.journal)
     await third.journal.check()
     await erase(third.journal, [ENTRIES[1]])
@@ -532,7 +534,9 @@ async def test_a_snapshot_has_no_history_and_needs_the_bucket(node, tmp_path):
     third = node("third", local_bytes=10**9)
     await third.archiver.flush()
 
-    assert (objects(tmp_path)[-1].stat().st_size, ENTRIES) == (third.local_bytes(), await everything(third.journal))
+    (copy,) = segments_of(third.path).rglob("*.parquet")
+    assert IDS[-1] in pq.read_table(copy)["id"].to_pylist()
+    assert ENTRIES == await everything(third.journal)
 
 
 async def test_uploads_wait_for_a_full_segment_or_the_interval(node, tmp_path):

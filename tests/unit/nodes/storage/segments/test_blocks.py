@@ -129,7 +129,7 @@ async def test_an_erased_text_leaves_the_files(path, job):
         await erase(journal, [secret])
         await journal.scrub()
         assert secret.msg.encode() in path.read_bytes()  # so the text can be seen although it is compressed
-        await getattr(journal.sealer, job)()
+        await (journal.compactor.rewrite() if job == "rewrite" else journal.sealer.seal())
         assert journal.needs_scrub
         await journal.scrub()
 
@@ -202,7 +202,7 @@ async def test_batches_wait_while_sealing_is_far_behind():
     with running(sizes=SIZES) as journal:
         assert 0 == await waited_s()
         await asyncio.sleep(0.1)
-        async with journal.sealer.paused():
+        async with journal.sealer.lock:
             await journal.commit([packed_range(entries[n : n + 10], after=n) for n in range(0, len(entries), 10)], None)
             await asyncio.sleep(2 * sealer.TICK_S)
             assert sealer.WAIT_S == pytest.approx(await waited_s())

@@ -14,8 +14,8 @@ from common.protocol.position import BEGINNING
 from common.protocol.replication import Record
 from common.query.levels import level_of
 from common.query.text import as_text
-from nodes.storage.values import ABOVE_ALL, HOUR_MS, Range, SegmentLimits, checksum, hour_of
 from nodes.storage.log.windows import windows
+from nodes.storage.values import ABOVE_ALL, HOUR_MS, Range, SegmentLimits, checksum, hour_of
 from tests.support.nodes.journals import commit_own, expire, packed_range
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 

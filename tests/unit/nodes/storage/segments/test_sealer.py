@@ -112,7 +112,7 @@ async def test_erased_texts_leave_the_files_within_a_minute():
 @pytest.mark.slow
 @pytest.mark.parametrize("as_range", [range_of, with_keys])
 async def test_a_record_takes_at_most_35_bytes(path, as_range):
-    """All files together, also with idempotency keys."""
+    """All files together, also with idempotency keys. Their claims take 15 bytes more until they expire."""
     rng, entries = random.Random(1), []
     for n in range(30_000):
         fields = {"level": rng.choice(["info", "warn"]), "service": f"web-{n // 20 % 8}", "namespace": "production"}
@@ -122,7 +122,9 @@ async def test_a_record_takes_at_most_35_bytes(path, as_range):
     with sealing(path, SegmentLimits()) as journal:
         await journal.commit([as_range(entries)], None)
         await journal.compactor.compact()
-        assert sum(file.stat().st_size for file in path.parent.rglob("*")) <= 35 * len(entries)
+        await journal.forget_keys(BEGIN_S)
+        assert journal.key_bytes <= 15 * len(entries)
+        assert sum(file.stat().st_size for file in path.parent.rglob("*")) <= 35 * len(entries) + journal.key_bytes
 
 
 async def test_retention_by_size_counts_sealed_bytes(path):
@@ -143,6 +145,7 @@ async def test_keys_do_not_make_retention_remove_more_than_the_excess(path):
         await journal.commit([keyed := with_keys(messages(1_000))], None)
         await journal.commit([range_of(messages(5_000)[1_000:], after=1_000)], None)
         await journal.compactor.compact()
+        await journal.forget_keys(BEGIN_S)
         size = await journal.size()
         limit = size.bytes - journal.key_bytes - size.sealed_bytes // 10
 
@@ -161,7 +164,11 @@ async def test_the_journal_of_an_earlier_version_is_sealed_whole(path, version):
         assert (True, False, True) == (journal.inherited, journal.has_sealed, meta(path)["format"] < "5")
         await journal.compactor.compact()
         await journal.check()
-        assert (before, claims) == (await everything(journal), await journal.find_keys(keys))
+        sealed_claims, by_id = await journal.find_keys(keys), {message.id: message for message in before}
+        assert (before, claims.keys()) == (await everything(journal), sealed_claims.keys())
+        for key, claim in claims.items():
+            assert claim._replace(digest="") == sealed_claims[key]._replace(digest="")
+            assert not claim.digest or sealed_claims[key].matches(by_id[claim.message_id])
         assert (len(before), "5") == ((await journal.size()).sealed_messages, meta(path)["format"])
 
 

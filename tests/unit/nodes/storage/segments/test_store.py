@@ -8,8 +8,8 @@ import pytest
 from common.errors import FatalError, StoreError
 from common.protocol.messages import ReadSince
 from common.protocol.position import BEGINNING
-from nodes.storage.segments.store import Cache
 from nodes.storage.log.windows import windows
+from nodes.storage.segments.store import Cache
 from tests.support.nodes.journals import ORIGIN, execute, expire, range_of
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealing
 
@@ -75,6 +75,7 @@ async def test_segments_are_rebuilt_from_a_peer_with_other_files(path, tmp_path)
         await journal.commit([range_of([ALL[7]], origin=12, key="k")], None)  # it is a row again
         await journal.compactor.settle()
         await erase(peer, ALL[39:])
+        last_arrival = journal.last_arrival()
         shutil.rmtree(files(path)[0].parent)
         await journal.repairs.verify()
 
@@ -85,7 +86,7 @@ async def test_segments_are_rebuilt_from_a_peer_with_other_files(path, tmp_path)
 
         await journal.check()
         assert ALL[2:5] + ALL[6:39] == await everything(journal)
-        assert ({}, 50) == (journal.segments.damaged, journal.last_arrival())
+        assert ({}, last_arrival) == (journal.segments.damaged, journal.last_arrival())
 
 
 async def test_an_old_sqlite_file_does_not_delete_the_files_that_replaced_its_own(path):
