@@ -58,7 +58,7 @@ async def run(
             if days and len(times) == LOOKS:
                 await expire(journal, replicator, ids.last_id(max(0, min(times) - int(days * DAY_MS))))
             if gb and (newest_ms := await _time_of(journal, newest=True)):
-                if (await journal.size()).bytes - journal.key_bytes > gb * GB:  # sealing may free enough
+                if (await journal.size()).bytes > gb * GB:  # sealing may free enough
                     with contextlib.suppress(StoreError):  # a full disk needs the removal all the more
                         await journal.sealer.seal_all()
                 await expire(journal, replicator, ids.last_id(max(0, newest_ms - YOUNG_MS)), above_bytes=int(gb * GB))

@@ -301,7 +301,7 @@ class SqliteJournal:
     async def plan_cutoffs(self, until: str, *, above_bytes: int = 0) -> list[Record]:
         """Cut-offs for the next batch of the oldest messages up to the id `until`.
 
-        Returns: [] if there is no such message, or if the journal, without its keys, takes at most `above_bytes`.
+        Returns: [] if there is no such message, or if the journal takes at most `above_bytes`.
         """
 
         def plan(log: Log) -> list[Record] | None:

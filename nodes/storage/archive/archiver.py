@@ -382,9 +382,7 @@ class Archiver:
         else:
             return False
         journal.segments.clear_damage([segment.name for segment in old])  # a node that was away has missed them
-        with contextlib.suppress(
-            StoreError
-        ):  # the compactor and the end of the round repeat these, and report failures
+        with contextlib.suppress(StoreError):  # the compactor and the round repeat these, and report failures
             await journal.compactor.expire()  # while the disk has the copies
             if keeps_copies and added:
                 await journal.compactor.sweep()

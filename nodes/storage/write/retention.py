@@ -30,6 +30,7 @@ from nodes.storage.write import aliases, keys
 EXPIRE_MESSAGES = 900
 EXPIRE_BYTES = 1_000_000
 EXPIRE_SEGMENTS = 200  # limit on the segments that end within one decision; its commit marks each of them
+KEY_SHARE = 0.05  # of a size limit that keys may take from messages. They last a day, whatever room they need.
 
 _PENDING = "SELECT origin, sequence, target, upto, bound FROM cutoffs WHERE pending"
 
@@ -52,9 +53,12 @@ def record_of(sequence: int, origin: int, upto: int, bound: str) -> Record:
 def plan(log: Log, until: str, above_bytes: int) -> list[Record]:
     """Unnumbered cut-offs for the oldest messages up to the id `until`, as far as the log exceeds `above_bytes`.
 
-    Idempotency keys do not count. It opens only the segments within which the bound lies. No cut-off may be pending.
+    It opens only the segments within which the bound lies. No cut-off may be pending.
     """
-    excess = totals.used_bytes(log) - keys.size_bytes(log.sql) - above_bytes if above_bytes else math.inf
+    excess = math.inf
+    if above_bytes:
+        keys_on_top = max(keys.size_bytes(log.sql) - KEY_SHARE * above_bytes, 0)
+        excess = totals.used_bytes(log) - keys_on_top - above_bytes
     if excess <= 0:
         return []
     rows, is_cut_short = _first(unsealed.oldest(log, until))
