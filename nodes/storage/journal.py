@@ -358,7 +358,8 @@ class SqliteJournal:
 
     async def get(self, message_ids: Collection[str]) -> list[Message]:
         """The messages in the log that have one of up to PAGE_MESSAGES ids, in id order."""
-        return await self._read(self._readers, partial(lookups.get, message_ids=list(message_ids)))
+        wanted = [message_id for message_id in message_ids if message_id not in self.erased]  # those need no bucket
+        return await self._read(self._readers, partial(lookups.get, message_ids=wanted))
 
     async def newest_bound(self, count: int) -> str:
         """The id of the message just below the newest `count` ones; "" if the log has no more than those."""

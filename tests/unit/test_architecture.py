@@ -1,6 +1,7 @@
 """Tests of the structure: who may import whom."""
 
 import ast
+import re
 import shutil
 import subprocess
 import sys
@@ -17,6 +18,9 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
     "hazelcast": ("nodes/hazelcast/",),
     "waitress": ("facade/server/",),
 }
+
+STORAGE = "nodes/storage/"
+STORAGE_LAYERS = ("values", "db", "segments", "log", "write", "read", "maintenance", "journal", "sqlite", "archive")
 
 
 @cache
@@ -53,18 +57,68 @@ def part(module):
     return ".".join(module.split(".")[:2])
 
 
-def test_imports_run_in_one_direction():
-    """No two parts of a package import each other, not even through others: each can be read after those below it."""
+def in_cycles(edges):
+    """What is left of some (importer, imported) pairs without those that lead into no cycle."""
     below = defaultdict(set)
-    for file, name in imports():
-        above, found = part(file.removesuffix(".py").replace("/", ".")), part(name)
-        if found.startswith(PACKAGES) and "." in found and above != found:
+    for above, found in edges:
+        if above != found:
             below[above].add(found)
     while leaves := [one for one in {*below} if not below[one] & {*below}]:
         for leaf in leaves:
             del below[leaf]
+    return below
 
-    assert {} == below
+
+def module_of(file):
+    """The name by which a file is imported."""
+    return file.removesuffix(".py").replace("/", ".")
+
+
+def storage_imports():
+    """(module, imported module) within nodes.storage, also for modules that are imported from their package."""
+    for path in (ROOT / STORAGE).rglob("*.py"):
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.ImportFrom) and node.module.startswith("nodes.storage"):
+                is_package = (ROOT / node.module.replace(".", "/")).is_dir()
+                for name in [f"{node.module}.{alias.name}" for alias in node.names] if is_package else [node.module]:
+                    yield module_of(path.relative_to(ROOT).as_posix()), name
+
+
+def files_with(pattern):
+    """The files of the product in which a regular expression matches."""
+    paths = (path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
+    return {path.relative_to(ROOT).as_posix() for path in paths if re.search(pattern, path.read_text())}
+
+
+def test_imports_run_in_one_direction():
+    """No two parts of a package import each other, not even through others: each can be read after those below it."""
+    edges = [(part(module_of(file)), part(name)) for file, name in imports() if name.startswith(PACKAGES)]
+
+    assert {} == in_cycles((above, found) for above, found in edges if "." in found)
+
+
+def test_storage_has_layers():
+    """Each module of nodes.storage imports only from its own layer and those below, and no modules form a cycle."""
+
+    def layer(module):
+        return STORAGE_LAYERS.index(module.split(".")[2])
+
+    assert [] == [(above, found) for above, found in storage_imports() if layer(found) > layer(above)]
+    assert {} == in_cycles(storage_imports())
+
+
+def test_messages_are_read_through_the_log():
+    """No layer above `log` queries the tables that say which messages are visible."""
+    found = files_with(r"(FROM|INTO|UPDATE|JOIN) +(messages|blocks|segments|segment_\w+|spans|hours)\b")
+
+    assert {"db", "segments", "log"} == {file.removeprefix(STORAGE).partition("/")[0] for file in found}
+
+
+def test_one_class_owns_visibility_and_sums():
+    """LogWriter alone changes rows, hourly sums and the catalog; the schema converts earlier formats."""
+    writers = files_with(r"(INTO|UPDATE|DELETE FROM) +(messages|hours)\b|\bcatalog\.(add|drop|set_|mark_)\w*\(")
+
+    assert {f"{STORAGE}log/writer.py", f"{STORAGE}db/schema.py"} == writers
 
 
 def test_no_class_name_stands_twice():

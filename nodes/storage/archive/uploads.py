@@ -33,14 +33,14 @@ _NEWER = (
 )
 
 
-class Upload(NamedTuple):
+class UploadPlan(NamedTuple):
     """The local messages up to a version vector, as readers that show only those."""
 
     readers: list[Reader]
     vector: dict[int, int]
 
 
-def oldest(log: Log, archived: Mapping[int, int], settled: Mapping[int, int], limits: SegmentLimits) -> Upload:
+def oldest(log: Log, archived: Mapping[int, int], settled: Mapping[int, int], limits: SegmentLimits) -> UploadPlan:
     """The oldest sealed messages beyond the vector `archived` and up to `settled`; at most about FAN_IN segments.
 
     It includes older records that this node has outside the archive, because their messages have changed.
@@ -64,7 +64,7 @@ def oldest(log: Log, archived: Mapping[int, int], settled: Mapping[int, int], li
                         visible[row] = 1
                 reader = reader.showing(file.showing(visible))
             readers += [reader] if reader.segment.messages else []
-    return Upload(readers, vector)
+    return UploadPlan(readers, vector)
 
 
 def _advanced(
@@ -86,7 +86,9 @@ def _advanced(
     return merged(start, ceiling)
 
 
-def encode_upload(upload: Upload, number: int, limits: SegmentLimits, rest: Callable[[], None]) -> Iterator[NewObject]:
+def encode_upload(
+    upload: UploadPlan, number: int, limits: SegmentLimits, rest: Callable[[], None]
+) -> Iterator[NewObject]:
     """The objects of an upload for the manifest with this number, with stragglers in objects of their own."""
     lowest = max(min(reader.segment.first_arrival for reader in upload.readers), 0)
     divisor = 1 + max(max(reader.segment.last_arrival for reader in upload.readers) - lowest, 0) // UPLOAD_ARRIVALS

@@ -23,7 +23,7 @@ from nodes.storage.segments.catalog import Segment, Tier
 from nodes.storage.values import AFTER_ARRIVALS, BEFORE_ARRIVALS, SegmentLimits
 
 if TYPE_CHECKING:
-    from nodes.storage.maintenance.sealing import Source
+    from nodes.storage.maintenance.sealing import SealInput
 
 logger = structlog.get_logger()
 
@@ -132,7 +132,7 @@ class Sealer:
         for module in ("maintenance.sealing", "log.read_ahead"):
             await self._journal.in_thread(partial(importlib.import_module, f"nodes.storage.{module}"))
 
-    async def _seal(self, read: "Callable[[Log], list[Source]]") -> bool:
+    async def _seal(self, read: "Callable[[Log], list[SealInput]]") -> bool:
         import pyarrow as pa  # noqa: PLC0415
 
         from nodes.storage.maintenance import sealing  # noqa: PLC0415

@@ -30,7 +30,7 @@ STEP_BYTES = 1_000_000  # limit on what one transaction deletes
 STEP_BLOCKS = 16  # limit on the blocks that one transaction deletes
 
 
-class Source(NamedTuple):
+class SealInput(NamedTuple):
     """Some rows or a block, with their records and hourly sums."""
 
     place: RowStep | Segment
@@ -61,7 +61,7 @@ class Sealed(NamedTuple):
     transactions: list[list[Move]]
 
 
-def read_oldest(log: Log, limits: SegmentLimits, rest: Callable[[], None]) -> list[Source]:
+def read_oldest(log: Log, limits: SegmentLimits, rest: Callable[[], None]) -> list[SealInput]:
     """The oldest rows and blocks that fill a segment; raises UnusableError if one is damaged."""
     blocks, upto = _oldest_blocks(log, limits)
     room_rows = limits.segment_rows - sum(block.messages for block in blocks)
@@ -76,24 +76,25 @@ def read_oldest(log: Log, limits: SegmentLimits, rest: Callable[[], None]) -> li
             continue
         lists, step = unsealed.read(log, after, last)
         with suspecting_damage():
-            sources.append(Source(step, columns.records_of(lists), step.sums))
+            sources.append(SealInput(step, columns.records_of(lists), step.sums))
         after, room_rows, room_bytes = last, room_rows - count, room_bytes - size
         rest()
     return sources + read_blocks(log, blocks, rest)
 
 
-def read_blocks(log: Log, blocks: Iterable[Segment], rest: Callable[[], None]) -> list[Source]:
+def read_blocks(log: Log, blocks: Iterable[Segment], rest: Callable[[], None]) -> list[SealInput]:
     """The visible rows of some blocks; raises UnusableError if one is damaged."""
     sources = []
     for block in filter(None, (catalog.find(log.sql, earlier.name) for earlier in blocks)):  # as they are now
         sources += [
-            Source(block, records, catalog.hours(log.sql, block.name)) for records in log.stored_reader(block).records()
+            SealInput(block, records, catalog.hours(log.sql, block.name))
+            for records in log.stored_reader(block).records()
         ]
         rest()
     return sources
 
 
-def write(segments: Segments, sources: list[Source], limits: SegmentLimits, rest: Callable[[], None]) -> Sealed:
+def write(segments: Segments, sources: list[SealInput], limits: SegmentLimits, rest: Callable[[], None]) -> Sealed:
     """Store the records of some sources durably, with stragglers in files of their own. `sources` is emptied."""
     places = [(source.place, len(source.records), source.sums, _claims(source.records, rest)) for source in sources]
     records = pa.concat_batches([source.records for source in sources])

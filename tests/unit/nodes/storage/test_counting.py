@@ -1,4 +1,4 @@
-"""Tests of nodes.storage.counting."""
+"""Tests of nodes.storage.read.counts."""
 
 import asyncio
 from collections import Counter

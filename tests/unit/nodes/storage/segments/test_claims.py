@@ -1,0 +1,70 @@
+"""Tests of nodes.storage.segments.claims: the keys of sealed messages."""
+
+import sqlite3
+
+import pytest
+
+from common import ids
+from common.protocol.replication import Record
+from nodes.storage.db import schema
+from nodes.storage.db.connections import UnusableError
+from nodes.storage.segments import claims
+from nodes.storage.values import Claim
+
+BEGIN_MS = 1_790_000_000_000
+RECORDS = [
+    Record(n + 1, ids.id_at((BEGIN_MS + n) * 10**6, n), f"text {n}", f"key {n}", 1)
+    for n in range(4 * claims.PAGE_CLAIMS)
+]
+
+
+@pytest.fixture
+def stored():
+    """A connection whose pages have the claims of RECORDS, and their index."""
+    connection, index = sqlite3.connect(":memory:"), claims.ClaimIndex()
+    schema.upgrade(connection)
+    index.add(connection, claims.pages_of(RECORDS))
+    yield connection, index
+    connection.close()
+
+
+def test_an_unknown_key_reads_no_page(stored):
+    """So the look-up of a new key takes the same time, however many there are; also after a restart."""
+    (connection, _), index, queries = stored, claims.ClaimIndex(), []
+    index.load(connection)
+    connection.set_trace_callback(queries.append)
+
+    assert ([], []) == (index.find(connection, ["new", "key -1"]), queries)
+    assert [("key 700", Claim.implied_by(RECORDS[700]))] == index.find(connection, ["key 700"])
+    assert 1 == len(queries)
+
+
+def test_old_pages_are_forgotten_whole(stored):
+    """A page stays as long as its newest key, and the index keeps finding the others."""
+    connection, index = stored
+    kept = RECORDS[2 * claims.PAGE_CLAIMS :]
+
+    assert 2 == claims.forget(connection, ids.time_ms(kept[10].id))
+    index.prune(connection)
+
+    assert [one.key for one in kept] == [key for key, _ in index.find(connection, [one.key for one in RECORDS])]
+    assert ids.time_ms(kept[0].id) == claims.complete_since_ms(connection)
+
+
+def test_an_erased_message_keeps_its_key_but_no_fingerprint(stored):
+    """A short text could be guessed from it."""
+    connection, index = stored
+    index.erase(connection, "key 5", [RECORDS[5].id])
+
+    found = dict(index.find(connection, ["key 5", "key 6"]))
+    assert {"key 5": Claim.implied_by(RECORDS[5])._replace(digest=""), "key 6": Claim.implied_by(RECORDS[6])} == found
+
+
+def test_a_damaged_page_is_reported(stored):
+    """Its keys are never taken for unused."""
+    connection, index = stored
+    connection.execute("UPDATE claim_pages SET crc = crc + 1 WHERE number = 1")
+
+    for read in (lambda: claims.check(connection), lambda: index.find(connection, ["key 0"])):
+        with pytest.raises(UnusableError, match="damaged"):
+            read()

@@ -1,0 +1,81 @@
+"""Segments are ordered by time, whatever the order of arrival was."""
+
+import itertools
+
+import pytest
+
+from common import ids
+from common.protocol.content import Message
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Tier
+from nodes.storage.values import SegmentLimits
+from tests.support.nodes.journals import range_of
+from tests.unit.nodes.storage.segments.journals import BEGIN_S, everything, messages, sealing
+
+LIMITS = SegmentLimits(segment_rows=100, group_rows=25, block_rows=50)
+YEAR_S = 365 * 86_400
+
+
+async def listed(journal):
+    """The entries of all files, by their first ids."""
+    entries = await journal.in_background(lambda log: list(catalog.in_tier(log.sql, Tier.FILE)))
+    return sorted(entries, key=lambda segment: segment.first_id)
+
+
+def depth(segments):
+    """The largest number of segments that a read by id must open."""
+    return max(sum(one.first_id <= other.first_id <= one.last_id for one in segments) for other in segments)
+
+
+async def seal_each(journal, batches):
+    """Commit and seal some batches, one after the other."""
+    for after, batch in zip(itertools.accumulate(map(len, batches), initial=0), batches, strict=False):
+        await journal.commit([range_of(batch, after=after)], None)
+        await journal.sealer.seal_all()
+
+
+@pytest.mark.parametrize("off_s", [-25 * YEAR_S, -3_600 * 5, 3_600 * 5])
+async def test_stragglers_widen_no_ordinary_segment(path, off_s):
+    """One message in 50 has a wrong time. Those end up together, and the others in segments that do not overlap."""
+    entries = messages(500)
+    for n in range(7, 500, 50):
+        entries[n] = Message(ids.id_at((BEGIN_S + off_s + n) * 10**9, n), "stray")
+    with sealing(path, LIMITS) as journal:
+        await seal_each(journal, [entries[start : start + 100] for start in range(0, 500, 100)])
+        assert 1 == depth(await listed(journal))
+        await journal.compactor.compact()
+
+        assert [10, 98, 98, 98, 98, 98] == sorted(segment.messages for segment in await listed(journal))
+        assert sorted(entries) == await everything(journal)
+
+
+@pytest.mark.parametrize("hosts", [3, pytest.param(100, marks=pytest.mark.slow)])
+async def test_a_backfill_is_merged_with_bounded_rewriting(path, hosts):
+    """Each host sends the same period. Every message is then rewritten a few times, not once for each host."""
+    entries, rewritten = messages(100 * hosts), 0
+    with sealing(path, LIMITS) as journal:
+        await seal_each(journal, [entries[host::hosts] for host in range(hosts)])
+        before = await listed(journal)
+        assert hosts == depth(before)
+        while await journal.compactor.merge(eager=True):
+            gone = {*before} - {*(before := await listed(journal))}
+            rewritten += sum(segment.messages for segment in gone)
+            assert sum(segment.messages for segment in gone) <= 16 * LIMITS.segment_rows
+
+        assert depth(before) <= 2
+        assert rewritten <= 4 * len(entries)
+        assert entries == await everything(journal)
+        await journal.check()
+
+
+async def test_a_backfill_that_is_still_arriving_is_merged_only_in_eights(path):
+    """Otherwise each new host would make the node rewrite all earlier ones."""
+    entries = messages(800)
+    with sealing(path, LIMITS) as journal:
+        await seal_each(journal, [entries[host::8] for host in range(7)])
+        assert not await journal.compactor.merge()
+        await journal.commit([range_of(entries[7::8], after=700)], None)
+        await journal.sealer.seal_all()
+
+        assert await journal.compactor.merge()
+        assert 1 == depth(await listed(journal))
