@@ -157,7 +157,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Meta(
             ge=0,
             le=1_000_000,
-            description="GB of a journal, keys included, above which all nodes delete the oldest messages; 0: off",
+            description="GB of the log, archive included, above which all nodes delete the oldest messages; 0: off",
         ),
     ] = 0.0
     seal: Annotated[
