@@ -15,7 +15,7 @@ from common.errors import (
 )
 from common.protocol.messages import Code
 from nodes.storage.db.connections import UnusableError
-from nodes.storage.segments.remote import NotFetchedError
+from nodes.storage.log.writer import ChangedError
 from scripts.api import ApiError
 
 INDENT = 4  # columns for each level of the drawn tree
@@ -35,7 +35,7 @@ def drawn_parents():
 def test_the_drawn_tree_is_that_of_the_classes():
     """The tree at the top of the module has every error, each below the class that it extends."""
     classes = [one for one in vars(errors).values() if isinstance(one, type) and one is not ThreefoldError]
-    elsewhere = (UnusableError, NotFetchedError, ApiError)
+    elsewhere = (UnusableError, ChangedError, ApiError)
 
     assert {one.__name__: one.__base__.__name__ for one in (*classes, *elsewhere) if one.__base__} == dict(
         drawn_parents()

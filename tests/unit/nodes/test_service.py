@@ -50,11 +50,11 @@ class FaultyJournal(MemoryJournal):
         super().__init__(MemoryTables(), iter(range(1, 1_000)).__next__)
         self.asked = []  # the limit of each read
 
-    async def commit(self, ranges, in_sync):
+    async def commit(self, ranges, in_sync, listed=()):
         """See SqliteJournal."""
         if self.full:
             raise StoreError("no space left on device")
-        await super().commit(ranges, in_sync)
+        await super().commit(ranges, in_sync, listed)
 
     async def new_incarnation(self):
         """See SqliteJournal."""

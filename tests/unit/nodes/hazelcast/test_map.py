@@ -34,7 +34,8 @@ class ListLog:
     """The reads of a journal that the map uses."""
 
     def __init__(self):
-        self.texts, self.arrived, self.erased, self.on_removed = {}, [], set(), lambda _ids: None
+        self.texts, self.arrived, self.erased = {}, [], set()
+        self.on_removed = self.on_expired = lambda _: None
 
     def add(self, messages):
         self.texts |= map_items(messages)
@@ -45,6 +46,12 @@ class ListLog:
         for key in keys:
             del self.texts[key]
         self.on_removed(keys)
+
+    def expire(self, keys):
+        """Remove the oldest messages as retention does with sealed ones: only the bound is reported."""
+        for key in keys:
+            del self.texts[key]
+        self.on_expired(max(keys, default=""))
 
     def last_arrival(self):
         return len(self.arrived)
@@ -151,7 +158,7 @@ async def test_the_map_ends_with_exactly_the_newest_messages_that_fit(seed):
                 case 0:
                     log.remove(some)
                 case 1:
-                    log.remove(sorted(log.texts)[: chance.randrange(400)])
+                    log.expire(sorted(log.texts)[: chance.randrange(400)])
                 case 2:
                     for key in some:
                         client.texts[key] = None

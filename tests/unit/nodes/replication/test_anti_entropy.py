@@ -199,9 +199,9 @@ async def test_messages_are_copied_from_a_replica_that_cannot_list_its_erasures(
         first.journal.tables.insert_all([at(HOUR_MS, "x")])
         terms, commit = [], first.journal.commit
 
-        async def noting_terms(ranges, in_sync):
+        async def noting_terms(ranges, *more):
             terms.extend(record.term for part in ranges for record in part.records)
-            await commit(ranges, in_sync)
+            await commit(ranges, *more)
 
         first.journal.commit = noting_terms
         assert 1 == (await verified(second)).repaired

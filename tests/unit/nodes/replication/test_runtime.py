@@ -14,6 +14,7 @@ from common.protocol.messages import Append, Appended, Code, Failure, State, Sta
 from nodes.replication.core.effects import AnswerPeer, AppendOutcome
 from nodes.replication.core.machine import Core
 from nodes.replication.runtime import forwarded
+from nodes.storage.write.screening import NO_SUSPECTS
 from scripts.launcher.ports import free_addresses
 from tests.support.nodes.journals import numbered_entries, packed_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
@@ -172,7 +173,7 @@ class FillableJournal(MemoryJournal):
     def commit_now(self, ranges, in_sync):
         """See SqliteJournal; always commits within the call."""
         self._refuse()
-        self._store(self.tables.connection, ranges, in_sync)
+        self._store(self.tables.connection, ranges, in_sync, NO_SUSPECTS)
         return True
 
     async def new_incarnation(self):

@@ -147,7 +147,7 @@ async def test_keys_do_not_make_retention_remove_more_than_the_excess(path):
         await journal.compactor.compact()
         await journal.forget_keys(BEGIN_S)
         size = await journal.size()
-        limit = size.bytes - journal.key_bytes - size.sealed_bytes // 10
+        limit = size.bytes - size.sealed_bytes // 10
 
         assert 0 < await expire(journal, messages(5_000)[-1].id, above_bytes=limit) <= 1_000
         assert keyed.records[0].id == (await journal.find_key(keyed.records[0].key)).message_id
