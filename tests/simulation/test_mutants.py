@@ -18,8 +18,9 @@ from nodes.replication.core.membership import Membership
 from nodes.replication.core.records import Records
 from nodes.replication.core.state import Phase, Replica
 from nodes.replication.runtime import Replicator
-from nodes.storage import cutoffs, erasures, feed, keys
+from nodes.storage.read import feed
 from nodes.storage.values import Range
+from nodes.storage.write import erasures, keys, retention
 from registry.in_sync import InSyncDirectory
 from tests.simulation import test_core_schedules as core_schedules
 from tests.simulation import test_hosts as hosts
@@ -68,9 +69,9 @@ def _before_the_disk(advance, records):
 
 
 @mutant("records and vector are not one transaction", SimulatedJournal, "_store")
-def _records_after_the_vector(store, journal, connection, ranges, in_sync):
+def _records_after_the_vector(store, journal, connection, ranges, *rest):
     kept = [Range(one.origin, one.after, one.upto, () if one.upto % 17 == 0 else one.records) for one in ranges]
-    store(journal, connection, kept, in_sync)
+    store(journal, connection, kept, *rest)
 
 
 @mutant("reads show what is not confirmed", Records, "is_stable")
@@ -316,7 +317,7 @@ async def _show_at_once(*_arguments):
     pass
 
 
-@mutant("a cut-off also removes later records", cutoffs, "record_of")
+@mutant("a cut-off also removes later records", retention, "record_of")
 def _permanent_floor(record_of, sequence, origin, _upto, bound):
     return record_of(sequence, origin, 10**9, bound)
 
