@@ -3,9 +3,10 @@
 import asyncio
 import contextlib
 import importlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
+from common import ids
 from common.config import Archive
 from common.protocol.messages import State
 from common.protocol.versions import HISTORY_WIRE
@@ -15,6 +16,7 @@ from nodes.service import LoggingNode
 from nodes.storage.journal import SqliteJournal
 
 if TYPE_CHECKING:
+    from nodes.storage.archive.archiver import ArchiveLimits
     from nodes.storage.archive.bucket import Bucket
 
 CONFIRM_S = 10.0  # wait for the peers to confirm the records that are to be uploaded
@@ -33,8 +35,24 @@ async def bucket_of(settings: Archive) -> "Bucket | None":
 async def run(
     settings: Archive, bucket: "Bucket", journal: SqliteJournal, replicator: Replicator, node: LoggingNode
 ) -> None:
-    """Keep the node in step with the archive until cancelled. The first listed node uploads."""
-    from nodes.storage.archive.archiver import ArchiveLimits, Archiver, ArchiveRole  # noqa: PLC0415
+    """Keep the node in step with the configured archive until cancelled."""
+    from nodes.storage.archive.archiver import ArchiveLimits  # noqa: PLC0415
+
+    limits = ArchiveLimits(local_bytes=int(settings.local_gb * GB), interval_s=60 * settings.interval_minutes)
+    await run_archiver(limits, bucket, journal, replicator, node)
+
+
+async def run_archiver(
+    limits: "ArchiveLimits",
+    bucket: "Bucket",
+    journal: SqliteJournal,
+    replicator: Replicator,
+    node: LoggingNode,
+    *,
+    now_ms: Callable[[], int] = ids.now_ms,
+) -> None:
+    """Run a node's archiver on the clock of the event loop, until cancelled. The first listed node uploads."""
+    from nodes.storage.archive.archiver import Archiver, ArchiveRole  # noqa: PLC0415
 
     def is_in_sync() -> bool:
         return node.state() is State.READY
@@ -50,9 +68,7 @@ async def run(
                 return is_first()
         return False
 
-    limits = ArchiveLimits(local_bytes=int(settings.local_gb * GB), interval_s=60 * settings.interval_minutes)
-    archiver = Archiver(
-        journal, bucket, limits, ArchiveRole(is_in_sync, leads, lambda: replicator.wire >= HISTORY_WIRE)
-    )
+    role = ArchiveRole(is_in_sync, leads, lambda: replicator.wire >= HISTORY_WIRE)
+    archiver = Archiver(journal, bucket, limits, role, clock=asyncio.get_running_loop().time, now_ms=now_ms)
     node.use_archive(archiver)
     await archiver.run()

@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import uuid
 import zlib
+from collections import Counter
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import ClassVar
@@ -53,7 +54,7 @@ from facade.client.client import (
     with_ticket,
 )
 from facade.client.health import FailureDetector
-from nodes import retention
+from nodes import archiving, retention
 from nodes.replication.anti_entropy import AntiEntropy
 from nodes.replication.core.machine import DEFAULT, Core
 from nodes.replication.core.state import Phase
@@ -63,6 +64,7 @@ from nodes.service import LoggingNode
 from nodes.storage.values import Retention, SegmentLimits
 from registry.directory import Directory
 from tests.chaos.checker import FullRead, Write, WriteOutcome
+from tests.simulation.bucket import ObjectStore, SimulatedBucket
 from tests.simulation.world import SLOW_ONE_IN, Network, Process, Wire, World, both_ways, request_in
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
@@ -76,6 +78,8 @@ SLOW_COMMIT_S = (0.01, 0.08)  # duration of one commit in SLOW_ONE_IN
 BYTES_A_SECOND = 100_000_000  # of a commit
 SHORT_S = 0.002  # a shorter commit takes place in the thread of the event loop
 READ_S = 0.0005  # duration of a read of the disk
+STEP_S = (0.0001, 0.002)  # wait for a thread, or for its result
+SLOW_STEP_S = (0.01, 0.15)  # that wait once in SLOW_ONE_IN
 LEAVE_S = 3.0  # as in nodes.__main__
 TINY_SEGMENTS = SegmentLimits(segment_rows=60, group_rows=25, step_rows=20, block_rows=2)
 RETENTION_DAYS = 7  # less than clocks may be wrong
@@ -97,15 +101,47 @@ class Disk:
     slow_s: float = 0.0
 
 
+class Threads:
+    """The threads for reads and jobs. Commits and kills can come before each piece of work, and before its result."""
+
+    def __init__(self, tables, chance):
+        self.connection, self._random = tables.connection, chance
+
+    async def start(self, work):
+        await self._wait()
+        result = work(self.connection)
+        if self._random.randrange(4) == 0:
+            await self._wait()
+        return result
+
+    def _wait(self):
+        return asyncio.sleep(self._random.uniform(*(STEP_S if self._random.randrange(SLOW_ONE_IN) else SLOW_STEP_S)))
+
+
+class SimulatedFiles:
+    """The tables of a node that seals, whose reads, jobs and calls to the bucket take time."""
+
+    def __init__(self, tables, chance, bucket):
+        self._tables = tables
+        self.readers = self.scanners = self.jobs = Threads(tables, chance)
+        self.request = bucket and bucket.request
+
+    def __getattr__(self, name):
+        return getattr(self._tables, name)
+
+
 class SimulatedJournal(MemoryJournal):
     """The product's journal on a database in memory, whose commits take time and can fail."""
 
-    def __init__(self, node, process):
+    def __init__(self, node, process, bucket=None):
         self._disk, self._process, self._random = node.disk, process, process.world.random
-        self._simulation = node.simulation
-        keeps = Retention(RETENTION_DAYS, node.simulation.retention_gb)
+        self._simulation = simulation = node.simulation
+        keeps = Retention(simulation.retention_days, 1.0 if bucket else simulation.retention_gb)  # see `plan_cutoffs`
         options = {"address": node.address, "clock": lambda: node.now_ms() / 1_000, "short_s": float("inf")}
-        super().__init__(node.disk.tables, self._draw_one, keeps, sizes=TINY_SEGMENTS, **options)
+        if node.seal:
+            options["files"] = lambda *_: SimulatedFiles(node.disk.tables, self._random, bucket)
+        super().__init__(node.disk.tables, self._draw_one, keeps, sizes=simulation.sizes, remote=bucket, **options)
+        self.scan_s = simulation.scan_s
 
     def _draw_one(self):
         return self._random.getrandbits(62) | 1
@@ -142,8 +178,9 @@ class SimulatedJournal(MemoryJournal):
         return await super().in_transaction(work)
 
     async def plan_cutoffs(self, until, *, above_bytes=0):
+        """The limit on the size changes without the restart that this takes."""
         simulation = self._simulation
-        if above_bytes and not simulation.retention_gb:  # switched off, without the restart that this takes
+        if above_bytes and not (above_bytes := int(simulation.retention_gb * retention.GB)):
             return []
         cutoffs = await super().plan_cutoffs(until, above_bytes=above_bytes)
         simulation.history.cutoffs += [(simulation.world.now_s, record.id) for record in cutoffs]
@@ -254,7 +291,10 @@ class Node(Host):
 
     async def _main(self, process):
         simulation, wire = self.simulation, Wire(self.network, process, self.address)
-        journal = SimulatedJournal(self, process)
+        store = simulation.store
+        bucket = store and SimulatedBucket(store, self.address, process)
+        self.disk.tables.objects = store.ever if store else {}
+        journal = SimulatedJournal(self, process, bucket)
         settings = replace(self._settings, newcomer=bool(self.machine and self.machine.roster.has_joined))
         self.core = Core(self.address, journal.opened, list(simulation.nodes), settings, now_s=process.time())
         replicator = Replicator(self.core, journal, wire, [one.address for one in simulation.registries])
@@ -278,6 +318,9 @@ class Node(Host):
                 journal.compactor.run(),
                 *((self.gate.run(), journal.sealer.run(), anti_entropy.repair.run()) if self.seal else ()),
             )
+            if bucket:
+                parts = (store.limits, bucket, journal, replicator, self.service)
+                works += (archiving.run_archiver(*parts, now_ms=self.now_ms),)
             self._background = [asyncio.create_task(work) for work in works]
             broken = [asyncio.create_task(part.broken.wait()) for part in (journal, replicator)]
             stopped = asyncio.create_task(self._stop.wait())
@@ -345,7 +388,8 @@ class History:
         reads: of the whole log.
         going_back: number of reads that lacked a record that the same facade had acknowledged or shown before.
         keyed: (message id, start, end, outcome) of each write with an idempotency key, by text.
-        position, polled: where a reader by position is, and the texts that it has got.
+        position, polled: where a reader by position is, and how often it has got each text.
+        repeats: (text, begin, end) of each request in which that reader got a text again.
         truncated_s: when that reader was last told that retention has overtaken it.
         shown_s: for each short-lived text, when the last read began that showed it.
         cutoffs: (time, highest id) of each decision of retention.
@@ -356,7 +400,8 @@ class History:
     going_back: int = 0
     keyed: dict = field(default_factory=dict)
     position: str = ""
-    polled: set = field(default_factory=set)
+    polled: Counter = field(default_factory=Counter)
+    repeats: list = field(default_factory=list)
     truncated_s: float = 0.0
     shown_s: dict = field(default_factory=dict)
     cutoffs: list = field(default_factory=list)
@@ -415,10 +460,13 @@ class Facade(Host):
         history, more = self.simulation.history, True
         with suppress(UnavailableError):
             while more:
+                began_s = self.world.now_s
                 page = await self.ask(ReadSince(position=history.position, limit=50, wire=WIRE), Arrived)
                 history.truncated_s = self.world.now_s if page.truncated else history.truncated_s
                 history.position, more = page.next, page.more
-                history.polled.update(entry.msg for entry in page.entries)
+                for entry in page.entries:
+                    history.repeats += [(entry.msg, began_s, self.world.now_s)] * (entry.msg in history.polled)
+                    history.polled[entry.msg] += 1
 
     async def _write(self, text, key):
         world, history = self.world, self.simulation.history
@@ -548,22 +596,27 @@ class Simulation:
         nodes, registries: their numbers.
         settings: of the replication cores.
         seal: `[storage] seal` of the nodes, whose segments are tiny.
+        archive: the ArchiveLimits of the nodes, which then share a bucket.
 
     Attributes:
         faults: "time fault" of each injected fault.
-        retention_gb: of nodes that start; 0 switches retention by size off at once.
+        retention_gb: a node without an archive ignores it if it was 0 at its start; 0 switches it off at once.
+        retention_days, sizes, scan_s: of nodes that start. Scans use the real clock, so only 0 and infinity replay.
+        store: has the bucket; None without an archive.
         running: all simulations whose processes have not ended.
     """
 
     running: ClassVar = []
 
-    def __init__(self, seed, *, nodes=3, registries=1, settings=DEFAULT, seal=False):
+    def __init__(self, seed, *, nodes=3, registries=1, settings=DEFAULT, seal=False, archive=None):
         self.seal = seal
         self.world = World(seed)
         self.network = Network(self.world)
         self.history = History()
         self.faults = []
         self.retention_gb, self.retention_s = 0.0, RETENTION_S
+        self.retention_days, self.sizes, self.scan_s = RETENTION_DAYS, TINY_SEGMENTS, float("inf")
+        self.store = archive and ObjectStore(self.world, archive)
         self._ids = 0
         self.registries = [Registry(self, f"10.0.1.{number}:5005") for number in range(registries)]
         self.nodes = {address: Node(self, address, settings) for address in NODES[:nodes]}
@@ -686,6 +739,8 @@ class Simulation:
         self.running.remove(self)
         for host in (*self.hosts, *self.facades):
             host.kill()
+        if self.store:
+            self.store.close()
 
 
 @contextmanager
@@ -694,5 +749,5 @@ def ending_all():
     try:
         yield
     finally:
-        for simulation in tuple(Simulation.running):
+        for simulation in Simulation.running[::-1]:
             simulation.close()

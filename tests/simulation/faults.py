@@ -7,9 +7,13 @@ from functools import partial
 from common.protocol.admin import Compact
 from common.rpc.server import answer_request
 from nodes.replication.core.effects import Settings
+from nodes.storage.archive.archiver import ArchiveLimits
 from tests.chaos.checker import WriteOutcome, check
+from tests.simulation import archive
+from tests.simulation.bucket import Outage
 from tests.simulation.cluster import Disk, Simulation
 from tests.simulation.lifecycle import NEVER, Lifecycle, restore
+from tests.simulation.old_data import OldData
 from tests.simulation.world import World
 from tests.support.nodes.memory import MemoryTables
 
@@ -24,6 +28,8 @@ DOWN_S = (0.2, 4.0)  # how long a process is down; less than `assemble_s`, for w
 HUNG_S = (0.05, 4.0)  # how long a process hangs
 HUNG_FOR_LONG_S = (4.0, 7.0)  # longer than a lease, so that without a registry the others continue meanwhile
 SLOW_FLUSH_S = (0.03, 0.3)  # from a third of `join_confirm_s` to more than `confirm_s`, after which a member is fenced
+OUTAGE_S = (0.3, 5.0)  # how long the bucket is away
+AGING_S = 33.0  # after which no retry can repeat a message, so that commits no longer look for it
 BACKUP_AGE_S = (0.3, 2.0)  # age of a backup when it replaces the disk
 
 
@@ -41,6 +47,7 @@ class Result:
         keys: the number of keys, and of those that were judged.
         cutoffs, erasures, merges, restores: how often each happened; a merge is a key that got two ids.
         segments: on all disks at the end.
+        archive: how often each job and each kind of request happened in the bucket.
         joins, removals: of hosts; see tests.simulation.hosts.
     """
 
@@ -56,6 +63,7 @@ class Result:
     merges: int = 0
     restores: int = 0
     segments: int = 0
+    archive: Counter = field(default_factory=Counter)
     joins: int = 0
     removals: int = 0
 
@@ -74,7 +82,7 @@ class Run:
         self.world, self.network = self.simulation.world, self.simulation.network
         self.nodes, self.registries = self.simulation.nodes, self.simulation.registries
         self.apart, self.undecided = [], []
-        self.lifecycle = Lifecycle(self.simulation)
+        self.lifecycle, self.old_data = Lifecycle(self.simulation), OldData(self.simulation)
 
     # Load
 
@@ -98,6 +106,9 @@ class Run:
             done()
 
         self._repeat(until_s, 0.3 * slower, burst)
+        if self.simulation.store:
+            for pause_s, work in self.old_data.clients():
+                self._repeat(until_s, pause_s, lambda n, done, work=work: self.old_data.begin(work, n, done))
 
     def _repeat(self, until_s, pause_s, act):
         """Call `act` with 1, 2, 3 …, each time some `pause_s` after it has called `done`."""
@@ -161,6 +172,8 @@ class Run:
     def heal(self):
         """End all faults and restart all processes that are down."""
         self.network.heal()
+        if self.simulation.store:
+            self.simulation.store.heal()
         for node in self.nodes.values():
             node.disk.room, node.disk.slow_s, node.ahead_ms = None, 0.0, 0
         for host in (*self.registries, *self.nodes.values()):
@@ -186,9 +199,11 @@ class Run:
             problems.append(f"broken: {broken}")
         if hidden := self._hidden_again(reads):
             problems.append(f"records that one facade had shown were missing at another: {hidden} reads")
-        if missed := set(history.reads[-1].texts) - history.polled:
+        if missed := set(history.reads[-1].texts) - history.polled.keys():
             problems.append(f"a reader by position missed {sorted(missed)[:3]}")
         problems += self.lifecycle.problems(partial(_end, self.apart))
+        if simulation.store:
+            problems += self.old_data.problems(partial(_end, self.apart), was_split=bool(self.apart or self.undecided))
         if history.going_back:
             problems.append(f"a facade went back in time: {history.going_back} reads")
         judged = self._judge_keys(Counter(history.reads[-1].texts), problems)
@@ -202,6 +217,8 @@ class Run:
         return not any(facade.waiting for facade in self.simulation.facades)
 
     def _agree(self):
+        if any(node.disk.tables.query("SELECT 1 FROM unresolved") for node in self.nodes.values()):
+            return False
         stored = [node.disk.tables.entries.keys() for node in self.nodes.values()]
         return all(found == stored[0] for found in stored)
 
@@ -240,46 +257,27 @@ def _end(times, at_s):
 def run(seed, *, light=False):
     """Run the simulator once, with the faults that the seed chooses; `light`: three nodes, little plain load.
 
-    Every third seed runs with tiny segments.
+    A third of the seeds run with tiny segments, and another third also with an archive and a load of old data.
     """
     result, chance = Result(seed), World(seed).random
+    limits = None
+    if seed % 3 == 1:
+        local_bytes, interval_s = chance.choice((0, 0, 20_000, 10**6)), chance.choice((1.5, 4.0))
+        limits = ArchiveLimits(local_bytes, interval_s, grace_s=chance.choice((1.0, 3.0)), settle_s=0.3)
     run = Run(
         seed,
         nodes=3 if light else chance.choice((3, 3, 3, 3, 4, 5)),
         registries=chance.choice((1, 1, 1, 2)),
         settings=Settings(min_in_sync=chance.choice((1, 1, 1, 1, 1, 2))),
-        seal="auto" if seed % 3 == 0 else False,
+        seal=seed % 3 < 2 and "auto",
+        archive=limits,
     )
     run.world.drift = chance.choice((0.0, 0.0, DRIFT))
     simulation = run.simulation
-    simulation.retention_gb = chance.choice((0.0, 1e-6, 1e-6, RETENTION_GB))
-    simulation.retention_s *= 4 if light else 1
-    simulation.start()
-    simulation.facades[0].begin(simulation.facades[0].poll(), lambda: None)
-    simulation.until(run.idle, QUIET_S)
-    run.later((2.0, LOAD_S), partial(setattr, simulation, "retention_gb", 0.0))
-    backups = []
-    if chance.randrange(4) == 0:
-        run.later((1.0, LOAD_S), partial(_back_up, chance.choice([*run.nodes.values()]), backups))
-    ends_s = run.world.now_s + LOAD_S
-    run.load(ends_s, 25 if light else 5 if simulation.seal else 1)  # reads of many tiny segments are slow
-    _plan(run, ends_s)
-    if simulation.seal:
-        for _ in range(8):
-            run.later((0.5, LOAD_S), partial(compact_one, run))
-        run.later((2.0, LOAD_S), partial(lose_segment, run))
-    run.world.run(ends_s)
-    run.heal()
-    if not simulation.until(run.idle, QUIET_S):
-        result.problems.append("a request never ended")
-    if simulation.becomes_safe(HEAL_S):
-        run.judge(result)
-        for backup in backups:
-            result.problems += restore(simulation, backup, kept=chance.randrange(2))
-    else:
-        result.problems.append(f"not all in sync again: {simulation.describe()}")
-    result.cutoffs, result.restores = len(simulation.history.cutoffs), len(backups)
-    result.erasures = sum(life.erased_s < NEVER for life in run.lifecycle.lives.values())
+    (_run_with_archive if limits else _run_without_archive)(run, result, chance, light=light)
+    result.cutoffs = len(simulation.history.cutoffs)
+    lives = [*run.lifecycle.lives.values(), *run.old_data.lines.values()]
+    result.erasures = sum(life.erased_s < NEVER for life in lives)
     result.merges = sum(len({stored[0] for stored in life.stored}) > 1 for life in run.lifecycle.lives.values())
     result.segments = sum(len(node.disk.tables.folder.files) for node in run.nodes.values())
     simulation.close()
@@ -288,14 +286,93 @@ def run(seed, *, light=False):
     return result
 
 
+def _run_without_archive(run, result, chance, *, light):
+    simulation = run.simulation
+    simulation.retention_gb = chance.choice((0.0, 1e-6, 1e-6, RETENTION_GB))
+    simulation.retention_s *= 4 if light else 1
+    _start(run)
+    run.later((2.0, LOAD_S), partial(setattr, simulation, "retention_gb", 0.0))
+    backups = []
+    if chance.randrange(4) == 0:
+        run.later((1.0, LOAD_S), partial(_back_up, chance.choice([*run.nodes.values()]), backups))
+    ends_s = run.world.now_s + LOAD_S
+    run.load(ends_s, 25 if light else 5 if simulation.seal else 1)  # reads of many tiny segments are slow
+    _plan(run, ends_s, run.world.random.choice(KINDS))
+    if simulation.seal:
+        for _ in range(8):
+            run.later((0.5, LOAD_S), partial(compact_one, run))
+        run.later((2.0, LOAD_S), partial(lose_segment, run))
+    if _recovers(run, ends_s, result):
+        run.judge(result)
+        for backup in backups:
+            result.problems += restore(simulation, backup, kept=chance.randrange(2))
+    result.restores = len(backups)
+
+
+def _run_with_archive(run, result, chance, *, light):
+    """Archive some history first. In a fifth of the runs only the bucket fails, which posts must not notice."""
+    simulation = run.simulation
+    simulation.retention_days = chance.choice((simulation.retention_days, 36_500))  # the second keeps stragglers
+    simulation.retention_s *= 4
+    simulation.scan_s = chance.choice((0.0, simulation.scan_s))
+    simulation.sizes = simulation.sizes._replace(block_rows=4)
+    _start(run)
+    for number in range(3):
+        run.old_data.begin(run.old_data.backfill, number, lambda: None)
+    simulation.pass_time(chance.choice((1.0, 3.0, 3.0, AGING_S)))
+    ends_s, in_sync = run.world.now_s + LOAD_S, {node.core.in_sync for node in run.nodes.values()}
+    run.load(ends_s, 25 if light else 15)
+    for _ in range(chance.choice((0, 1, 1, 2))):
+        run.later((0.5, LOAD_S), partial(archive.lower_limit, simulation))
+    run.later((0.5, LOAD_S), partial(compact_one, run))
+    if only_bucket := chance.randrange(5) == 0:
+        _plan(run, ends_s, BUCKET)
+    else:
+        _plan(run, ends_s, chance.choice(KINDS))
+        for _ in range(chance.randrange(3)):
+            run.later((0.0, LOAD_S), partial(chance.choice(BUCKET), run))
+        if chance.randrange(3) == 0:
+            run.later((2.0, LOAD_S), partial(lose_segment, run))
+    if _recovers(run, ends_s, result):
+        simulation.retention_gb = 0.0
+        result.problems += archive.settle(simulation)
+        run.old_data.read_at_rest()
+        run.judge(result)
+        result.problems += archive.problems(simulation, run.old_data.may_expire)
+        result.restores = 1
+    if only_bucket:
+        result.problems += run.old_data.refusals()
+        if in_sync != {node.core.in_sync for node in run.nodes.values()}:
+            result.problems.append("the in-sync set changed, although only the bucket failed")
+    result.archive = simulation.store.counts
+
+
+def _start(run):
+    """Start the cluster, and give the reader by position its first position."""
+    simulation = run.simulation
+    simulation.start()
+    simulation.facades[0].begin(simulation.facades[0].poll(), lambda: None)
+    simulation.until(run.idle, QUIET_S)
+
+
+def _recovers(run, ends_s, result):
+    """Run the load until `ends_s`, and heal all faults; True if all nodes get in sync again."""
+    run.world.run(ends_s)
+    run.heal()
+    if not run.simulation.until(run.idle, QUIET_S):
+        result.problems.append("a request never ended")
+    if not (is_safe := run.simulation.becomes_safe(HEAL_S)):
+        result.problems.append(f"not all in sync again: {run.simulation.describe()}")
+    return is_safe
+
+
 def _back_up(node, backups):
     if not node.simulation.has_damage():  # as the command, which fails then
         backups.append(node.disk.tables.backup())
 
 
-def _plan(run, ends_s):
-    """Schedule random faults of one kind until `ends_s`."""
-    choices = run.world.random.choice(KINDS)
+def _plan(run, ends_s, choices):
+    """Schedule random faults from some choices until `ends_s`."""
 
     def following():
         if run.world.now_s < ends_s:
@@ -481,6 +558,22 @@ def lose_segment(run):
             del files[run.world.random.choice(list(files))]
 
 
+def bucket_away(run):
+    """Let the bucket refuse or stall the requests of all nodes, or of one, for a while."""
+    chance, now_s = run.world.random, run.world.now_s
+    address = chance.choice(("", chance.choice(list(run.nodes))))
+    outage = Outage(now_s, now_s + chance.uniform(*OUTAGE_S), address, stall_s=chance.choice((0.0, 0.0, 3.0)))
+    run.simulation.store.outages.append(outage)
+    run.fault(f"the bucket is away for {address or 'all'} for {outage.ends_s - now_s:.2f} s")
+
+
+def replies_lost(run):
+    """Let half of the puts and deletes report a failure for a while, although they succeed."""
+    seconds = run.world.random.uniform(*OUTAGE_S)
+    run.simulation.store.lossy_until_s = run.world.now_s + seconds
+    run.fault(f"the bucket loses replies for {seconds:.2f} s")
+
+
 def _replace_disk(run, node, tables):
     if run.simulation.is_safe():
         run.down(node, tables=tables)
@@ -492,4 +585,5 @@ PROCESSES = (
 )
 NETWORK = (split, split, one_direction, apart_from_peers, connection_breaks, kill_one)
 DISKS = (disk_full, all_disks_full, disk_slow, wipe_one, restore_one, kill_one, kill_two, hang_one)
+BUCKET = (bucket_away, bucket_away, replies_lost)
 KINDS = (PROCESSES, PROCESSES, NETWORK, DISKS, (*PROCESSES, *NETWORK, *DISKS, clock_wrong, clock_wrong))

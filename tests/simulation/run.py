@@ -5,6 +5,7 @@ import logging
 import os
 import sys
 import time
+from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 
@@ -41,6 +42,8 @@ def main(seeds, first, light, hosts):
     keys, judged = (sum(counts) for counts in zip(*(result.keys for result in results), strict=True))
     kinds = ("joins", "removals") if hosts else ("cutoffs", "erasures", "merges", "restores", "segments")
     operations = ", ".join(f"{sum(getattr(result, kind) for result in results)} {kind}" for kind in kinds)
+    if in_bucket := sum((result.archive for result in results), Counter()):
+        operations += "; in the bucket " + ", ".join(f"{count} {kind}" for kind, count in sorted(in_bucket.items()))
     click.echo(
         f"{len(broken)} of {seeds} runs broke a promise; {sum(result.acknowledged for result in results)} writes "
         f"acknowledged, {sum(result.reads for result in results)} whole reads, "

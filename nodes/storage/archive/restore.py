@@ -36,11 +36,12 @@ async def restore(bucket: Bucket, cluster: str, path: Path) -> tuple[backup.Mani
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=path.parent, prefix=f"{path.name}.restore-") as folder:
         with contextlib.closing(SqliteJournal(Path(folder, backup.DATABASE), cluster, "", remote=bucket)) as journal:
-            head = await _fill(journal, bucket)
+            head = await fill(journal, bucket)
         return backup.restore(Path(folder), path), head
 
 
-async def _fill(journal: SqliteJournal, bucket: Bucket) -> Head:
+async def fill(journal: SqliteJournal, bucket: Bucket) -> Head:
+    """Give an empty journal the content of an archive, and return the archive's head; raises StoreError."""
     if not (manifests := list(manifest.read_all(bucket, journal.cluster_name))):
         raise StoreError(f"{bucket.url} has no manifest: expected the `url` in [archive] of the cluster")
     head = manifests[-1].head

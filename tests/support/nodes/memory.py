@@ -6,6 +6,7 @@ import errno
 import sqlite3
 import threading
 import weakref
+from collections import ChainMap
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -15,9 +16,8 @@ from nodes.storage.db.cache import Change
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.segments import catalog
 from nodes.storage.segments.store import Segments
-from nodes.storage.values import KEEP_ALL
+from nodes.storage.values import ABOVE_ALL, KEEP_ALL
 from nodes.storage.write import aliases
 
 
@@ -70,6 +70,7 @@ class MemoryTables:
     Attributes:
         changed: locks the database for one thread.
         journal: the journal that opened it last.
+        objects: the content of archived segments by name, for `view`.
     """
 
     path = Path("/nonexistent/journal.sqlite")
@@ -83,6 +84,7 @@ class MemoryTables:
         self.folder = MemoryFolder(self.connection)
         self.changed = threading.Condition()
         self.journal, self._outdated = None, False
+        self.objects, self._viewed = {}, Segments(MemoryFolder(self.connection), {})
 
     def start(self, work):
         done = asyncio.get_running_loop().create_future()
@@ -94,6 +96,14 @@ class MemoryTables:
         with self.changed:
             work(self.connection)
         return True
+
+    def request(self, call):
+        done = asyncio.get_running_loop().create_future()
+        try:
+            done.set_result(call())
+        except Exception as error:
+            done.set_exception(error)
+        return done
 
     def in_place(self):
         return True
@@ -135,13 +145,20 @@ class MemoryTables:
             exists = self.connection.execute("SELECT 1 FROM sqlite_master").fetchone()
             return self.connection.execute(statement).fetchall() if exists else []
 
+    def view(self):
+        """The log as reads see it, with caches of its own and without requests to a bucket."""
+        self._viewed.folder.files, self._viewed.damaged = ChainMap({}, self.folder.files, self.objects), {}
+        return Log(self.connection, self._viewed)
+
     @property
     def entries(self):
-        """All messages by id, in the order of their arrival."""
+        """The messages that a read in id order shows, by id, in the order of their arrival."""
         with self.changed:
-            if self.query("SELECT 1 FROM segments"):
-                log = Log(self.connection, Segments(self.folder, catalog.file_sizes(self.connection)))
-                return {r.id: Message(r.id, r.msg, r.fields) for r, *_ in log.arrivals(0, 2**62)}
+            if self.query("SELECT 1 FROM segments UNION ALL SELECT 1 FROM cutoffs WHERE pending LIMIT 1"):
+                shown = sorted(self.view().between("", ABOVE_ALL), key=lambda stored: stored.arrival)
+                entries = {r.id: Message(r.id, r.msg, r.fields) for r, *_ in shown}
+                assert len(entries) == len(shown), "a read shows an id twice"
+                return entries
         return {row[0]: Message(*row) for row in self.query("SELECT id, msg, fields FROM messages ORDER BY arrival")}
 
     @property
@@ -171,7 +188,7 @@ class MemoryJournal(SqliteJournal):
 
     def __init__(self, tables, draw, retention=KEEP_ALL, *, address="", short_s=0.0, **options):
         self.tables, tables.journal = tables, self
-        options |= {"draw": lambda _known: draw(), "files": lambda *_: tables}
+        options = {"draw": lambda _known: draw(), "files": lambda *_: tables} | options
         super().__init__(tables.path, "test", address, retention=retention, short_s=short_s, **options)
 
 

@@ -1,0 +1,118 @@
+"""Retention by size in a simulation with an archive, and the promises about the bucket and the disks at rest."""
+
+import asyncio
+from functools import lru_cache
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from common.errors import StoreError
+from nodes.retention import GB
+from nodes.storage.archive import manifest, restore, slots
+from nodes.storage.log import totals, unsealed
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import HISTORY, SEALED, Tier
+from nodes.storage.values import ABOVE_ALL
+from nodes.storage.write import keys
+from tests.simulation.bucket import SimulatedBucket
+from tests.simulation.world import Process
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
+
+SETTLE_S = 60.0  # after the faults, within which all background work must end
+LIMIT_S = 1.5  # for which a limit on the size holds
+UNFINISHED = {
+    "unresolved ids": "SELECT 1 FROM unresolved",
+    "stale segments": "SELECT 1 FROM segment_states WHERE stale",
+    "pending cut-offs": "SELECT 1 FROM cutoffs WHERE pending",
+    "objects to adopt": "SELECT 1 FROM slots WHERE pending IS NOT NULL",
+}
+UNARCHIVED = "SELECT 1 FROM messages UNION ALL SELECT 1 FROM segments WHERE messages AND tier <> 'object'"
+
+
+def lower_limit(simulation):
+    """Set `retention_gb` for a while, so that a part of what one node has sealed must go."""
+    chance = simulation.world.random
+    log = chance.choice(list(simulation.nodes.values())).disk.tables.view()
+    if log.sql.execute("SELECT 1 FROM sqlite_master").fetchone():
+        sealed_bytes = sum(catalog.totals(log.sql, tier).visible_bytes for tier in SEALED)
+        excess = chance.uniform(0.02, 0.4) * sealed_bytes
+        simulation.retention_gb = (totals.used_bytes(log) - keys.size_bytes(log.sql) - excess) / GB
+        simulation.world.later(LIMIT_S, lambda: setattr(simulation, "retention_gb", 0.0))
+
+
+def settle(simulation):
+    """Wait until all background work has ended; returns what has not."""
+    simulation.until(lambda: not any(_unfinished(simulation)), SETTLE_S, 0.5)
+    return list(_unfinished(simulation))
+
+
+def _unfinished(simulation):
+    objects = simulation.store.objects
+    disks = {address: node.disk.tables for address, node in simulation.nodes.items()}
+    manifests = sum(name.startswith("manifest/") for name in objects)
+    for address, disk in disks.items():
+        yield from (f"{address} keeps {what}" for what, query in UNFINISHED.items() if disk.query(query))
+        if slots.head(disk.connection).number != manifests:
+            yield f"{address} lacks a manifest"
+    uploader = disks[min(disks)]
+    if uploader.query(UNARCHIVED):
+        yield "messages stay outside the archive"
+    present, listed = {name for name in objects if name.startswith(HISTORY)}, slots.names(uploader.connection) - {""}
+    if present != listed:
+        yield f"the bucket has {len(present - listed)} orphans, and lacks {len(listed - present)} objects"
+    places = {"the bucket": {name: objects[name] for name in present}}
+    for place, files in (places | {address: disk.folder.files for address, disk in disks.items()}).items():
+        if not all(uploader.journal.erased.isdisjoint(_ids_in(data)) for data in files.values()):
+            yield f"{place} keeps an erased text"
+
+
+@lru_cache(maxsize=256)
+def _ids_in(data):
+    return pq.ParquetFile(pa.BufferReader(data)).read(["id"], use_threads=False)["id"].to_pylist()
+
+
+def problems(simulation, may_expire):
+    """Check the sums of each journal, and restore the archive; `may_expire` tells whether retention covers an id."""
+    for address, node in simulation.nodes.items():
+        try:
+            _finish(simulation, node.process, node.disk.tables.journal.check())
+        except StoreError as error:
+            yield f"{address} fails its check: {error}"
+    process, tables = Process(simulation.world), MemoryTables()
+    bucket, tables.objects = SimulatedBucket(simulation.store, "", process), simulation.store.objects
+    journal = MemoryJournal(tables, lambda: simulation.world.random.getrandbits(62) | 1, remote=bucket)
+    try:
+        _finish(simulation, process, restore.fill(journal, bucket))
+        _finish(simulation, process, journal.check())
+    except StoreError as error:
+        yield f"the archive cannot be restored: {error}"
+        return
+    finally:
+        process.end()
+    original = simulation.nodes[min(simulation.nodes)].disk.tables
+    kept, restored = original.entries, tables.entries
+    if lacking := [entry.msg for entry in kept.values() if restored.get(entry.id) != entry]:
+        yield f"a restore lacks {lacking[:3]}"
+    # The bucket learns of a cut-off only with the next manifest.
+    surplus = [entry for entry in restored.values() if entry.id not in kept]
+    if surplus := [entry.msg for entry in surplus if entry.id in original.journal.erased or not may_expire(entry.id)]:
+        yield f"a restore brings back {surplus[:3]}"
+    _count_jobs(bucket, simulation.store.counts)
+
+
+def _finish(simulation, process, work):
+    """Run a coroutine in a process, and return its result."""
+    tasks = []
+    process.run(lambda: tasks.append(asyncio.ensure_future(work)))
+    assert simulation.until(lambda: tasks and tasks[0].done(), SETTLE_S, 0.01)
+    return tasks[0].result()
+
+
+def _count_jobs(bucket, counts):
+    for one in manifest.read_all(bucket, "test"):
+        added = sum(bool(slot.segment) for slot in one.slots)
+        removed = len(one.slots) - added
+        counts["uploads"] += bool(added and not removed)
+        counts["rewrites"] += bool(added and removed == 1)
+        counts["merges"] += bool(added and removed > 1)
+        counts["expired objects"] += 0 if added else removed
