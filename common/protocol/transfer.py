@@ -4,7 +4,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from common.protocol.content import Incarnation, Sequence
+from common.protocol.content import Cursor, Incarnation, Sequence
 from common.protocol.messages import PAGE_MESSAGES, Name, WireMessage, WireReply
 from common.protocol.replication import Record
 
@@ -36,11 +36,19 @@ class Chunk(WireReply, frozen=True, kw_only=True):
 
 
 class FetchRecords(WireMessage, frozen=True, kw_only=True):
-    """Asks a logging node for the first records of an origin in (after, upto]. Answered by FetchedRecords."""
+    """Asks a logging node for the first records of an origin in (after, upto]. Answered by FetchedRecords.
+
+    Attributes:
+        first_id, last_id: only messages within these inclusive bounds are needed; "" for no bound.
+    """
+
+    ADDED = ("first_id", "last_id")
 
     origin: Incarnation
     after: Sequence
     upto: Sequence
+    first_id: Cursor = ""
+    last_id: Cursor = ""
 
 
 class FetchedRecords(WireReply, frozen=True, kw_only=True):

@@ -3,15 +3,16 @@
 import asyncio
 
 import structlog
+from msgspec import structs
 
 from common.errors import PeerError, StoreError
 from common.protocol.codec import Reply
-from common.protocol.messages import Code, failure
+from common.protocol.messages import Code, Failure, failure
 from common.protocol.transfer import FetchedRecords, FetchRecords
 from common.rpc.client import AsyncTransport, expected
 from nodes.replication.core.machine import Core
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.values import Range
+from nodes.storage.values import ABOVE_ALL, IdRange, Range
 
 log = structlog.get_logger()
 
@@ -40,7 +41,8 @@ class SegmentRepair:
         upto = min(request.upto, self._core.replica.vector.get(request.origin, 0))
         if upto <= request.after:
             return failure(Code.BEHIND, "this node has not received these records")
-        loaded = await self._journal.load(request.origin, request.after, upto)
+        needed = IdRange(request.first_id, request.last_id or ABOVE_ALL)
+        loaded = await self._journal.load(request.origin, request.after, upto, needed)
         return FetchedRecords(upto=loaded.upto, records=tuple(loaded.records))
 
     async def run(self) -> None:
@@ -65,11 +67,14 @@ class SegmentRepair:
         return repaired
 
     async def _repair(self, name: str) -> int:
+        """Segments are cut by time, so a span reaches into many. Only those with the same ids must be readable."""
         peers, ranges = self._core.known_peers(), []
+        first_id, last_id = await self._journal.repairs.ids(name)
         for origin, after, upto in await self._journal.repairs.spans(name):
             reached = after
             while reached < upto:
-                ranges.append(await self._fetch(peers, FetchRecords(origin=origin, after=reached, upto=upto)))
+                request = FetchRecords(origin=origin, after=reached, upto=upto, first_id=first_id, last_id=last_id)
+                ranges.append(await self._fetch(peers, request))
                 reached = ranges[-1].upto
         await self._journal.repairs.rebuild(name, ranges)
         records = sum(len(part.records) for part in ranges)
@@ -81,10 +86,18 @@ class SegmentRepair:
         reason = "there is no other node"
         for peer in tuple(peers):
             try:
-                reply = expected(peer, await self._transport.call(peer, request, timeout_s=FETCH_S), FetchedRecords)
+                reply = await self._ask(peer, request)
                 if reply.upto > request.after:
                     return Range(request.origin, request.after, reply.upto, reply.records)
             except PeerError as error:
                 reason = str(error)
             peers.append(peers.pop(0))
         raise StoreError(f"no peer could send its records ({reason})")
+
+    async def _ask(self, peer: str, request: FetchRecords) -> FetchedRecords:
+        """Send a request; without its bounds if the peer's version does not know them."""
+        reply = await self._transport.call(peer, request, timeout_s=FETCH_S)
+        if isinstance(reply, Failure) and reply.code is Code.INVALID:
+            unbounded = structs.replace(request, first_id="", last_id="")
+            reply = await self._transport.call(peer, unbounded, timeout_s=FETCH_S)
+        return expected(peer, reply, FetchedRecords)

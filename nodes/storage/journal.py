@@ -53,11 +53,13 @@ from nodes.storage.segments.catalog import Tier
 from nodes.storage.segments.remote import Downloads, Fetched, NotFetchedError, Remote
 from nodes.storage.values import (
     ABOVE_ALL,
+    ALL_IDS,
     DEFAULT_LIMITS,
     KEEP_ALL,
     SCAN_S,
     Claim,
     DiskUsage,
+    IdRange,
     Matches,
     Range,
     Retention,
@@ -325,13 +327,13 @@ class SqliteJournal:
 
     # Reads
 
-    async def load(self, origin: int, after: int, upto: int) -> Range:
+    async def load(self, origin: int, after: int, upto: int, needed: IdRange = ALL_IDS) -> Range:
         """The records of an origin in (after, upto]: at most PAGE_MESSAGES, about LOAD_BYTES, and at least one.
 
         The range ends at its last record if it was cut short, else at `upto`. A missing sequence was removed by
-        retention or by an erasure.
+        retention or by an erasure, or its message is outside of the `needed` ids.
         """
-        return await self._read(self._readers, lambda log: ranges.load(log, origin, after, upto))
+        return await self._read(self._readers, lambda log: ranges.load(log, origin, after, upto, needed))
 
     async def find_keys(self, wanted: Sequence[str]) -> dict[str, Claim]:
         """The last claim of each known idempotency key; it may have expired."""

@@ -108,6 +108,20 @@ class DiskUsage(NamedTuple):
     archived_bytes: int = 0
 
 
+class IdRange(NamedTuple):
+    """The ids within two inclusive bounds."""
+
+    first: str
+    last: str
+
+    def overlaps(self, first: str, last: str) -> bool:
+        """True if it shares an id with the range between two other inclusive bounds."""
+        return self.first <= last and first <= self.last
+
+
+ALL_IDS = IdRange("", ABOVE_ALL)
+
+
 class SegmentLimits(NamedTuple):
     """The sizes of blocks, segments and row groups.
 

@@ -193,9 +193,9 @@ class SimulatedJournal(MemoryJournal):
             raise StoreError("the disk is full")
         return await super().new_incarnation()
 
-    async def load(self, origin, after, upto):
+    async def load(self, origin, after, upto, *needed):
         await asyncio.sleep(READ_S)
-        return await super().load(origin, after, upto)
+        return await super().load(origin, after, upto, *needed)
 
     async def find_keys(self, keys):
         await asyncio.sleep(READ_S)

@@ -23,7 +23,7 @@ from nodes.storage.segments.catalog import Segment, Span, Tier
 from nodes.storage.segments.reader import Probe, Reader
 from nodes.storage.segments.remote import Fetched, NotFetchedError
 from nodes.storage.segments.store import Segments
-from nodes.storage.values import ABOVE_ALL, Stored
+from nodes.storage.values import ABOVE_ALL, ALL_IDS, IdRange, Stored
 
 if TYPE_CHECKING:
     from nodes.storage.segments.file_reader import FileReader
@@ -166,12 +166,21 @@ class Log:
             bound, _ = next(itertools.islice(newest, count, None), ("", None))
         return str(bound)
 
-    def of_origin(self, origin: int, after: int, upto: int, *, read_ahead: int = READ_AHEAD) -> Iterator[Stored]:
-        """The messages that are stored with an origin's records in (after, upto], in their order; without aliases."""
+    def of_origin(
+        self, origin: int, after: int, upto: int, *, read_ahead: int = READ_AHEAD, needed: IdRange = ALL_IDS
+    ) -> Iterator[Stored]:
+        """The messages that are stored with an origin's records in (after, upto], in their order; without aliases.
+
+        Segments outside of the `needed` ids are left out.
+        """
         # sqlite3 caches one statement for each text, and several origins are read at once.
         condition = f"origin = ? AND sequence > ? AND sequence <= ? ORDER BY sequence -- {origin % 8}"
         rows = self._rows(condition, self.number(origin) or None, after, upto)
-        segments = catalog.of_origin(self.sql, Span(origin, after, upto))
+        segments = (
+            (bound, segment)
+            for bound, segment in catalog.of_origin(self.sql, Span(origin, after, upto))
+            if needed.overlaps(segment.first_id, segment.last_id)
+        )
         if not (first := next(segments, None)):
             return rows
         sources = (

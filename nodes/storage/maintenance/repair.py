@@ -15,7 +15,7 @@ from nodes.storage.maintenance.compactor import Compactor, verify_listed
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Span
-from nodes.storage.values import RECORD_COLUMNS, Range, SegmentLimits
+from nodes.storage.values import ALL_IDS, RECORD_COLUMNS, IdRange, Range, SegmentLimits
 from nodes.storage.write import aliases, erasures, retention
 
 if TYPE_CHECKING:
@@ -40,6 +40,11 @@ class Repairs:
     async def spans(self, name: str) -> list[Span]:
         """The ranges of records from which a segment can be rebuilt."""
         return await self._journal.in_background(lambda log: catalog.spans(log.sql, name))
+
+    async def ids(self, name: str) -> IdRange:
+        """The ids that a segment may have."""
+        segment = await self._journal.in_background(lambda log: catalog.find(log.sql, name))
+        return IdRange(segment.first_id, segment.last_id) if segment else ALL_IDS
 
     async def rebuild(self, name: str, ranges: Sequence[Range]) -> None:
         """Replace a damaged segment, given another replica's records for all of its spans."""

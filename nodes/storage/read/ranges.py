@@ -7,7 +7,7 @@ from common.protocol.content import content_bytes
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.replication import Record
 from nodes.storage.log.snapshot import Log
-from nodes.storage.values import LOAD_BYTES, Range
+from nodes.storage.values import ALL_IDS, LOAD_BYTES, IdRange, Range
 from nodes.storage.write import aliases, erasures, retention
 
 _IN_RANGE = """r.origin = (SELECT number FROM incarnations WHERE incarnation = :origin)
@@ -20,10 +20,11 @@ _CUTOFFS = f"""SELECT sequence, target, upto, bound FROM cutoffs AS r WHERE {_IN
     ORDER BY 1, 4 DESC"""  # noqa: S608
 
 
-def load(log: Log, origin: int, after: int, upto: int) -> Range:
+def load(log: Log, origin: int, after: int, upto: int, needed: IdRange = ALL_IDS) -> Range:
     """The first records of an origin in (after, upto], within PAGE_MESSAGES and LOAD_BYTES.
 
     The range ends where the snapshot's version vector does, because the receiver takes a missing record as removed.
+    Messages outside of the `needed` ids may be left out.
     """
     if (stored := log.vector.get(origin, 0)) <= after < upto:
         raise StoreError(f"the journal has no records of origin {origin} after number {after}")
@@ -31,7 +32,7 @@ def load(log: Log, origin: int, after: int, upto: int) -> Range:
     bounds = {"origin": origin, "after": after, "upto": upto}
     records: list[Record] = []
     used_bytes = 0
-    messages = (record for record, _ in aliases.of_origin(log, origin, after, upto))
+    messages = (record for record, _ in aliases.of_origin(log, origin, after, upto, needed=needed))
     erasing = (
         erasures.repeated(log.sql, message_id)._replace(sequence=sequence)
         for sequence, message_id in log.sql.execute(_ERASURES, bounds)

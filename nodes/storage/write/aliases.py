@@ -15,7 +15,7 @@ from nodes.storage.db.tables import IN_LIST, as_list, insert_many
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.streams import READ_AHEAD
 from nodes.storage.log.writer import LogWriter, Numbered
-from nodes.storage.values import Cutoff, Stored
+from nodes.storage.values import ALL_IDS, Cutoff, IdRange, Stored
 
 _ALIAS = "INSERT OR IGNORE INTO aliases"
 _ALIASES = """SELECT origin, sequence, term, twins.id, arrived_ms
@@ -91,13 +91,16 @@ def records_of(log: Log, message_id: str) -> list[Numbered]:
 
 
 def of_origin(
-    log: Log, origin: int, after: int, upto: int, *, read_ahead: int = READ_AHEAD
+    log: Log, origin: int, after: int, upto: int, *, read_ahead: int = READ_AHEAD, needed: IdRange = ALL_IDS
 ) -> Iterator[tuple[Record, Stored]]:
-    """The records of an origin in (after, upto] that carry messages, in their order, each with its message."""
+    """The records of an origin in (after, upto] that carry messages, in their order, each with its message.
+
+    Messages outside of the `needed` ids may be left out.
+    """
 
     def aliases(part: list[Any]) -> Iterator[tuple[Record, Stored]]:
         while part:
-            holders = log.get({row[1] for row in part})
+            holders = log.get({row[1] for row in part if needed.overlaps(row[1], row[1])})
             for sequence, message_id, term, twin_id, arrived_ms in part:
                 if holder := holders.get(message_id):
                     alias = holder.record._replace(sequence=sequence, term=term)
@@ -107,7 +110,8 @@ def of_origin(
     def next_part(start: int) -> list[Any]:
         return log.sql.execute(_ALIASES_OF_ORIGIN, (log.number(origin), start, upto)).fetchall()
 
-    own = ((stored.record, stored) for stored in log.of_origin(origin, after, upto, read_ahead=read_ahead))
+    messages = log.of_origin(origin, after, upto, read_ahead=read_ahead, needed=needed)
+    own = ((stored.record, stored) for stored in messages)
     first = next_part(after)
     return iter(heapq.merge(own, aliases(first), key=lambda pair: pair[0].sequence)) if first else own
 
