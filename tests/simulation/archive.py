@@ -2,18 +2,20 @@
 
 import asyncio
 from functools import lru_cache
+from unittest import mock
 
+import msgspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from common.errors import StoreError
 from nodes.retention import GB
 from nodes.storage.archive import manifest, restore, slots
-from nodes.storage.log import totals, unsealed
+from nodes.storage.log import totals
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, SEALED, Tier
-from nodes.storage.values import ABOVE_ALL
-from nodes.storage.write import keys
+from nodes.storage.values import ABOVE_ALL, Cutoff
+from nodes.storage.write import keys, retention
 from tests.simulation.bucket import SimulatedBucket
 from tests.simulation.world import Process
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
@@ -38,6 +40,34 @@ def lower_limit(simulation):
         excess = chance.uniform(0.02, 0.4) * sealed_bytes
         simulation.retention_gb = (totals.used_bytes(log) - keys.size_bytes(log.sql) - excess) / GB
         simulation.world.later(LIMIT_S, lambda: setattr(simulation, "retention_gb", 0.0))
+
+
+def judging_retention(simulation, problems):
+    """A context in which a decision of retention by size is a problem if it removes over the excess plus a segment."""
+    plan = retention.plan
+
+    def judged_plan(log, until, above_bytes):
+        records = plan(log, until, above_bytes)
+        if records and above_bytes:
+            (disk,) = (n.disk.tables for n in simulation.nodes.values() if n.disk.tables.folder is log.segments.folder)
+            simulation.store.counts["cuts by size"] += 1
+            if (surplus := _surplus_bytes(disk.view(), records, above_bytes)) > 0:
+                problems.append(f"retention removed {surplus:.0f} bytes too many at {simulation.world.now_s:.3f}")
+        return records
+
+    return mock.patch.object(retention, "plan", judged_plan)
+
+
+def _surplus_bytes(log, records, limit_bytes):
+    """By how much the share of blocks and segments that cut-offs remove exceeds the excess plus one segment."""
+    cutoffs = [Cutoff(**msgspec.json.decode(record.msg), bound=record.id) for record in records]
+    excess, removed, largest = totals.used_bytes(log) - keys.size_bytes(log.sql) - limit_bytes, 0.0, 0
+    for segment in catalog.overlapping(log.sql, "", ABOVE_ALL):
+        reader, row_bytes = log.unexpired_reader(segment), segment.size_bytes / segment.length
+        excess -= row_bytes * (segment.messages - reader.segment.messages)  # earlier cut-offs have removed these
+        removed += row_bytes * len({row for cutoff in cutoffs for row in reader.covered(cutoff)})
+        largest = max(largest, segment.size_bytes)
+    return removed - max(excess, 0) - largest
 
 
 def settle(simulation):

@@ -22,6 +22,7 @@ from common.errors import (
     UnreachableError,
 )
 from common.protocol import codec
+from common.protocol.admin import Compact
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import (
     WIRE,
@@ -283,6 +284,11 @@ class Node(Host):
             self.process.run(self._stop.set)
         else:
             self.kill()
+
+    def compact(self):
+        """Begin to seal, merge and upload, as `cluster compact` does."""
+        if self.service and not self.hung:
+            self.process.run(self.process.create_task, answer_request(self.service.handle, Compact(), None))
 
     @property
     def ready(self):

@@ -4,8 +4,6 @@ from collections import Counter
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 
-from common.protocol.admin import Compact
-from common.rpc.server import answer_request
 from nodes.replication.core.effects import Settings
 from nodes.storage.archive.archiver import ArchiveLimits
 from tests.chaos.checker import WriteOutcome, check
@@ -274,7 +272,11 @@ def run(seed, *, light=False):
     )
     run.world.drift = chance.choice((0.0, 0.0, DRIFT))
     simulation = run.simulation
-    (_run_with_archive if limits else _run_without_archive)(run, result, chance, light=light)
+    if limits:
+        with archive.judging_retention(simulation, result.problems):
+            _run_with_archive(run, result, chance, light=light)
+    else:
+        _run_without_archive(run, result, chance, light=light)
     result.cutoffs = len(simulation.history.cutoffs)
     lives = [*run.lifecycle.lives.values(), *run.old_data.lines.values()]
     result.erasures = sum(life.erased_s < NEVER for life in lives)
@@ -546,8 +548,7 @@ def restore_one(run):
 def compact_one(run):
     """Let a node seal and merge now, so that the boundaries of its segments differ from those of the others."""
     for node in run.some(1):
-        if node.service and not node.hung:
-            node.process.run(node.process.create_task, answer_request(node.service.handle, Compact(), None))
+        node.compact()
 
 
 def lose_segment(run):

@@ -81,7 +81,10 @@ class OldData:
     def __init__(self, simulation):
         self.simulation, self.world, self.history = simulation, simulation.world, simulation.history
         self.lines, self.failed = {}, []
-        self._answers, self._keyed_batches, self._export, self._wrong = [], [], [], []
+        self._answers, self._keyed_batches, self._export = [], [], []
+        self._broken = []  # the problems that nothing excuses
+        self._unknown = []  # (line, time) of each erasure that found no message
+        self._divided = []  # the texts whose retries were answered with another id
 
     def clients(self):
         """The mean pause in seconds, and the work, of each client."""
@@ -138,21 +141,25 @@ class OldData:
             if (await facade.ask(Erase(id=line.stored_as), Erased)).known:
                 line.erased_s = min(line.erased_s, self.world.now_s)
             else:
-                self._wrong.append((line, began_s, f"{line.text} could not be erased"))
+                self._unknown.append((line, began_s))
 
     def _new_lines(self, times, *, is_keyed):
         chance, lines = self.world.random, []
         for time_ms in times:
             number, is_straggler = len(self.lines), chance.randrange(40) == 0
             text = f"{PREFIX}{number} {chance.choice(WORDS)}"
-            self.lines[text] = Line(text, f"line-{number}" * is_keyed, STRAGGLER_MS + number if is_straggler else time_ms)
+            self.lines[text] = Line(
+                text, f"line-{number}" * is_keyed, STRAGGLER_MS + number if is_straggler else time_ms
+            )
             lines.append(self.lines[text])
         self._keyed_batches += [lines] * is_keyed
         return lines
 
     async def _send(self, facade, lines):
         now_ms = self.simulation.now_ms()
-        entries = tuple(Message(self.simulation.new_id(now_ms - line.time_ms), line.text, key=line.key) for line in lines)
+        entries = tuple(
+            Message(self.simulation.new_id(now_ms - line.time_ms), line.text, key=line.key) for line in lines
+        )
         for line, entry in zip(lines, entries, strict=True):
             line.is_uncertain |= bool(line.sent) and not line.stored_as
             line.sent[entry.id] = self.world.now_s
@@ -163,11 +170,11 @@ class OldData:
         reply = await self._append(facade, request, lines)
         for place, (line, entry) in enumerate(zip(lines, entries, strict=True)):
             if place in reply.conflicts:
-                assert line.erasing_s < NEVER, f"{line.text} was refused"
+                self._broken += [f"{line.text} was refused"] * (line.erasing_s == NEVER)
             elif not line.stored_as:
                 line.stored_as, line.stored_s = reply.stored_as[place] if line.key else entry.id, self.world.now_s
             elif reply.stored_as[place] != line.stored_as and not line.is_uncertain:
-                self._wrong.append((line, None, f"{line.text} was answered with two ids"))
+                self._divided.append(line.text)
 
     async def _append(self, facade, request, lines):
         failures = []
@@ -214,7 +221,8 @@ class OldData:
             entries += page.entries
             bounds["before" if newest_first else "after"] = page.next
         ordered = [entry.id for entry in entries]
-        assert ordered == sorted(set(ordered), reverse=newest_first), "pages have an id twice, or are out of order"
+        if ordered != sorted(set(ordered), reverse=newest_first):
+            self._broken.append(f"pages from {began_s:.3f} had an id twice, or were out of order")
         entries = [entry for entry in entries if entry.msg.startswith(PREFIX)]
         self._export = entries or self._export
         counts = Counter(entry.msg for entry in entries)
@@ -268,12 +276,13 @@ class OldData:
             is_due = final[line.text] or (line.stored_as and line.erasing_s == NEVER and not was_told)
             if is_due and line.text not in self.history.polled:
                 yield f"a reader by position missed {line.text}, and was not told"
-        for line, asked_s, problem in self._wrong:
-            if asked_s is None:
-                yield from [problem] * (not was_split)
-            elif expires_s[line.text] == NEVER and excused_until(line.stored_s) < asked_s:
-                yield problem
-        yield from self._repeats(expires_s) if not was_split else ()
+        for line, asked_s in self._unknown:
+            if expires_s[line.text] == NEVER and excused_until(line.stored_s) < asked_s:
+                yield f"{line.text} could not be erased"
+        if not was_split:
+            yield from (f"{text} was answered with two ids" for text in self._divided)
+            yield from self._repeats(expires_s)
+        yield from self._broken
         yield from self._disagreement(final)
 
     def refusals(self):

@@ -18,10 +18,14 @@ from nodes.replication.core.membership import Membership
 from nodes.replication.core.records import Records
 from nodes.replication.core.state import Phase, Replica
 from nodes.replication.runtime import Replicator
+from nodes.storage.archive import adoption
+from nodes.storage.archive.uploader import Uploader
+from nodes.storage.log.pending import PendingRemovals
 from nodes.storage.read import feed
 from nodes.storage.values import Range
-from nodes.storage.write import erasures, keys, retention
+from nodes.storage.write import erasures, keys, retention, screening
 from registry.in_sync import InSyncDirectory
+from tests.simulation import test_archive_schedules as archive_schedules
 from tests.simulation import test_core_schedules as core_schedules
 from tests.simulation import test_hosts as hosts
 from tests.simulation import test_schedules as schedules
@@ -29,15 +33,17 @@ from tests.simulation import test_storage_schedules as storage_schedules
 from tests.simulation.cluster import SimulatedJournal, Simulation
 from tests.simulation.faults import run
 
-SEEDS = 50  # within which random runs break a promise
+SEEDS = 75  # within which random runs break a promise
+WITH_ARCHIVE = tuple(range(1, SEEDS, 3))
+WITHOUT_ARCHIVE = tuple(seed for seed in range(SEEDS) if seed not in WITH_ARCHIVE)
 LONG_AGO_S = float("-inf")
 MUTANTS = []
 
 
-def mutant(rule, kind, method, shown_by=None):
+def mutant(rule, kind, method, shown_by=WITHOUT_ARCHIVE):
     """Register a wrong method of a class, which gets the right one and its arguments.
 
-    `shown_by` is the schedule that fails with it; None: random runs do.
+    `shown_by` is the schedule that fails with it, or the seeds among which a random run does.
     """
 
     def register(wrong):
@@ -337,6 +343,54 @@ def _no_twins(*_arguments):
     return False
 
 
+# History
+
+
+@mutant(
+    "a commit does not look for sealed copies",
+    screening,
+    "screen",
+    archive_schedules.test_a_retry_that_meets_its_archived_copy_is_one_message,
+)
+def _no_suspects(*_arguments):
+    return screening.NO_SUSPECTS
+
+
+@mutant(
+    "reads do not apply pending erasures",
+    PendingRemovals,
+    "unresolved_between",
+    archive_schedules.test_an_erasure_holds_at_a_node_that_cannot_reach_the_bucket,
+)
+def _nothing_unresolved(*_arguments, **_named):
+    return []
+
+
+@mutant(
+    "an object is adopted without the join",
+    adoption,
+    "_match",
+    archive_schedules.test_a_retry_that_meets_its_archived_copy_is_one_message,
+)
+def _no_match(*_arguments):
+    return None
+
+
+@mutant(
+    "orphans are swept without a manifest in between",
+    Uploader,
+    "_commit",
+    archive_schedules.test_a_paused_uploader_cannot_list_an_object_that_was_swept,
+)
+async def _no_fence(commit, uploader, changed, **options):
+    return not changed or await commit(uploader, changed, **options)
+
+
+@mutant("retention by size removes all that is old enough", retention, "_bound_for", WITH_ARCHIVE)
+def _up_to_the_limit(_bound_for, _log, _excess, until, *_arguments):
+    return until
+
+
 def _breaks_a_promise(seed):
     """True if the checker finds a broken promise. An exception is no find: the mutant may simply not fit the code."""
     problems = run(seed).problems
@@ -382,10 +436,10 @@ def test_a_broken_rule_is_found(monkeypatch, kind, method, wrong, shown_by):
     """With the mutant a promise is broken, although the cluster starts and no process raises an exception."""
     right = kind.__dict__[method]
     monkeypatch.setattr(kind, method, lambda *arguments, **named: wrong(right, *arguments, **named))
-    if shown_by:
+    if callable(shown_by):
         with pytest.raises(AssertionError) as failure:
             shown_by()
         assert "the first in-sync set did not form" not in str(failure.value)
         assert [] == [defect for simulation in Simulation.running for defect in simulation.world.defects]
     else:
-        assert any(map(_breaks_a_promise, range(SEEDS)))
+        assert any(map(_breaks_a_promise, shown_by))

@@ -151,20 +151,23 @@ class MemoryTables:
         return Log(self.connection, self._viewed)
 
     @property
-    def entries(self):
-        """The messages that a read in id order shows, by id, in the order of their arrival."""
+    def messages(self):
+        """The messages that a read in id order shows, in the order of their arrival."""
         with self.changed:
             if self.query("SELECT 1 FROM segments UNION ALL SELECT 1 FROM cutoffs WHERE pending LIMIT 1"):
                 shown = sorted(self.view().between("", ABOVE_ALL), key=lambda stored: stored.arrival)
-                entries = {r.id: Message(r.id, r.msg, r.fields) for r, *_ in shown}
-                assert len(entries) == len(shown), "a read shows an id twice"
-                return entries
-        return {row[0]: Message(*row) for row in self.query("SELECT id, msg, fields FROM messages ORDER BY arrival")}
+                return [Message(record.id, record.msg, record.fields) for record, *_ in shown]
+        return [Message(*row) for row in self.query("SELECT id, msg, fields FROM messages ORDER BY arrival")]
+
+    @property
+    def entries(self):
+        """The same by id."""
+        return {message.id: message for message in self.messages}
 
     @property
     def texts(self):
         """The texts of all messages."""
-        return [entry.msg for entry in self.entries.values()]
+        return [message.msg for message in self.messages]
 
     @property
     def vector(self):

@@ -1,0 +1,87 @@
+"""Scripted schedules with an archive: its bucket is away, or its uploader stands still."""
+
+from common.protocol.admin import Compact, Compacted
+from common.protocol.content import Message
+from common.protocol.messages import Append, Appended, Erase, Erased, Page, Read
+from nodes.storage.archive.archiver import ArchiveLimits
+from tests.simulation import archive
+from tests.simulation.bucket import Outage
+from tests.simulation.lifecycle import NEVER
+from tests.simulation.test_schedules import ALL, A, B, C, started
+from tests.simulation.test_storage_schedules import on_disks, post
+
+LIMITS = ArchiveLimits(local_bytes=0, interval_s=3_600.0, grace_s=1.0, settle_s=0.3)
+
+
+def archived(*texts, limits=LIMITS):
+    """A cluster whose messages are only in the bucket, and their ids."""
+    simulation = started(seal="auto", archive=limits)
+    message_ids = [post(simulation, text, hours=1) for text in texts]
+    flush(simulation)
+    return simulation, message_ids
+
+
+def flush(simulation):
+    """Let the first node upload everything, and wait until all nodes have followed."""
+    assert isinstance(simulation.reply_of(A, Compact()), Compacted)
+    assert [] == archive.settle(simulation)
+
+
+def bucket_away(simulation, address=""):
+    """Let the bucket refuse all nodes, or one, until it is healed."""
+    simulation.store.outages.append(Outage(simulation.world.now_s, NEVER, address))
+
+
+def shown(simulation, address):
+    """The texts that one node shows; None if the read fails."""
+    reply = simulation.reply_of(address, Read(after="", limit=1_000))
+    return [entry.msg for entry in reply.entries] if isinstance(reply, Page) else None
+
+
+def test_a_retry_that_meets_its_archived_copy_is_one_message():
+    """It is acknowledged although the bucket is away, and the duplicate is resolved when the bucket is back."""
+    simulation, (_, repeated) = archived("first", "second")
+    bucket_away(simulation)
+    simulation.ask(Append(entries=(Message(repeated, "second"),), fresh=True), Appended)
+
+    assert [["first", "second"]] * 3 == on_disks(simulation)
+    simulation.store.heal()
+    assert [] == archive.settle(simulation)
+    assert [["first", "second"]] * 3 == on_disks(simulation)
+
+
+def test_an_erasure_holds_at_a_node_that_cannot_reach_the_bucket():
+    """That node stays in sync. Its first answer after the outage lacks the message, and so does the bucket."""
+    simulation, (erased, _) = archived("erased", "kept")
+    simulation.nodes[C].kill()
+    bucket_away(simulation, C)
+    simulation.nodes[C].start()  # with empty caches
+    assert simulation.becomes_safe(15.0)
+
+    assert isinstance(simulation.reply_of(B, Erase(id=erased)), Erased)
+
+    assert [["kept"]] * 3 == on_disks(simulation)
+    assert shown(simulation, C) is None
+    assert simulation.is_safe()
+    simulation.store.heal()
+    assert [] == archive.settle(simulation)
+    assert [["kept"]] * 3 == [shown(simulation, address) for address in ALL]
+
+
+def test_a_paused_uploader_cannot_list_an_object_that_was_swept():
+    """It stands still between its put and its manifest, and the next uploader takes its object for an orphan."""
+    simulation, _ = archived("first")
+    post(simulation, "second")
+    objects = simulation.store.objects
+    before = set(objects)
+    simulation.nodes[A].compact()
+    assert simulation.until(lambda: set(objects) - before, 5.0, 0.001)
+    (orphan,) = set(objects) - before
+    simulation.nodes[A].hang()
+    assert simulation.until(lambda: orphan not in objects, 30.0)
+
+    simulation.nodes[A].resume()
+
+    assert simulation.becomes_safe(15.0)
+    flush(simulation)
+    assert [["first", "second"]] * 3 == [shown(simulation, address) for address in ALL]
