@@ -9,11 +9,12 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from common.errors import StoreError
+from common.protocol.replication import Verified, Verify
 from nodes.retention import GB
 from nodes.storage.archive import manifest, restore, slots
 from nodes.storage.log import totals
 from nodes.storage.segments import catalog
-from nodes.storage.segments.catalog import HISTORY, SEALED, Tier
+from nodes.storage.segments.catalog import HISTORY, SEALED
 from nodes.storage.values import ABOVE_ALL, Cutoff
 from nodes.storage.write import keys, retention
 from tests.simulation.bucket import SimulatedBucket
@@ -102,12 +103,16 @@ def _ids_in(data):
 
 
 def problems(simulation, may_expire):
-    """Check the sums of each journal, and restore the archive; `may_expire` tells whether retention covers an id."""
+    """Check and compare the journals, and restore the archive; `may_expire` tells whether retention covers an id."""
+    until = simulation.new_id()
     for address, node in simulation.nodes.items():
         try:
             _finish(simulation, node.process, node.disk.tables.journal.check())
         except StoreError as error:
             yield f"{address} fails its check: {error}"
+    replies = [simulation.reply_of(address, Verify(until=until)) for address in simulation.nodes]
+    if any(not isinstance(reply, Verified) or reply.repaired or reply.digest != replies[0].digest for reply in replies):
+        yield f"the nodes differ: {replies}"
     process, tables = Process(simulation.world), MemoryTables()
     bucket, tables.objects = SimulatedBucket(simulation.store, "", process), simulation.store.objects
     journal = MemoryJournal(tables, lambda: simulation.world.random.getrandbits(62) | 1, remote=bucket)

@@ -101,7 +101,7 @@ class SimulatedBucket:
         process.call_later(self._random.uniform(*LATENCY_S) / 2 + (outage.stall_s if outage else 0.0), run)
         return future
 
-    def get(self, name, *, timeout_s=None):
+    def get(self, name, **_timeout):
         self._send(is_read=True)
         return self._objects.get(name)
 
@@ -118,7 +118,7 @@ class SimulatedBucket:
         self._send(is_read=True)
         return sorted(name for name in self._objects if name.startswith(f"{folder}/"))
 
-    def create(self, name, data, *, draft=""):
+    def create(self, name, data, **_draft):
         self._send(is_read=False)
         self._store.ever[name] = stored = self._objects.setdefault(name, data)
         self._receive()

@@ -330,7 +330,7 @@ def _run_with_archive(run, result, chance, *, light):
     if only_bucket := chance.randrange(5) == 0:
         _plan(run, ends_s, BUCKET)
     else:
-        _plan(run, ends_s, chance.choice(KINDS))
+        _plan(run, ends_s, chance.choice(chance.choice((KINDS, [HISTORY]))))
         for _ in range(chance.randrange(3)):
             run.later((0.0, LOAD_S), partial(chance.choice(BUCKET), run))
         if chance.randrange(3) == 0:
@@ -575,6 +575,30 @@ def replies_lost(run):
     run.fault(f"the bucket loses replies for {seconds:.2f} s")
 
 
+def split_and_compact(run):
+    """Let the sides of a split seal and upload, so that twins and duplicates meet in segments and objects."""
+    split(run)
+    for node in run.nodes.values():
+        run.later((0.5, 4.0), node.compact)
+
+
+def answers_lost(run):
+    """Lose what one node sends to the facades, and seal meanwhile, so that retries meet sealed copies."""
+    for node in run.some(1):
+        ways = [(node.address, facade.address) for facade in run.simulation.facades]
+        _cut(run, f"{node.address} reaches no facade", ways)
+    for node in run.some(2):
+        run.later((0.2, 1.0), node.compact)
+
+
+def uploader_stops(run):
+    """Kill or pause the first node a moment after it has begun to upload."""
+    node = run.nodes[min(run.nodes)]
+    node.compact()
+    stop = run.world.random.choice((partial(run.down, node), partial(_hang, run, [node])))
+    run.later((0.0, 1.0), lambda: node.runs and not node.hung and stop())
+
+
 def _replace_disk(run, node, tables):
     if run.simulation.is_safe():
         run.down(node, tables=tables)
@@ -587,4 +611,5 @@ PROCESSES = (
 NETWORK = (split, split, one_direction, apart_from_peers, connection_breaks, kill_one)
 DISKS = (disk_full, all_disks_full, disk_slow, wipe_one, restore_one, kill_one, kill_two, hang_one)
 BUCKET = (bucket_away, bucket_away, replies_lost)
+HISTORY = (split_and_compact, split_and_compact, answers_lost, answers_lost, uploader_stops, uploader_stops, wipe_one)
 KINDS = (PROCESSES, PROCESSES, NETWORK, DISKS, (*PROCESSES, *NETWORK, *DISKS, clock_wrong, clock_wrong))
