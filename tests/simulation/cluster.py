@@ -179,8 +179,10 @@ class SimulatedJournal(MemoryJournal):
         return await super().in_transaction(work)
 
     async def plan_cutoffs(self, until, *, above_bytes=0):
-        """The limit on the size changes without the restart that this takes."""
+        """Retention is switched off, and the limit on the size changes, without the restart that this takes."""
         simulation = self._simulation
+        if not (above_bytes or simulation.retention_days):
+            return []
         if above_bytes and not (above_bytes := int(simulation.retention_gb * retention.GB)):
             return []
         cutoffs = await super().plan_cutoffs(until, above_bytes=above_bytes)
@@ -607,7 +609,8 @@ class Simulation:
     Attributes:
         faults: "time fault" of each injected fault.
         retention_gb: a node without an archive ignores it if it was 0 at its start; 0 switches it off at once.
-        retention_days, sizes, scan_s: of nodes that start. Scans use the real clock, so only 0 and infinity replay.
+        retention_days: of nodes that start; 0 switches it off at once.
+        sizes, scan_s: of nodes that start. Scans use the real clock, so only 0 and infinity replay.
         store: has the bucket; None without an archive.
         running: all simulations whose processes have not ended.
     """

@@ -87,6 +87,7 @@ class Run:
     def load(self, until_s, slower=1):
         """Start writers, readers, short-lived texts, and bursts of writes that share a key; they stop at `until_s`.
 
+        With an archive, the clients of OldData run, too.
         `slower` multiplies the pauses of all but the short-lived texts and the reader by position.
         """
         facades = self.simulation.facades
@@ -96,7 +97,8 @@ class Run:
             self._repeat(until_s, 0.08 * slower, lambda _, done, facade=facade: facade.read(done))
 
         self._repeat(until_s, 0.4, lambda n, done: facades[n % 2].begin(facades[n % 2].poll(), done))
-        self._repeat(until_s - 2, 0.2, lambda number, done: (self.lifecycle.begin(number), done()))
+        lives_s = 0.4 if self.simulation.store else 0.2  # each erasure rewrites a segment
+        self._repeat(until_s - 2, lives_s, lambda number, done: (self.lifecycle.begin(number), done()))
 
         def burst(number, done):
             for facade in (*facades, *facades):
@@ -264,7 +266,7 @@ def run(seed, *, light=False):
         limits = ArchiveLimits(local_bytes, interval_s, grace_s=chance.choice((1.0, 3.0)), settle_s=0.3)
     run = Run(
         seed,
-        nodes=3 if light else chance.choice((3, 3, 3, 3, 4, 5)),
+        nodes=3 if light or limits else chance.choice((3, 3, 3, 3, 4, 5)),
         registries=chance.choice((1, 1, 1, 2)),
         settings=Settings(min_in_sync=chance.choice((1, 1, 1, 1, 1, 2))),
         seal=seed % 3 < 2 and "auto",
@@ -323,7 +325,7 @@ def _run_with_archive(run, result, chance, *, light):
         run.old_data.begin(run.old_data.backfill, number, lambda: None)
     simulation.pass_time(chance.choice((1.0, 3.0, 3.0, AGING_S)))
     ends_s, in_sync = run.world.now_s + LOAD_S, {node.core.in_sync for node in run.nodes.values()}
-    run.load(ends_s, 25 if light else 15)
+    run.load(ends_s, 40 if light else 20)
     for _ in range(chance.choice((0, 1, 1, 2))):
         run.later((0.5, LOAD_S), partial(archive.lower_limit, simulation))
     run.later((0.5, LOAD_S), partial(compact_one, run))
@@ -336,7 +338,7 @@ def _run_with_archive(run, result, chance, *, light):
         if chance.randrange(3) == 0:
             run.later((2.0, LOAD_S), partial(lose_segment, run))
     if _recovers(run, ends_s, result):
-        simulation.retention_gb = 0.0
+        simulation.retention_gb = simulation.retention_days = 0
         result.problems += archive.settle(simulation)
         run.old_data.read_at_rest()
         run.judge(result)

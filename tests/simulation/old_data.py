@@ -84,7 +84,7 @@ class OldData:
         self._answers, self._keyed_batches, self._export = [], [], []
         self._broken = []  # the problems that nothing excuses
         self._unknown = []  # (line, time) of each erasure that found no message
-        self._divided = []  # the texts whose retries were answered with another id
+        self._divided = []  # the lines whose retries were answered with another id
 
     def clients(self):
         """The mean pause in seconds, and the work, of each client."""
@@ -174,7 +174,9 @@ class OldData:
             elif not line.stored_as:
                 line.stored_as, line.stored_s = reply.stored_as[place] if line.key else entry.id, self.world.now_s
             elif reply.stored_as[place] != line.stored_as and not line.is_uncertain:
-                self._divided.append(line.text)
+                # A node that catches up after retention has removed a message does not learn its key.
+                line.is_uncertain = self._expires_s(line) < NEVER
+                self._divided.append(line)
 
     async def _append(self, facade, request, lines):
         failures = []
@@ -280,7 +282,7 @@ class OldData:
             if expires_s[line.text] == NEVER and excused_until(line.stored_s) < asked_s:
                 yield f"{line.text} could not be erased"
         if not was_split:
-            yield from (f"{text} was answered with two ids" for text in self._divided)
+            yield from (f"{line.text} was answered with two ids" for line in self._divided if not line.is_uncertain)
             yield from self._repeats(expires_s)
         yield from self._broken
         yield from self._disagreement(final)
@@ -292,6 +294,7 @@ class OldData:
         outcomes += [outcome for answers in history.keyed.values() for *_, outcome in answers]
         if any(outcome is not WriteOutcome.OK for outcome in outcomes):
             yield "a post failed, although only the bucket did"
+        yield from (f"the key of {line.text} was forgotten" for line in self._divided)
         for kind, began_s, ended_s in self.failed:
             if kind in ("backfill", "ship", "retry") or not store.was_away(began_s, ended_s):
                 yield f"`{kind}` failed at {began_s:.3f}, although it needed no bucket that was away"
