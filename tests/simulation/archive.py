@@ -17,6 +17,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, SEALED
 from nodes.storage.values import ABOVE_ALL, Cutoff
 from nodes.storage.write import keys, retention
+from tests.simulation import lifecycle
 from tests.simulation.bucket import SimulatedBucket
 from tests.simulation.world import Process
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
@@ -102,8 +103,14 @@ def _ids_in(data):
     return pq.ParquetFile(pa.BufferReader(data)).read(["id"], use_threads=False)["id"].to_pylist()
 
 
-def problems(simulation, may_expire):
-    """Check and compare the journals, and restore the archive; `may_expire` tells whether retention covers an id."""
+def problems(simulation, may_expire, *, restarts):
+    """Check and compare the journals, and restore the archive.
+
+    Args:
+        simulation: is at rest.
+        may_expire: tells whether retention covers an id.
+        restarts: replace all disks by the restored one and by empty ones, and archive another message.
+    """
     until = simulation.new_id()
     for address, node in simulation.nodes.items():
         try:
@@ -133,6 +140,11 @@ def problems(simulation, may_expire):
     if surplus := [entry.msg for entry in surplus if entry.id in original.journal.erased or not may_expire(entry.id)]:
         yield f"a restore brings back {surplus[:3]}"
     _count_jobs(bucket, simulation.store.counts)
+    if restarts:
+        yield from lifecycle.restore(simulation, tables, kept=0)
+        if not simulation.written("after the restore", within_s=10.0):
+            yield "a post failed after a restore"
+        yield from (f"after a restore, {problem}" for problem in settle(simulation))
 
 
 def _finish(simulation, process, work):

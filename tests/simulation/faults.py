@@ -328,7 +328,6 @@ def _run_with_archive(run, result, chance, *, light):
     run.load(ends_s, 40 if light else 20)
     for _ in range(chance.choice((0, 1, 1, 2))):
         run.later((0.5, LOAD_S), partial(archive.lower_limit, simulation))
-    run.later((0.5, LOAD_S), partial(compact_one, run))
     if only_bucket := chance.randrange(5) == 0:
         _plan(run, ends_s, BUCKET)
     else:
@@ -342,7 +341,7 @@ def _run_with_archive(run, result, chance, *, light):
         result.problems += archive.settle(simulation)
         run.old_data.read_at_rest()
         run.judge(result)
-        result.problems += archive.problems(simulation, run.old_data.may_expire)
+        result.problems += archive.problems(simulation, run.old_data.may_expire, restarts=chance.randrange(5) == 0)
         result.restores = 1
     if only_bucket:
         result.problems += run.old_data.refusals()
@@ -580,7 +579,7 @@ def replies_lost(run):
 def split_and_compact(run):
     """Let the sides of a split seal and upload, so that twins and duplicates meet in segments and objects."""
     split(run)
-    for node in run.nodes.values():
+    for node in run.some(2):
         run.later((0.5, 4.0), node.compact)
 
 
@@ -589,7 +588,7 @@ def answers_lost(run):
     for node in run.some(1):
         ways = [(node.address, facade.address) for facade in run.simulation.facades]
         _cut(run, f"{node.address} reaches no facade", ways)
-    for node in run.some(2):
+    for node in run.some(1):
         run.later((0.2, 1.0), node.compact)
 
 

@@ -109,7 +109,7 @@ class OldData:
     async def backfill(self, facade):
         """Send the lines of one host, which cover the same hours as those of the other hosts."""
         chance = self.world.random
-        times = sorted(DAY_BEGINS_MS + chance.randrange(HOURS * HOUR_MS) for _ in range(chance.randint(8, 40)))
+        times = sorted(DAY_BEGINS_MS + chance.randrange(HOURS * HOUR_MS) for _ in range(chance.randint(8, 28)))
         is_keyed, half = chance.random() < 0.4, len(times) // 2
         await self._send(facade, self._new_lines(times[:half], is_keyed=is_keyed))
         await self._send(facade, self._new_lines(times[half:], is_keyed=is_keyed))

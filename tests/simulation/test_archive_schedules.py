@@ -1,11 +1,15 @@
 """Scripted schedules with an archive: its bucket is away, or its uploader stands still."""
 
+import pytest
+
 from common.protocol.admin import Compact, Compacted
 from common.protocol.content import Message
 from common.protocol.messages import Append, Appended, Erase, Erased, Page, Read
 from nodes.storage.archive.archiver import ArchiveLimits
+from nodes.storage.maintenance.sealer import RETRIES_S
 from tests.simulation import archive
 from tests.simulation.bucket import Outage
+from tests.simulation.cluster import Node
 from tests.simulation.lifecycle import NEVER
 from tests.simulation.test_schedules import ALL, A, B, C, started
 from tests.simulation.test_storage_schedules import on_disks, post
@@ -48,6 +52,33 @@ def test_a_retry_that_meets_its_archived_copy_is_one_message():
     simulation.store.heal()
     assert [] == archive.settle(simulation)
     assert [["first", "second"]] * 3 == on_disks(simulation)
+
+
+@pytest.mark.parametrize("key", ["", "k"])
+@pytest.mark.parametrize("is_erased", [False, True])
+def test_a_node_returns_with_a_message_whose_retry_was_archived_long_ago(key, is_erased):
+    """It died before its answer. Its copy is neither a second message, nor does it undo an erasure."""
+    simulation, _ = archived("first")
+    request = Append(entries=(Message(simulation.new_id(), "second", key=key),), fresh=True)
+    simulation.each(Node.kill, A, B)
+    simulation.until(lambda: simulation.listed() == {C}, 15.0)
+    assert isinstance(simulation.reply_of(C, request), Appended)
+    simulation.nodes[C].kill()
+    simulation.each(Node.start, A, B)
+    assert simulation.until(lambda: simulation.listed() == {A, B}, 30.0)
+    retry = Message(simulation.new_id(), "second", key=key) if key else request.entries[0]
+    simulation.ask(Append(entries=(retry,), fresh=True), Appended, facade=1)
+    assert isinstance(simulation.reply_of(A, Compact()), Compacted)
+    if is_erased:
+        simulation.ask(Erase(id=retry.id), Erased, facade=1)
+    simulation.pass_time(RETRIES_S + 3)
+
+    simulation.nodes[C].start()
+
+    assert simulation.becomes_safe(15.0)
+    flush(simulation)
+    assert [["first"] + ["second"] * (not is_erased)] * 3 == [shown(simulation, address) for address in ALL]
+    assert [] == list(archive.problems(simulation, lambda _id: False, restarts=False))
 
 
 def test_an_erasure_holds_at_a_node_that_cannot_reach_the_bucket():
