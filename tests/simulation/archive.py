@@ -40,7 +40,8 @@ def lower_limit(simulation):
     if log.sql.execute("SELECT 1 FROM sqlite_master").fetchone():
         sealed_bytes = sum(catalog.totals(log.sql, tier).visible_bytes for tier in SEALED)
         excess = chance.uniform(0.02, 0.4) * sealed_bytes
-        simulation.retention_gb = (totals.used_bytes(log) - keys.size_bytes(log.sql) - excess) / GB
+        wanted, key_bytes = totals.used_bytes(log) - excess, keys.size_bytes(log.sql)
+        simulation.retention_gb = min(wanted, (wanted - key_bytes) / (1 - retention.KEY_SHARE)) / GB
         simulation.world.later(LIMIT_S, lambda: setattr(simulation, "retention_gb", 0.0))
 
 
@@ -63,7 +64,8 @@ def judging_retention(simulation, problems):
 def _surplus_bytes(log, records, limit_bytes):
     """By how much the share of blocks and segments that cut-offs remove exceeds the excess plus one segment."""
     cutoffs = [Cutoff(**msgspec.json.decode(record.msg), bound=record.id) for record in records]
-    excess, removed, largest = totals.used_bytes(log) - keys.size_bytes(log.sql) - limit_bytes, 0.0, 0
+    keys_on_top = max(keys.size_bytes(log.sql) - retention.KEY_SHARE * limit_bytes, 0)
+    excess, removed, largest = totals.used_bytes(log) - keys_on_top - limit_bytes, 0.0, 0
     for segment in catalog.overlapping(log.sql, "", ABOVE_ALL):
         reader, row_bytes = log.unexpired_reader(segment), segment.size_bytes / segment.length
         excess -= row_bytes * (segment.messages - reader.segment.messages)  # earlier cut-offs have removed these

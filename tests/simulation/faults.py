@@ -341,12 +341,12 @@ def _run_with_archive(run, result, chance, *, light):
         result.problems += archive.settle(simulation)
         run.old_data.read_at_rest()
         run.judge(result)
+        if only_bucket:
+            result.problems += run.old_data.refusals()
+            if in_sync != {node.core.in_sync for node in run.nodes.values()}:
+                result.problems.append("the in-sync set changed, although only the bucket failed")
         result.problems += archive.problems(simulation, run.old_data.may_expire, restarts=chance.randrange(5) == 0)
         result.restores = 1
-    if only_bucket:
-        result.problems += run.old_data.refusals()
-        if in_sync != {node.core.in_sync for node in run.nodes.values()}:
-            result.problems.append("the in-sync set changed, although only the bucket failed")
     result.archive = simulation.store.counts
 
 

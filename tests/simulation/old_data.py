@@ -308,7 +308,10 @@ class OldData:
         """Nodes agree on the first record of a line that was sent without a failure, so it is delivered once."""
         has_damage = any("loses a segment" in fault for fault in self.simulation.faults)
         for text, began_s, ended_s in self.history.repeats:
-            line, is_readable = self.lines.get(text), not (has_damage or self.simulation.store.was_away(began_s, ended_s))
+            line, is_readable = (
+                self.lines.get(text),
+                not (has_damage or self.simulation.store.was_away(began_s, ended_s)),
+            )
             if line and is_readable and not line.is_uncertain and ended_s < expires_s[text]:
                 yield f"a reader by position got {text} twice"
 
