@@ -15,6 +15,7 @@ from nodes.storage.segments.sums import Sums, sums_of
 from nodes.storage.values import RECORD_COLUMNS, Cutoff, checksum_of
 
 ROW_BYTES = 120  # what a row takes in the file besides its text, fields and key
+ALIAS_BYTES = 120  # what an alias takes, with its index
 
 # A row hides the sealed copies of its id until they are looked up, so it must stay a row until then.
 _RESOLVED = """id NOT IN (SELECT id FROM unresolved)
@@ -129,6 +130,13 @@ def ids_between(log: Log, first: str, last: str) -> list[str]:
 def oldest(log: Log, until: str) -> Iterator[tuple[str, int]]:
     """The id and the size in the file of each row up to an id, in id order."""
     return log.sql.execute(f"SELECT id, {_BYTES} FROM messages WHERE id <= ? ORDER BY id", (until,))  # noqa: S608
+
+
+def oldest_aliases(log: Log, until: str, limit: int) -> list[tuple[str, int]]:
+    """The id and the size in the file of the first aliases up to an id, in id order; without twins."""
+    query = """SELECT a.id, ? FROM aliases AS a LEFT JOIN twins USING (origin, sequence)
+        WHERE a.id <= ? AND twins.id IS NULL ORDER BY a.id LIMIT ?"""
+    return log.sql.execute(query, (ALIAS_BYTES, until, limit)).fetchall()
 
 
 def last_sequences(log: Log, bound: str) -> dict[int, int]:

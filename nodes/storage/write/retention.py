@@ -30,6 +30,7 @@ from nodes.storage.write import aliases, keys
 EXPIRE_MESSAGES = 900
 EXPIRE_BYTES = 1_000_000
 EXPIRE_SEGMENTS = 200  # limit on the segments that end within one decision; its commit marks each of them
+EXPIRE_ALIASES = 50_000  # limit on the aliases that one decision by size weighs
 KEY_SHARE = 0.05  # of a size limit that keys may take from messages. They last a day, whatever room they need.
 
 _PENDING = "SELECT origin, sequence, target, upto, bound FROM cutoffs WHERE pending"
@@ -63,6 +64,10 @@ def plan(log: Log, until: str, above_bytes: int) -> list[Record]:
         return []
     rows, is_cut_short = _first(unsealed.oldest(log, until))
     until = rows[-1][0] if is_cut_short else min(until, last_id(HIGHEST_MS))
+    if above_bytes:  # each retry has left an alias, which takes more room than a sealed message and goes with it
+        repeats = unsealed.oldest_aliases(log, until, EXPIRE_ALIASES)
+        until = repeats[-1][0] if len(repeats) == EXPIRE_ALIASES else until
+        rows = sorted(rows + repeats)
     if len(first := list(itertools.islice(log.overlapping("", f"{until}~"), EXPIRE_SEGMENTS))) == EXPIRE_SEGMENTS:
         until = min(until, max(segment.last_id for segment in first))
     segments = list(log.overlapping("", f"{until}~"))

@@ -153,6 +153,17 @@ async def test_keys_do_not_make_retention_remove_more_than_the_excess(path):
         assert keyed.records[0].id == (await journal.find_key(keyed.records[0].key)).message_id
 
 
+async def test_retries_do_not_make_retention_remove_more_than_the_excess(path):
+    """Their aliases take more room than the sealed messages, and are freed with them."""
+    with sealing(path, SegmentLimits(segment_rows=500)) as journal:
+        await journal.commit([range_of(entries := messages(3_000))], None)
+        await journal.commit([range_of(entries, after=3_000)], None)
+        await journal.compactor.compact()
+        limit = (await journal.size()).bytes * 9 // 10
+
+        assert 0 < await expire(journal, entries[-1].id, above_bytes=limit) <= 1_000
+
+
 @pytest.mark.parametrize("version", ["db34e4d-hazelcast", "50c0d90-embedded", "b5032b9-erasure"])
 async def test_the_journal_of_an_earlier_version_is_sealed_whole(path, version):
     """Messages and keys stay. Its format changes only then."""
