@@ -285,11 +285,15 @@ class Log:
     def _by_number(self, segment: Segment, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, Place]]:
         if self.pending.has_expired(segment):
             return
+        reader = self.reader(segment, with_duplicates=origin is not None)
+        places = ((number, Place(reader, row)) for number, row in reader.by_number(origin, after, upto))
+        # A merged backfill has many objects whose spans include a number. Most show only their first record to a page.
+        if not (first := next(places, None)):
+            return
+        yield first
         if segment.is_archived:
             self.file_reader(segment).require(None)  # records in this order lie in all row groups
-        reader = self.reader(segment, with_duplicates=origin is not None)
-        for number, row in reader.by_number(origin, after, upto):
-            yield number, Place(reader, row)
+        yield from places
 
 
 def within(segment: Segment, ordered_ids: Sequence[str]) -> Sequence[str]:

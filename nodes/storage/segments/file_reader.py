@@ -74,6 +74,7 @@ class FileReader(Reader):
         """Sorts the numbers of the whole file once, and caches that order."""
 
         def sort() -> pa.RecordBatch:
+            self.require(["arrival"] if origin is None else ["origin", "sequence"])
             numbers = self.column("arrival" if origin is None else "sequence")
             index = pa.record_batch({"number": numbers, "row": pa.arange(0, len(numbers))})
             if origin is not None:

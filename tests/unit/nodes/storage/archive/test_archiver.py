@@ -136,6 +136,22 @@ async def test_a_count_fetches_only_its_columns(node, tmp_path):
     assert fetched == first.bucket.received_bytes
 
 
+async def test_a_read_by_sequence_fetches_only_the_objects_that_have_its_records(node, tmp_path):
+    """After a backfill host by host, the spans of all objects include the first record of the second host."""
+    draw = random.Random(0).randbytes
+    entries = [one._replace(msg=draw(16_000).hex()) for one in messages(210)]
+    by_host = [*entries[::3], *entries[1::3], *entries[2::3]]
+    first = node("first", leads=True, sizes=SegmentLimits(segment_rows=20))
+    await first.journal.commit([range_of(by_host)], None)
+    await first.settle()
+    first.open()
+
+    assert [one.id for one in by_host[70:75]] == [
+        record.id for record in (await first.journal.load(ORIGIN, 70, 75)).records
+    ]
+    assert first.bucket.received_bytes < sum(file.stat().st_size for file in objects(tmp_path)) / 2
+
+
 async def test_erasure_and_retention_reach_the_bucket_and_all_disks(node, tmp_path):
     """Replaced objects stay for the grace period."""
     first, second = await archived(node, local_bytes=10**9)
