@@ -25,7 +25,7 @@ _SHORT_MINUTES = """
 import asyncio
 
 sleep = asyncio.sleep
-asyncio.sleep = lambda delay, result=None: sleep(0.5 if delay == 60 else delay, result)
+asyncio.sleep = lambda delay, result=None: sleep({seconds} if delay == 60 else delay, result)
 """
 _WITHOUT_FIRST_OPTION = 'shift; exec "$0" "$@"'  # the launcher runs `python -E`, which ignores PYTHONPATH
 
@@ -58,10 +58,10 @@ class HistoryCluster(Cluster):
             lines += [f"[{table}]", *(f"{name} = {json.dumps(value)}" for name, value in values.items())]
         self.path.write_text(self._addresses + "\n".join(lines) + "\n")
 
-    def shorten_minutes(self):
-        """Let logging nodes that start from now on run their minutely tasks, such as retention, twice a second."""
+    def shorten_minutes(self, seconds=0.5):
+        """Let logging nodes that start from now on run their minutely tasks, such as retention, at this interval."""
         (folder := self.path.parent / "site").mkdir()
-        (folder / "sitecustomize.py").write_text(_SHORT_MINUTES)
+        (folder / "sitecustomize.py").write_text(_SHORT_MINUTES.format(seconds=seconds))
         self._node_prefix = ("env", f"PYTHONPATH={folder}", "sh", "-c", _WITHOUT_FIRST_OPTION)
 
     def launch(self):
