@@ -195,13 +195,16 @@ def _usable(free, pool):
     return None
 
 
-async def closed_loop(address, *, connections, seconds):
-    """Post to host:port over some connections, each of which posts again as soon as it has its answer."""
+async def closed_loop(address, *, connections, seconds, make_request=None):
+    """Post to host:port over some connections, each of which posts again as soon as it has its answer.
+
+    `make_request` returns the bytes of each request, if they shall differ.
+    """
     load, request, ends_s = LoadResult(), post(address), time.perf_counter() + seconds
 
     def idle(client):
         if (now_s := time.perf_counter()) < ends_s:
-            client.send(request, now_s)
+            client.send(make_request() if make_request else request, now_s)
 
     pool = _Pool(address, load, idle)
     for _ in range(connections):
