@@ -3,8 +3,8 @@
 The records of one origin arrive in the order of their numbers. So a page is a merge of the origins that the reader
 lacks, and after each message the position is exact.
 
-A message that was sent twice has two records, and journals differ in which of them is the alias. So an alias is passed
-over only if the position covers the record that has its message here.
+A message that was sent twice has two records. Journals differ in which of them is the alias, and in which comes first.
+So a record is passed over if the position covers another record of its message.
 
 A reader is told once that retention has removed records which it has not read. For that, its position carries a hash of
 the cut-offs that were ahead of it when the position was made.
@@ -86,10 +86,12 @@ def _page(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence
     ahead = READ_AHEAD if wanted.search else min(wanted.limit + 1, READ_AHEAD)
     merged = heapq.merge(*(_records(log, origin, got.get(origin, 0), stored[origin], ahead) for origin in origins))
     tested, most = _tested(log, merged, wanted.search)
+    has_aliases = bool(origins) and aliases.exist(log)
     for scanned, ((arrival, is_alias, origin, sequence, holder), is_match) in enumerate(tested):
         if len(entries) == wanted.limit or used_bytes >= PAGE_BYTES or scanned == most or arrival > last_arrival:
             break
         is_repeat = is_alias and holder.record.sequence <= got.get(holder.origin, 0)
+        is_repeat = is_repeat or (has_aliases and _was_read_as_alias(log, holder.record.id, got))
         got[origin] = position.named[origin] = sequence
         message = log.message(holder)
         used_bytes += content_bytes(message)
@@ -102,6 +104,17 @@ def _page(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence
         for origin in origins:  # its last numbers may have no messages
             got[origin] = position.named[origin] = stored[origin]
     return FeedPage(entries, positions, text(), any(got.get(one, 0) < stored[one] for one in lacking), truncated)
+
+
+def _was_read_as_alias(log: Log, message_id: str, got: Mapping[int, int]) -> bool:
+    """True if a vector covers an alias of a message. A reader may have passed an expired one without getting it."""
+    return any(
+        sequence <= got.get(origin, 0)
+        and not any(
+            sequence <= upto and message_id <= bound for _, upto, bound in pending.cutoffs_of_origins(log.sql, [origin])
+        )
+        for origin, sequence in aliases.with_id(log, message_id)
+    )
 
 
 def _tested(log: Log, records: Iterator[_Arrival], search: Search) -> tuple[Iterator[tuple[_Arrival, bool]], int]:

@@ -155,6 +155,18 @@ def aliased(log: Log, message_ids: Iterable[str]) -> set[str]:
     return {row[0] for row in log.sql.execute(f"SELECT id FROM aliases WHERE id {IN_LIST}", (as_list(message_ids),))}  # noqa: S608
 
 
+def exist(log: Log) -> bool:
+    """True if any message has more than one record."""
+    return bool(log.sql.execute("SELECT 1 FROM aliases").fetchone())
+
+
+def with_id(log: Log, message_id: str) -> list[tuple[int, int]]:
+    """The origin and the sequence of each alias of a message, except for its twins."""
+    query = """SELECT incarnation, sequence FROM aliases JOIN incarnations ON number = aliases.origin
+        LEFT JOIN twins USING (origin, sequence) WHERE aliases.id = ? AND twins.id IS NULL"""
+    return log.sql.execute(query, (message_id,)).fetchall()
+
+
 def _add_twin(log: LogWriter, number: int, record: Record, shown_as: str) -> None:
     add(log, [(number, record._replace(id=shown_as))])
     twin = (number, record.sequence, record.id, record.arrived_ms)

@@ -144,6 +144,17 @@ async def test_a_message_that_was_sent_twice_comes_once(replicas):
         assert [twice.id, later.id] == (await read_all([replica]))[0]
 
 
+async def test_a_message_that_came_as_an_alias_does_not_come_again(replicas):
+    """The reader got it from a journal that had only one of its records."""
+    (twice,) = numbered_entries(1)
+    ranges = [range_of([twice], origin=1), range_of([twice], origin=3)]
+    await replicas[0].receive(ranges[0])
+    await replicas[1].receive(*reversed(ranges))
+    found, positions = await read_all(replicas[:1])
+
+    assert ([twice.id], []) == (found, (await read_all(replicas[1:], positions[-1]))[0])
+
+
 async def test_an_alias_is_delivered_when_its_message_is_not_covered(replicas):
     """A message has yielded to a later one with its key. The reader gets it, at worst twice."""
     owner, yielding = (one._replace(msg="paid") for one in numbered_entries(2))
