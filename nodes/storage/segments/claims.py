@@ -1,4 +1,4 @@
-"""The idempotency keys of messages that have left SQLite, in about 20 bytes each.
+"""The idempotency keys of messages that have left SQLite, in 12 to 32 bytes each.
 
 Claims are stored in compressed pages of the table `claim_pages`, apart from their messages. So retention and the
 archive need not care about keys, and a look-up reads no segment. An index in memory names the pages of a key.
@@ -53,7 +53,7 @@ class ClaimIndex:
         self._first = self._last = 0  # the numbers of the pages that it covers
 
     def load(self, connection: sqlite3.Connection) -> None:
-        """Index the stored pages, which takes about a second for a million keys."""
+        """Index the stored pages, which takes 1 to 2 s for a million keys."""
         for number, crc, data in connection.execute("SELECT number, crc, data FROM claim_pages ORDER BY number"):
             self._index(number, _columns(crc, data)[0])
 

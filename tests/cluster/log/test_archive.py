@@ -143,6 +143,8 @@ def test_a_new_node_downloads_no_history(archived):
 
 def test_while_the_bucket_hangs_only_old_reads_fail(archived, api, server):
     """They are a 503 and never short. Nothing local is dropped, a warning says why, and all recovers by itself."""
+    archived.kill(NODES)  # empties their caches
+    archived.start(NODES, quiet)
     last, texts = next(api.read(newest_first=True)).id, [f"meanwhile {text}" for text in TEXTS[:1_000]]
     with client(archived.settings.facade.address) as http:
         psutil.Process(server.process.pid).send_signal(signal.SIGSTOP)
