@@ -189,7 +189,8 @@ def test_the_bucket_alone_restores_the_cluster_without_erased_messages(archived,
     api.send("after the restore")
     operate(archived, "cluster", "compact")
     wait_until_archived(archived)
-    assert sorted([*texts, "after the restore"]) == texts_in_bucket()
+    texts = sorted([*texts, "after the restore"])  # merged objects stay for their grace period
+    eventually(lambda: texts == texts_in_bucket(), timeout_s=WAIT_S, pause=lambda: time.sleep(2))
 
 
 def test_one_of_several_writers_creates_an_object(server):

@@ -43,7 +43,7 @@ def test_a_keyed_backfill_over_the_size_limit_costs_only_the_excess(tmp_path):
 
 
 def test_keyed_messages_are_cut_to_the_size_limit_and_their_keys_stay(tmp_path):
-    """Keys do not count toward the limit. They take little room, and the status does not warn about them."""
+    """Keys come on top of the limit. They take little room, and the status does not warn about them."""
     keys, limit_bytes = 50_000, 1_000_000
     with history_cluster(tmp_path, nodes=1, segment_records=1_000) as cluster:
         ledger, now_s = Ledger(cluster), time.time()
@@ -65,7 +65,7 @@ def test_keyed_messages_are_cut_to_the_size_limit_and_their_keys_stay(tmp_path):
         assert sum(file.stat().st_size for file in files if file.is_file()) < limit_bytes + 50 * keys
         assert not any(word in cluster.warnings() for word in ("idempotency", "retention_gb"))
         ledger.assert_keys_are_replayed()
-        assert cluster.count() <= remaining
+        wait_until(lambda: cluster.count() <= remaining)  # the retries have stored expired messages again
 
 
 def test_retention_of_a_day_that_was_backfilled_host_by_host_is_cheap(tmp_path):
