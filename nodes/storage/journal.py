@@ -305,15 +305,21 @@ class SqliteJournal:
 
         Returns: [] if there is no such message, or if the journal takes at most `above_bytes`.
         """
+        failure: StoreError | None = None  # a segment that cannot be read must not keep its successors for ever
 
         def plan(log: Log) -> list[Record] | None:
-            is_pending = log.pending.cutoffs or any(catalog.stale(log.sql))
-            return None if is_pending else retention.plan(log, until, above_bytes)
+            stale = (segment for segment in catalog.stale(log.sql) if not failure or log.pending.has_expired(segment))
+            return None if log.pending.cutoffs or any(stale) else retention.plan(log, until, above_bytes)
 
         for _ in range(PLANS):
             if (cutoffs := await self.in_background(plan)) is not None:
                 return cutoffs
-            await self.compactor.expire()
+            try:
+                await self.compactor.expire()
+            except StoreError as error:
+                failure = error
+        if failure:
+            raise failure
         return []
 
     async def plan_erasure(self, message_id: str) -> list[Record]:

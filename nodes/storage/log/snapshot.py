@@ -5,6 +5,7 @@ lazily: one is opened only when the read reaches its bound, and only the rows th
 """
 
 import bisect
+import contextlib
 import itertools
 import sqlite3
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -21,7 +22,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment, Span, Tier
 from nodes.storage.segments.reader import Probe, Reader
-from nodes.storage.segments.remote import Fetched, NotFetchedError
+from nodes.storage.segments.remote import ENOUGH_BYTES, Fetched, NotFetchedError
 from nodes.storage.segments.store import Segments
 from nodes.storage.values import ABOVE_ALL, ALL_IDS, IdRange, Stored
 
@@ -176,17 +177,18 @@ class Log:
         # sqlite3 caches one statement for each text, and several origins are read at once.
         condition = f"origin = ? AND sequence > ? AND sequence <= ? ORDER BY sequence -- {origin % 8}"
         rows = self._rows(condition, self.number(origin) or None, after, upto)
-        segments = (
+        segments, early = itertools.tee(
             (bound, segment)
             for bound, segment in catalog.of_origin(self.sql, Span(origin, after, upto))
             if needed.overlaps(segment.first_id, segment.last_id)
         )
-        if not (first := next(segments, None)):
+        if not (first := next(early, None)):
             return rows
-        sources = (
-            (bound, self._by_number(segment, origin, after, upto))
-            for bound, segment in itertools.chain([first], segments)
-        )
+        # The merge opens these before its first record, so fetch their numbers in parallel.
+        begun = (segment for _, segment in itertools.takewhile(lambda pair: pair[0] <= after + 1, early))
+        if remote := list(filter(self.segments.is_remote, begun)):
+            together(lambda segment: next(self._by_number(segment, origin, after, upto), None), [first[1], *remote])
+        sources = ((bound, self._by_number(segment, origin, after, upto)) for bound, segment in segments)
         entries = merge(((row.record.sequence, row) for row in rows), sources, int)
         return decoded((message for _, message in entries), read_ahead)
 
@@ -212,6 +214,15 @@ class Log:
         return self._origin(origin)[0]
 
     # Segments
+
+    @contextlib.contextmanager
+    def ending_early(self, has_progress: Callable[[], bool]) -> Iterator[None]:
+        """Leave a block that fills a page if it needs the bucket again, and this read has fetched ENOUGH_BYTES."""
+        try:
+            yield
+        except NotFetchedError:
+            if not has_progress() or sum(map(len, self._fetched.values())) < ENOUGH_BYTES:
+                raise
 
     def overlapping(self, after: str, before: str, *, newest_first: bool = False) -> Iterator[Segment]:
         """The segments that may have messages between two exclusive ids, in the order in which a read reaches them."""

@@ -10,6 +10,7 @@ from nodes.storage.segments.reader import Reader
 from nodes.storage.values import LOAD_BYTES, Stored
 
 READ_AHEAD = 501  # sealed records that an iterator decodes at once: twice that is a full page and a look beyond it
+OBJECTS_AHEAD = 8  # limit on the archived segments among them
 
 
 class Place(NamedTuple):
@@ -64,14 +65,16 @@ def decoded(messages: Iterable[Stored | Place], read_ahead: int = READ_AHEAD) ->
         if isinstance(first, Stored):
             yield first
             continue
-        chunk, size = [], 0
+        chunk, size, objects = [], 0, set()
         for message in itertools.chain([first], messages):
             chunk.append(message)
             if isinstance(message, Stored):
                 size += len(message.record.msg) + len(message.record.fields)
             else:
                 size += message.content_bytes()
-            if len(chunk) >= read_ahead or size > LOAD_BYTES:
+                if message.reader.segment.is_archived:
+                    objects.add(message.reader)
+            if len(chunk) >= read_ahead or size > LOAD_BYTES or len(objects) >= OBJECTS_AHEAD:
                 break
         places = by_reader(message for message in chunk if isinstance(message, Place))
         records = {reader: iter(reader.stored(rows)) for reader, rows in places.items()}

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 logger = structlog.get_logger()
 
 TIDY_S = 5.0  # pause between two looks at the segments; erasures within this time share a rewrite
-SETTLE_S = 0.05  # least pause between two rounds, so that the commits of this time share a look-up
+ROUND_S = 0.05  # least pause between two rounds, so that the commits of this time share a look-up
 BLOCKED_S = 1.0  # that pause while a segment cannot be read
 LISTED = 2_000  # sweeps and merges read the whole list, so they skip one tidy pass per this many segments
 WASTE = 1 / 8  # share of expired rows at which a segment is rewritten,
@@ -71,7 +71,7 @@ class Compactor:
                 if str(error) != self.error:
                     logger.warning("segments could not be rewritten", reason=str(error))
                 self.error, is_busy = str(error), False
-            await asyncio.sleep(BLOCKED_S if self._blocked_by and not is_busy else SETTLE_S)
+            await asyncio.sleep(BLOCKED_S if self._blocked_by and not is_busy else ROUND_S)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(0 if is_busy or self._blocked_by else tidied_s + TIDY_S - clock()):
                     await self._woken.wait()
@@ -115,7 +115,7 @@ class Compactor:
 
     async def rewrite(self, waste: float = 0) -> None:
         """Rewrite what has erased rows, or more than a share of expired ones."""
-        await self._sealer.rewrite_blocks(waste)
+        await self._sealer.seal_wasteful_blocks(waste)
         wasteful = await self._journal.in_background(lambda log: catalog.wasteful(log.sql, [Tier.FILE], waste))
         if empty := [segment.name for segment in wasteful if not segment.messages]:
             for start in range(0, len(empty), settling.EXPIRED):

@@ -22,7 +22,7 @@ from nodes.storage.values import Range
 from nodes.storage.write import commit
 from nodes.storage.write.screening import NO_SUSPECTS, Suspects
 
-log = structlog.get_logger()
+logger = structlog.get_logger()
 
 
 EMBEDDED = "messages.sqlite"  # of format 1: all nodes of a machine shared it with the embedded engine of 0.0.1
@@ -48,7 +48,7 @@ def left_by_embedded(folder: Path, cluster_name: str) -> Iterator[Path | None]:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not file.exists() or (found := _cluster_of(file)) != cluster_name:
             if file.exists():
-                log.warning("a file with no messages of this cluster is not adopted", path=str(file), cluster=found)
+                logger.warning("a file with no messages of this cluster is not adopted", path=str(file), cluster=found)
             yield None
             return
         yield file
@@ -87,7 +87,7 @@ def adopt(target: LogWriter, file: Path) -> None:
         suspects = Suspects({record.id for record in part.records}, set()) if target.last_id else NO_SUSPECTS
         cache.apply(commit.store(target, cache, [part], None, time.time(), suspects=suspects))
         count += len(part.records)
-    log.info("the messages of the embedded engine were adopted", messages=count, path=str(file))
+    logger.info("the messages of the embedded engine were adopted", messages=count, path=str(file))
 
 
 def _left_records(file: Path) -> Iterator[Range]:

@@ -54,8 +54,11 @@ def open_tables(
     segments = Segments(files.folder, catalog.file_sizes(connection))
     segments.last_id = catalog.last_id(connection)
     segments.claims.load(connection)
+    writer = LogWriter(connection, segments)
+    for cutoff in writer.pending.cutoffs:  # format 6 does not note which segments they have yet to be applied to
+        writer.mark_stale(cutoff)
     if left:
-        migrations.adopt(LogWriter(connection, segments), left)
+        migrations.adopt(writer, left)
         set_meta(connection, {INHERITED: "1"})
     connection.execute("DELETE FROM incarnations WHERE upto = 0")  # incarnations that stored nothing
     schema.number_repaired(connection, draw)

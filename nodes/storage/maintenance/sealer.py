@@ -105,7 +105,7 @@ class Sealer:
 
             return await self._seal(lambda log: sealing.read_oldest(log, self._journal.sizes, self._rest))
 
-    async def rewrite_blocks(self, waste: float) -> None:
+    async def seal_wasteful_blocks(self, waste: float) -> None:
         """Seal the blocks that have erased messages, or more than a share of expired ones; also if `sealing` is off."""
         journal, limits = self._journal, self._journal.sizes
         wasteful = partial(_wasteful_blocks, waste=waste)

@@ -103,19 +103,20 @@ async def index_next_claims(journal: JobHost) -> bool:
 async def index_claims(journal: JobHost, segment: Segment) -> None:
     """Add the claims of a segment's messages, unless they have expired."""
 
-    def read(log: Log) -> list[ClaimPage]:
+    def read(log: Log) -> list[ClaimPage] | None:
         from nodes.storage.segments.columns import keyed_records  # noqa: PLC0415 (imports pyarrow)
 
         if not segment.keyed or segment.last_key_ms < keys.horizon_ms(log.sql):
-            return []
+            return None
         reader = log.file_reader(segment)
         reader.require(None)
         return [page for records in reader.records() for page in claims.pages_of(keyed_records(records))]
 
-    pages = await journal.in_background(read)
+    if (pages := await journal.in_background(read)) is None:
+        return
     for start in range(0, len(pages), CLAIM_PAGES):
-        some, is_last = pages[start : start + CLAIM_PAGES], start + CLAIM_PAGES >= len(pages)
-        await journal.in_transaction(partial(LogWriter.add_claims, pages=some, of_segment=segment.name * is_last))
+        await journal.in_transaction(partial(LogWriter.add_claims, pages=pages[start : start + CLAIM_PAGES]))
+    await journal.in_transaction(partial(LogWriter.add_claims, pages=[], of_segment=segment.name))
 
 
 def _unresolved(log: Log, after: str) -> list[Unresolved]:

@@ -87,22 +87,24 @@ def _page(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence
     merged = heapq.merge(*(_records(log, origin, got.get(origin, 0), stored[origin], ahead) for origin in origins))
     tested, most = _tested(log, merged, wanted.search)
     has_aliases = bool(origins) and aliases.exist(log)
-    for scanned, ((arrival, is_alias, origin, sequence, holder), is_match) in enumerate(tested):
-        if len(entries) == wanted.limit or used_bytes >= PAGE_BYTES or scanned == most or arrival > last_arrival:
-            break
-        is_repeat = is_alias and holder.record.sequence <= got.get(holder.origin, 0)
-        is_repeat = is_repeat or (has_aliases and _was_read_as_alias(log, holder.record.id, got))
-        got[origin] = position.named[origin] = sequence
-        message = log.message(holder)
-        used_bytes += content_bytes(message)
-        if is_match and not is_repeat:
-            entries.append(message)
-            if wanted.each:
-                positions.append(text())
-                used_bytes += len(positions[-1])
-    else:
-        for origin in origins:  # its last numbers may have no messages
-            got[origin] = position.named[origin] = stored[origin]
+    begun_at = dict(got)
+    with log.ending_early(lambda: got != begun_at):
+        for scanned, ((arrival, is_alias, origin, sequence, holder), is_match) in enumerate(tested):
+            if len(entries) == wanted.limit or used_bytes >= PAGE_BYTES or scanned == most or arrival > last_arrival:
+                break
+            is_repeat = is_alias and holder.record.sequence <= got.get(holder.origin, 0)
+            is_repeat = is_repeat or (has_aliases and _was_read_as_alias(log, holder.record.id, got))
+            got[origin] = position.named[origin] = sequence
+            message = log.message(holder)
+            used_bytes += content_bytes(message)
+            if is_match and not is_repeat:
+                entries.append(message)
+                if wanted.each:
+                    positions.append(text())
+                    used_bytes += len(positions[-1])
+        else:
+            for origin in origins:  # its last numbers may have no messages
+                got[origin] = position.named[origin] = stored[origin]
     return FeedPage(entries, positions, text(), any(got.get(one, 0) < stored[one] for one in lacking), truncated)
 
 

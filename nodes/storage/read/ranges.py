@@ -38,11 +38,14 @@ def load(log: Log, origin: int, after: int, upto: int, needed: IdRange = ALL_IDS
         for sequence, message_id in log.sql.execute(_ERASURES, bounds)
     )
     cutting = (retention.record_of(*row) for row in log.sql.execute(_CUTOFFS, bounds))
-    for record in heapq.merge(messages, erasing, cutting, key=lambda record: record.sequence):
-        if records and record.sequence == records[-1].sequence:
-            continue
-        used_bytes += content_bytes(record)
-        if records and (used_bytes > LOAD_BYTES or len(records) == PAGE_MESSAGES):
-            return Range(origin, after, records[-1].sequence, tuple(records))
-        records.append(record)
-    return Range(origin, after, upto, tuple(records))
+    with log.ending_early(lambda: bool(records)):
+        for record in heapq.merge(messages, erasing, cutting, key=lambda record: record.sequence):
+            if records and record.sequence == records[-1].sequence:
+                continue
+            used_bytes += content_bytes(record)
+            if records and (used_bytes > LOAD_BYTES or len(records) == PAGE_MESSAGES):
+                break
+            records.append(record)
+        else:
+            return Range(origin, after, upto, tuple(records))
+    return Range(origin, after, records[-1].sequence, tuple(records))

@@ -13,11 +13,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from common.errors import StoreError
 from nodes.storage.segments import columns
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.columns import FIELD, FOOTER_KEY, HASHES, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.reader import Probe, Reader
-from nodes.storage.segments.remote import Fetch, Fetched, NotFetchedError, Part
+from nodes.storage.segments.remote import FAILED, Fetch, Fetched, NotFetchedError, Part
 from nodes.storage.segments.store import Segments
 from nodes.storage.segments.sums import Sums, sums_of
 from nodes.storage.values import OPTIONAL_COLUMNS, RECORD_COLUMNS, Cutoff, Stored
@@ -362,6 +363,8 @@ class FileReader(Reader):
             return {(0, len(whole)): whole}
         present = {part: data for part in parts if (data := self._part(part)) is not None}
         if missing := tuple(part for part in parts if part not in present):
+            if (reason := self._fetched.get((self.segment.name, FAILED))) is not None:
+                raise StoreError(reason.decode())
             self._segments.require_remote()
             fetch = Fetch((self.segment.name, missing), partial(self._segments.fetch, self.segment, missing))
             raise NotFetchedError(self.segment.name, names, [fetch])

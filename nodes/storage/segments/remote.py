@@ -6,21 +6,23 @@ when the parts are there.
 
 import asyncio
 from collections.abc import Callable, Hashable, Sequence
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from common.errors import StoreError
 
 GAP_BYTES = 8_192  # parts with less between them are fetched in one request
 HELD_BYTES = 256_000_000  # limit on what one read keeps of the bucket
+ENOUGH_BYTES = 32_000_000  # a page in the order of records ends early instead of fetching more than this
 
 Part = tuple[int, int]  # the [start, end) of some bytes in a file
 Fetched = dict[tuple[str, Part], bytes]  # by the name of the object, and the part
+FAILED: Part = (0, 0)  # under which a read keeps the reason why an object could not be fetched
 
 
 class Fetch(NamedTuple):
-    """A blocking call that fetches parts of one object. Calls with equal keys fetch the same."""
+    """A blocking call that fetches parts of one object. Equal keys fetch the same; they begin with its name."""
 
-    key: Hashable
+    key: tuple[Any, ...]
     call: Callable[[], Fetched]
 
 
@@ -63,7 +65,13 @@ class Downloads:
         self.missed: set[str] = set()
 
     async def complete(self, miss: NotFetchedError) -> None:
-        """Start all fetches of a miss in parallel, and wait for those that the read needs now; raises StoreError."""
+        """Start all fetches of a miss in parallel, and wait for those that the read needs now.
+
+        A failure is raised by the reader of that object in the next attempt, so that a job can go on with the others.
+
+        Raises:
+            StoreError: the read has exceeded HELD_BYTES.
+        """
         self.missed.add(miss.name)
         needed = miss.ahead[:1] if miss.ahead and miss.ahead[0].key not in self._awaited else miss.needed
         for fetch in [*needed, *miss.ahead]:
@@ -71,12 +79,15 @@ class Downloads:
                 self._begun[fetch.key] = self._running.get(fetch.key) or self._begin(fetch)
         for fetch in needed:
             self._awaited.add(fetch.key)
-            await asyncio.shield(self._begun[fetch.key])  # other reads may wait for it, too
+            try:
+                await asyncio.shield(self._begun[fetch.key])  # other reads may wait for it, too
+            except StoreError as error:
+                self.fetched[fetch.key[0], FAILED] = str(error).encode()
         for done in self._begun.values():
             if done.done() and not done.cancelled() and not done.exception():
                 self.fetched.update(done.result())
         if sum(map(len, self.fetched.values())) > HELD_BYTES:
-            raise StoreError("this read needs too many overlapping objects of the archive; they are being merged")
+            raise StoreError(f"this read needs over {HELD_BYTES // 10**6} MB of overlapping objects of the archive")
 
     def _begin(self, fetch: Fetch) -> "asyncio.Future[Fetched]":
         running = self._running

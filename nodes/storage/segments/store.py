@@ -16,7 +16,7 @@ from nodes.storage.segments.catalog import HISTORY, Segment, is_intact
 from nodes.storage.segments.claims import ClaimIndex
 from nodes.storage.segments.remote import Fetched, Part, Remote, fetch
 
-log = structlog.get_logger()
+logger = structlog.get_logger()
 
 # Separate caches, so that a long read cannot evict what commits need.
 FOOTER_BYTES = 40_000_000  # about 10 million messages
@@ -147,7 +147,7 @@ class Segments:
             return self._report_archived(name, reason)
         with self._lock:
             if name not in self.damaged and not is_shortage:
-                log.error("a segment is damaged", path=str(self.folder.path / name), reason=reason)
+                logger.error("a segment is damaged", path=str(self.folder.path / name), reason=reason)
                 self.damaged = self.damaged | {name: reason}
         return StoreError(f"the segment {self.folder.path / name} cannot be read: {reason}")
 
@@ -213,7 +213,7 @@ class Segments:
 
     def _report_archived(self, name: str, reason: str) -> StoreError:
         """Drop a damaged copy, so that the next read uses the bucket. Without a copy, the object itself is damaged."""
-        log.error("an archived segment cannot be read", name=name, reason=reason, is_copy=self.folder.has(name))
+        logger.error("an archived segment cannot be read", name=name, reason=reason, is_copy=self.folder.has(name))
         sentence = f"the archived segment {name} cannot be read: {reason}"
         if self.folder.has(name):
             with contextlib.suppress(OSError):

@@ -54,7 +54,8 @@ def record_of(sequence: int, origin: int, upto: int, bound: str) -> Record:
 def plan(log: Log, until: str, above_bytes: int) -> list[Record]:
     """Unnumbered cut-offs for the oldest messages up to the id `until`, as far as the log exceeds `above_bytes`.
 
-    It opens only the segments within which the bound lies. No cut-off may be pending.
+    It opens only the segments within which the bound lies. No cut-off may be pending for rows, or cover a whole
+    segment that is still counted.
     """
     excess = math.inf
     if above_bytes:

@@ -3,19 +3,25 @@
 import asyncio
 import threading
 
+import pyarrow.parquet as pq
 import pytest
 
 from common import ids
 from common.errors import StoreError
 from common.protocol.content import Message
+from common.protocol.messages import ReadSince
 from common.protocol.search import Search
 from common.query.parser import parse
 from nodes.storage.archive import manifest
 from nodes.storage.archive.bucket import Bucket
+from nodes.storage.db.files import segments_of
+from nodes.storage.log import snapshot
 from nodes.storage.log.read_ahead import MOST_SEGMENTS
-from tests.support.nodes.journals import commit_own, range_of
+from nodes.storage.maintenance import settling
+from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, range_of
+from tests.unit.nodes.storage.archive.nodes import objects
 from tests.unit.nodes.storage.archive.test_archiver import ENTRIES, IDS, archived
-from tests.unit.nodes.storage.segments.journals import BEGIN_S, everything, messages
+from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages
 
 OTHER_ORIGIN = 12
 
@@ -89,3 +95,79 @@ async def test_a_search_fetches_objects_in_parallel(node):
     found = await first.journal.read("", 10, newest_first=True, wanted=Search.of(parse('"<3>"')))
 
     assert [IDS[3]] == [message.id for message in found.entries]
+
+
+async def test_a_lost_object_holds_up_no_other_erasure(node, tmp_path):
+    """The message in an intact file leaves that file."""
+    first, _ = await archived(node)
+    await first.journal.commit([range_of(later := messages(70)[50:], after=50)], None)
+    await first.journal.sealer.seal_all()
+    removals = [*await first.journal.plan_erasure(IDS[2]), *await first.journal.plan_erasure(later[5].id)]
+    objects(tmp_path)[0].unlink()
+    first.open()
+    await commit_own(first.journal, removals)
+
+    with pytest.raises(StoreError, match="it is missing"):
+        await first.journal.compactor.settle()
+    await first.journal.compactor.rewrite()
+
+    (file,) = segments_of(first.path).glob("*.parquet")
+    assert [one.id for one in later if one != later[5]] == pq.read_table(file)["id"].to_pylist()
+
+
+async def test_retention_passes_a_lost_object(node, tmp_path):
+    """A cut-off has divided it, and can never be applied to it."""
+    first, _ = await archived(node)
+    cutoffs = await first.journal.plan_cutoffs(IDS[3])
+    objects(tmp_path)[0].unlink()
+    first.open()
+    await commit_own(first.journal, cutoffs)
+
+    await expire(first.journal, IDS[24])
+
+    assert ENTRIES[25:] == await everything(first.journal)
+
+
+async def test_a_cut_off_that_format_6_left_pending_is_applied_to_the_archive(node):
+    """That format has no table of stale segments."""
+    first, _ = await archived(node)
+    await commit_own(first.journal, await first.journal.plan_cutoffs(IDS[29]))
+    await first.journal.in_transaction(lambda log: log.sql.execute("UPDATE cutoffs SET pending = 1").rowcount)
+    first.close()
+    execute(first.path, "DELETE FROM segment_states")
+    first.open()
+
+    for _ in range(2):
+        assert ENTRIES[30:] == await everything(first.journal)
+        await first.journal.compactor.settle()
+
+
+async def test_a_segment_whose_keyed_messages_are_gone_is_indexed_once(node):
+    """It was written by format 6, which has no pages of claims."""
+    first = node("first")
+    await first.journal.commit([range_of(ENTRIES[:1], key="k"), range_of(ENTRIES[1:10], after=1)], None)
+    await first.journal.sealer.seal_all()
+    await erase(first.journal, ENTRIES[:1])
+    first.close()
+    execute(first.path, "DELETE FROM segment_states")
+    first.open()
+
+    assert [True, False] == [await settling.index_next_claims(first.journal) for _ in range(2)]
+
+
+@pytest.mark.slow
+async def test_a_page_in_the_order_of_records_ends_when_it_has_fetched_enough(node, monkeypatch):
+    """Consecutive records of this backfill lie in different objects. Peers and consumers still get all of them."""
+    entries = messages(320)
+    backfill = [message for host in range(16) for message in entries[host::16]]
+    first, _ = await archived(node, entries=backfill)
+    monkeypatch.setattr(snapshot, "ENOUGH_BYTES", 1)
+    first.open()
+    assert 0 < len((await first.journal.load(ORIGIN, 0, 320)).records) < 20
+    first.open()
+    pages = [await first.journal.since(ReadSince(position="", limit=1_000), first.vector, [])]
+    while pages[-1].more:
+        pages.append(await first.journal.since(ReadSince(position=pages[-1].next, limit=1_000), first.vector, []))
+
+    assert len(pages) > 1
+    assert [message.id for message in backfill] == [message.id for page in pages for message in page.entries]
