@@ -49,7 +49,7 @@ def hours(log: Log, first: int, last: int) -> list[Sums]:
 def hours_until(log: Log, first: int, until: str) -> list[Sums]:
     """The exact sums of the hours from `first` on, up to the id `until`."""
     last = hour_of(until)
-    sums = hours(log, first, last)
+    sums = hours(log, first, last) if first <= last else []
     if not sums or sums[-1][0] != last:
         return sums
     later = (until, f"{last_id_of(last)}~")

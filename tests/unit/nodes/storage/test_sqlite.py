@@ -305,3 +305,11 @@ async def test_no_file_has_an_erased_text_or_its_hash_once_readers_have_ended(pa
         content = b"".join(file.read_bytes() for file in path.parent.iterdir())
 
     assert [] == [text for text in (message.msg, digest(message)) if text.encode() in content]
+
+
+async def test_hours_beyond_the_last_id_have_no_digests(path):
+    """A peer may name any hour."""
+    with opened(path) as journal:
+        await journal.commit([range_of(entries := numbered_entries(1))], None)
+
+        assert {} == await journal.hours(2**60, entries[0].id)
