@@ -17,6 +17,9 @@ GROUPS = (
     ("tests/cluster/test_", "nodes"),
     ("tests/cluster/interface/", "interface"),
     ("tests/cluster/telemetry/", "interface"),
+    # The tests of history start clusters of their own, so they are spread to make the groups about equally long.
+    ("tests/cluster/log/test_history_upgrade.py", "nodes"),
+    ("tests/cluster/log/test_history_reads.py", "networks"),
     ("tests/cluster/", "others"),
     ("tests/fuzz/", "others"),
 )
