@@ -343,7 +343,7 @@ class SqliteJournal:
 
     async def find_keys(self, wanted: Sequence[str]) -> dict[str, Claim]:
         """The last claim of each known idempotency key; it may have expired."""
-        return await self._read(self._readers, lambda log: keys.find(log, wanted))
+        return await self._read(self._files.key_readers, lambda log: keys.find(log, wanted))
 
     async def find_key(self, key: str) -> Claim | None:
         """The last claim of an idempotency key, which may have expired; None if there is none."""

@@ -124,7 +124,7 @@ class SimulatedFiles:
 
     def __init__(self, tables, chance, bucket):
         self._tables = tables
-        self.readers = self.scanners = self.jobs = Threads(tables, chance)
+        self.readers = self.scanners = self.jobs = self.key_readers = Threads(tables, chance)
         self.request = bucket and bucket.request
 
     def __getattr__(self, name):

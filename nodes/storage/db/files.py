@@ -38,6 +38,7 @@ class Files:
         log: the write-ahead log.
         writer: the connection for transactions.
         readers, scanners, jobs: the connections for short reads, for long reads, and for background jobs.
+        key_readers: the connection for idempotency keys, so that no post queues behind reads of history.
         folder: the segment files.
     """
 
@@ -51,7 +52,7 @@ class Files:
         self._stack = stack
         self.writer = self._connect(read_only=False)
         self.writer.connection.execute(f"PRAGMA cache_size = -{WRITER_CACHE_KB}")
-        self.readers, self.scanners, self.jobs = map(self._pool, (READERS, SCANNERS, JOBS))
+        self.readers, self.scanners, self.jobs, self.key_readers = map(self._pool, (READERS, SCANNERS, JOBS, 1))
         self._requests = ThreadPoolExecutor(REQUESTS, thread_name_prefix="bucket")
         stack.callback(self._requests.shutdown, cancel_futures=True)
 

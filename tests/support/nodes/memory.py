@@ -80,7 +80,7 @@ class MemoryTables:
         self.connection = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False, factory=Connection)
         self.connection.execute("PRAGMA temp_store = MEMORY")
         weakref.finalize(self, self.connection.close)
-        self.writer = self.readers = self.scanners = self.jobs = self
+        self.writer = self.readers = self.scanners = self.jobs = self.key_readers = self
         self.folder = MemoryFolder(self.connection)
         self.changed = threading.Condition()
         self.journal, self._outdated = None, False

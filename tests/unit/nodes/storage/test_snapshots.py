@@ -1,10 +1,14 @@
 """A journal vouches only for what one snapshot has."""
 
+import asyncio
+import threading
+
 import pytest
 
 from common.errors import StoreError
 from common.protocol.messages import ReadSince
 from common.protocol.position import BEGINNING
+from nodes.storage.db.files import READERS
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, numbered_entries, opened, range_of
 
@@ -22,3 +26,26 @@ async def test_a_range_and_a_position_end_where_the_snapshot_does(path):
         second = await journal.since(ReadSince(position=first.next, limit=10), {ORIGIN: 5}, [])
 
     assert entries == bare(first.entries + second.entries)
+
+
+async def test_a_key_is_looked_up_while_reads_of_history_take_all_their_connections(path):
+    """So keyed posts do not wait for them."""
+    may_go_on = threading.Event()
+
+    class Slow(dict):
+        def items(self):
+            may_go_on.wait(60)
+            return super().items()
+
+    with opened(path) as journal:
+        await journal.commit([range_of(entries := numbered_entries(1), key="k")], None)
+        reads = [
+            asyncio.create_task(journal.since(ReadSince(position="", limit=1), Slow(), [])) for _ in range(READERS)
+        ]
+        await asyncio.sleep(0)
+        try:
+            assert entries[0].id == (await journal.find_key("k")).message_id
+            assert not any(read.done() for read in reads)
+        finally:
+            may_go_on.set()
+            await asyncio.gather(*reads)
