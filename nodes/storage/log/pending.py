@@ -15,7 +15,7 @@ from nodes.storage.segments.catalog import Segment, Span
 from nodes.storage.segments.reader import Probe, Reader
 from nodes.storage.values import Cutoff, Unresolved
 
-_COVERED = """EXISTS (SELECT 1 FROM cutoffs AS c CROSS JOIN incarnations AS i ON i.incarnation = c.target
+_COVERED = """EXISTS (SELECT 1 FROM incarnations AS i CROSS JOIN cutoffs AS c ON c.target = i.incarnation
     WHERE {0} AND i.number = {1}.origin AND {1}.sequence <= c.upto AND {2} <= c.bound)"""
 # A message stays as long as any of its records does.
 _SURVIVING_ALIASES = f"""FROM aliases AS a LEFT JOIN twins AS t USING (origin, sequence)

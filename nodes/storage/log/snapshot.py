@@ -77,6 +77,7 @@ class Log:
         self._fetched = {} if fetched is None else fetched
         self._origins: dict[int, tuple[int, str]] = {}
         self._readers: dict[tuple[str, bool], Reader] = {}
+        self._unexpired_readers: dict[str, Reader] = {}
 
     @cached_property
     def vector(self) -> dict[int, int]:
@@ -247,11 +248,14 @@ class Log:
 
     def unexpired_reader(self, segment: Segment) -> Reader:
         """A reader that hides what pending cut-offs cover, and shows the sealed copies of unresolved ids."""
-        reader = self.stored_reader(segment)
-        if self.pending.has_expired(segment):
-            return reader.showing(segment.showing(bytes(segment.length)))
-        expired, _ = self.pending.covered_rows(reader)
-        return reader.showing(segment.hiding(expired)) if expired else reader
+        if segment.name not in self._unexpired_readers:
+            reader = self.stored_reader(segment)
+            if self.pending.has_expired(segment):
+                reader = reader.showing(segment.showing(bytes(segment.length)))
+            elif expired := self.pending.covered_rows(reader)[0]:
+                reader = reader.showing(segment.hiding(expired))
+            self._unexpired_readers[segment.name] = reader
+        return self._unexpired_readers[segment.name]
 
     def stored_reader(self, segment: Segment) -> Reader:
         """A reader that shows what the mask in the catalog does."""
