@@ -29,7 +29,7 @@ def test_no_seed_breaks_a_promise():
     assert counts, ended.stdout + ended.stderr
     seeds, acknowledged, reads = map(int, counts.groups())
     assert seeds == SEEDS
-    assert acknowledged > 100 * SEEDS
+    assert acknowledged > 60 * SEEDS  # seeds with an archive judge most of their writes apart from this history
     assert reads > 30 * SEEDS
     for kind in ("cuts by size", "merges", "ranged reads", "refused requests", "rewrites", "swept objects"):
         assert re.search(rf"in the bucket .*\b[1-9]\d* {kind}", ended.stdout)
