@@ -14,7 +14,7 @@ from msgspec import structs
 from common import ids
 from common.errors import PeerError, StoreError
 from common.protocol.codec import Reply, Request
-from common.protocol.messages import PAGE_MESSAGES, Code, Failure, Page
+from common.protocol.messages import PAGE_MESSAGES, Page
 from common.protocol.replication import (
     ERASURE_WIRE,
     REPEATED,
@@ -163,15 +163,15 @@ class AntiEntropy:
         """Copy a replica's erasures that this journal lacks; return their number. Older replicas refuse to list them.
 
         Raises:
-            StoreError: the replica has failed, or this one cannot append now.
+            StoreError: the list broke off, or this replica cannot append now.
         """
         lacking: dict[str, Record] = {}
         after = ""
         while isinstance(page := await self._ask(address, ListErasures(after=after)), ListedErasures) and page.records:
             lacking |= {record.id: record for record in page.records if record.id not in self._journal.erased}
             after = page.records[-1].id
-        if not (isinstance(page, ListedErasures) or (isinstance(page, Failure) and page.code is Code.INVALID)):
-            raise StoreError(f"{address} did not list its erasures; try again")
+        if after and not isinstance(page, ListedErasures):
+            raise StoreError(f"{address} has listed only some of its erasures; try again")
         if lacking:
             await asyncio.sleep(self._settle_s)  # new erasures may still be replicating
         records = [record for record in lacking.values() if record.id not in self._journal.erased]
