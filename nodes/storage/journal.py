@@ -305,7 +305,7 @@ class SqliteJournal:
 
         Returns: [] if there is no such message, or if the journal takes at most `above_bytes`.
         """
-        failure: StoreError | None = None  # a segment that cannot be read must not keep its successors for ever
+        failure: StoreError | None = None  # once set, plan past unreadable segments, or they would block retention
 
         def plan(log: Log) -> list[Record] | None:
             stale = (segment for segment in catalog.stale(log.sql) if not failure or log.pending.has_expired(segment))

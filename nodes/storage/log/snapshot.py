@@ -218,7 +218,7 @@ class Log:
 
     @contextlib.contextmanager
     def ending_early(self, has_progress: Callable[[], bool]) -> Iterator[None]:
-        """Leave a block that fills a page if it needs the bucket again, and this read has fetched ENOUGH_BYTES."""
+        """End the `with` body at a miss, and keep its partial page, once this read has fetched ENOUGH_BYTES."""
         try:
             yield
         except NotFetchedError:
@@ -302,7 +302,7 @@ class Log:
             return
         reader = self.reader(segment, with_duplicates=origin is not None)
         places = ((number, Place(reader, row)) for number, row in reader.by_number(origin, after, upto))
-        # A merged backfill has many objects whose spans include a number. Most show only their first record to a page.
+        # A page needs only the first number of most overlapping objects, so the whole object is fetched after that.
         if not (first := next(places, None)):
             return
         yield first
