@@ -7,6 +7,7 @@ ThreefoldError
 ├── InvalidMessageError         bytes or values are not a valid wire message
 ├── PeerError                   one attempt at one address failed
 │   ├── UnreachableError        no connection: the request was not sent, so nothing was done
+│   │   └── ForeignError        the process at the address belongs to another cluster
 │   ├── RefusedError            the peer answered that it did nothing
 │   └── AttemptUnknownError     the request was sent; it is unknown whether it was carried out
 │       ├── TimedOutError       no reply within the attempt's timeout
@@ -68,6 +69,10 @@ class PeerError(ThreefoldError):
 
 class UnreachableError(PeerError):
     """Raised when there is no connection to the address; nothing was sent."""
+
+
+class ForeignError(UnreachableError):
+    """Raised when the process at an address belongs to another cluster; it did nothing."""
 
 
 class RefusedError(PeerError):

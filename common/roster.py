@@ -6,7 +6,7 @@ changes have the same roster, without a leader or a majority. See nodes/replicat
 
 import asyncio
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple, Never
 
@@ -17,7 +17,8 @@ from common import hostport
 from common.config import Config
 from common.errors import FatalError
 from common.files import flush_folder, version_of, write_private
-from common.protocol.hosts import HOST_ENTRIES, HostAddress, HostEntries, HostEntry
+from common.protocol.hosts import HOST_ENTRIES, HostAddress, HostAddresses, HostEntries, HostEntry
+from common.protocol.messages import ClusterIdText
 from common.protocol.replication import MEMBERS
 
 log = structlog.get_logger()
@@ -54,10 +55,14 @@ class Roster:
     Attributes:
         own: the address of that host.
         entries: one for each address, in the order in which the registries are asked.
+        cluster_id: the last id of its logging node, or that of the cluster which it has joined; empty before.
+        invited: the hosts in its `--peers` that were not in the cluster when it started.
     """
 
     own: HostAddress
     entries: HostEntries = ()
+    cluster_id: ClusterIdText = ""
+    invited: HostAddresses = ()
 
     @property
     def active(self) -> tuple[str, ...]:
@@ -105,7 +110,7 @@ class Roster:
             FatalError: the result would exceed the limits.
         """
         latest = {entry.address: entry for entry in sorted((*self.entries, *entries))}
-        roster = Roster(self.own, tuple(sorted(latest.values(), key=lambda entry: (entry.since, entry.address))))
+        roster = replace(self, entries=tuple(sorted(latest.values(), key=lambda entry: (entry.since, entry.address))))
         if len(roster.entries) > HOST_ENTRIES or len(roster.active) > MEMBERS:
             raise FatalError(f"a cluster has at most {MEMBERS} hosts, and {HOST_ENTRIES:,} with the removed ones")
         return roster
@@ -115,6 +120,10 @@ class Roster:
         if self.own in self.active:
             return self
         return self.merged([HostEntry(self.own, max((entry.since + 1 for entry in self.entries), default=0))])
+
+    def with_any_host(self) -> "Roster":
+        """A copy in which this host stays if all are removed, as after both sides of a split removed each other."""
+        return self if self.active else self.joined()
 
     def without(self, address: str) -> "Roster":
         """A copy in which a host is removed."""

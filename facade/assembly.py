@@ -6,6 +6,8 @@ from functools import partial
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from common import config, hostport, keyring
+from common.cluster.gate import PROFILE_S, BlockingGate, Gate
+from common.cluster.identity import IdFollower, profile_of
 from common.registry_client import Registration
 from common.roster import FOLLOW_S, Roster, RosterFile
 from common.rpc.client import PooledTransport, WaitingTransport
@@ -57,9 +59,11 @@ class Assembly:
     ) -> None:
         policy = RetryPolicy(settings.facade.attempt_timeout_s, settings.facade.deadline_s)
         pools = PooledTransport(keys, scheduler.loop, in_flight=IN_FLIGHT)
+        first_roster = hosts.roster if hosts else None
+        identity = IdFollower(profile_of(settings, own or "", first_roster), first_roster)
         client = Client(
             scheduler,
-            WaitingTransport(pools, scheduler.wait),
+            BlockingGate(identity, WaitingTransport(pools, scheduler.wait), scheduler.all, PROFILE_S),
             settings.registry.addresses,
             policy,
             reset_after_s=settings.storage.assemble_s,
@@ -89,9 +93,12 @@ class Assembly:
         scheduler.repeat(LATE_S, client.look_again, stop)
         scheduler.repeat(INTERVAL_S, collector.status, stop)
         if name and hostport.split(name)[0] not in hostport.EVERYWHERE:  # else it has no address to register
-            registration = Registration(scheduler.loop, pools, client.registries, name="facade", address=name)
+            registration = Registration(
+                scheduler.loop, Gate(identity, pools), client.registries, name="facade", address=name
+            )
 
             def use_roster(roster: Roster) -> None:
+                identity.use_roster(roster)
                 client.use_roster(roster)
                 registration.use_registries(roster.registries)
 

@@ -14,15 +14,18 @@ import structlog
 import uvloop
 
 from common import config, hostport, ids, keyring, process
+from common.cluster.gate import NetworkGate
+from common.cluster.identity import IdFollower, profile_of
 from common.config import config_option
 from common.errors import FailedError, FatalError
 from common.protocol.codec import OTHER_VERSION
 from common.protocol.messages import Ping, State
 from common.registry_client import Registration
 from common.roster import Roster, RosterFile
-from common.rpc.client import PipelinedTransport
+from common.rpc.client import Network, PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
 from nodes import archiving, forecast, retention
+from nodes.cluster_id import IdKeeper
 from nodes.hazelcast.client import MapClient
 from nodes.hazelcast.feeder import Budget, Source
 from nodes.hazelcast.map import MessageMap, feeder_of, quiet_abandoned_calls
@@ -39,6 +42,7 @@ from nodes.service import LoggingNode
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance.migrations import must_be_converted
 from nodes.storage.maintenance.sealer import RETRIES_S
+from nodes.storage.segments.remote import Remote
 from nodes.storage.values import Retention, SegmentLimits
 
 log = structlog.get_logger()
@@ -68,7 +72,8 @@ def run_messages(port: int, host: str, path: Path) -> None:
     keys = process.keyring_of(settings, path.parent, address)
     for warning in hostport.server_warnings(address, keys=keys is not None):
         log.warning(warning)
-    uvloop.run(_run_messages(address, settings.registry.addresses, keys, RosterFile.of(settings, path.parent)))
+    identity, hosts = IdFollower.of(settings, path.parent, address), RosterFile.of(settings, path.parent)
+    uvloop.run(_run_messages(identity, settings.registry.addresses, keys, hosts))
 
 
 class Options(NamedTuple):
@@ -127,17 +132,19 @@ def _reachable(host: str, port: int) -> str:
 
 
 async def _run_messages(
-    address: str, registries: Sequence[str], keys: keyring.Keyring | None, hosts: RosterFile | None
+    identity: IdFollower, registries: Sequence[str], keys: keyring.Keyring | None, hosts: RosterFile | None
 ) -> None:
-    stopping, stop = process.stop_on_signal(), asyncio.Event()
+    stopping, stop, address = process.stop_on_signal(), asyncio.Event(), identity.profile.address
     transport = PipelinedTransport(keys)
-    node = MessagesNode(transport, registries)
-    serving = asyncio.create_task(Server(address, node.handle, keys).serve(stop))
+    network = NetworkGate(identity, transport)
+    node = MessagesNode(network, registries)
+    serving = asyncio.create_task(Server(address, network.guard(node.handle), keys).serve(stop))
     registration = Registration(
-        asyncio.get_running_loop(), transport, registries, name="messages-service", address=address
+        asyncio.get_running_loop(), network, registries, name="messages-service", address=address
     )
 
     def use_roster(roster: Roster) -> None:
+        identity.use_roster(roster)
         node.use_registries(roster.registries)
         registration.use_registries(roster.registries)
 
@@ -165,16 +172,18 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
     peers = [address for address in nodes if address != options.address]
     await _refuse_early_conversion(options.journal, peers, options.keys)
     has_copied = False
-    while not stopping.done() and (source := await _serve(settings, options, peers, stopping, has_copied=has_copied)):
-        await _download(options, source, stopping)
+    while not stopping.done() and (copy := await _serve(settings, options, peers, stopping, has_copied=has_copied)):
+        await _download(options, *copy, stopping)
         has_copied = True
 
 
-async def _download(options: Options, source: str, stopping: "asyncio.Task[Any]") -> None:
+async def _download(options: Options, source: str, identity: IdKeeper, stopping: "asyncio.Task[Any]") -> None:
     """Replace the closed journal by a copy of a peer's files, unless that fails or the process is stopped."""
     with contextlib.closing(PipelinedTransport(options.keys)) as transport:
-        download, stop = transfer.Download(options.journal.resolve(), source, transport), asyncio.Event()
-        listening = asyncio.create_task(Server(options.address, download.handle, options.keys).serve(stop))
+        network = NetworkGate(identity, transport)
+        download, stop = transfer.Download(options.journal.resolve(), source, network), asyncio.Event()
+        server = Server(options.address, network.guard(download.handle), options.keys)
+        listening = asyncio.create_task(server.serve(stop))
         copying = asyncio.create_task(download.run())
         await asyncio.wait({stopping, copying}, return_when=asyncio.FIRST_COMPLETED)
         copying.cancel()
@@ -184,32 +193,28 @@ async def _download(options: Options, source: str, stopping: "asyncio.Task[Any]"
 
 async def _serve(
     settings: config.Config, options: Options, peers: list[str], stopping: "asyncio.Task[Any]", *, has_copied: bool
-) -> str | None:
-    """Serve until the process is stopped, or until it should copy the files of a peer, whose address is returned."""
+) -> tuple[str, IdKeeper] | None:
+    """Serve until the process is stopped, or until it should copy the files of a peer.
+
+    Returns: the address of that peer, and the identity with which to call it.
+    """
     loop, stop, storage, path = asyncio.get_running_loop(), asyncio.Event(), settings.storage, options.journal
     metrics, configured = NodeMetrics(), settings.service_ips.logging_service
     async with contextlib.AsyncExitStack() as stack:
         bucket = await archiving.bucket_of(settings.archive)
-        opening = partial(
-            SqliteJournal,
-            path,
-            settings.hazelcast.cluster_name,
-            options.address,
-            on_commit=metrics.committed,
-            retention=Retention(storage.retention_days, storage.retention_gb),
-            sizes=SegmentLimits(segment_rows=storage.segment_records),
-            remote=bucket,
-        )
-        journal = await asyncio.to_thread(opening)
+        journal = await asyncio.to_thread(_open_journal, settings, options, metrics, bucket)
         stack.push_async_callback(asyncio.to_thread, journal.close)
-        transport = PipelinedTransport(options.keys)
-        stack.callback(transport.close)
-        newcomer = bool(options.hosts and options.hosts.roster.has_joined)
-        limits = Settings(assemble_s=storage.assemble_s, min_in_sync=storage.min_in_sync, newcomer=newcomer)
-        core = Core(options.address, journal.opened, configured, limits, now_s=loop.time())
+        roster = options.hosts.roster if options.hosts else None
+        identity = IdKeeper(profile_of(settings, options.address, roster), journal, roster)
+        transport = NetworkGate(identity, stack.enter_context(contextlib.closing(PipelinedTransport(options.keys))))
+        await identity.establish(transport)
+        limits = Settings(
+            assemble_s=storage.assemble_s, min_in_sync=storage.min_in_sync, newcomer=bool(roster and roster.has_joined)
+        )
+        core = Core(options.address, identity.opened, configured, limits, now_s=loop.time())
         replicator = Replicator(core, journal, transport, settings.registry.addresses)
         if options.hosts:
-            stack.enter_context(_following(options.hosts, options.address, replicator, peers))
+            stack.enter_context(_following(options.hosts, identity, replicator, peers))
         anti_entropy = AntiEntropy(replicator, journal, transport)
         gate = SealingGate(replicator, journal, transport, storage.seal)
         node = LoggingNode(
@@ -225,9 +230,9 @@ async def _serve(
         node.offer_snapshots(snapshots)
         server = Server(
             options.address,
-            metrics.measured(node.handle),
+            transport.guard(metrics.measured(node.handle)),
             options.keys,
-            direct=metrics.measured_direct(replicator.direct),
+            direct=transport.guard_direct(metrics.measured_direct(replicator.direct)),
             peer_in_flight=IN_FLIGHT,
         )
         metrics.watch(node.report, lambda: forecast.health(journal, ids.now_ms()), lambda: server.refused)
@@ -256,18 +261,20 @@ async def _serve(
             retention.check(journal),
             *([archiving.run(settings.archive, bucket, journal, replicator, node)] if bucket else []),
         )
-        background = [mapping, behind, *broken, *process.in_background(*works)]
+        agreeing = asyncio.create_task(identity.run(transport))
+        watched = [mapping, agreeing, behind, *broken]
+        background = [*watched, *process.in_background(*works)]
         try:
-            await asyncio.wait({stopping, listening, mapping, behind, *broken}, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait({stopping, listening, *watched}, return_when=asyncio.FIRST_COMPLETED)
             node.leave()
             await replicator.leave(timeout_s=LEAVE_S)
-            if mapping.done():
-                mapping.result()
+            for failed in filter(asyncio.Task.done, (mapping, agreeing)):
+                failed.result()
             if journal.broken.is_set():
                 raise FatalError(f"the journal cannot be used any more: {journal.why}")
             if replicator.broken.is_set():
                 raise FatalError("replication failed with an internal error, which is logged above; restart the node")
-            return behind.result() if behind.done() and not stopping.done() else None
+            return (behind.result(), identity) if behind.done() and not stopping.done() else None
         finally:
             for task in background:
                 task.cancel()
@@ -276,13 +283,29 @@ async def _serve(
             await listening
 
 
+def _open_journal(
+    settings: config.Config, options: Options, metrics: NodeMetrics, bucket: Remote | None
+) -> SqliteJournal:
+    storage = settings.storage
+    return SqliteJournal(
+        options.journal,
+        settings.hazelcast.cluster_name,
+        options.address,
+        on_commit=metrics.committed,
+        retention=Retention(storage.retention_days, storage.retention_gb),
+        sizes=SegmentLimits(segment_rows=storage.segment_records),
+        remote=bucket,
+    )
+
+
 @contextlib.contextmanager
-def _following(hosts: RosterFile, own: str, replicator: Replicator, peers: list[str]) -> Iterator[None]:
-    """Keep the replicator and the list `peers` up to date with the hosts, while the block runs."""
+def _following(hosts: RosterFile, identity: IdKeeper, replicator: Replicator, peers: list[str]) -> Iterator[None]:
+    """Keep the identity, the replicator and the list `peers` up to date with the hosts, while the block runs."""
 
     def use_roster(roster: Roster) -> None:
+        identity.use_roster(roster)
         replicator.use_roster(roster)
-        peers[:] = [node for node in roster.nodes if node != own]
+        peers[:] = [node for node in roster.nodes if node != identity.profile.address]
 
     use_roster(hosts.roster)  # before the replicator's first step
     (task,) = process.in_background(hosts.follow(use_roster))
@@ -314,7 +337,7 @@ async def _run_map(
     settings: config.Config,
     options: Options,
     node: LoggingNode,
-    transport: PipelinedTransport,
+    transport: Network,
     metrics: NodeMetrics,
     *,
     journal: SqliteJournal,

@@ -60,7 +60,7 @@ from nodes.replication.sealing import SealingGate
 from nodes.replication.transfer import CHUNK_S, TAKE_S, SnapshotSource
 from nodes.resumable import ResumableReads
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.values import covers
+from nodes.storage.values import DiskUsage, covers
 
 if TYPE_CHECKING:
     from nodes.storage.archive.archiver import Archiver
@@ -549,8 +549,13 @@ class LoggingNode:
             term=core.in_sync.term,
             in_sync=tuple(one.address for one in core.in_sync.listed) if state is State.READY else (),
             unconfirmed=core.replica.unconfirmed(),
-            reason=damage_of(self._journal) or self._reason(state),
+            reason=damage_of(self._journal) or self._reason(state) or self._missing_archive(size),
         )
+
+    def _missing_archive(self, size: DiskUsage) -> str:
+        if self._journal.segments.remote or not size.archived_messages:
+            return ""
+        return f"it cannot read {size.archived_messages:,} archived messages, because [archive] url is not set"
 
     def _reason(self, state: State) -> str:
         core = self._replicator.core

@@ -11,6 +11,8 @@ import structlog
 import uvloop
 
 from common import config, hostport, keyring, process
+from common.cluster.gate import Gate
+from common.cluster.identity import IdFollower
 from common.config import config_option
 from common.errors import FatalError
 from common.roster import RosterFile, write_roster
@@ -48,15 +50,15 @@ def main(port: int | None, host: str | None, service_ips: str | None, path: Path
 async def _serve(address: str, settings: config.Config, folder: Path) -> None:
     keys = process.keyring_of(settings, folder, address)
     directory = Directory.from_config(settings, is_known=keys.has_key_of if keys else lambda _address: True)
-    gossip: Gossip | None = None
-    with contextlib.ExitStack() as stack:
-        if hosts := RosterFile.of(settings, folder):
-            # With the operator's key, because a host that has not heard of this one does not know this registry's key.
-            transport = PipelinedTransport(process.keyring_of(settings, folder, keyring.OPERATOR))
-            stack.callback(transport.close)
+    identity, hosts = IdFollower.of(settings, folder, address, is_registry=True), RosterFile.of(settings, folder)
+    # A host that has not heard of this one does not know this registry's key, but it knows that of the operator.
+    transport = PipelinedTransport(process.keyring_of(settings, folder, keyring.OPERATOR) if hosts else keys)
+    with contextlib.closing(transport):
+        gate, gossip = Gate(identity, transport), None
+        if hosts:
             store = partial(write_roster, hosts.folder)
-            gossip = Gossip(hosts.roster, settings.hazelcast.cluster_name, directory, transport, store)
-        server = Server(address, (gossip or directory).handle, keys)
+            gossip = Gossip(hosts.roster, settings.hazelcast.cluster_name, directory, gate, store, identity=identity)
+        server = Server(address, gate.guard((gossip or directory).handle), keys)
         for warning in hostport.server_warnings(address, keys=keys is not None):
             log.warning(warning)
         tasks = process.in_background(_observe(directory), *([gossip.run()] if gossip else []))

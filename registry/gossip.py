@@ -3,10 +3,12 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Never
 
 import structlog
 
+from common.cluster.identity import ProcessIdentity
 from common.errors import FatalError, PeerError
 from common.protocol.codec import Reply, Request
 from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
@@ -31,6 +33,7 @@ class Gossip:
         directory: answers all other requests.
         transport: sends requests to the other registries.
         store: writes a roster to the disk, or raises FatalError. A roster is used and passed on only after that.
+        identity: that of this registry; the roster keeps its cluster id.
     """
 
     def __init__(
@@ -40,16 +43,21 @@ class Gossip:
         directory: Directory,
         transport: AsyncTransport,
         store: Callable[[Roster], None],
+        *,
+        identity: ProcessIdentity | None = None,
     ) -> None:
         self.roster = roster
         self._cluster = cluster
         self._directory = directory
         self._transport = transport
+        self._identity = identity
         self._store = store
         self._changed = asyncio.Event()
         self._last_error = ""
         self._unaware_s: dict[str, float] = {}  # removed hosts that may not know it yet, and since when
         directory.use_roster(roster)
+        if identity:
+            identity.on_change = lambda _id: self._merge(())
 
     async def handle(self, request: Request) -> Reply:
         """Answer any request to this registry."""
@@ -59,14 +67,17 @@ class Gossip:
             return failure(Code.FORBIDDEN, f"it belongs to the cluster {self._cluster!r}, not {request.cluster!r}")
         if request.hosts and not self.roster.overlaps(request.hosts):
             return failure(Code.FORBIDDEN, "it belongs to another cluster, with other hosts")
-        if error := self._merge(request.hosts):
+        if request.keep and len(self.roster.merged(request.hosts).active) < min(request.keep, len(self.roster.active)):
+            return failure(Code.FORBIDDEN, "another host was removed at the same time")
+        if request.hosts and (error := self._merge(request.hosts)):
             return failure(Code.FAILED, error)
-        return HostsShared(hosts=self.roster.entries)
+        return HostsShared(hosts=self.roster.entries, invited=self.roster.invited)
 
     async def run(self) -> Never:
         """Exchange the roster until cancelled."""
         while True:
             self._changed.clear()
+            self._merge(())  # stores a cluster id for which the disk had no room
             since_s = asyncio.get_running_loop().time() - NOTIFY_S
             self._unaware_s = {host: at_s for host, at_s in self._unaware_s.items() if at_s > since_s}
             hosts = dict.fromkeys((*self.roster.active, *self._unaware_s))
@@ -85,9 +96,12 @@ class Gossip:
                 self._unaware_s.pop(host, None)
 
     def _merge(self, entries: Sequence[HostEntry]) -> str:
-        """Merge entries into the roster, and store it; returns why that failed, or an empty string."""
+        """Merge entries and the cluster id into the roster, and store it; returns why that failed, if it did."""
         try:
-            if (roster := self.roster.merged(entries)) == self.roster:
+            roster = self.roster.merged(entries).with_any_host()
+            if self._identity:
+                roster = replace(roster, cluster_id=self._identity.profile.cluster_id)
+            if roster == self.roster:
                 return ""
             self._store(roster)
         except FatalError as error:
@@ -95,10 +109,13 @@ class Gossip:
                 log.warning("the list of hosts cannot be updated", reason=str(error))
             self._last_error = str(error)
             return str(error)
-        log.info("the hosts have changed", hosts=roster.active)
+        if roster.entries != self.roster.entries:
+            log.info("the hosts have changed", hosts=roster.active)
         removed = [host for host in self.roster.active if host not in roster.active]
         self._unaware_s |= dict.fromkeys(removed, asyncio.get_running_loop().time())
         self.roster, self._last_error = roster, ""
         self._directory.use_roster(roster)
+        if self._identity:
+            self._identity.use_roster(roster)
         self._changed.set()
         return ""

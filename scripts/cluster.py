@@ -18,12 +18,14 @@ from msgspec import structs
 from rich.table import Table
 
 from common import config, hostport, ids, keyring, process
+from common.cluster.gate import BlockingGate
+from common.cluster.identity import IdFollower, profile_of
 from common.config import config_option
 from common.errors import DisconnectedError, FatalError, PeerError, TimedOutError, UnreachableError
 from common.protocol.admin import Compact, Compacted
 from common.protocol.messages import Ping, State, Status
 from common.protocol.replication import Verified, Verify
-from common.roster import RosterFile
+from common.roster import Roster, RosterFile
 from common.rpc.client import SingleTransport, ask
 from facade.status.collector import StatusCollector
 from nodes.storage.maintenance import backup
@@ -194,11 +196,11 @@ class Cluster:
             FatalError: no node answers, or one does not finish.
         """
         request = Verify(until=ids.last_id(ids.now_ms() - VERIFIED_AGE_MS))
-        nodes = self._answering_nodes()
+        gate, nodes = self._own_nodes()
 
         def compare() -> list[Verified]:
             try:
-                return [ask(self.transport, node.address, request, Verified, timeout_s=VERIFY_S) for node in nodes]
+                return [ask(gate, node.address, request, Verified, timeout_s=VERIFY_S) for node in nodes]
             except PeerError as error:
                 raise FatalError(f"a node could not compare its journal: {error}") from error
 
@@ -214,9 +216,9 @@ class Cluster:
         Raises:
             FatalError: no node answers, or one may not seal or fails.
         """
-        nodes = self._answering_nodes()
+        gate, nodes = self._own_nodes()
         try:
-            return [ask(self.transport, node.address, Compact(), Compacted, timeout_s=COMPACT_S) for node in nodes]
+            return [ask(gate, node.address, Compact(), Compacted, timeout_s=COMPACT_S) for node in nodes]
         except PeerError as error:
             raise FatalError(f"{error.address} was not compacted: {error.reason}") from error
 
@@ -228,19 +230,26 @@ class Cluster:
         except PeerError:
             return False
 
+    def hosts_client(self, roster: Roster) -> HostsClient:
+        """A client for the hosts of `threefold serve` that calls only those of the cluster of a roster."""
+        identity = IdFollower(profile_of(self.settings, roster=roster), roster)
+        return HostsClient(BlockingGate(identity, self.transport), self.settings.hazelcast.cluster_name)
+
     def logging_nodes(self) -> tuple[str, ...]:
         """The host:port of each logging node of the cluster, also of those on the other hosts of `threefold serve`."""
         hosts = RosterFile.of(self.settings, self.path.parent)
         return hosts.roster.nodes if hosts else self.settings.service_ips.logging_service
 
-    def _answering_nodes(self) -> list[Part]:
+    def _own_nodes(self) -> tuple[BlockingGate, list[Part]]:
+        """A transport for this cluster alone, and those of its logging nodes that answer."""
+        gate = BlockingGate(IdFollower.of(self.settings, self.path.parent), self.transport)
         parts = [part for part in self.parts if part.name.startswith("logging-")]
         if self.settings.serve.host:
             parts = [Part("logging", address, ()) for address in self.logging_nodes()]
-        nodes = [part for part in parts if self._answers(part, BUSY_S)]
+        nodes = [part for part in parts if self._answers(part, BUSY_S, gate)]
         if not nodes:
             raise FatalError("no logging node answers: start the cluster with `up` first")
-        return nodes
+        return gate, nodes
 
     def status(self) -> list[PartStatus]:
         """The state of each part."""
@@ -353,13 +362,13 @@ class Cluster:
         ours = {key: process for key, process in found.items() if key in parts or str(self.path) in key}
         return {key: process for key, process in ours.items() if key[0] in _STOP_ORDER}
 
-    def _answers(self, part: Part, timeout_s: float = PING_S) -> bool:
+    def _answers(self, part: Part, timeout_s: float = PING_S, gate: BlockingGate | None = None) -> bool:
         """Whether a process of Threefold answers at the address of a part; a service manager may have started it."""
         try:
             if part.name.startswith("facade"):
                 ask_facade(part.address, "/livez")
             else:
-                ask(self.transport, part.address, Ping(), Status, timeout_s=timeout_s)
+                ask(gate or self.transport, part.address, Ping(), Status, timeout_s=timeout_s)
         except (UnreachableError, TimedOutError, DisconnectedError, FatalError):
             return False
         except PeerError:
@@ -572,7 +581,7 @@ def remove(cluster: Cluster, address: str, force: bool) -> None:
         raise FatalError(
             "found no running `threefold serve`: run this on a host of the cluster, with its --data or --config"
         )
-    client = HostsClient(cluster.transport, cluster.settings.hazelcast.cluster_name)
+    client = cluster.hosts_client(hosts.roster)
     host, roster = client.remove(hosts.roster, address, force=force, min_in_sync=cluster.settings.storage.min_in_sync)
     if not client.wait_until_stopped(host):
         raise FatalError(f"{host} is removed, but it has not stopped yet: see its log")

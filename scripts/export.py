@@ -19,6 +19,8 @@ import msgspec
 
 from common import config, ids, keyring, process
 from common.batches import batched
+from common.cluster.gate import BlockingGate
+from common.cluster.identity import IdFollower
 from common.config import config_option
 from common.errors import FatalError, InvalidMessageError, RequestError, ServiceError, without_pattern
 from common.files import arriving_lines, why_no_text
@@ -76,8 +78,10 @@ def connected(settings: config.Config, folder: Path) -> Iterator[Client]:
     """A client of a cluster; `folder` has the config.toml, to which the paths in `settings` are relative."""
     scheduler = Scheduler()
     pools = PooledTransport(process.keyring_of(settings, folder, keyring.OPERATOR), scheduler.loop)
-    transport = WaitingTransport(pools, scheduler.wait)
     try:
+        transport = BlockingGate(
+            IdFollower.of(settings, folder), WaitingTransport(pools, scheduler.wait), scheduler.all
+        )
         yield Client(scheduler, transport, settings.registry.addresses, POLICY)
     finally:
         pools.close()

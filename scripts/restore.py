@@ -8,8 +8,10 @@ from pathlib import Path
 import click
 
 from common import config, ids, process
+from common.cluster.ids import are_of_different_families
 from common.config import config_option, expanded
 from common.errors import FatalError, StoreError
+from common.roster import RosterFile
 from nodes.storage.maintenance import backup
 from scripts.cluster import Cluster
 
@@ -26,6 +28,7 @@ def main(source: str, node: int, path: Path) -> None:
     """
     with closing(Cluster(path)) as cluster:
         journal, settings = cluster.journal(node).resolve(), cluster.settings
+    hosts = RosterFile.of(settings, path.parent)
     try:
         if journal.exists() and backup.manifest_of(journal).vector:
             raise FatalError(f"{journal} has messages: stop the nodes, and remove them with `threefold cluster wipe`")
@@ -33,8 +36,15 @@ def main(source: str, node: int, path: Path) -> None:
             _restore_archive(source, journal, settings)
         else:
             _restore_backup(expanded(source), journal, settings.hazelcast.cluster_name)
+        restored = backup.cluster_id_of(journal)
     except (StoreError, OSError, sqlite3.Error) as error:
         raise FatalError(f"cannot restore {source} to {journal}: {error}") from error
+    if hosts and are_of_different_families(restored.family, hosts.roster.cluster_id):
+        click.echo(
+            f"warning: {source} is of another cluster (id {restored.text}, not {hosts.roster.cluster_id}): "
+            "hosts that still have their journals will refuse this one",
+            err=True,
+        )
     if not settings.serve.host:
         click.echo(f"note: `threefold serve` finds this journal with --data {journal.parent}", err=True)
 

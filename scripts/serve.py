@@ -5,6 +5,7 @@ import os
 import re
 import signal
 import socket
+import sqlite3
 import sys
 import time
 from collections.abc import Sequence
@@ -17,15 +18,19 @@ import msgspec
 import structlog
 
 from common import config, hostport, keyring, process
+from common.cluster.ids import NO_ID, ClusterId
+from common.cluster.settings import shared_settings
 from common.config import config_option, expanded
 from common.errors import FatalError
 from common.roster import FILE, FIRST_PORT, OFFSETS, Roster, RosterFile, ports_of, read_roster, write_roster
 from common.rpc.client import SingleTransport
 from facade.auth import tokens
+from nodes.storage.maintenance import backup
 from scripts import served
 from scripts.cluster import ENGINES, FREED_S, Cluster, journal_name
 from scripts.launcher import ports, processes, secret
 from scripts.launcher.hosts import HostsClient
+from scripts.launcher.removal import RemovalWatch
 from scripts.launcher.supervisor import Supervisor
 from scripts.prepare import prepare
 
@@ -50,6 +55,7 @@ _folder = click.Path(file_okay=False, path_type=Path)
 @click.option(
     "--peers", default="", help="Comma-separated hosts: all hosts of a new cluster, or any running one to join."
 )
+@click.option("--moved-from", metavar="ADDRESS", help="The earlier --host of this host, after its address has changed.")
 @click.option(
     "--port",
     type=click.IntRange(1, HIGHEST_FIRST_PORT),
@@ -62,7 +68,15 @@ _folder = click.Path(file_okay=False, path_type=Path)
 @click.option("--secrets", type=_folder, help="Folder made by `threefold keys init`: enables encryption and tokens.")
 @config_option
 def main(
-    *, host: str | None, peers: str, port: int, data: Path | None, engine: str | None, secrets: Path | None, path: Path
+    *,
+    host: str | None,
+    peers: str,
+    moved_from: str | None = None,
+    port: int,
+    data: Path | None,
+    engine: str | None,
+    secrets: Path | None,
+    path: Path,
 ) -> None:
     """Run this host of a cluster in the foreground, until SIGTERM or Ctrl-C.
 
@@ -70,8 +84,10 @@ def main(
     threefold serve                                  one host, one copy
     threefold serve --host A --peers A,B,C           on each of three new hosts
     threefold serve --host D --peers A               add a host to a running cluster
+    threefold serve --host E --moved-from D          after the address has changed
     """  # noqa: D301 (click keeps the lines after a backspace character)
     own, others = _addresses(host, peers, port)
+    earlier = _address("--moved-from", moved_from, port) if moved_from else ""
     given = config.load(path, os.environ)
     if given.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
@@ -82,14 +98,22 @@ def main(
     for number in _stop_signals():  # no process runs yet
         signal.signal(number, lambda *_: sys.exit(0))
     with served.locked(folder):
-        stored = _stored_roster(folder, own)
+        stored = _stored_roster(folder, own, earlier)
         settings = _settings(given, path, own, folder, engine=_engine(engine, given, path, own), secrets=secrets)
         _check_listeners(settings)
         _warn_if_open(settings)
         if key:
-            secret.write_keys(folder / secret.KEYS, key, own, others)
+            secret.write_keys(
+                folder / secret.KEYS,
+                key,
+                own,
+                [*others, *(entry.address for entry in stored.entries)] if stored else others,
+            )
         with closing(SingleTransport(process.keyring_of(settings, folder, keyring.OPERATOR))) as transport:
-            roster = HostsClient(transport, settings.hazelcast.cluster_name).enter(own, others, stored)
+            client = HostsClient(transport, settings.hazelcast.cluster_name)
+            stored = client.move(stored, own) if stored and stored.own != own else stored
+            journal_id = _journal_id(folder / journal_name(ports_of(own).node))
+            roster = client.enter(own, others, stored, journal_id=journal_id, settings=shared_settings(settings))
         if not (folder / FILE).exists() or read_roster(folder) != roster:  # a restart must work on a full disk, too
             write_roster(folder, roster)
         environ = config.without_overrides(os.environ)
@@ -106,13 +130,13 @@ def _run(cluster: Cluster, supervisor: Supervisor, key: bytes | None) -> None:
     keyed: Roster | None = None  # the roster whose keys are written
     is_starting = True
     log.info("starting", hosts=hosts.roster.active, engine=cluster.engine, data=str(cluster.folder))
+    watch = RemovalWatch(hosts, cluster.hosts_client)
     try:
         while not signals:
-            hosts.refresh()
+            roster = watch.roster()
             if key and keyed != hosts.roster and _write_keys(cluster.folder, key, hosts.roster):
                 keyed = hosts.roster
-            if hosts.roster.is_removed:
-                _hand_over(cluster, supervisor, hosts, signals)
+            if roster.is_removed and _hand_over(cluster, supervisor, watch, signals):
                 return
             supervisor.check(is_starting=is_starting)
             if is_starting and all(status.ready for status in cluster.status()):
@@ -122,6 +146,7 @@ def _run(cluster: Cluster, supervisor: Supervisor, key: bytes | None) -> None:
     finally:
         log.info("stopping")
         supervisor.stop()
+        watch.close()
 
 
 def _write_keys(folder: Path, key: bytes, roster: Roster) -> bool:
@@ -138,19 +163,23 @@ def _write_keys(folder: Path, key: bytes, roster: Roster) -> bool:
     return True
 
 
-def _hand_over(cluster: Cluster, supervisor: Supervisor, hosts: RosterFile, signals: Sequence[int]) -> None:
+def _hand_over(cluster: Cluster, supervisor: Supervisor, watch: RemovalWatch, signals: Sequence[int]) -> bool:
     """Stop accepting messages, and wait until a remaining host has all those of this removed one.
+
+    Returns: False if this host stays after all, because all others were removed, too.
 
     Raises:
         FatalError: none has them after HAND_OVER_S, or a signal has arrived first.
     """
     log.info("this host was removed from the cluster, and hands over its messages")
-    supervisor.stop("facade")
-    client = HostsClient(cluster.transport, cluster.settings.hazelcast.cluster_name)
+    supervisor.pause("facade")
     ends_s = time.monotonic() + HAND_OVER_S
     while True:
-        hosts.refresh()  # another host may have been removed at the same time
-        if not client.why_needed(hosts.roster.own, hosts.roster.active):
+        if not (roster := watch.roster()).is_removed:
+            log.warning("this host stays, because all other hosts were removed")
+            supervisor.resume("facade")
+            return False
+        if not cluster.hosts_client(roster).why_not_handed_over(roster):
             break
         if signals or time.monotonic() > ends_s:
             raise FatalError(
@@ -160,6 +189,7 @@ def _hand_over(cluster: Cluster, supervisor: Supervisor, hosts: RosterFile, sign
         supervisor.check()
         time.sleep(CHECK_S)
     log.info("the other hosts have all messages; the data folder can be deleted", data=str(cluster.folder))
+    return True
 
 
 def _stop_signals() -> list[signal.Signals]:
@@ -200,8 +230,16 @@ def _address(option: str, text: str, port: int) -> str:
     return address
 
 
-def _stored_roster(folder: Path, own: str) -> Roster | None:
-    """The roster of an earlier start; raises FatalError if the data folder cannot be used by the host at `own`."""
+def _journal_id(journal: Path) -> ClusterId:
+    """The cluster id in a journal; NO_ID if it cannot be read, which its logging node will report."""
+    try:
+        return backup.cluster_id_of(journal)
+    except sqlite3.Error:
+        return NO_ID
+
+
+def _stored_roster(folder: Path, own: str, moved_from: str = "") -> Roster | None:
+    """The roster of the last start, at `own` or at `moved_from`; raises FatalError if the folder is another host's."""
     journal = journal_name(ports_of(own).node)
     if foreign := sorted(file.name for file in folder.glob("journal-*.sqlite") if file.name != journal):
         raise FatalError(
@@ -209,17 +247,22 @@ def _stored_roster(folder: Path, own: str) -> Roster | None:
             "use that port, or another folder with --data"
         )
     if not (folder / FILE).exists():
+        if moved_from:
+            raise FatalError(f"{folder} has no {FILE}: --moved-from needs the data folder of {moved_from} as --data")
         return None
-    roster = read_roster(folder)
+    roster = read_roster(folder).with_any_host()
     if roster.is_removed:
         raise FatalError(
             f"this host was removed from its cluster: to join again, delete {folder / FILE} and start with --peers"
         )
-    if roster.own == own:
+    if roster.own in (own, moved_from):
         return roster
     if roster.active == (roster.own,):  # a single host may change its address
         return Roster(own).joined()
-    raise FatalError(f"{folder} belongs to the host {roster.own} of a cluster: start with --host {roster.own}")
+    raise FatalError(
+        f"{folder} belongs to the host {roster.own} of a cluster: start with --host {roster.own}, "
+        f"or add --moved-from {roster.own} if its address has changed"
+    )
 
 
 def _engine(chosen: str | None, settings: config.Config, path: Path, own: str) -> str:

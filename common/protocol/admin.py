@@ -8,6 +8,7 @@ import psutil
 from msgspec import UNSET, Meta, Struct
 
 from common import VERSION
+from common.protocol.identity import Profile
 from common.protocol.messages import LookupResult, Name, Reason, State, Wire, WireMessage, WireReply
 
 Count = Annotated[int, Meta(ge=0)]
@@ -111,10 +112,11 @@ class Report(WireReply, frozen=True, kw_only=True):
         sealing, sealing_reason: whether it seals, and why it does not or why that fails.
         inherited: an earlier version made the log.
         archive: set if it uses an archive.
+        profile: the cluster id and the settings of any server.
     """
 
     ADDED = (
-        *("map", "key_bytes", "retention_bytes", "archive"),
+        *("map", "key_bytes", "retention_bytes", "archive", "profile"),
         *("segments", "sealed_messages", "sealed_bytes", "damaged_segments", "sealing", "sealing_reason", "inherited"),
     )
 
@@ -147,6 +149,7 @@ class Report(WireReply, frozen=True, kw_only=True):
     sealing_reason: Reason = ""
     inherited: bool = False
     archive: ArchiveReport | None = None
+    profile: Profile | None = None
 
 
 HEALTH = "health"  # a logging node answers a Lookup of this name with its Health

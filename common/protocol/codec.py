@@ -1,7 +1,7 @@
 """Encoding of messages to frames, and decoding.
 
 A frame is one msgpack map: `v` (protocol version), `type` (kind of message) and the fields of the message. The frame of
-a request may also have `context`: the context of the client request for which it is sent.
+a request may also have `context`: the context of the client request for which it is sent, and `cluster_id`.
 """
 
 from collections.abc import Mapping
@@ -17,6 +17,7 @@ from common.errors import InvalidMessageError
 from common.protocol.admin import Compact, Compacted, Inspect, Leases, ListLeases, Report
 from common.protocol.content import VECTOR_ENTRIES
 from common.protocol.hosts import HostsShared, ShareHosts
+from common.protocol.identity import Identified, Identify
 from common.protocol.messages import (
     OLDEST_WIRE,
     REPLY_BYTES,
@@ -105,6 +106,7 @@ Request = (
     | ReadSnapshot
     | FetchRecords
     | ShareHosts
+    | Identify
 )
 Reply = (
     Status
@@ -131,6 +133,7 @@ Reply = (
     | Chunk
     | FetchedRecords
     | HostsShared
+    | Identified
     | Failure
 )
 
@@ -138,7 +141,7 @@ Reply = (
 # the items; msgspec checks the length afterwards, which takes 0.3 s for a frame of 1 MB.
 SCANNED_BYTES = 65_536
 Decoded = TypeVar("Decoded", Request, Reply)
-FRAME_FIELDS = ("v", "context")  # fields that every frame may have; see WireMessage
+FRAME_FIELDS = ("v", "context", "cluster_id")  # fields that every frame may have; see WireMessage
 
 ADDED_DEFAULTS = {
     kind: {field.name: field.default for field in msgspec.structs.fields(kind) if field.name in kind.ADDED}

@@ -25,19 +25,27 @@ class HostEntry(NamedTuple):
 
 
 HostEntries = Annotated[tuple[HostEntry, ...], Meta(max_length=HOST_ENTRIES)]
+HostAddresses = Annotated[tuple[HostAddress, ...], Meta(max_length=HOST_ENTRIES)]
 
 
 class ShareHosts(WireMessage, frozen=True, kw_only=True):
     """Asks a registry to merge `hosts`, which may be empty, into its roster. Answered by HostsShared.
 
     `cluster` is the name of the sender's cluster; a registry of another cluster refuses the request.
+    It also refuses if `hosts` removes a host, and fewer than `keep` would remain.
     """
+
+    ADDED = ("keep",)
 
     cluster: Name
     hosts: HostEntries
+    keep: Annotated[int, Meta(ge=0)] = 0
 
 
 class HostsShared(WireReply, frozen=True, kw_only=True):
     """The roster of a registry, as it is on its disk after the merge."""
 
+    ADDED = ("invited",)
+
     hosts: HostEntries
+    invited: HostAddresses = ()

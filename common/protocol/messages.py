@@ -53,6 +53,7 @@ Milliseconds = Annotated[float, Meta(ge=0)]  # the time that a node took for a r
 Timestamp = Annotated[int, Meta(ge=0, lt=2**48)]  # milliseconds since 1970, as in an id
 # A random number that all attempts of one request share, so that a node can answer PENDING and resume; 0 for none.
 Ticket = Annotated[int, Meta(ge=0, le=2**63 - 1)]
+ClusterIdText = Annotated[str, Meta(pattern=r"^[0-9a-z.]{0,64}\Z")]  # empty: the process has none yet
 REASON_CHARACTERS = 1_000  # two sentences with a path and an address; `failure` cuts longer ones
 Reason = Annotated[str, Meta(max_length=REASON_CHARACTERS)]
 
@@ -64,6 +65,8 @@ class WireMessage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
         ADDED: the fields that wire version 5 does not have; see `common.protocol.versions`.
         v: the protocol version; 0 outside of a frame.
         context: the context of the client request that caused this one; unset outside of a frame.
+        cluster_id: that of the sender, in a request and in a Failure with the code FOREIGN; see `common.cluster.gate`.
+            Earlier versions leave it out.
 
     Only `common.protocol.codec` sets `v` and `context`.
     """
@@ -72,6 +75,7 @@ class WireMessage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
 
     v: int = 0
     context: RequestContext | UnsetType | None = UNSET
+    cluster_id: ClusterIdText | UnsetType = UNSET
 
 
 class WireReply(WireMessage, frozen=True, kw_only=True, forbid_unknown_fields=False):
@@ -489,6 +493,7 @@ class Code(enum.StrEnum):
     STARTING = "starting"  # not ready, for any reason
     BEHIND = "behind"  # the session vector of the client is ahead of this node
     FORBIDDEN = "forbidden"  # the sender's key belongs to another address than the request names, or was removed
+    FOREIGN = "foreign"  # the request has the id of another cluster
     AHEAD = "ahead"  # the time in an id is too far ahead of the node's clock
     PENDING = "pending"  # the node is still reading for a request with a ticket: send it the same request again
     FAILED = "failed"  # an error while the request was handled; it may have been carried out

@@ -22,6 +22,8 @@ from common.protocol.replication import CUTOFF, Replicate
 VERSION_7_FIELDS = ("fresh", "ticket")
 DISPENSABLE = ("wire", "session", "prefetch", "arrived_ms", *VERSION_7_FIELDS)
 
+UNKNOWN_CLUSTER_ID = "unknown field `cluster_id`"  # in the refusal of a version without cluster ids
+
 HISTORY_WIRE = 7  # the first version whose nodes look up old ids before an append, instead of in each commit
 LARGE_FIELDS_WIRE = 6  # the first version whose messages may have fields of over OLD_FIELDS_BYTES
 OLD_FIELDS_LIMIT = f"fields is over the limit of {OLD_FIELDS_BYTES} bytes, which holds until every process is upgraded"

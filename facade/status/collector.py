@@ -12,7 +12,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 import msgspec
 
 from common import VERSION, ids
-from common.errors import PeerError
+from common.errors import ForeignError, PeerError
 from common.protocol.admin import HEALTH, Health, Inspect, LeaseInfo, Leases, ListLeases, Report
 from common.protocol.codec import Request
 from common.protocol.messages import Lookup, LookupResult, WireMessage
@@ -22,6 +22,7 @@ from common.telemetry.metrics import quantile
 from facade.client.client import Client
 from facade.client.health import NodeCounts
 from facade.scheduler import SingleFlight
+from facade.status.agreement import agreement_warnings, disagreements
 from facade.status.judgement import (
     DOWN,
     ONE_COPY,
@@ -155,6 +156,9 @@ class StatusCollector:
         self._views: dict[str, tuple[object, float]] = {}  # the members that each node sees, and since when
         self._leases: dict[tuple[str, str], LeaseInfo] = {}
         self._members: tuple[str, ...] = ()
+        self._foreign: dict[
+            str, str
+        ] = {}  # the addresses that have refused this collection for its cluster id, and why
 
     def status(self, *, max_age_s: float = MAX_AGE_S) -> ClusterStatus:
         """The status with the latest events, at most `max_age_s` old; shared by the requests of a facade."""
@@ -169,6 +173,7 @@ class StatusCollector:
 
     def collect(self) -> ClusterStatus:
         """The current status, without events; takes at most about 2 * `answer_s`."""
+        self._foreign = {}
         leases = self._ask_all(self.client.registries, ListLeases(), Leases)
         self._update_leases([answer.reply for answer in leases.values()])
         asked = {address: None for service, address in self._leases if service != FACADE} | dict.fromkeys(leases)
@@ -182,13 +187,14 @@ class StatusCollector:
         ]
         reports = {node.address: answers[node.address].reply for node in nodes if node.address in answers}
         engine = next((report.engine for report in reports.values() if report.engine), "")
-        reason = next(why_not_safe(nodes, registry_answers=bool(leases)), "")
+        reason = next(why_not_safe(nodes, registry_answers=bool(leases), disagreements=disagreements(reports)), "")
         one_copy = self._is_single_host() and is_one_copy(nodes, registry_answers=bool(leases))
         steady = self._steady(reports)
         return ClusterStatus(
             safe=not reason,
             one_copy=one_copy,
             reason=ONE_COPY if one_copy else reason or SAFE,
+            cluster_id=next((node.cluster_id for node in nodes if node.cluster_id), ""),
             time=ids.text_of_ms(self._now_ms()),
             engine=engine,
             registries=[
@@ -206,6 +212,7 @@ class StatusCollector:
             traffic=self.request_rate.last(),
             warnings=[
                 *self._warnings,
+                *agreement_warnings(reports, [answer.reply for answer in answers.values()], self._foreign),
                 *clock_warnings(nodes, self._own),
                 *disk_warnings(nodes),
                 *sealing_warnings(reports),
@@ -228,7 +235,9 @@ class StatusCollector:
                 reply = negotiate(
                     request, lambda sent: ask(self.client.transport, address, sent, expect, timeout_s=self._answer_s)
                 )
-            except PeerError:
+            except PeerError as error:
+                if isinstance(error, ForeignError):
+                    self._foreign[address] = error.reason
                 return None
             return TimedReply(reply, round(1_000 * (self._clock() - began_s), 2), self._now_ms())
 
@@ -308,6 +317,7 @@ class StatusCollector:
                 "in_sync": list(report.in_sync),
                 "unconfirmed": report.unconfirmed,
                 "reason": report.reason,
+                "cluster_id": report.profile.cluster_id if report.profile else "",
                 "messages": report.messages,
                 "journal_bytes": report.journal_bytes,
                 "segments": report.segments,
@@ -315,7 +325,7 @@ class StatusCollector:
                 "synced": ids.text_of_ms(report.synced_ms) if report.synced_ms else "",
             }
             if report
-            else {}
+            else {"reason": self._foreign.get(address, "")}
         )
         return NodeStatus(
             **msgspec.structs.asdict(server),

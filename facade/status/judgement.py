@@ -1,6 +1,6 @@
 """Judges the status of a cluster: whether any two nodes may die, what needs attention, and what has changed."""
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import combinations
 
 from common.protocol.admin import ArchiveReport, Report, Sealing
@@ -25,14 +25,17 @@ _UNITS = (("days", 86_400), ("hours", 3_600), ("minutes", 60))
 Change = tuple[str, str, str]  # kind, subject, text
 
 
-def why_not_safe(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iterator[str]:
+def why_not_safe(
+    nodes: Sequence[NodeStatus], *, registry_answers: bool, disagreements: Iterable[str] = ()
+) -> Iterator[str]:
     """The reasons why the loss of two logging nodes could lose records now, as sentences, the gravest first.
 
     There is no reason if there are at least three nodes, each of them is ready, can write and is listed, and all report
     the same in-sync set of the same term, with all nodes in it. Hazelcast members do not count, because the map is
-    refilled from the journals.
+    refilled from the journals. `disagreements` are further reasons, about nodes that are in sync.
     """
     yield from _problems(nodes, registry_answers=registry_answers)
+    yield from disagreements
     yield from _too_few(len(nodes))
 
 

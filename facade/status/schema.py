@@ -36,6 +36,7 @@ class NodeStatus(ServerStatus, frozen=True, kw_only=True):
     state: Annotated[str, Meta(description="What it reports: starting, forming, joining, ready or leaving; else down")]
     listed: Annotated[bool, Meta(description="A registry lists it, so that it gets requests")]
     reason: Annotated[str, Meta(description="Why it is not ready or cannot write; empty if there is no reason")] = ""
+    cluster_id: Annotated[str, Meta(description="Id of its cluster; empty if it is down or of an earlier version")] = ""
     term: Annotated[int, Meta(description="Term of its in-sync set: each change of the set raises it")] = 0
     in_sync: Annotated[
         list[str],
@@ -139,13 +140,14 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
 
     safe: Annotated[
         bool,
-        Meta(description="Any two logging nodes may die without loss, because all are in sync with each other"),
+        Meta(description="Any two logging nodes may die without loss: all are in sync, and their settings agree"),
     ]
     one_copy: Annotated[
         bool,
         Meta(description="`threefold serve` runs the cluster on one host, which is healthy; `safe` is false then"),
     ] = False
     reason: Annotated[str, Meta(description="Why the cluster is safe or not")]
+    cluster_id: Annotated[str, Meta(description="Id of the cluster; empty if no logging node reports one")] = ""
     time: Annotated[str, Meta(description="When the status was collected (RFC 3339)")]
     engine: Annotated[str, Meta(description="`hazelcast`, or `embedded` without a Hazelcast map; empty if unknown")]
     registries: list[ServerStatus]
@@ -158,7 +160,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
         list[str],
         Meta(
             description="What needs attention though the cluster may be safe, each one sentence: clocks, disks, "
-            "Hazelcast members, unprotected interfaces"
+            "Hazelcast members, unprotected interfaces, settings that differ, calls of another cluster"
         ),
     ]
     events: Annotated[list[StatusEvent], Meta(description="The last 200 events, the newest first")]

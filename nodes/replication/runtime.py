@@ -21,6 +21,7 @@ from common.protocol.packed import PACKED_WIRE
 from common.protocol.replication import Fence, InSyncSet, Record, Renew, Replicate, Standing
 from common.protocol.versions import (
     HISTORY_WIRE,
+    UNKNOWN_CLUSTER_ID,
     for_version_5,
     older_form,
     refuses_packed,
@@ -375,6 +376,9 @@ class Replicator:
                 reply = decoded(effect.address, done.result())
             except PeerError as error:  # of another version of the protocol, for example
                 reply = failure(Code.INVALID, error.reason)
+        if isinstance(reply, Failure) and UNKNOWN_CLUSTER_ID in reply.reason and not self._stopped:
+            self._send(effect)  # the network now leaves the id out
+            return
         if isinstance(reply, Failure) and refuses_packed(effect.message, reply.reason) and not self._stopped:
             self._unpacking.add(effect.address)
             self._send(effect)  # the core need not know: it would count the refusal against the peer

@@ -15,6 +15,7 @@ from typing import TypeVar
 import structlog
 
 from common import ids
+from common.cluster.ids import ClusterId
 from common.errors import FatalError, StoreError
 from common.protocol.content import Message
 from common.protocol.messages import Count, Counted, Read, ReadSince, Survey, Surveyed
@@ -102,6 +103,7 @@ class SqliteJournal:
     Attributes:
         opened: the content when the journal was opened, and the new incarnation.
         name: a UUID of this journal; a copy that another node opens gets a new one.
+        cluster_id, holder: the stored id of its cluster, and the address of the node that stored it.
         inherited: an earlier version has written to the journal.
         sealing: set it to allow segments, after which earlier versions cannot open the journal.
         segments, sealer, compactor, repairs: the segment files, and the jobs that write them.
@@ -182,6 +184,7 @@ class SqliteJournal:
         checksums.maintain(writer)
         meta = tables.meta(writer)
         self.inherited, self._had_sealed = INHERITED in meta, meta["format"] >= schema.SEGMENT_FORMAT
+        self.cluster_id, self.holder = tables.cluster_id(meta), meta.get(tables.HOLDER, self._address)
         if files.is_outdated():
             last = self.opened.in_sync or InSyncSet(1, ())
             self.opened = replace(self.opened, in_sync=last._replace(members=()))
@@ -265,6 +268,12 @@ class SqliteJournal:
         """Draw an incarnation, store and return it."""
         work = partial(tables.new_incarnation, address=self._address, draw=self._draw)
         return await self._write(partial(self._transact, work=work))
+
+    async def store_cluster_id(self, held: ClusterId) -> None:
+        """Store the id of the cluster, as held by this node."""
+        store = partial(tables.set_cluster_id, held=held, holder=self._address)
+        await self._write(partial(self._transact, work=store))
+        self.cluster_id, self.holder = held, self._address
 
     async def mark_inherited(self) -> None:
         """Set `inherited` for good, because an earlier version has written to the journal of a peer."""

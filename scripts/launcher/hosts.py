@@ -1,20 +1,25 @@
-"""Adds this host to a cluster of `threefold serve`, and removes a host from it."""
+"""Adds this host to a cluster of `threefold serve`, moves it to another address, and removes a host."""
 
 import contextlib
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from typing import TypeVar
 
 import structlog
 
 from common import hostport
+from common.cluster.ids import NO_ID, ClusterId
+from common.cluster.settings import MIN_IN_SYNC, why_not_join
 from common.errors import FatalError, PeerError, RefusedError
 from common.protocol.admin import Inspect, Report
 from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
+from common.protocol.identity import Identified, Identify, Profile
 from common.protocol.messages import WIRE, Code, State
-from common.roster import Roster, ports_of
+from common.roster import FILE, Roster, ports_of
 from common.rpc.client import Transport, ask
+from scripts.launcher.admission import RunningPeer, check_may_join, check_same_cluster
 
 log = structlog.get_logger()
 
@@ -51,34 +56,54 @@ class HostsClient:
         self._clock = clock
         self._sleep = sleep
 
-    def enter(self, own: str, peers: Sequence[str], stored: Roster | None) -> Roster:
+    def enter(
+        self,
+        own: str,
+        peers: Sequence[str],
+        stored: Roster | None,
+        *,
+        journal_id: ClusterId = NO_ID,
+        settings: Mapping[str, str] | None = None,
+    ) -> Roster:
         """The roster with which this host starts.
 
         A host without a `stored` roster joins the cluster of any peer that answers. If none does and `peers` names
         the host itself, it founds a cluster of these peers; if the peers were only slow, the rosters merge later.
 
+        Args:
+            own: the host:port of this host.
+            peers: those in `--peers`.
+            stored: the roster in its data folder.
+            journal_id: the cluster id in its journal.
+            settings: its `shared_settings`; None: they are not compared.
+
         Raises:
-            FatalError: no peer answers a new host, or a peer belongs to another cluster.
+            FatalError: no peer answers a new host, a peer belongs to another cluster, or the settings would harm it.
         """
         known = {own, *(entry.address for entry in stored.entries)} if stored else {own}
         others = [peer for peer in peers if peer not in known]
         can_start = stored is not None or own in peers or not peers
         answers = self._first_rosters(others, FOUND_S if can_start else JOIN_S) if others else {}
+        profiles = self._profiles(answers)
+        found = [RunningPeer(host, shared, profiles.get(host)) for host, shared in answers.items()]
         roster = stored or Roster(own)
-        for peer, entries in answers.items():
-            if roster.entries and not roster.overlaps(entries):
-                if stored:
-                    raise FatalError(
-                        f"{peer} belongs to another cluster than this data folder: to join it, use a new folder"
-                    )
-                raise FatalError(f"{peer} belongs to another cluster than {next(iter(answers))}: check --peers")
-            roster = roster.merged(entries)
+        for peer in found:
+            if stored:
+                check_same_cluster(stored, journal_id, peer)
+            else:
+                check_may_join(own, peers, journal_id, peer, found[0])
+            roster = roster.merged(peer.shared.hosts)
         if stored:
-            if silent := [peer for peer in others if peer not in answers and peer not in roster.active]:
+            if silent := tuple(peer for peer in others if peer not in answers and peer not in roster.active):
                 log.warning("some peers are not in this cluster; each joins when it starts with --peers", peers=silent)
-            return roster
-        if answers:
-            return roster.joined()
+            return replace(roster, invited=silent)
+        if found:
+            if settings and (reason := why_not_join(settings, [profile.settings for profile in profiles.values()])):
+                raise FatalError(f"cannot join {found[0].address}: {reason}")
+            ranked = sorted(profiles.values(), key=lambda profile: (-profile.certainty, profile.cluster_id))
+            cluster_id = next((profile.cluster_id for profile in ranked if profile.cluster_id), "")
+            invited = tuple(peer for peer in others if peer not in roster.active)
+            return replace(roster.joined(), cluster_id=cluster_id, invited=invited)
         if not can_start:
             raise FatalError(
                 f"no answer from {', '.join(others)} within {JOIN_S:.0f} s: check that `threefold serve` runs there "
@@ -86,14 +111,23 @@ class HostsClient:
             )
         return roster.merged(HostEntry(host) for host in (own, *peers))
 
+    def move(self, stored: Roster, own: str) -> Roster:
+        """The roster of a host whose address is now `own`; raises FatalError if it still runs at the old one."""
+        old = self._profiles([stored.own]).get(stored.own)
+        if old and stored.cluster_id in ("", old.cluster_id):
+            raise FatalError(
+                f"{stored.own} still runs, so this data folder is a copy. To add it as a further host, "
+                f"delete {FILE} in it, and start with --peers {stored.own} instead of --moved-from"
+            )
+        return replace(stored.without(stored.own), own=own).joined()
+
     def remove(self, roster: Roster, name: str, *, force: bool, min_in_sync: int) -> tuple[str, Roster]:
         """Remove the host that is called `name` (host or host:port); returns its address and the new roster.
 
         Raises:
             FatalError: the removal was refused, or no remaining host has stored it.
         """
-        for entries in self._rosters(roster.active).values():
-            roster = roster.merged(entries)
+        roster = self.current(roster)
         host = _named(roster, name)
         after = roster.without(host)
         if not after.active:
@@ -101,12 +135,29 @@ class HostsClient:
         if host in roster.active:
             if len(after.active) < min_in_sync:
                 raise FatalError(f"[storage] min_in_sync is {min_in_sync}, so without {host} all writes would fail")
-            if reason := self._settled(lambda: self.why_needed(host, after.active, force=force), SETTLE_S):
+
+            def why_not() -> str:
+                reports = self._reports([host, *after.active])
+                return why_needed_by(reports, host, force=force) or why_writes_stop(reports, host, min_in_sync)
+
+            if reason := self._settled(why_not, SETTLE_S) or self._claim_removal(roster.active, after):
                 raise FatalError(f"{host} was not removed: {reason}")
         if not self._rosters(after.active, after.entries):
             raise FatalError(f"no remaining host has confirmed the removal of {host}: run the command again")
         self._rosters([host], after.entries)  # if it is down, it finds out when it starts again
         return host, after
+
+    def current(self, roster: Roster) -> Roster:
+        """A roster with the changes that any of its hosts knows of."""
+        for shared in self._rosters(roster.active).values():
+            roster = roster.merged(shared.hosts)
+        return roster
+
+    def why_not_handed_over(self, roster: Roster) -> str:
+        """Why a removed host must not stop yet; empty if a host that stays, and knows of that, has all its messages."""
+        answers = self._rosters(roster.active, roster.entries)
+        staying = [host for host, shared in answers.items() if host in roster.merged(shared.hosts).active]
+        return self.why_needed(roster.own, staying)
 
     def wait_until_stopped(self, host: str) -> bool:
         """Wait until the logging node of a removed host no longer answers; False if it still does after LEAVE_S."""
@@ -123,7 +174,35 @@ class HostsClient:
             self._sleep(PAUSE_S)
         return reason
 
-    def _first_rosters(self, peers: Sequence[str], timeout_s: float) -> dict[str, Sequence[HostEntry]]:
+    def _claim_removal(self, hosts: Sequence[str], after: Roster) -> str:
+        """Store a removal at the first host that can; returns why that host refuses it, or an empty string.
+
+        All commands ask the hosts in the same order, so of two removals at the same time only one is stored.
+        """
+        request = ShareHosts(cluster=self._cluster, hosts=after.entries, keep=len(after.active))
+        for host in hosts:
+            try:
+                ask(self._transport, ports_of(host).registry, request, HostsShared, timeout_s=ASK_S)
+            except RefusedError as error:
+                if error.code == Code.FORBIDDEN:
+                    return f"{error.reason.removeprefix(f'{error.code}: ')}; see `threefold status`, and try again"
+            except PeerError:
+                continue
+            else:
+                break
+        return ""
+
+    def _profiles(self, hosts: Iterable[str]) -> dict[str, Profile]:
+        """The profiles of hosts: that of the logging node, which knows how firm its id is, or else of the registry."""
+
+        def identify(host: str) -> Profile:
+            with contextlib.suppress(PeerError):
+                return ask(self._transport, ports_of(host).node, Identify(), Identified, timeout_s=ASK_S).profile
+            return ask(self._transport, ports_of(host).registry, Identify(), Identified, timeout_s=ASK_S).profile
+
+        return _ask_each(hosts, identify)
+
+    def _first_rosters(self, peers: Sequence[str], timeout_s: float) -> dict[str, HostsShared]:
         """The rosters of the peers that answer, as soon as any does; none after the timeout."""
         log.info("looking for a running peer", peers=peers, timeout_s=timeout_s)
         ends_s = self._clock() + timeout_s
@@ -133,7 +212,7 @@ class HostsClient:
 
     def _rosters(
         self, hosts: Iterable[str], entries: tuple[HostEntry, ...] = (), *, is_strict: bool = False
-    ) -> dict[str, Sequence[HostEntry]]:
+    ) -> dict[str, HostsShared]:
         """Send entries to hosts, and return the rosters of those that have stored them.
 
         Raises:
@@ -141,9 +220,9 @@ class HostsClient:
         """
         request = ShareHosts(cluster=self._cluster, hosts=entries)
 
-        def share(host: str) -> Sequence[HostEntry]:
+        def share(host: str) -> HostsShared:
             try:
-                return ask(self._transport, ports_of(host).registry, request, HostsShared, timeout_s=ASK_S).hosts
+                return ask(self._transport, ports_of(host).registry, request, HostsShared, timeout_s=ASK_S)
             except RefusedError as error:
                 if is_strict and error.code == Code.INVALID:
                     raise FatalError(f"cannot join {host}: it was not started with `threefold serve`") from error
@@ -183,6 +262,19 @@ def why_needed_by(reports: Mapping[str, Report], host: str, *, force: bool = Fal
     return (
         "it is not in sync with the other hosts, so it may have the only copy of some messages. "
         "Try again when `threefold status` shows it in sync, or add --force"
+    )
+
+
+def why_writes_stop(reports: Mapping[str, Report], host: str, min_in_sync: int) -> str:
+    """Why the cluster, which accepts writes with a host, would refuse them without it; empty if it would not."""
+    settings = [report.profile.settings for report in reports.values() if report.profile]
+    least = max([min_in_sync, *(int(values[MIN_IN_SYNC]) for values in settings if MIN_IN_SYNC in values)])
+    in_sync = reports[host].in_sync if host in reports else ()
+    if len(in_sync) != least:
+        return ""
+    return (
+        f"[storage] min_in_sync is {least}, and without it fewer hosts would be in sync, so all writes would fail. "
+        "Start or add another host first"
     )
 
 

@@ -59,14 +59,25 @@ class Supervisor:
     def stop(self, *names: str) -> None:
         """Stop programs for good with SIGTERM, one after the other; by default all, the last one first."""
         for name in names or tuple(reversed(self._children)):
-            if process := self._children.pop(name).process:
-                process.terminate()
-                try:
-                    process.wait(END_S)
-                except subprocess.TimeoutExpired:
-                    log.warning("a process did not stop in time, and is killed", process=name, seconds=END_S)
-                    process.kill()
-                    process.wait()
+            self.pause(name)
+            del self._children[name]
+
+    def pause(self, name: str) -> None:
+        """Stop a program with SIGTERM until `resume`."""
+        child = self._children[name]
+        process, child.process, child.since_s = child.process, None, float("inf")
+        if process:
+            process.terminate()
+            try:
+                process.wait(END_S)
+            except subprocess.TimeoutExpired:
+                log.warning("a process did not stop in time, and is killed", process=name, seconds=END_S)
+                process.kill()
+                process.wait()
+
+    def resume(self, name: str) -> None:
+        """Let the next `check` start a paused program."""
+        self._children[name].since_s = float("-inf")
 
     def _start(self, name: str, child: _Child) -> None:
         child.since_s = time.monotonic()

@@ -11,6 +11,9 @@ from typing import ClassVar
 
 from msgspec import structs
 
+from common.cluster import ids as cluster_ids
+from common.cluster.gate import Gate, NetworkGate
+from common.cluster.identity import IdFollower, with_hosts
 from common.errors import (
     AttemptUnknownError,
     DisconnectedError,
@@ -24,6 +27,7 @@ from common.errors import (
 from common.protocol import codec
 from common.protocol.admin import Compact
 from common.protocol.content import Message, content_bytes
+from common.protocol.identity import Profile
 from common.protocol.messages import (
     WIRE,
     Append,
@@ -56,6 +60,7 @@ from facade.client.client import (
 )
 from facade.client.health import FailureDetector
 from nodes import archiving, retention
+from nodes.cluster_id import IdKeeper
 from nodes.replication.anti_entropy import AntiEntropy
 from nodes.replication.core.machine import DEFAULT, Core
 from nodes.replication.core.state import Phase
@@ -206,12 +211,17 @@ class SimulatedJournal(MemoryJournal):
 
 
 class Host:
-    """An address at which processes run, one after the other; each can be killed, paused and resumed."""
+    """An address at which processes run, one after the other; each can be killed, paused and resumed.
+
+    Attributes:
+        machine: its host in tests.simulation.hosts, whose roster it follows; None: all addresses are configured.
+        identity: that of its last process.
+    """
 
     def __init__(self, simulation, address):
         self.simulation, self.address = simulation, address
         self.world, self.network = simulation.world, simulation.network
-        self.process = None
+        self.process = self.machine = self.identity = None
 
     @property
     def runs(self):
@@ -221,6 +231,18 @@ class Host:
     @property
     def hung(self):
         return self.process is not None and self.process.hung
+
+    @property
+    def roster(self):
+        """The roster of its machine; None if all addresses are configured."""
+        return self.machine and self.machine.roster
+
+    def profile(self):
+        """Its profile at the start of a process."""
+        simulation, roster = self.simulation, self.roster
+        registries = tuple(registry.address for registry in simulation.registries)
+        profile = Profile(address=self.address, name="simulated", nodes=tuple(simulation.nodes), registries=registries)
+        return structs.replace(with_hosts(profile, roster), cluster_id=roster.cluster_id) if roster else profile
 
     def start(self):
         """Start a process."""
@@ -258,7 +280,6 @@ class Node(Host):
         ahead_ms: how far its clock is ahead of the true time.
         seal: `[storage] seal` of its next process.
         refuses: tells which requests its next process does not understand; None: it understands all.
-        machine: its host in tests.simulation.hosts, whose roster it follows; None: all addresses are configured.
         core, journal: those of the process; None without one.
     """
 
@@ -268,7 +289,7 @@ class Node(Host):
         self.disk = Disk()
         self.ahead_ms = 0
         self.seal = simulation.seal
-        self.refuses = self.machine = None
+        self.refuses = None
         self.core = self.service = None
         self._stop = None
 
@@ -282,7 +303,7 @@ class Node(Host):
 
     def leave(self):
         """Stop the process, as SIGTERM does; kill it if it hangs."""
-        if self.process and not self.hung:
+        if self.core and not self.hung:
             self.process.run(self._stop.set)
         else:
             self.kill()
@@ -297,32 +318,40 @@ class Node(Host):
         """True if it serves clients, and can write."""
         return self.core is not None and self.core.phase is Phase.READY and not self.core.replica.read_only
 
+    def _draw_id(self):
+        return cluster_ids.new_id(self.now_ms() / 1_000, self.world.random.getrandbits(cluster_ids.RANDOM_BITS))
+
     async def _main(self, process):
-        simulation, wire = self.simulation, Wire(self.network, process, self.address)
+        simulation, self._stop = self.simulation, asyncio.Event()
         store = simulation.store
         bucket = store and SimulatedBucket(store, self.address, process)
         self.disk.tables.objects = store.ever if store else {}
         journal = SimulatedJournal(self, process, bucket)
-        settings = replace(self._settings, newcomer=bool(self.machine and self.machine.roster.has_joined))
-        self.core = Core(self.address, journal.opened, list(simulation.nodes), settings, now_s=process.time())
+        self.identity = IdKeeper(self.profile(), journal, self.roster, draw=self._draw_id, clock=process.time)
+        wire = NetworkGate(self.identity, Wire(self.network, process, self.address))
+        await self.identity.establish(wire)
+        settings = replace(self._settings, newcomer=bool(self.roster and self.roster.has_joined))
+        self.core = Core(self.address, self.identity.opened, list(simulation.nodes), settings, now_s=process.time())
         replicator = Replicator(self.core, journal, wire, [one.address for one in simulation.registries])
         if self.machine:
-            self.machine.follow(process, replicator.use_roster)
+            self.machine.follow(process, self.identity.use_roster, replicator.use_roster)
         anti_entropy = AntiEntropy(replicator, journal, wire, now_ms=self.now_ms)
         self.gate = SealingGate(replicator, journal, wire, self.seal)
         self.service = LoggingNode(
             self.address, "embedded", journal, replicator, anti_entropy, gate=self.gate, now_ms=self.now_ms
         )
-        self._stop = asyncio.Event()
         async with replicator.running():
             self.network.listen(
-                self.address, process, serving(process, self.service.handle, replicator.direct, self.refuses)
+                self.address,
+                process,
+                serving(process, wire.guard(self.service.handle), wire.guard_direct(replicator.direct), self.refuses),
             )
             peers = [other for other in simulation.nodes if other != self.address]
             works = (
                 retention.run(journal, replicator, wire, peers, now_ms=self.now_ms, pause_s=simulation.retention_s),
                 retention.scrub(journal, replicator),
                 anti_entropy.run(),
+                self.identity.run(wire),
                 journal.compactor.run(),
                 *((self.gate.run(), journal.sealer.run(), anti_entropy.repair.run()) if self.seal else ()),
             )
@@ -344,7 +373,7 @@ class Node(Host):
 class Registry(Host):
     """A registry. It keeps nothing, except the roster of its `machine` in tests.simulation.hosts."""
 
-    directory = machine = None
+    directory = None
 
     def kill(self):
         super().kill()
@@ -353,8 +382,10 @@ class Registry(Host):
     async def _main(self, process):
         draw = self.world.random.getrandbits
         self.directory = Directory({}, {}, clock=process.time, draw=lambda: draw(62) | 1)
-        server = self.machine.start_gossip(process, self.directory) if self.machine else self.directory
-        self.network.listen(self.address, process, serving(process, server.handle))
+        self.identity = IdFollower(self.profile(), self.roster, is_registry=True, clock=process.time)
+        gate = Gate(self.identity, Wire(self.network, process, self.address))
+        server = self.machine.start_gossip(process, self.directory, gate) if self.machine else self.directory
+        self.network.listen(self.address, process, serving(process, gate.guard(server.handle)))
         while True:
             await asyncio.sleep(0.25)
             self.directory.replicas.observe()
@@ -433,7 +464,8 @@ class Facade(Host):
 
     def start(self):
         self.process = Process(self.world)
-        self._wire = Wire(self.network, self.process, self.address)
+        self.identity = IdFollower(self.profile(), clock=self.process.time)
+        self._wire = Gate(self.identity, Wire(self.network, self.process, self.address))
         self._lookup = RegistryLookup([one.address for one in self.simulation.registries])
         self._session = Session(clock=self.process.time)
         self._detector = FailureDetector()
@@ -442,6 +474,7 @@ class Facade(Host):
     def use_roster(self, roster):
         """Ask the registries of these hosts from now on."""
         self._lookup.use_registries(roster.registries)
+        self.identity.use_roster(roster)
 
     def begin(self, work, done):
         """Start a coroutine, and call `done` when it has ended."""

@@ -4,6 +4,7 @@ Rosters, gossip and the rule for removals are the product's. A change reaches a 
 """
 
 import asyncio
+from functools import partial
 from itertools import combinations
 
 from common.protocol.admin import Report
@@ -17,7 +18,6 @@ from scripts.launcher.hosts import why_needed_by
 from tests.simulation import faults
 from tests.simulation.cluster import Node, Registry
 from tests.simulation.faults import DOWN_S, HEAL_S, HUNG_S, QUIET_S, Result, Run
-from tests.simulation.world import Wire
 
 CLUSTER = "simulated"
 MACHINES = 6
@@ -58,18 +58,19 @@ class Machine:
         for part in self.parts:
             part.kill()
 
-    def start_gossip(self, process, directory):
+    def start_gossip(self, process, directory, gate):
         """Called by its registry at each start."""
-        wire = Wire(self.registry.network, process, self.registry.address)
-        self.gossip = Gossip(self.roster, CLUSTER, directory, wire, lambda roster: setattr(self, "roster", roster))
+        store = partial(setattr, self, "roster")
+        self.gossip = Gossip(self.roster, CLUSTER, directory, gate, store, identity=gate.identity)
         self._gossiping = process.create_task(self.gossip.run())
         return self.gossip
 
-    def follow(self, process, use_roster):
+    def follow(self, process, *users):
         """Called by its node at each start, which then reads the roster as often as the product does."""
 
         def read():
-            use_roster(self.roster)
+            for use_roster in users:
+                use_roster(self.roster)
             self.registries = self.roster.registries
             process.call_later(FOLLOW_S, read)
 

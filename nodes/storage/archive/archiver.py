@@ -293,7 +293,8 @@ class Archiver:
         """Store the new manifests, after checking that the bucket still has the last known one."""
 
         async def read(number: int) -> ArchiveManifest | None:
-            return await self._journal.request(partial(manifest.read, self._bucket, self._journal.cluster_name, number))
+            name, cluster_id = self._journal.cluster_name, self._journal.cluster_id.text
+            return await self._journal.request(partial(manifest.read, self._bucket, name, number, cluster_id))
 
         head = await self._journal.in_background(lambda log: slots.head(log.sql))
         if head.number and not ((known := await read(head.number)) and known.head == head):

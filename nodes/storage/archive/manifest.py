@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from common.cluster.ids import are_of_different_families
 from common.errors import StoreError
 from common.protocol.replication import Record
 from nodes.storage.archive.bucket import LONG_S, Bucket
@@ -69,6 +70,7 @@ class ArchiveManifest(msgspec.Struct, frozen=True, kw_only=True):
     """The content of `manifest/NUMBER.json.gz`.
 
     Attributes:
+        cluster, family: the name of its cluster, and the family of its id; that is empty until the id is final.
         slots: those that it adds or changes.
         removals: the erasures and cut-offs that earlier manifests lack.
         twins: ids that were merged into another message with the same key, each with the id of that message.
@@ -76,6 +78,7 @@ class ArchiveManifest(msgspec.Struct, frozen=True, kw_only=True):
 
     format: int = FORMAT
     cluster: str
+    family: str = ""
     head: Head
     slots: list[Slot] = []
     removals: list[Record] = []
@@ -113,8 +116,8 @@ def commit(bucket: Bucket, manifest: ArchiveManifest) -> bool:
     return bucket.create(_name(number), data, draft=f"{HISTORY}/{number:012}_{token}")
 
 
-def read(bucket: Bucket, cluster: str, number: int) -> ArchiveManifest | None:
-    """A manifest; None if it does not exist.
+def read(bucket: Bucket, cluster: str, number: int, cluster_id: str = "") -> ArchiveManifest | None:
+    """A manifest of the cluster with a name and, if it is known, an id; None if it does not exist.
 
     Raises:
         StoreError: it cannot be read, or belongs to another cluster.
@@ -130,6 +133,11 @@ def read(bucket: Bucket, cluster: str, number: int) -> ArchiveManifest | None:
         raise StoreError(f"{bucket.url}/{_name(number)} is damaged: {error}") from error
     if manifest.cluster != cluster:
         raise StoreError(f"{bucket.url} belongs to cluster {manifest.cluster!r}, not {cluster!r}: use another prefix")
+    if are_of_different_families(manifest.family, cluster_id):
+        raise StoreError(
+            f"{bucket.url} belongs to another cluster (id {manifest.family}, not {cluster_id}): "
+            "use another prefix, or take it over with `threefold restore`"
+        )
     return manifest
 
 

@@ -9,8 +9,10 @@ from functools import partial
 from pathlib import Path
 
 from common.batches import batched
+from common.cluster.ids import ClusterId
 from common.errors import StoreError
 from common.protocol.content import content_bytes
+from common.protocol.identity import Certainty
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
 from nodes.storage.archive import manifest, slots
 from nodes.storage.archive.bucket import Bucket
@@ -59,6 +61,8 @@ async def fill(journal: SqliteJournal, bucket: Bucket) -> Head:
         await journal.commit([Range(origin, sequence, sequence + len(records), records)], None)
         sequence += len(records)
     await _settle(journal)
+    if family := next((one.family for one in reversed(manifests) if one.family), ""):
+        await journal.store_cluster_id(ClusterId(family, Certainty.INHERITED))
     return head
 
 

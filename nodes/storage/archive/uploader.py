@@ -202,6 +202,7 @@ class Uploader:
             new = ArchiveManifest(
                 format=MERGE_FORMAT if is_merge else FORMAT,
                 cluster=self._journal.cluster_name,
+                family=self._journal.cluster_id.family,
                 head=replace(head, number=head.number + 1, token=secrets.token_hex(8), removals=vector, **progress),
                 slots=list(changed),
                 removals=removals,

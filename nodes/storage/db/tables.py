@@ -8,13 +8,17 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
+from common.cluster.ids import ClusterId
 from common.protocol.content import Message
+from common.protocol.identity import Certainty
 from common.protocol.replication import InSyncSet, Record
 from nodes.storage.db.connections import UnusableError
 from nodes.storage.values import RECORD_COLUMNS, checksum_of
 
 ARCHIVED_ARRIVAL = "archived_arrival"  # in `meta`: the highest arrival number of a message that moved to the archive
 RECENT_AFTER = "recent_after"  # in `meta`: a retry can repeat only messages with a higher arrival number
+CLUSTER_ID, CERTAINTY = "cluster_id", "cluster_id_certainty"  # in `meta`
+HOLDER = "cluster_id_holder"  # in `meta`: the address of the node that held this id; a copy of the journal keeps it
 RECORD = ", ".join(RECORD_COLUMNS)  # in the order of the attributes of Record
 IN_LIST = "IN (SELECT value FROM json_each(?))"  # for any number of values; see `as_list`
 NEAR_ROWS = 50  # see `select_among`
@@ -66,6 +70,16 @@ def in_sync_set(connection: sqlite3.Connection) -> InSyncSet | None:
     """Read the last in-sync set that was stored, or None."""
     text = meta(connection).get("in_sync")
     return _IN_SYNC.decode(text) if text else None
+
+
+def cluster_id(values: Mapping[str, str]) -> ClusterId:
+    """The cluster id in the content of the table meta; NO_ID if it has none."""
+    return ClusterId(values.get(CLUSTER_ID, ""), Certainty(int(values.get(CERTAINTY, 0))))
+
+
+def set_cluster_id(connection: sqlite3.Connection, held: ClusterId, holder: str) -> None:
+    """Write the cluster id, and the address of the node that holds it."""
+    set_meta(connection, {CLUSTER_ID: held.text, CERTAINTY: str(held.certainty.value), HOLDER: holder})
 
 
 def vector(connection: sqlite3.Connection) -> dict[int, int]:

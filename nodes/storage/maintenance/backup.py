@@ -15,9 +15,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from common.cluster.ids import NO_ID, ClusterId, are_of_different_families
 from common.errors import StoreError
 from common.files import flush_folder
-from nodes.storage.db import checksums, tables
+from nodes.storage.db import checksums, schema, tables
 from nodes.storage.db.connections import UnusableError, exclusive, snapshot
 from nodes.storage.db.files import segments_of
 from nodes.storage.db.folder import Folder
@@ -43,6 +44,7 @@ class Manifest(NamedTuple):
     messages: int
     segments: list[str]
     archived: int = 0
+    cluster_id: ClusterId = NO_ID
 
     def includes(self, other: "Manifest") -> bool:
         """True if this is a later state of the same log."""
@@ -55,13 +57,19 @@ def manifest_of(database: Path) -> Manifest:
         return _manifest(connection)
 
 
+def cluster_id_of(database: Path) -> ClusterId:
+    """The cluster id in a journal or a snapshot of any format."""
+    with _connected(database) as connection:
+        return tables.cluster_id(schema.format_of(connection)[1])
+
+
 def back_up(journal: Path, folder: Path) -> tuple[Manifest, int]:
     """Create or update the backup in a folder while the journal may be in use; return it, and the new segments."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     target, copied = folder / DATABASE, list[bool]()
     with exclusive(target), drafted(target) as draft:
-        if target.exists() and not manifest_of(journal).includes(manifest_of(target)):
-            raise StoreError(f"the backup in {folder} has records that this journal lacks, so use another folder")
+        if target.exists():
+            _check_replaces(manifest_of(journal), manifest_of(target), folder)
         manifest = _copy(journal, draft, lambda name: copied.append(_copy_segment(journal, target, name)))
         _check(draft)
         _put_in_place(draft, target)
@@ -124,6 +132,8 @@ def install(draft: Path, journal: Path) -> None:
     with _connected(draft, "rw") as connection:
         connection.execute("DELETE FROM meta WHERE name IN ('journal', 'address', 'in_sync')")
         tables.set_meta(connection, {name: own[name] for name in own.keys() & {"in_sync"}})
+        if tables.HOLDER in own and tables.cluster_id(own).text == tables.cluster_id(tables.meta(connection)).text:
+            tables.set_meta(connection, {tables.HOLDER: own[tables.HOLDER]})
     for suffix in ("-wal", "-shm"):  # SQLite would apply the log of a deleted database to the new one
         Path(f"{journal}{suffix}").unlink(missing_ok=True)
     _put_in_place(draft, journal)
@@ -141,6 +151,16 @@ def remove(journal: Path) -> list[Path]:
             path.unlink()
         removed.append(path)
     return removed
+
+
+def _check_replaces(new: Manifest, old: Manifest, folder: Path) -> None:
+    """Raise StoreError unless a journal may replace the backup in a folder."""
+    if not new.includes(old):
+        raise StoreError(f"the backup in {folder} has records that this journal lacks, so use another folder")
+    if are_of_different_families(new.cluster_id.family, old.cluster_id.family):
+        raise StoreError(
+            f"the backup in {folder} is of another cluster (id {old.cluster_id.text}), so use another folder"
+        )
 
 
 def _copy(source: Path, draft: Path, copy_segment: Callable[[str], object]) -> Manifest:
@@ -196,7 +216,9 @@ def _manifest(connection: sqlite3.Connection) -> Manifest:
         raise StoreError(meta["damage"])
     vector = tables.vector(connection)
     segments, archived = list(catalog.file_sizes(connection)), catalog.archived_messages(connection)
-    return Manifest(meta.get("cluster", ""), vector, totals.message_count(connection), segments, archived)
+    return Manifest(
+        meta.get("cluster", ""), vector, totals.message_count(connection), segments, archived, tables.cluster_id(meta)
+    )
 
 
 def _check(database: Path) -> None:

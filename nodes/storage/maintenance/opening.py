@@ -14,7 +14,7 @@ from nodes.storage.db.cache import WriterCache, read_cache
 from nodes.storage.db.connections import in_transaction
 from nodes.storage.db.files import Files
 from nodes.storage.db.schema import FORMAT, FORMAT_1, FORMATS
-from nodes.storage.db.tables import in_sync_set, new_incarnation, set_meta
+from nodes.storage.db.tables import HOLDER, in_sync_set, new_incarnation, set_meta
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance import migrations
 from nodes.storage.segments import catalog
@@ -94,6 +94,8 @@ def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, add
     if found.get("address", address) != address:
         log.warning("the journal was made by another node", path=str(path), node=found["address"])
         name = str(uuid.uuid4())
+    if found.get("address", address) != address and HOLDER not in found:  # a copy from a version without cluster ids
+        set_meta(connection, {HOLDER: found["address"]})
     set_meta(connection, {"format": found_format, "cluster": cluster_name, "journal": name, "address": address})
     return name
 

@@ -196,6 +196,6 @@ def test_verify_reports_the_journals_as_they_are_after_all_repairs(down, monkeyp
     """The second node's repair removes a message at the first, which has reported already."""
     rows = iter([("a:1", 5, 0), ("b:1", 4, 1), ("a:1", 4, 0), ("b:1", 4, 0)])
     replies = (Verified(node=node, messages=count, digest=count, repaired=repaired) for node, count, repaired in rows)
-    monkeypatch.setattr(down, "_answering_nodes", lambda: down.parts[3:5])
+    monkeypatch.setattr(down, "_own_nodes", lambda: (None, down.parts[3:5]))
     monkeypatch.setattr(cluster, "ask", lambda *_, **__: next(replies))
     assert [(4, 0), (4, 1)] == [(row.messages, row.repaired) for row in down.verify()]

@@ -1,0 +1,1 @@
+"""Keeps clusters apart by their ids, and compares the settings of their hosts. See DESIGN.md in this folder."""

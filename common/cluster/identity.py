@@ -1,0 +1,236 @@
+"""The cluster id of one process, and how it changes. No I/O: `gate` asks the other processes."""
+
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import structlog
+from msgspec import structs
+
+from common.cluster import ids
+from common.cluster.ids import ClusterId
+from common.cluster.settings import shared_settings
+from common.config import Config
+from common.protocol.identity import Profile
+from common.protocol.messages import Code, Failure
+from common.roster import Roster, RosterFile, ports_of
+
+log = structlog.get_logger()
+
+REVIEW_S = 1.0  # the same mismatch causes no new review for this time
+LASTING_S = 5.0  # calls with another id are reported after this time; nodes agree on a new id much sooner
+QUIET_S = 15.0  # and until there was none for this time; a cluster calls each of its addresses every second
+OLDER_S = 10.0  # how long an address gets requests without an id after it has refused one as an unknown field
+REMEMBERED = 100  # limit on the foreign ids, and on the addresses outside the configuration, that are remembered
+
+
+class Mismatch(NamedTuple):
+    """The id of a process with which a call has failed, and its host:port; that is empty if it is unknown."""
+
+    cluster_id: str
+    address: str
+
+
+def profile_of(settings: Config, address: str = "", roster: Roster | None = None) -> Profile:
+    """The profile of the process at host:port before it has asked others."""
+    profile = Profile(
+        address=address,
+        name=settings.hazelcast.cluster_name,
+        cluster_id=roster.cluster_id if roster else "",
+        nodes=settings.service_ips.logging_service,
+        registries=settings.registry.addresses,
+        settings=shared_settings(settings),
+    )
+    return with_hosts(profile, roster) if roster else profile
+
+
+def with_hosts(profile: Profile, roster: Roster) -> Profile:
+    """A profile with the addresses of a roster. Removed hosts count, so that one that returns is recognized."""
+    hosts = [ports_of(entry.address) for entry in roster.entries]
+    return structs.replace(
+        profile, nodes=tuple(host.node for host in hosts), registries=tuple(host.registry for host in hosts)
+    )
+
+
+class ProcessIdentity(ABC):
+    """The cluster id of this process, and what it knows of processes that have another one.
+
+    Args:
+        profile: that of this process at its start.
+        clock: seconds from any start.
+
+    Attributes:
+        profile: the current one.
+        on_change: called with each new id.
+    """
+
+    def __init__(self, profile: Profile, clock: Callable[[], float] = time.monotonic) -> None:
+        self.profile = profile
+        self.on_change: Callable[[ClusterId], object] = lambda _id: None
+        self._clock = clock
+        self._reviewed_s: dict[Mismatch, float] = {}  # when each one was last reviewed
+        self._older_s: dict[str, float] = {}  # when each address last turned out to run a version without ids
+        self._callers: dict[str, _ForeignCaller] = {}  # by their ids
+
+    @abstractmethod
+    def sources(self, other: str = "") -> Sequence[str]:
+        """The addresses to ask for their profiles, after a call to or from the address `other` was refused."""
+
+    @abstractmethod
+    def learn(self, profiles: Sequence[Profile]) -> None:
+        """Choose the id by the profiles of the sources that have answered."""
+
+    def use_roster(self, roster: Roster) -> None:
+        """Replace the configured addresses by those of the hosts of `threefold serve`."""
+        self.profile = with_hosts(self.profile, roster)
+
+    def hold(self, cluster_id: ClusterId) -> None:
+        """Use an id from now on."""
+        if cluster_id == (self.profile.cluster_id, self.profile.certainty):
+            return
+        if cluster_id.text != self.profile.cluster_id:
+            log.debug("the cluster id has changed", cluster_id=cluster_id.text)
+        self.profile = structs.replace(self.profile, cluster_id=cluster_id.text, certainty=cluster_id.certainty)
+        self.on_change(cluster_id)
+
+    def introduced(self, profile: Profile) -> None:  # noqa: B027 (only logging nodes act on it)
+        """Handle the profile of a process that has asked for this one's."""
+
+    def should_review(self, mismatch: Mismatch) -> bool:
+        """True if the sources should be asked because another process has another id."""
+        is_new = self._clock() - self._reviewed_s.get(mismatch, float("-inf")) >= REVIEW_S
+        return is_new and mismatch.cluster_id != self.profile.cluster_id
+
+    def reviewed(self, mismatch: Mismatch, profiles: Sequence[Profile]) -> None:
+        """Handle the answers of the sources, which were asked because of a mismatch."""
+        self.learn(profiles)
+        now_s = self._clock()
+        self._reviewed_s = {known: at_s for known, at_s in self._reviewed_s.items() if now_s - at_s < REVIEW_S}
+        if len(self._reviewed_s) < REMEMBERED:
+            self._reviewed_s[mismatch] = now_s
+
+    # Servers of earlier versions
+
+    def id_for(self, address: str) -> str | None:
+        """The id for a request to an address; None if it runs a version that would refuse the field."""
+        if address in self._older_s and self._clock() - self._older_s[address] < OLDER_S:
+            return None
+        return self.profile.cluster_id
+
+    def note_older(self, address: str) -> None:
+        """Note that an address runs a version without ids."""
+        self._older_s[address] = self._clock()
+
+    # Callers of other clusters
+
+    def refusal(self, mismatch: Mismatch) -> Failure:
+        """Note a call with another id, and return its answer."""
+        other_id, sender = mismatch
+        now_s, own_id = self._clock(), self.profile.cluster_id
+        self._callers = {text: one for text, one in self._callers.items() if now_s - one.last_s < QUIET_S}
+        if other_id and len(self._callers) < REMEMBERED:
+            caller = self._callers.setdefault(other_id, _ForeignCaller(now_s))
+            was_lasting = caller.is_lasting
+            caller.last_s, caller.address = now_s, sender or caller.address
+            if caller.is_lasting and not was_lasting:
+                log.warning("refusing calls of another cluster", sender=caller.address, theirs=other_id, own=own_id)
+        reason = f"it belongs to another cluster (id {own_id}, not {other_id})"
+        if not (own_id and other_id):
+            reason = f"{'the caller' if own_id else 'it'} has not learned the id of its cluster from a logging node"
+        return Failure(code=Code.FOREIGN, reason=reason, cluster_id=own_id)
+
+    def report(self) -> Profile:
+        """The profile for others, with the calls that are being refused."""
+        for other_id, caller in self._callers.items():
+            if caller.is_lasting and self._clock() - caller.last_s < QUIET_S and other_id != self.profile.cluster_id:
+                sentence = (
+                    f"{self.profile.address} refuses calls from {caller.address or 'a process'} of another cluster "
+                    f"(id {other_id}), which still lists this address: remove it there"
+                )
+                return structs.replace(self.profile, foreign_calls=sentence)
+        return self.profile
+
+
+class _ForeignCaller:
+    """The processes that call with one foreign id: since when, when last, and the last known address of one."""
+
+    def __init__(self, now_s: float) -> None:
+        self.first_s = self.last_s = now_s
+        self.address = ""
+
+    @property
+    def is_lasting(self) -> bool:
+        return self.last_s - self.first_s >= LASTING_S
+
+
+class IdFollower(ProcessIdentity):
+    """The identity of a process without a journal. It takes the id of the processes that it depends on.
+
+    Args:
+        profile, clock: see ProcessIdentity.
+        roster: the hosts, if `threefold serve` runs this one. Then only the own host changes an id.
+        is_registry: a registry follows the logging nodes, and other processes follow the registries.
+    """
+
+    def __init__(
+        self,
+        profile: Profile,
+        roster: Roster | None = None,
+        *,
+        is_registry: bool = False,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        if is_registry and profile.address not in profile.registries:  # it was started with --host or --port
+            profile = structs.replace(profile, registries=(*profile.registries, profile.address))
+        super().__init__(profile, clock)
+        self._is_registry = is_registry
+        self._roster = roster
+        self._unnamed: set[str] = set()  # further addresses that were asked; each keeps a connection
+        self._similarity = 0.0  # with the process from which the id was taken
+
+    @classmethod
+    def of(cls, settings: Config, config_folder: Path, address: str = "", *, is_registry: bool = False) -> "IdFollower":
+        """The identity of the process at host:port, or of a command; raises FatalError if hosts.json is damaged."""
+        hosts = RosterFile.of(settings, config_folder)
+        roster = hosts.roster if hosts else None
+        return cls(profile_of(settings, address, roster), roster, is_registry=is_registry)
+
+    def use_roster(self, roster: Roster) -> None:
+        """Also follow the own host of the roster from now on."""
+        super().use_roster(roster)
+        self._roster = roster
+
+    def sources(self, other: str = "") -> Sequence[str]:
+        """The configured processes that this one follows, and `other`, because those may be down or have no id."""
+        profile = self.profile
+        if self._authority:
+            return [self._authority]
+        named = profile.nodes if self._is_registry else profile.registries
+        if other and len(self._unnamed) < REMEMBERED:
+            self._unnamed.add(other)
+        addresses = dict.fromkeys([*named, other] if other in self._unnamed else named)
+        return [address for address in addresses if address != profile.address]
+
+    def learn(self, profiles: Sequence[Profile]) -> None:
+        """Take the id of the own host, or else of the source whose configuration is most like this one."""
+        own = self.profile
+        if self._authority:
+            chosen = next((one for one in profiles if one.address == self._authority and one.cluster_id), None)
+        else:
+            # A process that is less like this one than its last source may have taken over the address of a dead one.
+            same = [ids.similarity(own, one) for one in profiles if one.cluster_id == own.cluster_id]
+            self._similarity = max(same, default=self._similarity) if own.cluster_id else 0.0
+            if chosen := ids.profile_to_follow(own, profiles, self._similarity):
+                self._similarity = ids.similarity(own, chosen)
+        if chosen:
+            self.hold(ClusterId(chosen.cluster_id, chosen.certainty))
+
+    @property
+    def _authority(self) -> str:
+        """Under `threefold serve`, the process of the own host that alone changes a known id; else empty."""
+        if not (self._roster and self.profile.cluster_id):
+            return ""
+        host = ports_of(self._roster.own)
+        return host.node if self._is_registry else host.registry

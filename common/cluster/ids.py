@@ -1,0 +1,108 @@
+"""Cluster ids, and the rules by which a process chooses one. Pure: time and randomness are arguments."""
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
+from typing import NamedTuple
+
+from common.protocol.identity import Certainty, Profile
+
+RANDOM_BITS = 64
+
+
+class ClusterId(NamedTuple):
+    """The id of a cluster, and how firmly a node holds it."""
+
+    text: str = ""
+    certainty: Certainty = Certainty.PROVISIONAL
+
+    @property
+    def family(self) -> str:
+        """The family of the id, which backups and archives are checked against; empty while that can change."""
+        return "" if self.certainty is Certainty.PROVISIONAL else family_of(self.text)
+
+
+NO_ID = ClusterId()
+
+
+def new_id(now_s: float, random_bits: int) -> str:
+    """The id of a new cluster. Older ids sort first, so a node that starts late does not change that of the others."""
+    return f"{int(now_s) % 2**32:08x}{random_bits:016x}"
+
+
+def family_of(cluster_id: str) -> str:
+    """The part of an id that a cluster shares with those that were restored or copied from it."""
+    return cluster_id.partition(".")[0]
+
+
+def are_of_different_families(one: str, other: str) -> bool:
+    """True if two ids belong to different logs; False also if one is unknown."""
+    return bool(one and other) and family_of(one) != family_of(other)
+
+
+def id_at_start(stored: ClusterId, *, is_copy: bool, of_host: str, fresh: str) -> ClusterId:
+    """The id with which a logging node starts; NO_ID if it must ask its peers first.
+
+    Args:
+        stored: the id in its journal.
+        is_copy: the journal comes from an address that is not in this cluster.
+        of_host: the id in hosts.json, if `threefold serve` runs the node.
+        fresh: a new id.
+    """
+    if stored.certainty is Certainty.PROVISIONAL:
+        return ClusterId(of_host or ("" if is_copy else stored.text))
+    if of_host and family_of(of_host) == family_of(stored.text):
+        return stored if of_host == stored.text else ClusterId(of_host, Certainty.INHERITED)
+    return ClusterId(f"{family_of(stored.text)}.{fresh}", Certainty.INHERITED) if is_copy else stored
+
+
+def are_related(one: Profile, other: Profile) -> bool:
+    """True if the configurations of two processes describe one cluster.
+
+    A single common node is not enough: that is what a typo or a reused address looks like.
+    """
+    if shared := {*one.nodes} & {*other.nodes}:
+        return len(shared) > 1 or {*one.nodes} == {*other.nodes}
+    return not {*one.registries}.isdisjoint(other.registries)  # one of them has no list of nodes of its own
+
+
+def similarity(one: Profile, other: Profile) -> float:
+    """The share of all configured addresses that two processes have in common, from 0 to 1."""
+    first, second = ({*profile.nodes, *profile.registries} for profile in (one, other))
+    return len(first & second) / len(first | second)
+
+
+def id_for_node(own: Profile, others: Iterable[Profile], active: Collection[str]) -> ClusterId:
+    """The id that a logging node holds after some processes have answered; `active` are the configured nodes."""
+    held = ClusterId(own.cluster_id, own.certainty)
+    if held.certainty is Certainty.FINAL:
+        return held
+    related = [one for one in others if one.cluster_id and _may_adopt(own, one)]
+    offers = [ClusterId(one.cluster_id, one.certainty) for one in related]
+    best = min([held, *offers] if held.text else offers, key=lambda one: (-one.certainty, one.text), default=NO_ID)
+    holders = {one.address for one in related if one.cluster_id == best.text}
+    if best.certainty is Certainty.FINAL and holders.isdisjoint(active):  # a registry may outlive a wiped cluster
+        return ClusterId(best.text, held.certainty)
+    if best.text and own.address in active and {own.address, *holders} >= {*active}:
+        return ClusterId(best.text, Certainty.FINAL)
+    return best
+
+
+def _may_adopt(own: Profile, other: Profile) -> bool:
+    if own.certainty is Certainty.INHERITED and family_of(own.cluster_id) != family_of(other.cluster_id):
+        return False
+    return own.name == other.name and are_related(own, other)
+
+
+def profile_to_follow(own: Profile, others: Sequence[Profile], least_similarity: float) -> Profile | None:
+    """The process whose id one without a journal takes; None if none is related and similar enough."""
+    related = [
+        one for one in others if one.cluster_id and are_related(own, one) and similarity(own, one) >= least_similarity
+    ]
+    votes = Counter(one.cluster_id for one in related)
+
+    def rank(one: Profile) -> tuple[object, ...]:
+        # Nodes settle on the lowest provisional id. Different final ids stay apart, so the majority is followed.
+        support = (-votes[one.cluster_id], one.cluster_id != own.cluster_id) if one.certainty is Certainty.FINAL else ()
+        return -similarity(own, one), -one.certainty, support, one.cluster_id
+
+    return min(related, key=rank, default=None)

@@ -1,0 +1,56 @@
+"""The messages with which processes find out whether they belong to one cluster; see `common.cluster`."""
+
+import enum
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from common.protocol.messages import ClusterIdText, Name, Reason, WireMessage, WireReply
+
+PROFILE_ADDRESSES = 1_000  # limit on each list of a profile; a roster has no more entries
+Addresses = Annotated[tuple[str, ...], Meta(max_length=PROFILE_ADDRESSES)]
+
+
+class Certainty(enum.IntEnum):
+    """How firmly a logging node holds its cluster id."""
+
+    PROVISIONAL = 0  # not every node is known to have it, so another id may replace it
+    INHERITED = 1  # its journal comes from a cluster with a final id; only an id of the same family may replace it
+    FINAL = 2  # every node has had it, and it never changes
+
+
+class Profile(Struct, frozen=True, kw_only=True):
+    """What a process tells others about its cluster.
+
+    Attributes:
+        address: host:port of the process; empty if it does not listen.
+        name: its `hazelcast-cluster-name`.
+        cluster_id, certainty: the id that it puts into its requests and expects in those of others; empty: none yet.
+        nodes, registries: host:port of those in its configuration. Under `threefold serve`, removed hosts count, too.
+        settings: the values of the settings on which all hosts must agree, by key.
+        foreign_calls: a sentence if a process of another cluster keeps calling it; else empty.
+    """
+
+    address: str = ""
+    name: Name
+    cluster_id: ClusterIdText = ""
+    certainty: Certainty = Certainty.PROVISIONAL
+    nodes: Addresses = ()
+    registries: Addresses = ()
+    settings: Annotated[dict[str, str], Meta(max_length=100)] = {}
+    foreign_calls: Reason = ""
+
+
+class Identify(WireMessage, frozen=True, kw_only=True):
+    """Asks any server for its profile, whichever cluster the sender belongs to. Answered by Identified.
+
+    `profile` is that of the sender, so that a logging node also hears of peers that it does not know yet.
+    """
+
+    profile: Profile | None = None
+
+
+class Identified(WireReply, frozen=True, kw_only=True):
+    """The profile of a server."""
+
+    profile: Profile

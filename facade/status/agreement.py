@@ -1,0 +1,42 @@
+"""Judges whether the processes of a cluster agree: on its id, on their settings, and on the archive."""
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from common.cluster.settings import PROMISED, Difference, differences
+from common.protocol.admin import Report
+from facade.status.judgement import words
+
+
+def disagreements(nodes: Mapping[str, Report]) -> Iterator[str]:
+    """The reasons why logging nodes that are in sync are not safe, given their reports by address."""
+    yield from (_sentence(difference) for difference in _differences(nodes) if difference.key in PROMISED)
+    archives = {address: report.archive for address, report in nodes.items() if report.archive}
+    failing = [address for address, archive in archives.items() if archive.problem]
+    # If it fails at all nodes, the loss of two changes nothing.
+    if any(archive.messages and not archive.problem for archive in archives.values()) and failing:
+        yield f"only some nodes can use the archive; it fails at {words(failing)}: {archives[failing[0]].problem}"
+
+
+def agreement_warnings(
+    nodes: Mapping[str, Report], servers: Iterable[Report], foreign: Mapping[str, str]
+) -> Iterator[str]:
+    """Settings that differ, and contact with other clusters.
+
+    Args:
+        nodes: the reports of the logging nodes, by address.
+        servers: those of all processes.
+        foreign: the addresses that have refused a call for its cluster id, and their reasons.
+    """
+    yield from map(_sentence, _differences(nodes))
+    yield from (f"{address} is not used: {reason}" for address, reason in sorted(foreign.items()))
+    yield from (report.profile.foreign_calls for report in servers if report.profile and report.profile.foreign_calls)
+
+
+def _differences(nodes: Mapping[str, Report]) -> Iterator[Difference]:
+    return differences({address: report.profile.settings for address, report in nodes.items() if report.profile})
+
+
+def _sentence(difference: Difference) -> str:
+    values = ", but ".join(f"{value} at {words(addresses)}" for value, addresses in difference.addresses.items())
+    effect = f": {PROMISED[difference.key]}" if difference.key in PROMISED else ""
+    return f"{difference.key} is {values}{effect}"

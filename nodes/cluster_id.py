@@ -1,0 +1,134 @@
+"""The cluster id of a logging node: chosen with its peers, and kept in its journal. See common/cluster/DESIGN.md."""
+
+import asyncio
+import secrets
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+import structlog
+
+from common.cluster import ids
+from common.cluster.gate import NetworkGate
+from common.cluster.identity import ProcessIdentity
+from common.cluster.ids import ClusterId
+from common.cluster.settings import why_not_join
+from common.errors import FatalError, StoreError
+from common.protocol.identity import Certainty, Profile
+from common.roster import Roster
+from nodes.storage.journal import SqliteJournal
+
+log = structlog.get_logger()
+
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.05, 1.0  # between two rounds while the id is not final; doubled each time
+
+
+def draw_id() -> str:
+    """The id of a new cluster."""
+    return ids.new_id(time.time(), secrets.randbits(ids.RANDOM_BITS))
+
+
+class IdKeeper(ProcessIdentity):
+    """The identity of a logging node.
+
+    Args:
+        profile: that of this node, with the id in hosts.json if there is one.
+        journal: has the id of its last start.
+        roster: the hosts, if `threefold serve` runs this node.
+        draw: returns a new id.
+        clock: seconds from any start.
+
+    Attributes:
+        opened: the content of the journal; a copy from another cluster forgets its peers, so that it never calls them.
+    """
+
+    def __init__(
+        self,
+        profile: Profile,
+        journal: SqliteJournal,
+        roster: Roster | None = None,
+        *,
+        draw: Callable[[], str] = draw_id,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        super().__init__(profile, clock)
+        self._journal, self._draw = journal, draw
+        self._active = roster.nodes if roster else profile.nodes
+        self._refusal = ""  # why this node must not join the cluster that it has found
+        is_copy = journal.holder not in (profile.address, *profile.nodes)
+        self.opened = replace(journal.opened, in_sync=None) if is_copy else journal.opened
+        self.hold(ids.id_at_start(journal.cluster_id, is_copy=is_copy, of_host=profile.cluster_id, fresh=draw()))
+
+    @property
+    def held(self) -> ClusterId:
+        """The current id."""
+        return ClusterId(self.profile.cluster_id, self.profile.certainty)
+
+    def use_roster(self, roster: Roster) -> None:
+        """Also ask the nodes of the roster from now on."""
+        super().use_roster(roster)
+        self._active = roster.nodes
+
+    def sources(self, other: str = "") -> Sequence[str]:
+        """The configured peers. A node that was added by hand may know none of them, so it asks the registries, too."""
+        del other  # a caller cannot make itself a source
+        own = self.profile
+        if own.certainty is Certainty.FINAL:
+            return ()
+        peers = [node for node in self._active if node != own.address]
+        return peers if own.address in self._active else [*peers, *own.registries]
+
+    def learn(self, profiles: Sequence[Profile]) -> None:
+        """Take the firmest id of the peers, unless this node is new and its settings would harm them."""
+        chosen = ids.id_for_node(self.profile, profiles, self._active)
+        if chosen.text != self.profile.cluster_id and not self._journal.opened.vector:
+            cluster = [profile.settings for profile in profiles if profile.cluster_id == chosen.text]
+            self._refusal = self._refusal or why_not_join(self.profile.settings, cluster)
+        if not self._refusal:
+            self.hold(chosen)
+
+    def introduced(self, profile: Profile) -> None:
+        """Consider a node that has joined on the other side of a split while the cluster was founded."""
+        if profile.certainty is not Certainty.FINAL and profile.address in profile.nodes:
+            self.learn([profile])
+
+    async def establish(self, gate: NetworkGate) -> None:
+        """Take the id of the peers, or else a new one; call this before any other request is sent or answered.
+
+        Raises:
+            FatalError: the settings of this new node would harm the cluster.
+        """
+        await self._ask(gate)
+        if not self.profile.cluster_id:
+            self.hold(ClusterId(self._draw()))
+            self.learn(())  # the id of a single node is final at once
+        await self._store()
+
+    async def run(self, gate: NetworkGate) -> None:
+        """Compare the id with the peers until it is final and stored, then wait; raises as `establish`."""
+        pause_s = FIRST_PAUSE_S
+        while self.profile.certainty is not Certainty.FINAL or self._is_unstored:
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+            await self._ask(gate)
+            await self._store()
+        await asyncio.Future()
+
+    async def _ask(self, gate: NetworkGate) -> None:
+        self.learn(await gate.profiles(self.sources()))
+        if self._refusal:
+            raise FatalError(f"this node cannot join its cluster: {self._refusal}")
+
+    @property
+    def _is_unstored(self) -> bool:
+        return (self._journal.cluster_id, self._journal.holder) != (self.held, self.profile.address)
+
+    async def _store(self) -> None:
+        """Store the id. On a full disk it is used all the same: after a restart, the peers have it."""
+        if self._is_unstored:
+            try:
+                await self._journal.store_cluster_id(held := self.held)
+            except StoreError as error:
+                log.debug("the cluster id is not stored yet", reason=str(error))
+            else:
+                log.info("cluster id", cluster_id=held.text, certainty=held.certainty.name.lower())

@@ -1,0 +1,76 @@
+"""Checks that the peers in `--peers` belong to the cluster that a starting host of `threefold serve` is meant for."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from common.cluster import ids
+from common.cluster.identity import with_hosts
+from common.cluster.ids import ClusterId
+from common.errors import FatalError
+from common.protocol.hosts import HostsShared
+from common.protocol.identity import Certainty, Profile
+from common.roster import FILE, Roster
+
+
+class RunningPeer(NamedTuple):
+    """A peer that has answered: its host:port, its roster, and its profile unless it runs an earlier version."""
+
+    address: str
+    shared: HostsShared
+    profile: Profile | None
+
+    @property
+    def roster(self) -> Roster:
+        """Its roster."""
+        return Roster(self.address, self.shared.hosts)
+
+
+def check_same_cluster(stored: Roster, journal_id: ClusterId, peer: RunningPeer) -> None:
+    """Raise FatalError if a peer is not in the cluster of a host that has started before."""
+    own = Profile(name="-", cluster_id=stored.cluster_id or journal_id.text, certainty=journal_id.certainty)
+    if stored.overlaps(peer.shared.hosts) and not _are_apart(with_hosts(own, stored), peer.profile):
+        return
+    is_copy = peer.profile and journal_id.family and journal_id.family == ids.family_of(peer.profile.cluster_id)
+    advice = f"to merge this copy into it, delete {FILE} in the folder" if is_copy else "to join it, use a new folder"
+    raise FatalError(f"{peer.address} belongs to another cluster than this data folder: {advice}")
+
+
+def check_may_join(
+    own: str, named: Sequence[str], journal_id: ClusterId, peer: RunningPeer, first: RunningPeer
+) -> None:
+    """Raise FatalError if a new host must not join the cluster of a peer.
+
+    Args:
+        own: the host:port of this host.
+        named: those in `--peers`.
+        journal_id: the cluster id in its journal, if it has one.
+        peer: a peer that has answered.
+        first: the first of those.
+    """
+    if not first.roster.overlaps(peer.shared.hosts) or _are_apart(first.profile, peer.profile):
+        raise FatalError(f"{peer.address} belongs to another cluster than {first.address}: check --peers")
+    known = {*(entry.address for entry in peer.shared.hosts), *peer.shared.invited}
+    if not peer.profile and {*peer.roster.active} <= {*named}:
+        known.add(own)  # an earlier version does not tell whom it expects
+    if own in named and known.isdisjoint({*named} - {peer.address}):
+        raise FatalError(
+            f"{peer.address} belongs to a running cluster of {', '.join(peer.roster.active)}, which has none of the "
+            f"other hosts in --peers: check the list for a typo. To join that cluster, use --peers {peer.address}"
+        )
+    if not peer.profile or not ids.are_of_different_families(journal_id.family, peer.profile.cluster_id):
+        return
+    # The founders of a new cluster take the id of a journal that was restored at one of them.
+    if peer.profile.certainty is not Certainty.PROVISIONAL or own not in peer.roster.active:
+        raise FatalError(
+            f"{peer.address} belongs to another cluster (id {peer.profile.cluster_id}) than the journal in this "
+            f"data folder (id {journal_id.text}): use a new folder. `threefold export` and `import` move messages"
+        )
+
+
+def _are_apart(one: Profile | None, other: Profile | None) -> bool:
+    """True if two hosts have different ids, and neither would take that of the other."""
+    if not (one and other and one.cluster_id and other.cluster_id) or one.cluster_id == other.cluster_id:
+        return False
+    weaker = min(one.certainty, other.certainty)
+    is_foreign = weaker is Certainty.INHERITED and ids.are_of_different_families(one.cluster_id, other.cluster_id)
+    return weaker is Certainty.FINAL or is_foreign or not ids.are_related(one, other)
