@@ -27,7 +27,7 @@ from msgspec.structs import FieldInfo, fields
 
 from common.errors import ConfigError, suggestion
 from common.files import read_text
-from common.hostport import HIGHEST_PORT, Address, Addresses, HostNames, Origins, split
+from common.hostport import HIGHEST_PORT, Address, Addresses, HostNames, Origins, local_url, split
 from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES
 
 log = structlog.get_logger()
@@ -109,6 +109,12 @@ class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The facade, which serves HTTP."""
 
     address: Annotated[Address, Meta(description="host:port at which the facade listens")] = "127.0.0.1:5000"
+    tls_cert: Annotated[
+        Location, Meta(description="PEM certificate, then its chain: turns on HTTPS; relative to config.toml's folder")
+    ] = ""
+    tls_key: Annotated[Location, Meta(description="PEM key of `tls_cert`, without a passphrase; relative likewise")] = (
+        ""
+    )
     threads: Annotated[
         int, Meta(ge=1, le=1_000, description="requests handled at once; open `streams` do not count")
     ] = 128
@@ -136,6 +142,16 @@ class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Seconds, Meta(description="seconds for one attempt at one node, except with a batch; then the next is tried")
     ] = 1.0
     deadline_s: Annotated[Seconds, Meta(description="seconds for all attempts of one request; then 503")] = 10.0
+
+    @property
+    def has_tls(self) -> bool:
+        """True if the facade serves HTTPS instead of HTTP."""
+        return bool(self.tls_cert)
+
+    @property
+    def local_url(self) -> str:
+        """The URL at which a program on this machine reaches the facade."""
+        return local_url(self.address, tls=self.has_tls)
 
 
 class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -419,6 +435,20 @@ def metrics_of(config: Config, node: str) -> str | None:
     return dict(zip(config.service_ips.logging_service, config.metrics.logging_service, strict=False)).get(node)
 
 
+def certificate_copy(config: Config, folder: Path, facade: str) -> Path:
+    """The file in which the facade at host:port keeps the certificates in use; `folder` is that of config.toml."""
+    return folder / config.storage.directory / f"facade-{split(facade)[1]}.crt"
+
+
+def _refuse_half_of_tls(facade: Facade) -> None:
+    if bool(facade.tls_cert) != bool(facade.tls_key):
+        given, missing = ("cert", "key") if facade.tls_cert else ("key", "cert")
+        raise ConfigError(
+            f"[facade] tls_{given} is set without tls_{missing}: HTTPS needs both, "
+            f'so add tls_{missing} = "{missing}.pem", or `--tls-{missing} {missing}.pem` to `threefold serve`'
+        )
+
+
 def _refuse_oversized_map(hazelcast: Hazelcast) -> None:
     if hazelcast.launch and hazelcast.map_mb > hazelcast.heap_mb * MAP_SHARE:
         raise ConfigError(
@@ -438,6 +468,7 @@ def _refuse_inconsistent(config: Config) -> None:
             f"{len(members)}: each logging node starts the member of the same number, so none may be missing"
         )
     _refuse_oversized_map(config.hazelcast)
+    _refuse_half_of_tls(config.facade)
     if 0 < len(config.metrics.logging_service) < len(nodes):
         raise ConfigError(
             f"[service_ips] logging-service has {len(nodes)} addresses and [metrics] logging-service has "

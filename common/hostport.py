@@ -77,10 +77,10 @@ def is_public(address: str) -> bool:
         return host != "localhost"
 
 
-def local_url(address: str) -> str:
+def local_url(address: str, *, tls: bool = False) -> str:
     """The URL at which a program on this machine reaches a facade that listens at host:port."""
     host, port = split(address)
-    return f"http://{join({'0.0.0.0': '127.0.0.1', '::': '::1'}.get(host, host), port)}/"
+    return f"{'https' if tls else 'http'}://{join({'0.0.0.0': '127.0.0.1', '::': '::1'}.get(host, host), port)}/"
 
 
 def server_warnings(address: str, *, keys: bool) -> tuple[str, ...]:

@@ -19,6 +19,7 @@ from facade import workers as worker_processes
 from facade.assembly import Assembly
 from facade.auth.tokens import Tokens
 from facade.scheduler import Scheduler
+from facade.server.certificate import RELOAD_S, CertificateFiles
 from facade.server.server import HttpServer
 
 log = structlog.get_logger()
@@ -41,11 +42,14 @@ def main(port: int | None, workers: int | None, path: Path) -> None:
     keys = process.keyring_of(settings, path.parent, settings.serve.host or own)
     hosts = RosterFile.of(settings, path.parent)
     warnings = hostport.facade_warnings(own, tokens=tokens is not None)
+    certificates = _certificate_files(settings, path.parent, own)
     listening = worker_processes.listen(host, port or configured)
-    log.info("listening", address=own)
+    log.info("listening", address=own, tls=certificates is not None)
     for warning in warnings:
         log.warning(warning)
-    work = partial(_serve, settings, listening, own, tokens=tokens, keys=keys, warnings=warnings, hosts=hosts)
+    work = partial(
+        _serve, settings, listening, own, certificates, tokens=tokens, keys=keys, warnings=warnings, hosts=hosts
+    )
     count = workers or settings.facade.workers
     if count == 1:
         work()
@@ -53,10 +57,18 @@ def main(port: int | None, workers: int | None, path: Path) -> None:
         worker_processes.run(count, work, on_stop=listening.close)  # else the kernel keeps accepting
 
 
+def _certificate_files(settings: config.Config, folder: Path, own: str) -> CertificateFiles | None:
+    if not settings.facade.has_tls:
+        return None
+    copy = config.certificate_copy(settings, folder, own)
+    return CertificateFiles(folder / settings.facade.tls_cert, folder / settings.facade.tls_key, copy=copy)
+
+
 def _serve(
     settings: config.Config,
     listening: socket.socket,
     own: str,
+    certificates: CertificateFiles | None,
     *,
     tokens: Tokens | None,
     keys: keyring.Keyring | None,
@@ -68,9 +80,19 @@ def _serve(
     stop = scheduler.event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop.set())  # uvloop's own handlers miss a signal before the loop runs
-    facade = Assembly(scheduler, settings, stop, own=own, tokens=tokens, keys=keys, warnings=warnings, hosts=hosts)
+    shown = list(warnings)  # the status reads this list each time
+    if certificates:
+
+        def refresh() -> None:
+            certificates.refresh()
+            shown[len(warnings) :] = certificates.warnings
+
+        refresh()  # a worker that replaces another one has inherited the certificate of the start
+        scheduler.repeat(RELOAD_S, refresh, stop)
+    facade = Assembly(scheduler, settings, stop, own=own, tokens=tokens, keys=keys, warnings=shown, hosts=hosts)
+    tls = (lambda: certificates.current.context) if certificates else None
     requests = settings.facade.threads + settings.facade.streams
-    serving = HttpServer(scheduler, facade.app, listening, requests=requests, limits=settings.limits)
+    serving = HttpServer(scheduler, facade.app, listening, requests=requests, limits=settings.limits, tls=tls)
     facade.metrics.add(partial(_load, serving))
     # Event streams never end on their own, so `on_stop` ends them.
     serving.run(stop, drain_s=settings.facade.deadline_s + SENDING_S, on_stop=facade.subscriptions.stop)

@@ -46,7 +46,6 @@ _ENVIRONMENT = {
     "wsgi.multiprocess": False,
     "wsgi.multithread": False,
     "wsgi.run_once": False,
-    "wsgi.url_scheme": "http",
     "wsgi.version": (1, 0),
 }
 _PLAIN_HEADERS = ("CONTENT_LENGTH", "CONTENT_TYPE")  # those without HTTP_ before their names
@@ -90,6 +89,7 @@ class ResponseTask(WSGITask):  # type: ignore[misc]  # waitress ships no types
             "REQUEST_URI": request.request_uri,
             "SERVER_PROTOCOL": f"HTTP/{self.version}",
             "wsgi.input": request.get_body_stream(),
+            "wsgi.url_scheme": connection.scheme,
             CONNECTION_CLOSED: connection.closed,
         }
         for name, value in request.headers.items():
@@ -171,6 +171,8 @@ class Connection(asyncio.BufferedProtocol):
         closed: an event that is set when the client has left, or will send nothing more (`nc -N` reads on then).
     """
 
+    scheme = "http"
+
     def __init__(self, server: "HttpServer", limits: Limits, *, clock: Callable[[], float] = time.monotonic) -> None:
         self.limits = limits
         self.clock = clock
@@ -201,8 +203,11 @@ class Connection(asyncio.BufferedProtocol):
         return self.server.received[: max(self._request.body_missing, READ_BYTES) if self._request else READ_BYTES]
 
     def buffer_updated(self, size: int) -> None:
+        """See asyncio.BufferedProtocol."""
+        self._parse(bytes(self.server.received[:size]))
+
+    def _parse(self, data: bytes) -> None:
         """Parse received bytes, and start the request that is complete."""
-        data = bytes(self.server.received[:size])
         self._active_s = self.clock()
         while not self._transport.is_closing():
             if self._request is None:
@@ -228,7 +233,7 @@ class Connection(asyncio.BufferedProtocol):
         """Tell a client that waits for it to send the body."""
         if self._request and self._request.expect_continue:
             self._request.expect_continue = False
-            self._transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+            self._send(b"HTTP/1.1 100 Continue\r\n\r\n")
 
     def _read_on(self) -> None:
         """Read on while few requests wait."""
@@ -268,6 +273,9 @@ class Connection(asyncio.BufferedProtocol):
         self._room.wait()
         if self._transport.is_closing():
             raise ClientDisconnected
+        self._send(data)
+
+    def _send(self, data: bytes) -> None:
         self._transport.write(data)
 
     def refuse_at_once(self, message: str) -> bool:
@@ -279,7 +287,7 @@ class Connection(asyncio.BufferedProtocol):
         if request.version != "1.1" or request.command == "HEAD" or self.unread:
             return False
         self.requests.popleft().close()
-        self._transport.write(problem.refusal(request.path, request.headers, message))
+        self._send(problem.refusal(request.path, request.headers, message))
         return True
 
     def answer(self) -> None:
@@ -314,10 +322,13 @@ class Connection(asyncio.BufferedProtocol):
 
     def close(self) -> None:
         """Close the connection when everything is sent."""
+        self._drop_requests()
+        self._transport.close()
+
+    def _drop_requests(self) -> None:
         while self.requests:
             self.requests.popleft().close()
         self._drop_incomplete()
-        self._transport.close()
 
     def _drop_incomplete(self) -> None:
         if self._request:

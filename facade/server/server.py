@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import ssl
 import threading
 import time
 from collections import deque
@@ -18,6 +19,7 @@ from facade.api.routes import ROUTES
 from facade.scheduler import Event, Scheduler
 from facade.server.connection import Connection
 from facade.server.parser import BODY_SLOTS, DEFAULT, Rejection
+from facade.server.tls import HandshakeQueue, TlsConnection
 
 log = structlog.get_logger()
 
@@ -41,6 +43,7 @@ class HttpServer:
         listening: the socket; other processes may share it.
         requests: limit on the requests that run at once.
         limits: the limits on clients.
+        tls: returns the context for a new connection; None: plain HTTP.
 
     Attributes:
         connections: those that are open.
@@ -50,6 +53,7 @@ class HttpServer:
         refused: the number of requests that were refused because too many waited.
         received: the buffer into which all connections read, because each takes its bytes out at once.
         body_slots: see `Parser`.
+        handshakes: the TLS handshakes that wait for their turn.
 
     Raises:
         FatalError: waitress has a version whose private parts were not tested.
@@ -63,6 +67,7 @@ class HttpServer:
         *,
         requests: int,
         limits: Limits = DEFAULT,
+        tls: Callable[[], ssl.SSLContext] | None = None,
     ) -> None:
         refuse_untested(version("waitress"))
         self.scheduler = scheduler
@@ -74,6 +79,8 @@ class HttpServer:
         self.refused = 0
         self.received = memoryview(bytearray(262_144))
         self.body_slots = threading.Semaphore(BODY_SLOTS)
+        self.handshakes = HandshakeQueue(scheduler.loop)
+        self._tls = tls
         self._listening = listening
         self._free = requests
         self._limits = limits
@@ -108,9 +115,12 @@ class HttpServer:
 
     async def _connect(self, accepted: socket.socket) -> None:
         with suppress(OSError):  # the client has gone
-            await self.scheduler.loop.connect_accepted_socket(
-                lambda: Connection(self, self._limits, clock=self.scheduler.time), accepted
-            )
+            await self.scheduler.loop.connect_accepted_socket(self._new_connection, accepted)
+
+    def _new_connection(self) -> Connection:
+        if self._tls:
+            return TlsConnection(self._tls(), self, self._limits, clock=self.scheduler.time)
+        return Connection(self, self._limits, clock=self.scheduler.time)
 
     def opened(self, connection: Connection) -> bool:
         """Note a new connection; True if it exceeds the limit."""

@@ -1,0 +1,225 @@
+"""The certificate and key of HTTPS: validated, loaded again when their files change, and watched for expiry."""
+
+import os
+import ssl
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, NoReturn
+
+import msgspec
+import structlog
+
+from common import config
+from common.errors import ConfigError, FatalError
+from common.files import version_of, write_private
+
+log = structlog.get_logger()
+
+RELOAD_S = 0.5  # between two checks of the files
+EXPIRY_DAYS = 14  # before the end of a certificate at which warnings begin
+REPEAT_S = 3_600.0  # between two log lines with the same warning
+NO_CHECK_TIME = 0x200000  # OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which `ssl` has no name
+HANDSHAKE_ROUNDS = 4  # a handshake needs three at most
+
+
+@dataclass(frozen=True, slots=True)
+class Certificate:
+    """A certificate with its key, ready for connections.
+
+    Attributes:
+        context: for the server's side of connections.
+        pem: the certificate without its chain.
+        begins_s, expires_s: the time in which it is valid, in seconds since 1970.
+    """
+
+    context: ssl.SSLContext
+    pem: str
+    begins_s: float
+    expires_s: float
+
+    def time_problem(self, now_s: float) -> str:
+        """Why clients reject it at a time, such as "expired on 2026-01-31 12:00 UTC"; "" if they do not."""
+        if now_s < self.begins_s:
+            return f"is not valid before {_date(self.begins_s)}"
+        return f"expired on {_date(self.expires_s)}" if now_s > self.expires_s else ""
+
+
+class CertificateFiles:
+    """Keeps the last valid certificate in two files.
+
+    Args:
+        certificate, key: the PEM files. Symbolic links are followed anew at each check.
+        copy: a file that gets the certificates in use, by which commands on this machine recognize this facade.
+        clock: seconds since 1970.
+
+    Attributes:
+        current: the certificate for new connections.
+        warnings: what needs attention, as of the last `refresh`.
+
+    Raises:
+        ConfigError: the files are not a valid pair. An expired one is only a warning, so that a host can restart.
+    """
+
+    def __init__(
+        self, certificate: Path, key: Path, *, copy: Path | None = None, clock: Callable[[], float] = time.time
+    ) -> None:
+        self._files = certificate, key
+        self._copy = copy
+        self._clock = clock
+        self._versions = [*map(version_of, self._files)]  # of the files that `current` is from
+        self.current = load(certificate, key)
+        self.warnings: list[str] = []
+        self._previous_pem = self._copied = ""
+        self._failed = False  # at the last check
+        self._logged_s: dict[str, float] = {}
+
+    def refresh(self) -> None:
+        """Load the files if they differ from those in use, and update and log the warnings. Call it every RELOAD_S."""
+        now_s, failure = self._clock(), ""
+        try:
+            self._reload(now_s)
+        except ConfigError as error:
+            failure = f"the TLS files were not reloaded, and the previous certificate stays in use: {error}"
+        # A single failure is no warning, because the two files are replaced one after the other.
+        self.warnings = [text for text in (failure if self._failed else "", self._expiry_warning(now_s)) if text]
+        self._failed = bool(failure)
+        self._logged_s = {text: at_s for text, at_s in self._logged_s.items() if 0 <= now_s - at_s < REPEAT_S}
+        for warning in self.warnings:
+            if warning not in self._logged_s:
+                self._logged_s[warning] = now_s
+                log.warning(warning)
+        self._write_copy()
+
+    def _reload(self, now_s: float) -> None:
+        """Raises ConfigError; the next check tries again, because a permission or the time may change the result."""
+        versions = [*map(version_of, self._files)]
+        if versions == self._versions:
+            return
+        loaded = load(*self._files)
+        if (problem := loaded.time_problem(now_s)) and not self.current.time_problem(now_s):
+            raise ConfigError(f"the TLS certificate {self._files[0]} {problem}")
+        if loaded.pem != self.current.pem:
+            self._previous_pem = self.current.pem
+        self.current, self._versions = loaded, versions
+        self._logged_s.clear()
+        log.info("TLS certificate reloaded", expires=_date(loaded.expires_s))
+
+    def _expiry_warning(self, now_s: float) -> str:
+        problem = self.current.time_problem(now_s)
+        if not problem and self.current.expires_s - now_s <= EXPIRY_DAYS * 86_400:
+            problem = f"expires within {EXPIRY_DAYS} days, on {_date(self.current.expires_s)}"
+        return problem and f"the TLS certificate in use {problem}: replace {self._files[0]} and its key"
+
+    def _write_copy(self) -> None:
+        """The copy has the previous certificate, too, because another worker may not have reloaded yet."""
+        if self._copy and (text := self.current.pem + self._previous_pem) != self._copied:
+            with suppress(FatalError):  # a full or read-only disk; commands also accept the configured file
+                write_private(self._copy, text)
+                self._copied = text
+
+
+def check(settings: config.Config, folder: Path) -> None:
+    """Raise ConfigError if a configuration names an invalid pair; `folder` is that of its file."""
+    if settings.facade.has_tls:
+        load(folder / settings.facade.tls_cert, folder / settings.facade.tls_key)
+
+
+def with_files(settings: config.Config, folder: Path, options: Mapping[str, str | None]) -> config.Config:
+    """The configuration with absolute paths of the pair. Links stay unresolved, because a renewal may replace them.
+
+    Args:
+        settings: the configuration.
+        folder: that of its file.
+        options: `tls_cert` and `tls_key` of a command line, relative to the current folder; they take precedence.
+
+    Raises:
+        ConfigError: there is only one file, or the pair is invalid.
+    """
+    tables = msgspec.to_builtins(settings)
+    for name, option in options.items():
+        if option == "":  # as from an unset shell variable, which must not turn encryption off
+            raise ConfigError(f"--{name.replace('_', '-')} is empty: give a PEM file such as {name[4:]}.pem")
+        if option or tables["facade"][name]:
+            file = config.expanded(option) if option else folder / tables["facade"][name]
+            tables["facade"][name] = str(file.absolute())
+    check(settings := config.check(tables), folder)
+    return settings
+
+
+def load(certificate: Path, key: Path) -> Certificate:
+    """The certificate in two PEM files; raises ConfigError unless a handshake with them succeeds."""
+
+    def refuse_passphrase() -> NoReturn:  # else OpenSSL would prompt at the terminal
+        raise ConfigError(
+            f"the TLS key {key} is encrypted: remove its passphrase with `openssl pkey -in {key} -out key.pem`"
+        )
+
+    for name, file in (("certificate", certificate), ("key", key)):
+        _check_readable(name, file)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.options |= ssl.OP_NO_RENEGOTIATION  # else a client could repeat handshakes outside of their limits
+    context.set_alpn_protocols(["http/1.1"])
+    try:
+        context.load_cert_chain(certificate, key, refuse_passphrase)
+        der = _handshake(context).getpeercert(binary_form=True) or b""
+        fields: Any = _handshake(context, trusted=der).getpeercert()  # `ssl` decodes only what it has verified
+    except OSError as error:
+        raise ConfigError(_explain(error, certificate, key)) from error
+    begins_s, expires_s = (ssl.cert_time_to_seconds(fields[name]) for name in ("notBefore", "notAfter"))
+    return Certificate(context, ssl.DER_cert_to_PEM_cert(der), begins_s, expires_s)
+
+
+def _check_readable(name: str, file: Path) -> None:
+    """OpenSSL does not say which file it cannot read, and would wait forever at a pipe."""
+    try:
+        os.close(os.open(file, os.O_RDONLY | os.O_NONBLOCK))
+    except OSError as error:
+        raise ConfigError(f"cannot read the TLS {name} {file}: {error.strerror}") from error
+    if not file.is_file():
+        raise ConfigError(f"the TLS {name} {file} is not a file: expected a PEM file such as /etc/threefold/{name}.pem")
+
+
+def _handshake(context: ssl.SSLContext, *, trusted: bytes = b"") -> ssl.SSLObject:
+    """The client of a handshake in memory. It verifies the certificate, except for its dates, if one is `trusted`."""
+    verifying = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    verifying.check_hostname = False
+    if trusted:
+        verifying.load_verify_locations(cadata=trusted)
+        verifying.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN | NO_CHECK_TIME
+    else:
+        verifying.verify_mode = ssl.CERT_NONE
+    to_client, to_server = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = verifying.wrap_bio(to_client, to_server)
+    server = context.wrap_bio(to_server, to_client, server_side=True)
+    for side in (client, server) * HANDSHAKE_ROUNDS:
+        with suppress(ssl.SSLWantReadError):
+            side.do_handshake()
+    return client
+
+
+def _explain(error: OSError, certificate: Path, key: Path) -> str:
+    """Which file is wrong. For most mistakes OpenSSL says only "PEM lib"."""
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(certificate)
+    except OSError:
+        return f"{certificate} is not a TLS certificate: expected complete PEM blocks with -----BEGIN CERTIFICATE-----"
+    reason = getattr(error, "verify_message", None) or getattr(error, "reason", None)
+    if not reason:
+        return f"{key} is not a TLS key: expected a complete PEM block with -----BEGIN PRIVATE KEY-----"
+    if reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
+        return (
+            f"the TLS key {key} does not match the first certificate in {certificate}: "
+            "use the key for which it was issued, and put the chain after it"
+        )
+    return (
+        f"the TLS certificate {certificate} cannot be used ({reason.lower().replace('_', ' ')}): "
+        "use a server certificate with an ECDSA key, or an RSA key of at least 2,048 bits"
+    )
+
+
+def _date(seconds: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(seconds))

@@ -1,0 +1,208 @@
+"""HTTPS: a connection that decrypts what it receives and encrypts what it sends.
+
+The TLS transports of asyncio and uvloop are not used. They hide a connection until its handshake is done, and the bytes
+that the kernel has not taken, so the limits on connections and on slow readers would not apply. They also cannot
+answer a half-closed connection or plain HTTP.
+"""
+
+import asyncio
+import ssl
+import time
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from http import HTTPStatus
+from typing import TYPE_CHECKING
+
+import structlog
+
+from common.config import Limits
+from facade.scheduler import PACE_S
+from facade.server.connection import Connection
+from facade.server.parser import Parser, Rejection
+
+if TYPE_CHECKING:
+    from facade.server.server import HttpServer
+
+log = structlog.get_logger()
+
+HANDSHAKE = 0x16  # the first byte that a TLS client sends
+RECORD_BYTES = 16_384  # of text in one TLS record; OpenSSL gets no more at a time, because its buffers never shrink
+
+
+class HttpsRequired(Rejection):
+    """The rejection of a request that is not encrypted."""
+
+    def message(self, _limits: Limits) -> str:
+        """See Rejection."""
+        return "this port serves HTTPS, and the request was not encrypted: use a URL that begins with https://"
+
+
+class HandshakeQueue:
+    """Runs the steps of handshakes in order, for about PACE_S in each turn of the loop.
+
+    A signature takes up to several milliseconds, so a thousand clients that connect at once would else delay all
+    requests by seconds. Each connection has at most one step in the queue.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._steps: deque[Callable[[], None]] = deque()
+
+    def add(self, step: Callable[[], None]) -> None:
+        """Run a step after those that wait."""
+        if not self._steps:
+            self._loop.call_soon(self._run)
+        self._steps.append(step)
+
+    def _run(self) -> None:
+        ends_s = time.perf_counter() + PACE_S
+        try:
+            while self._steps and time.perf_counter() < ends_s:
+                self._steps.popleft()()
+        finally:
+            if self._steps:
+                self._loop.call_soon(self._run)
+
+
+class TlsConnection(Connection):
+    """A connection with TLS. Its handshake must be complete `receive_s` after it was accepted.
+
+    Args:
+        context: has the certificate, which this connection keeps when the files change.
+        server, limits, clock: see Connection.
+    """
+
+    scheme = "https"
+
+    def __init__(
+        self, context: ssl.SSLContext, server: "HttpServer", limits: Limits, *, clock: Callable[[], float]
+    ) -> None:
+        super().__init__(server, limits, clock=clock)
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._first_byte: int | None = None
+        self._established = False
+        self._undecrypted = 0  # bytes that have arrived since the last text, as part of an incomplete record
+        self._lingering = False  # the last response is sent, and what still arrives is discarded
+
+    # Receiving
+
+    def buffer_updated(self, size: int) -> None:
+        """Pass received bytes to the handshake, or decrypt and parse them."""
+        data = self.server.received[:size]
+        if self._first_byte is None:
+            self._first_byte = data[0]
+        if self._established:
+            self._decrypt(data)
+        elif self._first_byte == HANDSHAKE:
+            self._incoming.write(data)
+            self._transport.pause_reading()
+            self.server.handshakes.add(self._continue_handshake)
+        else:
+            super().buffer_updated(size)
+
+    def _continue_handshake(self) -> None:
+        if self._transport.is_closing():
+            return
+        try:
+            self._tls.do_handshake()
+        except ssl.SSLWantReadError:
+            self._flush()
+            self._read_on()
+        except ssl.SSLError as error:
+            self._fail("TLS handshake failed", error)
+        else:
+            self._established, self._active_s = True, self.clock()
+            self._decrypt(memoryview(b""))  # a request may have arrived with the end of the handshake
+
+    def _decrypt(self, data: memoryview) -> None:
+        """Parse the text of all records that are complete."""
+        if self._lingering or self._half_closed:  # nothing may follow the client's close_notify
+            return
+        parts: list[bytes] = []
+        try:
+            is_open = self._read_records(data, parts)
+        except ssl.SSLError as error:
+            self._fail("TLS connection failed", error)
+            return
+        self._flush()
+        if not (self._undecrypted or self._request or self.spare):
+            self._began_s = self.clock()
+        self._undecrypted = 0 if parts else self._undecrypted + len(data)
+        self._parse(b"".join(parts))
+        if not (is_open or self.eof_received()):
+            self.close()
+
+    def _read_records(self, data: memoryview, parts: list[bytes]) -> bool:
+        """Append the text of each complete record to `parts`; False if the client has sent close_notify."""
+        for start in range(0, len(data) or 1, RECORD_BYTES):
+            self._incoming.write(data[start : start + RECORD_BYTES])
+            with suppress(ssl.SSLWantReadError):
+                while self._incoming.pending:
+                    if not (part := self._tls.read(RECORD_BYTES)):
+                        return False
+                    parts.append(part)
+        return True
+
+    def _completed(self, request: Parser) -> None:
+        if not self._established:
+            request.error = HttpsRequired(HTTPStatus.BAD_REQUEST)
+        super()._completed(request)
+
+    def _fail(self, event: str, error: ssl.SSLError) -> None:
+        """Send OpenSSL's alert, which tells the client what is wrong, and close the connection."""
+        log.info(event, client=self.client[0], reason=error.reason)
+        self._flush()
+        self._transport.close()
+
+    # Sending
+
+    def _send(self, data: bytes) -> None:
+        if not self._established:
+            super()._send(data)
+        elif not self._transport.is_closing():  # OpenSSL cannot write after an alert
+            text, records = memoryview(data), []
+            for start in range(0, len(text), RECORD_BYTES):
+                self._tls.write(text[start : start + RECORD_BYTES])
+                records.append(self._outgoing.read())
+            super()._send(b"".join(records))
+
+    def _flush(self) -> None:
+        """Send what OpenSSL has to say by itself."""
+        if self._outgoing.pending:
+            super()._send(self._outgoing.read())
+
+    def close(self) -> None:
+        """Send close_notify, and close the connection without waiting for that of the client.
+
+        After a body that is too large, the client gets `receive_s` to finish sending it. Closing earlier resets the
+        connection, and Python's clients then report a TLS error instead of the 413.
+        """
+        if self._established and not (self._lingering or self._transport.is_closing()):
+            with suppress(ssl.SSLError):
+                self._tls.unwrap()
+            self._flush()
+            error = self.requests[0].error if self.requests else None
+            if error and error.code == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and not self._half_closed:
+                self._lingering = True
+                self._drop_requests()
+                self._transport.write_eof()
+                self._read_on()
+                return
+        super().close()
+
+    # Deadlines
+
+    @property
+    def busy(self) -> bool:
+        """True also during a handshake, because a request follows it."""
+        return super().busy or bool(self._undecrypted) or (self._first_byte == HANDSHAKE and not self._established)
+
+    def _is_late(self, now_s: float) -> bool:
+        """True if the handshake or a request takes too long. An incomplete record counts like a part of a body."""
+        now_s -= min(self._undecrypted, RECORD_BYTES) / self.limits.body_bytes_per_s
+        if self._request or self.spare:
+            return super()._is_late(now_s)
+        is_due = bool(self._undecrypted) or self._lingering or not self._established
+        return is_due and now_s - self._began_s > self.limits.receive_s
