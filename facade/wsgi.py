@@ -29,6 +29,11 @@ def create() -> Bridge:
         tracing.configure("facade")
         path = config.expanded(Path(os.environ.get(config.CONFIG_FILE) or config.default_path(os.environ)))
         settings = config.load(path, os.environ)
+        if settings.facade.has_tls:
+            sys.exit(
+                "facade: [facade] tls_cert is set, but a WSGI server would not use it: run `python -m facade`, or "
+                "terminate TLS in a proxy and set THREEFOLD_FACADE__TLS_CERT='' and THREEFOLD_FACADE__TLS_KEY=''"
+            )
         tokens = Tokens(path.parent / settings.security.tokens) if settings.security.tokens else None
         keys = process.keyring_of(settings, path.parent, settings.facade.address)
     except FatalError as error:

@@ -20,6 +20,15 @@ def test_waitress_serves_the_facade_with_its_configuration(tmp_path):
         assert [400, 429] == [pool.request("GET", "/v1/messages?limit=0").status for _ in range(2)]
 
 
+def test_waitress_does_not_serve_in_clear_text_what_should_be_encrypted(tmp_path):
+    """It cannot use the certificate, so it does not start."""
+    write_config(path := tmp_path / "config.toml")
+    environ = {"THREEFOLD_FACADE__TLS_CERT": "cert.pem", "THREEFOLD_FACADE__TLS_KEY": "key.pem"}
+    arguments = ("--listen=127.0.0.1:0", "--call", "facade.wsgi:create")
+    ended = run_program("waitress", *arguments, THREEFOLD_CONFIG=str(path), **environ)
+    assert (1, True) == (ended.returncode, "terminate TLS in a proxy" in ended.stderr)
+
+
 def test_a_missing_configuration_is_one_sentence(tmp_path):
     """The server does not start."""
     path = str(tmp_path / "missing.toml")
