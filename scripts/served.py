@@ -64,13 +64,16 @@ def locked(folder: Path) -> Iterator[None]:
 
 
 def write_config(folder: Path, settings: config.Config) -> Path:
-    """Write the effective configuration into the data folder, and return its path."""
+    """Write the effective configuration into the data folder, and return its path.
+
+    Empty settings are left out, so that after a rollback an earlier release finds no unused key that it does not know.
+    """
     lines = ["# Written by `threefold serve` at each start. Put your settings into the file of --config instead."]
     for table, keys in msgspec.to_builtins(settings).items():
         lines += [
             "",
             f"[{table}]",
-            *(f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in keys.items()),
+            *(f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in keys.items() if value != ""),
         ]
     update(folder / CONFIG, "\n".join(lines))
     return folder / CONFIG

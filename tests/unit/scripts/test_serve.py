@@ -101,6 +101,7 @@ def test_the_effective_configuration_keeps_every_setting(tmp_path):
     settings = config.check({"storage": {"directory": '/dätä/"😀"\\', "retention_gb": 1e-7, "seal": False}})
 
     assert settings == config.load(served.write_config(tmp_path, settings))
+    assert "tls_cert" not in (tmp_path / served.CONFIG).read_text()  # earlier releases reject unknown keys
 
 
 def test_hosts_with_one_secret_know_the_keys_of_each_other(run, tmp_path):
