@@ -22,6 +22,7 @@ from common.errors import FatalError
 from common.roster import FILE, FIRST_PORT, OFFSETS, Roster, RosterFile, ports_of, read_roster, write_roster
 from common.rpc.client import SingleTransport
 from facade.auth import tokens
+from facade.server import certificate
 from scripts import served
 from scripts.cluster import ENGINES, FREED_S, Cluster, journal_name
 from scripts.launcher import ports, processes, secret
@@ -60,9 +61,19 @@ _folder = click.Path(file_okay=False, path_type=Path)
 @click.option("--data", type=_folder, help="Data folder. Default: [storage] directory if it is set, else data/serve.")
 @click.option("--engine", type=click.Choice(ENGINES), help="Default: [storage] engine; embedded if there is no Java.")
 @click.option("--secrets", type=_folder, help="Folder made by `threefold keys init`: enables encryption and tokens.")
+@click.option("--tls-cert", metavar="FILE", help="PEM certificate, then its chain: enables HTTPS. Reloaded on change.")
+@click.option("--tls-key", metavar="FILE", help="PEM key of --tls-cert, without a passphrase.")
 @config_option
 def main(
-    *, host: str | None, peers: str, port: int, data: Path | None, engine: str | None, secrets: Path | None, path: Path
+    *,
+    host: str | None,
+    peers: str,
+    port: int,
+    data: Path | None,
+    engine: str | None,
+    secrets: Path | None,
+    path: Path,
+    **tls: str | None,
 ) -> None:
     """Run this host of a cluster in the foreground, until SIGTERM or Ctrl-C.
 
@@ -72,7 +83,7 @@ def main(
     threefold serve --host D --peers A               add a host to a running cluster
     """  # noqa: D301 (click keeps the lines after a backspace character)
     own, others = _addresses(host, peers, port)
-    given = config.load(path, os.environ)
+    given = certificate.with_files(config.load(path, os.environ), path.parent, tls)
     if given.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
     folder = (expanded(data) if data else served.default_folder(path, os.environ)).resolve()
@@ -117,7 +128,7 @@ def _run(cluster: Cluster, supervisor: Supervisor, key: bytes | None) -> None:
             supervisor.check(is_starting=is_starting)
             if is_starting and all(status.ready for status in cluster.status()):
                 is_starting = False
-                log.info("ready", url=hostport.local_url(settings.facade.address), hosts=len(hosts.roster.active))
+                log.info("ready", url=settings.facade.local_url, hosts=len(hosts.roster.active))
             time.sleep(CHECK_S)
     finally:
         log.info("stopping")
