@@ -14,7 +14,7 @@ import click
 from click.core import ParameterSource
 from click.shell_completion import get_completion_class
 
-from common import VERSION, config, files, hostport, process
+from common import VERSION, config, files, process
 from common.config import expanded
 from common.errors import FatalError
 from scripts import output, served
@@ -27,6 +27,7 @@ from scripts.commands.search import query
 from scripts.commands.send import Duration, bench, send
 from scripts.commands.status import DEGRADED, REFRESH_S, status, top
 from scripts.commands.terminal import NAME, Terminal, form_option
+from scripts.trust import PinnedContext, pinned_context
 
 __all__ = [
     "DEGRADED",
@@ -80,10 +81,16 @@ class LazyCommand(click.Command):
 
 def configured_url(data: Path | str | None = None) -> str:
     """The URL of the facade of `serve` or `cluster up`. Another program's config.toml in this folder is ignored."""
+    return configured_facade(data)[0]
+
+
+def configured_facade(data: Path | str | None = None) -> tuple[str, PinnedContext | None]:
+    """The URL of `configured_url`, and for HTTPS a context that accepts the certificate of that facade."""
     path = _config_path()
     if not os.environ.get(config.CONFIG_FILE) and path == Path(config.NAME) and _is_foreign(path):
         path = config.state_folder(os.environ) / config.NAME
-    return hostport.local_url(config.load(_served_config(path, data), os.environ).facade.address)
+    settings = config.load(path := _served_config(path, data), os.environ)
+    return settings.facade.local_url, pinned_context(settings, path.parent)
 
 
 def _config_path() -> Path:
@@ -167,7 +174,9 @@ def _with_connection_options(command: click.Command) -> click.Command:
     "else the facade on this machine.",
 )
 @click.option(
-    "--ca-file", type=click.Path(path_type=Path), help="Certificates (PEM) that an https URL is checked against."
+    "--ca-file",
+    type=click.Path(path_type=Path),
+    help="Certificates (PEM) that an https URL is checked against. Default: FACADE_CA_FILE, else the system's.",
 )
 @click.option("--token", default="", envvar="FACADE_TOKEN", help="Bearer token; better: set FACADE_TOKEN instead.")
 @click.option(
@@ -213,10 +222,13 @@ def main(
         is_option = context.get_parameter_source("urls") is ParameterSource.COMMANDLINE
         all_urls = (*later_urls, *urls) if is_option else later_urls or urls
         certificates = context.meta.get(f"{NAME}.ca_file", ca_file)
+        url, pinned = " ".join(all_urls), None
+        if not url:
+            url, pinned = configured_facade(context.meta.get(f"{NAME}.data", data))
         return Client(
-            " ".join(all_urls) or configured_url(context.meta.get(f"{NAME}.data", data)),
+            url,
             context.meta.get(f"{NAME}.token", token),
-            ca_file=str(expanded(certificates)) if certificates else None,
+            ca_file=str(expanded(certificates)) if certificates else pinned,
             retry_s=retry_s,
             proxy_loopback=False,
             on_truncated=lambda: click.echo(f"warning: {TRUNCATED}", err=True),

@@ -357,7 +357,7 @@ class Cluster:
         """Whether a process of Threefold answers at the address of a part; a service manager may have started it."""
         try:
             if part.name.startswith("facade"):
-                ask_facade(part.address, "/livez")
+                ask_facade(part.address, "/livez", tls=self.settings.facade.has_tls)
             else:
                 ask(self.transport, part.address, Ping(), Status, timeout_s=timeout_s)
         except (UnreachableError, TimedOutError, DisconnectedError, FatalError):
@@ -372,7 +372,7 @@ class Cluster:
             return PartStatus(part, None, "", 0)
         try:
             if part.name.startswith("facade"):
-                ask_facade(part.address, "/readyz")
+                ask_facade(part.address, "/readyz", tls=self.settings.facade.has_tls)
                 return PartStatus(part, process.pid, State.READY, 0)
             status = ask(self.transport, part.address, Ping(), Status, timeout_s=PING_S)
         except (PeerError, FatalError):
@@ -452,7 +452,7 @@ def up(cluster: Cluster) -> None:
     if is_new:
         cluster.wait_for_members(click.echo)
     what = f"ready in {time.monotonic() - began_s:.1f} s" if is_new else "the cluster is up already"
-    click.echo(f"{what}: {hostport.local_url(cluster.settings.facade.address)}")
+    click.echo(f"{what}: {cluster.settings.facade.local_url}")
 
 
 @main.command()

@@ -13,6 +13,7 @@ from common.config import config_option
 from common.errors import FatalError
 from common.process import printable
 from facade.auth import tokens
+from facade.server import certificate
 from scripts import output
 
 
@@ -28,6 +29,7 @@ def check(path: Path) -> None:
     settings = config.load(path, os.environ)
     if settings.security.tokens:
         tokens.read(path.parent / settings.security.tokens)
+    certificate.check(settings, path.parent)
     click.echo(f"the configuration {config.readable(path, os.environ)} is valid")
 
 

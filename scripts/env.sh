@@ -27,6 +27,8 @@ if [ -n "${THREEFOLD_CONFIG:-}" ]; then
     THREEFOLD_CONFIG=$(absolute "$THREEFOLD_CONFIG")
     export THREEFOLD_CONFIG
 fi
+ca_file=${FACADE_CA_FILE:+$(absolute "$FACADE_CA_FILE")}
+pins=
 
 # Appends a line with the time, and standard input, to a file in $REPLIES_DIR (default: scripts/logs).
 append_reply() {
@@ -40,4 +42,25 @@ facade_url() {
     found=${found%%[ ,]*}
     found=${found%/}
     echo "${found%/facade}/facade"
+}
+
+# Sets $url. For HTTPS at the facade of the configuration, sets $pins to the hashes of its public keys.
+find_facade() {
+    url=$(facade_url)
+    case ${FACADE_URL:+given}$url in
+        https:*)
+            for certificate in $("$python" -m scripts.launcher.url --certificates); do
+                pins="${pins:+$pins;}sha256//$(echo "$certificate" | openssl base64 -d -A |
+                    openssl x509 -inform der -pubkey -noout | openssl pkey -pubin -outform der |
+                    openssl dgst -sha256 -binary | openssl base64)"
+            done
+            ;;
+    esac
+}
+
+# Sends a request to $url; the arguments are those of curl. Pins replace the checks of a certificate's name and issuer.
+request() {
+    curl --disable --noproxy '*' --silent --show-error --fail-with-body \
+        ${FACADE_TOKEN:+--header "Authorization: Bearer $FACADE_TOKEN"} \
+        ${ca_file:+--cacert "$ca_file"} ${pins:+--insecure --pinnedpubkey "$pins"} "$@" "$url"
 }

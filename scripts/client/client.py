@@ -5,6 +5,7 @@ import itertools
 import json
 import os
 import re
+import ssl
 import time
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -48,7 +49,8 @@ class Client:
         urls: of a facade, such as `http://localhost:5000`, or of each of several; by default those in the variable
             FACADE_URL, with blanks or commas between them, or else `http://localhost:5000`.
         token: a bearer token; by default that in FACADE_TOKEN.
-        ca_file: certificates that an https server is checked against; by default those of this machine.
+        ca_file: certificates that an https server is checked against; by default those in FACADE_CA_FILE, or else
+            those of this machine. An `ssl.SSLContext` is used as it is.
         retry_s: seconds for which a request is sent again before it fails.
         url: another name of `urls`. A user and password in a URL are sent as Basic authentication, unless there is a
             token.
@@ -67,7 +69,7 @@ class Client:
         urls: str | Sequence[str] = "",
         token: str | None = None,
         *,
-        ca_file: str | os.PathLike[str] | None = None,
+        ca_file: str | os.PathLike[str] | ssl.SSLContext | None = None,
         retry_s: float = RETRY_S,
         url: str | Sequence[str] = "",
         proxy_loopback: bool = True,

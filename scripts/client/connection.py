@@ -50,7 +50,7 @@ class Connection:
         urls: Sequence[str],
         token: str = "",
         *,
-        ca_file: str | os.PathLike[str] | None = None,
+        ca_file: str | os.PathLike[str] | ssl.SSLContext | None = None,
         retry_s: float,
         proxy_loopback: bool = True,
         pause_s: float = FIRST_PAUSE_S,
@@ -64,7 +64,11 @@ class Connection:
         ]
         if not self._endpoints:
             raise ValueError("give the URL of a facade, such as http://localhost:5000")
-        self._ca_file = os.path.realpath(ca_file) if ca_file else None
+        if not ca_file and any(endpoint.url.startswith("https:") for endpoint in self._endpoints):
+            ca_file = os.environ.get("FACADE_CA_FILE")
+        self._ca_file = (
+            ca_file if isinstance(ca_file, ssl.SSLContext) else os.path.realpath(ca_file) if ca_file else None
+        )
         self._context = _context(self._ca_file)
         self._retry_s = retry_s
         self._pause_s = pause_s
@@ -269,7 +273,9 @@ def _document(response: urllib3.BaseHTTPResponse) -> dict[str, Any]:
     )
 
 
-def _context(ca_file: str | None) -> ssl.SSLContext | None:
+def _context(ca_file: str | ssl.SSLContext | None) -> ssl.SSLContext | None:
+    if isinstance(ca_file, ssl.SSLContext):
+        return ca_file
     try:
         return ssl.create_default_context(cafile=ca_file) if ca_file else None
     except OSError as error:
@@ -290,6 +296,10 @@ def _failure(error: Exception) -> UnavailableError:
         reason = "there was no answer within the timeout"
     elif isinstance(error.__cause__, ConnectionRefusedError) and not is_proxy:
         reason = "connection refused: no facade runs there; `threefold cluster up` starts a cluster"
+    elif "self-signed" in reason or "local issuer" in reason:
+        reason += "; to trust a private CA or a self-signed certificate, set FACADE_CA_FILE=ca.pem"
+    elif "WRONG_VERSION_NUMBER" in reason:
+        reason += "; this port does not serve HTTPS: use http://, or set [facade] tls_cert and tls_key"
     is_unsent = isinstance(error, exceptions.ConnectTimeoutError | exceptions.NewConnectionError)
     is_unsent = is_unsent or _is_untrusted(error) or "WRONG_VERSION_NUMBER" in reason  # https at a port without TLS
     return UnavailableError(reason, may_be_stored=not is_unsent)

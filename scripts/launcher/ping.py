@@ -13,6 +13,7 @@ from common.errors import FatalError, PeerError
 from common.protocol.messages import Ping, State, Status
 from common.rpc.client import SingleTransport, ask
 from scripts import served
+from scripts.trust import unverified_context
 
 ANSWER_S = 2.0  # timeout of the question; with 0.5 s for the start of Python, below the 5 s that the examples allow
 
@@ -32,7 +33,7 @@ def main(address: str | None, alive: bool, path: Path) -> None:
     path = served.running_config(path, os.environ)
     settings = config.load(path, os.environ)
     if address is None or address == settings.facade.address:
-        ask_facade(settings.facade.address, "/livez" if alive else "/readyz")
+        ask_facade(settings.facade.address, "/livez" if alive else "/readyz", tls=settings.facade.has_tls)
         if address or not settings.serve.host:
             return
         (address,) = settings.service_ips.logging_service
@@ -47,8 +48,10 @@ def main(address: str | None, alive: bool, path: Path) -> None:
         raise FatalError(f"{address} is not ready: it is {status.state}")
 
 
-def ask_facade(address: str, resource: str) -> None:
+def ask_facade(address: str, resource: str, *, tls: bool = False) -> None:
     """Ask the facade at host:port for `/livez` or `/readyz`; one that listens everywhere is asked at loopback.
+
+    With `tls` the certificate is not verified: a probe sends no secret, and a restart would not renew a certificate.
 
     Raises:
         FatalError: it does not answer within ANSWER_S, or not with 200.
@@ -56,7 +59,12 @@ def ask_facade(address: str, resource: str) -> None:
     host, port = hostport.split(address)
     if host in hostport.EVERYWHERE:
         host = "::1" if ":" in host else "127.0.0.1"
-    with closing(http.client.HTTPConnection(host, port, timeout=ANSWER_S)) as connection:
+    connection = (
+        http.client.HTTPSConnection(host, port, timeout=ANSWER_S, context=unverified_context())
+        if tls
+        else http.client.HTTPConnection(host, port, timeout=ANSWER_S)
+    )
+    with closing(connection):
         try:
             connection.request("HEAD", resource)
             status = connection.getresponse().status

@@ -1,9 +1,24 @@
 """`python -m scripts.launcher.url`: prints the URL of the facade of the configuration, for the shell scripts."""
 
+import base64
+
 import click
 
 from common import process
-from scripts.cli import configured_url
+from scripts.cli import configured_facade
+
+
+@click.command()
+@click.option("--certificates", is_flag=True, help="Print its certificates instead, each on a line as base64 of DER.")
+def main(certificates: bool) -> None:
+    """Print the URL of the facade on this machine."""
+    url, context = configured_facade()
+    if not certificates:
+        click.echo(url)
+    elif context:
+        for der in context.certificates():
+            click.echo(base64.b64encode(der))
+
 
 if __name__ == "__main__":
-    process.entry("url", lambda: click.echo(configured_url()))()
+    process.entry("url", main)()
