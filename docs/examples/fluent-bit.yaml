@@ -23,4 +23,7 @@ pipeline:
       json_date_format: iso8601
       compress: gzip
       retry_limit: no_limits # 408, 429 and 5xx are sent again; after another 4xx the batch is dropped
+      # tls: on # for a facade with HTTPS
+      # tls.verify_hostname: on
+      # tls.ca_file: /etc/threefold/ca.pem
       # header: Authorization Bearer TOKEN

@@ -24,6 +24,8 @@ sinks:
       max_size: 268435488
     healthcheck:
       uri: http://127.0.0.1:5000/livez
+    # tls: # for https:// in both URIs, with a private CA
+    #   ca_file: /etc/threefold/ca.pem
     # request:
     #   headers:
     #     Authorization: Bearer TOKEN

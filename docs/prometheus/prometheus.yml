@@ -5,6 +5,8 @@ global:
 rule_files: [threefold.rules.yml]
 scrape_configs:
   - job_name: threefold-facade
+    # scheme: https # with [facade] tls_cert
+    # tls_config: { ca_file: ca.pem }
     static_configs:
       - targets: ["127.0.0.1:5000"] # [facade] address
   - job_name: threefold-node

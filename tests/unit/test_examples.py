@@ -51,7 +51,7 @@ def test_the_default_command_of_the_image_is_valid():
 
 def test_each_probe_is_valid():
     """The probe of the project accepts its arguments."""
-    assert 3 == len(PROBES)
+    assert 4 == len(PROBES)
     for python, option, program, *arguments in PROBES:
         assert (True, "-m", "scripts.launcher.ping") == (python.endswith("python"), option, program)
         ping.main.make_context("ping", arguments)
@@ -89,7 +89,7 @@ def test_pods_find_the_secrets_that_the_documented_command_makes(tmp_path):
     ended = subprocess.run(["kubectl", "kustomize", str(folder)], check=True, capture_output=True, timeout=60)
     made = {one["kind"]: one for one in yaml.safe_load_all(ended.stdout)}
     pod = made["StatefulSet"]["spec"]["template"]["spec"]
-    (volume,) = (one for one in pod["volumes"] if "secret" in one)
+    (volume,) = (one for one in pod["volumes"] if one["name"] == "secrets")
     (mount,) = (one for one in CONTAINER["volumeMounts"] if one["name"] == volume["name"])
 
     assert {file.name for file in (folder / "keys").iterdir()} == made["Secret"]["data"].keys()

@@ -72,9 +72,11 @@ spec:
           ports:
             - { name: http, containerPort: 5000 }
             - { name: metrics, containerPort: 5012 }
+          # The probes work with HTTP and with HTTPS.
           startupProbe:
-            httpGet: { path: /livez, port: http }
+            exec: { command: ["python", "-m", "scripts.launcher.ping", "--alive"] }
             periodSeconds: 2
+            timeoutSeconds: 5
             failureThreshold: 60
           livenessProbe:
             exec: { command: ["python", "-m", "scripts.launcher.ping", "--alive"] }
@@ -92,11 +94,13 @@ spec:
           volumeMounts:
             - { name: config, mountPath: /etc/threefold/config.toml, subPath: config.toml }
             - { name: secrets, mountPath: /etc/threefold/secrets }
+            - { name: tls, mountPath: /etc/threefold/tls } # no subPath, which would hide renewals
             - { name: tmp, mountPath: /tmp }
             - { name: data, mountPath: /data }
       volumes:
         - { name: config, configMap: { name: config } }
         - { name: secrets, secret: { secretName: secrets, defaultMode: 0440 } }
+        - { name: tls, secret: { secretName: tls, defaultMode: 0440, optional: true } }
         - { name: tmp, emptyDir: { sizeLimit: 64Mi } }
   volumeClaimTemplates:
     - metadata: { name: data }
