@@ -23,6 +23,7 @@ from tests.support.selection.requirements import MissingRequirements
 MEASURED = (
     "tests/unit/",
     "tests/cluster/interface/test_applications.py",
+    "tests/cluster/interface/test_https.py",
     "tests/cluster/interface/test_python.py",
     "tests/cluster/interface/test_servers.py",
     "tests/cluster/log/test_archive.py",

@@ -16,10 +16,10 @@ expect.set_options(timeout=20_000)  # the machine may be busy
 
 
 @contextlib.contextmanager
-def chromium():
-    """Chromium without a window."""
+def chromium(*options):
+    """Chromium without a window, with further options of its command line."""
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=shutil.which(CHROMIUM), args=OPTIONS)
+        browser = playwright.chromium.launch(executable_path=shutil.which(CHROMIUM), args=[*OPTIONS, *options])
         yield browser
         browser.close()
 

@@ -64,8 +64,9 @@ def batches(items):
         yield batch
 
 
-def post_all(address, bodies, path, content_type):
-    """Post bodies over SENDERS connections; returns the number of those that were refused."""
+def post_all(address, bodies, path, content_type, *, ca_file=None):
+    """Post bodies over SENDERS connections, with HTTPS if there is a `ca_file`; returns how many were refused."""
+    url = f"{'https' if ca_file else 'http'}://{address}{path}"
     bodies, lock = iter(bodies), threading.Lock()
 
     def next_body():
@@ -73,8 +74,8 @@ def post_all(address, bodies, path, content_type):
             return next(bodies, None)
 
     def send(_number):
-        with urllib3.PoolManager(retries=False, headers={"Content-Type": content_type}) as pool:
-            answers = (pool.request("POST", f"http://{address}{path}", body=body) for body in iter(next_body, None))
+        with urllib3.PoolManager(retries=False, ca_certs=ca_file, headers={"Content-Type": content_type}) as pool:
+            answers = (pool.request("POST", url, body=body) for body in iter(next_body, None))
             return sum(answer.status >= 300 for answer in answers)
 
     with ThreadPoolExecutor(SENDERS) as senders:

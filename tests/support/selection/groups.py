@@ -11,6 +11,7 @@ GROUPS = (
     ("tests/cluster/hazelcast/test_split.py", "networks"),
     ("tests/cluster/chaos/test_torture.py", "networks"),
     ("tests/cluster/interface/test_page", "networks"),
+    ("tests/cluster/interface/test_https.py", "networks"),
     *((f"tests/cluster/test_{name}.py", "interface") for name in ("demo", "launcher", "serve")),
     ("tests/cluster/chaos/", "interface"),
     *((f"tests/cluster/hazelcast/test_{name}.py", "nodes") for name in ("budget", "map")),
