@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 import psutil
 
+from common.config import Storage
 from scripts.launcher.ports import free_addresses
 from scripts.launcher.processes import ROOT
 from tests.bench.compare import alternate, running, settle
@@ -22,8 +23,8 @@ RENEWALS = 5
 
 
 @click.command()
-@click.option("--count", default=40_000, show_default=True, help="Records of one run.")
-@click.option("--rounds", default=12, show_default=True, help="Runs of each side.")
+@click.option("--count", default=Storage().segment_records, help="Records of a run; by default each seals one segment.")
+@click.option("--rounds", default=8, show_default=True, help="Runs of each side.")
 def main(*, count, rounds):
     """Print medians as `HTTPS / HTTP = ratio`, for two facades of one cluster with three embedded nodes."""
     bodies = [b"".join(batch) for batch in batches(generated(count))]
@@ -64,7 +65,8 @@ def _rate(post, count, parts):
     return {
         "records a second": count / (time.perf_counter() - began_s),
         "facade CPU µs a record": 1_000 * used_ms["facade"],
-        "CPU µs a record in all processes and the sender": 1_000 * (sum(used_ms.values()) + sender_ms),
+        "sender CPU µs a record": 1_000 * sender_ms,
+        "CPU µs a record in all nodes": 1_000 * used_ms["logging"],
         "errors": result["errors"],
     }
 
