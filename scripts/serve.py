@@ -25,8 +25,8 @@ from common.errors import FatalError
 from common.roster import FILE, FIRST_PORT, OFFSETS, Roster, RosterFile, ports_of, read_roster, write_roster
 from common.rpc.client import SingleTransport
 from facade.auth import tokens
-from nodes.storage.maintenance import backup
 from facade.server import certificate
+from nodes.storage.maintenance import backup
 from scripts import served
 from scripts.cluster import ENGINES, FREED_S, Cluster, journal_name
 from scripts.launcher import ports, processes, secret

@@ -57,7 +57,6 @@ class Gate(Generic[Inner]):
 
     async def profiles(self, addresses: Iterable[str]) -> list[Profile]:
         """The profiles of the addresses that answer."""
-
         request = Identify(profile=self.identity.profile)
 
         async def ask(address: str) -> Profile | None:

@@ -49,7 +49,8 @@ def shared_settings(config: Config) -> dict[str, str]:
         **{f"[{table}] {key}": getattr(getattr(config, table), key) for table in ADVISED for key in ADVISED[table]},
     }
     texts = {key: json.dumps(value, ensure_ascii=False).removesuffix(".0") for key, value in values.items()}
-    return texts | {TOKENS: "set" if config.security.tokens else "not set"}
+    files = {TOKENS: config.security.tokens, "[facade] tls_cert": config.facade.tls_cert}  # paths may differ
+    return texts | {key: "set" if path else "not set" for key, path in files.items()}
 
 
 def differences(settings: Mapping[str, Mapping[str, str]]) -> Iterator[Difference]:

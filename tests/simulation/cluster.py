@@ -474,7 +474,7 @@ class Facade(Host):
     def use_roster(self, roster):
         """Ask the registries of these hosts from now on."""
         self._lookup.use_registries(roster.registries)
-        self.identity.use_roster(roster)
+        self.identity.profile = with_hosts(self.identity.profile, roster)  # it is on none of these hosts
 
     def begin(self, work, done):
         """Start a coroutine, and call `done` when it has ended."""

@@ -46,7 +46,7 @@ class Result:
         cutoffs, erasures, merges, restores: how often each happened; a merge is a key that got two ids.
         segments: on all disks at the end.
         archive: how often each job and each kind of request happened in the bucket.
-        joins, removals: of hosts; see tests.simulation.hosts.
+        joins, removals, strangers: of hosts, and of those of other clusters; see tests.simulation.host_runs.
     """
 
     seed: int
@@ -64,6 +64,7 @@ class Result:
     archive: Counter = field(default_factory=Counter)
     joins: int = 0
     removals: int = 0
+    strangers: int = 0
 
 
 class Run:

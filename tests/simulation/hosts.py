@@ -1,4 +1,4 @@
-"""Hosts of `threefold serve` in the simulator: they join and are removed under load and under random faults.
+"""Hosts of `threefold serve` in the simulator, and what happens to them; `host_runs` draws schedules of that.
 
 Rosters, gossip and the rule for removals are the product's. A change reaches a single host, and must spread from there.
 """
@@ -7,22 +7,41 @@ import asyncio
 from functools import partial
 from itertools import combinations
 
+from common.errors import UnreachableError
 from common.protocol.admin import Report
-from common.protocol.hosts import HostEntry, ShareHosts
+from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
+from common.protocol.identity import Certainty, Identified, Identify
 from common.protocol.messages import State
 from common.roster import FOLLOW_S, Roster, ports_of
 from nodes.replication.core.machine import DEFAULT
 from nodes.replication.core.state import Phase
 from registry.gossip import Gossip
-from scripts.launcher.hosts import why_needed_by
+from scripts.launcher.hosts import HostsClient, why_needed_by
 from tests.simulation import faults
-from tests.simulation.cluster import Node, Registry
-from tests.simulation.faults import DOWN_S, HEAL_S, HUNG_S, QUIET_S, Result, Run
+from tests.simulation.cluster import Disk, Node, Registry
+from tests.simulation.faults import DOWN_S, HEAL_S, HUNG_S, Run
+from tests.support.waiting import ManualClock
 
 CLUSTER = "simulated"
 MACHINES = 6
-LOAD_S = 12.0  # of virtual time with load, changes and faults
 CHECK_S = 0.2  # between two looks of a supervisor at its roster
+
+
+class Answers:
+    """A transport for `HostsClient` at a machine. The processes that it reaches answer at once."""
+
+    def __init__(self, served, source):
+        self._served, self._source = served, source
+
+    def call(self, address, request, *, timeout_s):
+        del timeout_s
+        for machine in (*self._served.members, *self._served.strangers):
+            for part in machine.parts:
+                if part.address == address and part.runs and self._served.network.accepts(self._source, address):
+                    if isinstance(request, Identify):
+                        return Identified(profile=part.identity.profile)
+                    return HostsShared(hosts=machine.roster.entries, invited=machine.roster.invited)
+        raise UnreachableError(address, "no connection")
 
 
 class Machine:
@@ -31,17 +50,20 @@ class Machine:
     Attributes:
         roster: None until it has joined.
         is_retired: it has stopped for good after its removal.
+        is_away: it cannot start, because a stranger has its address.
+        copied: the texts that its disk had when it was copied.
         registries: the order in which its node asks the registries.
     """
 
     def __init__(self, cluster, number):
-        self.cluster, self.address = cluster, f"10.0.0.{number}:5000"
+        self.cluster, self.number, self.address = cluster, number, f"10.0.0.{number}:5000"
         self.registry = Registry(cluster.simulation, ports_of(self.address).registry)
         self.node = Node(cluster.simulation, ports_of(self.address).node, DEFAULT)
         self.registry.machine = self.node.machine = self
         self.parts = (self.registry, self.node)
         self.roster = self.gossip = self.registries = None
-        self.is_retired = False
+        self.is_retired = self.is_away = False
+        self.copied = set()
 
     @property
     def answers(self):
@@ -51,7 +73,7 @@ class Machine:
     def start(self):
         """Start the processes that do not run."""
         for part in self.parts:
-            if not part.runs and not self.is_retired:
+            if not (part.runs or self.is_retired or self.is_away):
                 part.start()
 
     def kill(self):
@@ -90,23 +112,33 @@ class ServedRun(Run):
     Attributes:
         machines: all of them, by their number from 1 on.
         members: those that have joined and are not retired.
+        strangers: machines of other clusters.
         removed: the addresses whose removal a host has stored.
-        problems: disagreements about the order of the registries.
+        problems: disagreements about the order of the registries, and what tests.simulation.strangers finds.
     """
 
-    def __init__(self, seed, founders):
+    def __init__(self, seed, founders, *, apart=()):
+        """The founders in `apart` are cut off from the others, and the caller must end that."""
         super().__init__(seed, nodes=0, registries=0)
         self.machines = {number: Machine(self, number) for number in range(1, MACHINES + 1)}
-        self.members, self.removed, self.problems = [], set(), []
+        self.members, self.strangers, self.removed, self.problems = [], [], set(), []
         addresses = [self.machines[number].address for number in founders]
         for number in founders:
             machine = self.machines[number]
             self.world.random.shuffle(addresses)  # each may name its peers in another order
-            self._add(machine, Roster(machine.address).merged(map(HostEntry, addresses)))
+            self.add(machine, Roster(machine.address).merged(map(HostEntry, addresses)))
         self._supervise()
-        assert self.simulation.becomes_safe(25.0), self.simulation.describe()
+        if apart:
+            self.excuse(self.apart)
+            side = [part.address for number in apart for part in self.machines[number].parts]
+            self.simulation.cut_off(*side, self.simulation.facades[1].address)
+            self.fault(f"{apart} are cut off while the cluster is founded")
+            self.simulation.pass_time(DEFAULT.assemble_s)
+        else:
+            assert self.simulation.becomes_safe(25.0), self.simulation.describe()
 
-    def _add(self, machine, roster):
+    def add(self, machine, roster):
+        """Start a machine as a member."""
         machine.roster = roster
         self.members.append(machine)
         self.nodes[machine.node.address] = machine.node
@@ -114,10 +146,17 @@ class ServedRun(Run):
         self.simulation.hosts += machine.parts
         machine.start()
 
+    def client(self, machine):
+        """What `threefold serve` asks its peers with at a machine; it does not wait for those that are down."""
+        clock = ManualClock()
+        sleep = lambda _seconds: setattr(clock, "now_s", clock.now_s + 1_000)  # noqa: E731
+        return HostsClient(Answers(self, machine.node.address), CLUSTER, clock=clock, sleep=sleep)
+
     def join(self, machine, peer):
-        """Start a new machine that has fetched the roster of a peer."""
+        """Start a new machine that has fetched the roster and the cluster id of a peer."""
         self.fault(f"{machine.address} joins through {peer.address}")
-        self._add(machine, Roster(machine.address).merged(peer.roster.entries).joined())
+        roster = Roster(machine.address, cluster_id=peer.roster.cluster_id)
+        self.add(machine, roster.merged(peer.roster.entries).joined())
 
     def remove(self, machine, at, *, force=False):
         """Run `cluster remove` at a machine, which alone is told; returns why it refuses."""
@@ -147,9 +186,13 @@ class ServedRun(Run):
 
     def retire(self, machine):
         """Stop a machine for good, as SIGTERM does."""
-        machine.is_retired = True
         machine.node.leave()
         self.world.later(0.5, machine.kill)
+        self.drop(machine)
+
+    def drop(self, machine):
+        """Count a machine as a member no longer, and never start it again."""
+        machine.is_retired = True
         self.members.remove(machine)
         self.registries.remove(machine.registry)
         del self.nodes[machine.node.address]
@@ -169,10 +212,20 @@ class ServedRun(Run):
         self.world.later(CHECK_S, self._supervise)
 
     def agrees(self):
-        """True if all removed machines have stopped, and the nodes of the others ask exactly their registries."""
+        """True if all removed machines have stopped, and the others have one id and ask exactly their registries."""
         orders = {machine.registries for machine in self.members}
         expected = {machine.registry.address for machine in self.members if machine.address not in self.removed}
-        return len(orders) == 1 and set(*orders) == expected and len(expected) == len(self.members)
+        has_one_order = len(orders) == 1 and set(*orders) == expected and len(expected) == len(self.members)
+        return has_one_order and len(self.ids()) == 1
+
+    def ids(self):
+        """The cluster ids in the journals and rosters of the members, with False for one that is not final."""
+        stored = [machine.node.disk.tables.journal for machine in self.members]
+        final = {
+            journal and journal.cluster_id.certainty is Certainty.FINAL and journal.cluster_id.text
+            for journal in stored
+        }
+        return final | {machine.roster.cluster_id for machine in self.members}
 
     def settles(self, within_s=HEAL_S):
         """True if all machines agree and are in sync within some virtual seconds."""
@@ -184,46 +237,43 @@ class ServedRun(Run):
         return self.world.random.sample(answering, min(max(count, 0), len(answering)))
 
 
-def run(seed, *, light=False):
-    """Run the simulator once: hosts join and are removed during the faults that the seed chooses."""
-    result = Result(seed)
-    served = ServedRun(seed, founders=[(3,), (4, 2), (2, 3, 5), (1, 3, 6)][seed % 4])
-    simulation, chance, founders = served.simulation, served.world.random, len(served.members)
-    ends_s = served.world.now_s + LOAD_S
-    served.load(ends_s, 25 if light else 3)
-    _plan(served, ends_s, (join_one, join_one, remove_one, remove_one, remove_first), 1.2)
-    _plan(served, ends_s, chance.choice(KINDS), 2.0)
-    served.world.run(ends_s)
-    served.heal()
-    if not simulation.until(served.idle, QUIET_S):
-        result.problems.append("a request never ended")
-    if served.settles():
-        served.judge(result)
-    else:
-        rosters = {machine.address: machine.roster.active for machine in served.members}
-        result.problems.append(f"no agreement: {rosters}; {simulation.describe()}")
-    result.joins = sum(machine.roster is not None for machine in served.machines.values()) - founders
-    result.removals = len(served.removed)
-    simulation.close()
-    result.faults = simulation.faults
-    result.problems += served.problems[:1] + [f"defect: {one}" for one in served.world.defects[:3]]
-    return result
-
-
-def _plan(served, ends_s, choices, pause_s):
-    def following():
-        if served.world.now_s < ends_s:
-            served.world.random.choice(choices)(served)
-            served.world.later(served.world.random.expovariate(1 / pause_s), following)
-
-    served.world.later(served.world.random.uniform(0.2, 1.5), following)
-
-
 def join_one(served):
     """Let a new machine join through any member."""
     new = [machine for machine in served.machines.values() if machine.roster is None]
     for peer in served.some_machines(1 if new else 0):
         served.join(served.world.random.choice(new), peer)
+
+
+def move_one(served):
+    """Stop a member, and start its disk at a new address with `--moved-from`."""
+    new = [machine for machine in served.machines.values() if machine.roster is None]
+    for old in served.some_machines(1 if new and len(served.members) > 1 and served.agrees() else 0):
+        moved = served.world.random.choice(new)
+        served.fault(f"{old.address} moves to {moved.address}")
+        served.excuse(served.apart)  # the others do not wait for its new address before they found a set
+        old.kill()
+        served.drop(old)
+        served.removed.add(old.address)
+        moved.node.disk = old.node.disk
+        served.add(moved, served.client(moved).move(old.roster, moved.address))
+
+
+def replace_disk(served):
+    """Start a founder with its first command on an empty disk, at times while the others are down."""
+    if len(served.members) < 2 or not (served.agrees() and served.simulation.is_safe()):
+        return
+    machine, chance = served.world.random.choice(served.members), served.world.random
+    if any(entry.since or entry.removed for entry in machine.roster.entries):
+        return
+    served.excuse(served.apart)
+    down = served.members if chance.randrange(2) else [machine]
+    served.fault(f"{machine.address} loses its disk, and {len(down) - 1} others are down")
+    for other in down:
+        other.kill()
+        served.later((DEFAULT.assemble_s - 2, DEFAULT.assemble_s + 2), other.start)
+    machine.node.disk = Disk()
+    machine.roster = served.client(machine).enter(machine.address, machine.roster.active, None)
+    machine.start()
 
 
 def remove_one(served):

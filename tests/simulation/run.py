@@ -12,7 +12,7 @@ from functools import partial
 import click
 import structlog
 
-from tests.simulation import hosts as served
+from tests.simulation import host_runs
 from tests.simulation.faults import run
 
 AT_ONCE = 8  # seeds that a worker process gets at a time
@@ -28,19 +28,19 @@ def prepare():
 @click.option("--seeds", default=300, show_default=True, help="Number of runs.")
 @click.option("--first", default=0, show_default=True, help="The first seed; use --seeds 1 to replay one run.")
 @click.option("--light", is_flag=True, help="Three nodes and few plain posts: a quicker test of the storage.")
-@click.option("--hosts", is_flag=True, help="Hosts of `threefold serve` join and are removed during the faults.")
+@click.option("--hosts", is_flag=True, help="Hosts of `threefold serve` join, move, leave and meet other clusters.")
 def main(seeds, first, light, hosts):
     """Run the simulator; exit with 1 if a promise was broken."""
     began_s = time.monotonic()
     with ProcessPoolExecutor(os.cpu_count(), initializer=prepare) as processes:
-        one_run = partial(served.run if hosts else run, light=light)
+        one_run = partial(host_runs.run if hosts else run, light=light)
         results = list(processes.map(one_run, range(first, first + seeds), chunksize=AT_ONCE))
     broken = [result for result in results if result.problems]
     for result in broken:
         click.echo(f"seed {result.seed}: {'; '.join(result.problems)}")
         click.echo(f"  after {'; '.join(result.faults)}")
     keys, judged = (sum(counts) for counts in zip(*(result.keys for result in results), strict=True))
-    kinds = ("joins", "removals") if hosts else ("cutoffs", "erasures", "merges", "restores", "segments")
+    kinds = ("joins", "removals", "strangers") if hosts else ("cutoffs", "erasures", "merges", "restores", "segments")
     operations = ", ".join(f"{sum(getattr(result, kind) for result in results)} {kind}" for kind in kinds)
     if in_bucket := sum((result.archive for result in results), Counter()):
         operations += "; in the bucket " + ", ".join(f"{count} {kind}" for kind, count in sorted(in_bucket.items()))

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.simulation import hosts
+from tests.simulation import host_runs
 from tests.simulation.hosts import ServedRun
 from tests.support.processes import run_program
 
@@ -153,7 +153,7 @@ def test_any_host_serves_alone_after_its_restart(survivor):
 @pytest.mark.slow
 def test_a_seed_replays_exactly():
     """Two runs of one seed are the same to the last write."""
-    assert hosts.run(7, light=True) == hosts.run(7, light=True)
+    assert host_runs.run(7, light=True) == host_runs.run(7, light=True)
 
 
 @pytest.mark.slow
