@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -22,10 +22,10 @@ from common.protocol.codec import OTHER_VERSION
 from common.protocol.messages import Ping, State
 from common.registry_client import Registration
 from common.roster import Roster, RosterFile
-from common.rpc.client import Network, PipelinedTransport
+from common.rpc.client import PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
 from nodes import archiving, forecast, retention
-from nodes.cluster_id import IdKeeper
+from nodes.cluster_id import IdKeeper, run_unless_called_by_others
 from nodes.hazelcast.client import MapClient
 from nodes.hazelcast.feeder import Budget, Source
 from nodes.hazelcast.map import MessageMap, feeder_of, quiet_abandoned_calls
@@ -337,7 +337,7 @@ async def _run_map(
     settings: config.Config,
     options: Options,
     node: LoggingNode,
-    transport: Network,
+    transport: NetworkGate,
     metrics: NodeMetrics,
     *,
     journal: SqliteJournal,
@@ -377,7 +377,7 @@ async def _run_map(
     )
     node.use_map(message_map, own_member=cluster.own or "")
     metrics.count_missed(lambda: message_map.missed)
-    works = [client.run(), message_map.run()]
+    works: list[Callable[[], Awaitable[object]]] = [client.run]
     if cluster.own:
         log_path = options.directory / "logs" / f"hazelcast-{hostport.split(options.address)[1]}.log"
         with contextlib.suppress(OSError):  # if it can be neither removed nor written, no member starts
@@ -389,8 +389,9 @@ async def _run_map(
             heap_mb=settings.hazelcast.heap_mb,
             log_path=log_path,
         )
-        works.append(keep_running(lambda: start(members=current().members)))
-    tasks = process.in_background(*works)
+        works.append(partial(keep_running, lambda: start(members=current().members)))
+    separate = [run_unless_called_by_others(transport.identity, work) for work in works]
+    tasks = process.in_background(message_map.run(), *separate)
     try:
         await asyncio.Future()
     finally:

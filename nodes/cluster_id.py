@@ -3,8 +3,9 @@
 import asyncio
 import secrets
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
+from typing import Never
 
 import structlog
 
@@ -21,6 +22,7 @@ from nodes.storage.journal import SqliteJournal
 log = structlog.get_logger()
 
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.05, 1.0  # between two rounds while the id is not final; doubled each time
+WATCH_S = 1.0  # between two checks for calls of another cluster
 
 
 def draw_id() -> str:
@@ -132,3 +134,22 @@ class IdKeeper(ProcessIdentity):
                 log.debug("the cluster id is not stored yet", reason=str(error))
             else:
                 log.info("cluster id", cluster_id=held.text, certainty=held.certainty.name.lower())
+
+
+async def run_unless_called_by_others(identity: ProcessIdentity, work: Callable[[], Awaitable[object]]) -> Never:
+    """Run the Hazelcast member or client, but not while another cluster lists this node's address.
+
+    Members know no cluster id: those with one name would merge their maps as soon as one of them finds the other.
+    """
+    while True:
+        running = asyncio.ensure_future(work())
+        try:
+            while not (reason := identity.foreign_calls()):
+                if (await asyncio.wait([running], timeout=WATCH_S))[0]:
+                    running.result()
+        finally:
+            running.cancel()
+            await asyncio.wait([running])
+        log.warning("running without Hazelcast, so that the maps of two clusters do not merge", reason=reason)
+        while identity.foreign_calls():
+            await asyncio.sleep(WATCH_S)

@@ -20,8 +20,8 @@ from common.roster import Roster, RosterFile, ports_of
 log = structlog.get_logger()
 
 REVIEW_S = 1.0  # the same mismatch causes no new review for this time
-LASTING_S = 5.0  # calls with another id are reported after this time; nodes agree on a new id much sooner
-QUIET_S = 15.0  # and until there was none for this time; a cluster calls each of its addresses every second
+LASTING_S = 3.0  # calls with another id are reported after this time; nodes agree on a new id much sooner
+QUIET_S = 10.0  # and until there was none for this time; a cluster calls each of its addresses every second
 OLDER_S = 10.0  # how long an address gets requests without an id after it has refused one as an unknown field
 REMEMBERED = 100  # limit on the foreign ids, and on the addresses outside the configuration, that are remembered
 
@@ -141,16 +141,19 @@ class ProcessIdentity(ABC):
             reason = f"{'the caller' if own_id else 'it'} has not learned the id of its cluster from a logging node"
         return Failure(code=Code.FOREIGN, reason=reason, cluster_id=own_id)
 
-    def report(self) -> Profile:
-        """The profile for others, with the calls that are being refused."""
+    def foreign_calls(self) -> str:
+        """A sentence if a process of another cluster keeps calling this one; else an empty string."""
         for other_id, caller in self._callers.items():
             if caller.is_lasting and self._clock() - caller.last_s < QUIET_S and other_id != self.profile.cluster_id:
-                sentence = (
+                return (
                     f"{self.profile.address} refuses calls from {caller.address or 'a process'} of another cluster "
                     f"(id {other_id}), which still lists this address: remove it there"
                 )
-                return structs.replace(self.profile, foreign_calls=sentence)
-        return self.profile
+        return ""
+
+    def report(self) -> Profile:
+        """The profile for others."""
+        return structs.replace(self.profile, foreign_calls=self.foreign_calls())
 
 
 class _ForeignCaller:

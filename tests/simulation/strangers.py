@@ -37,12 +37,11 @@ def reuse_address(served):
 def mistype_peer(served):
     """Found another cluster with a member in --peers. It is refused, or else has not reached that member."""
     stranger, member = _new_machine(served), served.world.random.choice(served.members)
+    peers = [stranger.address, f"10.0.0.{100 + stranger.number}:5000", member.address]
     try:
-        roster = served.client(stranger).enter(
-            stranger.address, [stranger.address, "10.0.0.101:5000", member.address], None
-        )
+        roster = served.client(stranger).enter(stranger.address, peers, None)
     except FatalError:
-        roster = Roster(stranger.address).merged(map(HostEntry, (stranger.address, "10.0.0.101:5000", member.address)))
+        roster = Roster(stranger.address).merged(map(HostEntry, peers))
     else:
         if roster.has_joined:
             served.problems.append(f"{stranger.address} has joined by a typo")

@@ -1,0 +1,257 @@
+"""Operators' mistakes on real hosts in network namespaces: clusters stay apart, and hosts agree on their settings."""
+
+import json
+import shutil
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+import pytest
+
+from scripts.launcher.processes import ROOT
+from tests.chaos.checker import WriteOutcome
+from tests.chaos.faults.hosts import Hosts
+from tests.chaos.recorder import Recorder
+from tests.cluster.test_host_runbooks import LOAD, Site, blocks, commands
+from tests.support.processes import run_command
+from tests.support.served import LONGEST_S, status_of, wait_until_in_sync
+from tests.support.versions import checkout_of
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.needs("ip", "nft", "root")
+
+THREE = "--peers 10.0.0.1,10.0.0.2,10.0.0.3"
+STRICT = {"THREEFOLD_STORAGE__RETENTION_GB": "0.00001"}
+
+
+class Machines(Site):
+    """Hosts that run this checkout, or the one in PYTHONPATH; each has its data in the folder `data`."""
+
+    def __init__(self, hosts, folder):
+        (program := folder / "bin" / "threefold").parent.mkdir()
+        program.write_text(f'#!/bin/sh\nexec {sys.executable} -m scripts.cli "$@"\n')
+        program.chmod(0o755)
+        super().__init__(hosts, folder, program)
+        (config := folder / "config.toml").write_text('[storage]\nengine = "embedded"\nassemble_s = 3\n')
+        self.environ |= {"PYTHONPATH": str(ROOT), "THREEFOLD_CONFIG": str(config)}
+
+    def serve(self, number, options="", data="data", **environ):
+        return self.start(number, f"threefold serve --host 10.0.0.{number} --data {data} {options}", **environ)
+
+    def refusal(self, number, options="", data="data", **environ):
+        """The last line of a start that must fail."""
+        host = self.serve(number, options, data, **environ)
+        assert 1 == host.wait()
+        return host.log.read_text().splitlines()[-1]
+
+    def post(self, number, text):
+        """Post as soon as the host is ready."""
+        eventually(lambda: status_of(*self.facades(number)), timeout_s=LONGEST_S)
+        super().post(number, text)
+
+    def in_sync(self, *numbers):
+        return wait_until_in_sync(*self.facades(*numbers))
+
+    def says(self, number, text):
+        """The status at a host, as soon as its reason or a warning has a text."""
+
+        def status():
+            found = status_of(*self.facades(number))
+            return (
+                found and any(self.translated(text) in line for line in (found["reason"], *found["warnings"])) and found
+            )
+
+        return eventually(status, timeout_s=LONGEST_S)
+
+    def roster(self, number, data="data"):
+        return json.loads((self.home(number) / data / "hosts.json").read_text())
+
+
+@pytest.fixture
+def site(tmp_path):
+    """Four hosts on which nothing runs yet."""
+    with Hosts(4) as hosts:
+        made = Machines(hosts, tmp_path)
+        try:
+            yield made
+        finally:
+            made.kill_all()
+
+
+def reuse_address(site, number, survivor):
+    """Give the address of a host to a new cluster with the same name and a strict retention; both must stay apart."""
+    before = site.read(survivor)
+    site.running[number].kill()
+    site.serve(number, data="staging", **STRICT)
+    site.post(number, "staging")
+    ours = site.says(survivor, f"10.0.0.{number}:5002 is down: it belongs to another cluster")
+    theirs = site.says(number, f"of another cluster (id {ours['cluster_id']})")
+    site.post(survivor, "later")
+
+    assert (False, True) == (ours["safe"], theirs["cluster_id"] not in ("", ours["cluster_id"]))
+    assert ([*before, "later"], ["staging"]) == (site.read(survivor), site.read(number))
+
+
+@pytest.mark.needs("git")
+def test_hosts_agree_on_an_id_during_an_upgrade_and_then_refuse_a_stranger(site):
+    """No post fails at the hosts that are up. The stranger has the address of the registry that decides."""
+    for number in (1, 2, 3):
+        site.serve(number, THREE, PYTHONPATH=str(checkout_of("4a33425", site.home(number))))
+    assert "cluster_id" not in site.in_sync(1, 2, 3)
+    recorders = []
+    for number in (2, 1, 3):
+        clients = [Recorder(*site.facades(up), f"at{up}-{number}w", LOAD) for up in {1, 2, 3} - {number}]
+        with ExitStack() as stack:
+            for recorder in clients:
+                stack.enter_context(recorder.running())
+            assert 0 == site.running[number].stop()
+            site.serve(number, THREE)
+            status = site.in_sync(1, 2, 3)
+        recorders += clients
+    writes = [write for recorder in recorders for write in recorder.writes]
+
+    assert [] == [problem for recorder in recorders for problem in (*recorder.errors, *recorder.missing)]
+    assert {WriteOutcome.OK} == {write.outcome for write in writes}
+    assert sorted(write.text for write in writes) == sorted(site.read(3))
+    ids = {node["cluster_id"] for node in status["logging_nodes"]}
+    assert ids == {status["cluster_id"]} == {site.roster(number)["cluster_id"] for number in (1, 2, 3)} != {""}
+    reuse_address(site, 1, 2)
+
+
+def test_founders_that_were_split_become_one_cluster_which_a_typo_and_a_copy_do_not_join(site):
+    """The copy gets nothing until it is told to join. A host whose address has changed comes back."""
+    site.hosts.split([[1], [2, 4], [3]])
+    for number in (1, 2):
+        site.serve(number, "--peers 10.0.0.1,10.0.0.2")
+    for number in (1, 2):
+        site.post(number, f"side-{number}")
+    assert site.roster(1)["cluster_id"] != site.roster(2)["cluster_id"]
+    site.hosts.heal()
+    cluster_id = site.in_sync(1, 2)["cluster_id"]
+    assert ["side-1", "side-2"] == site.read(2)
+
+    assert "check the list for a typo" in site.refusal(3, "--peers 10.0.0.3,10.0.0.4,10.0.0.2")
+
+    assert 0 == site.running[2].stop()
+    shutil.rmtree(site.home(3) / "data")
+    shutil.copytree(site.home(2) / "data", site.home(3) / "data")
+    site.serve(2)
+    site.in_sync(1, 2)
+    assert "--moved-from" in site.refusal(3, "--peers 10.0.0.1")
+    assert "still runs, so this data folder is a copy" in site.refusal(3, "--moved-from 10.0.0.2")
+    (site.home(3) / "data" / "hosts.json").unlink()
+    site.post(1, "after the copy")
+    site.serve(3).wait_for("ready")
+    assert ["side-1", "side-2"] == site.read(3)
+    assert 0 == site.running[3].stop()
+    (site.home(3) / "data" / "hosts.json").unlink()
+    site.serve(3, "--peers 10.0.0.1")
+    site.in_sync(1, 2, 3)
+
+    site.running[3].kill()
+    (site.home(3) / "data").rename(site.home(4) / "data")
+    ((number, line),) = commands("Change the address of a host")
+    site.start(number, f"{line} --data data")
+    status = site.in_sync(1, 2, 4)
+    assert (True, cluster_id) == (status["safe"], status["cluster_id"])
+    assert ["side-1", "side-2", "after the copy"] == site.read(4)
+
+
+def test_a_hand_configured_cluster_does_not_use_a_stranger(site):
+    """Not even processes that start later, although the stranger has the first registry in their list."""
+    (config,), lines = blocks("A hand-configured cluster", "toml"), commands("A hand-configured cluster")
+    site.environ |= {"THREEFOLD_STORAGE__ENGINE": "embedded", "THREEFOLD_STORAGE__ASSEMBLE_S": "3"}
+
+    def start(number, **environ):
+        own = config.replace('address = "10.0.0.1:5000"', f'address = "10.0.0.{number}:5000"')
+        (path := site.home(number) / "config.toml").write_text(site.translated(own))
+        own_lines = [
+            line.replace("10.0.0.1", f"10.0.0.{number}").replace("python", sys.executable) for _, line in lines
+        ]
+        return [site.start(number, line, THREEFOLD_CONFIG=str(path), **environ) for line in own_lines[:-1]]
+
+    running = {number: start(number) for number in (2, 3)}
+    site.post(2, "ours")
+    registry, node, facade = start(1, **STRICT)
+    assert (1, True) == (node.wait(), "retention_gb is 1e-05 here and 0 in the cluster" in node.log.read_text())
+    for process in (registry, facade, *running[2], *running[3]):
+        process.kill()
+    site.serve(1, data="staging", **STRICT)
+    site.post(1, "staging")
+    start(2)
+    site.post(2, "later")
+    site.says(2, "10.0.0.1:5002 is down: it belongs to another cluster")
+
+    assert (["ours", "later"], ["staging"]) == (site.read(2), site.read(1))
+
+
+def test_the_maps_of_two_clusters_stay_apart(site, runtime):
+    """Hazelcast members with one name would merge, so the stranger stops its member until it is no longer listed."""
+    del runtime
+    for number in (1, 2):
+        site.serve(number, "--peers 10.0.0.1,10.0.0.2 --engine " + ("hazelcast" if number == 2 else "embedded"))
+    site.in_sync(1, 2)
+    site.says(2, '[storage] engine is "embedded" at 10.0.0.1:5002, but "hazelcast" at 10.0.0.2:5002')
+    site.running[1].kill()
+    stranger = site.serve(1, "--engine hazelcast", data="staging")
+    stranger.wait_for("running without Hazelcast")
+
+    def has_member():
+        return any("java" in child.name() for child in stranger.descendants() if child.is_running())
+
+    eventually(lambda: not has_member())
+    site.repeat(2, "threefold cluster remove 10.0.0.1 --force --data data")
+    eventually(has_member, timeout_s=LONGEST_S)
+
+
+def test_settings_that_differ_are_refused_or_not_safe(site, tmp_path):
+    """A new host is refused. A host that restarts is not, because that is how a setting is changed."""
+    (tmp_path / "bucket").mkdir()
+    archive = {"THREEFOLD_ARCHIVE__URL": f"file://{tmp_path}/bucket", "THREEFOLD_ARCHIVE__LOCAL_GB": "0"}
+    for number in (1, 2):
+        site.serve(number, "--peers 10.0.0.1,10.0.0.2", **archive)
+    site.in_sync(1, 2)
+    assert "[archive] url" in site.refusal(3, "--peers 10.0.0.1")
+    assert "[storage] retention_gb" in site.refusal(3, "--peers 10.0.0.1", **archive, **STRICT)
+    assert 2 == len(site.roster(1)["entries"])
+    site.serve(3, "--peers 10.0.0.1", **archive)
+    assert site.in_sync(1, 2, 3)["safe"]
+
+    assert 0 == site.running[3].stop()
+    site.serve(3)
+    site.in_sync(1, 2, 3)
+    status = eventually(lambda: (found := status_of(*site.facades(1)))["reason"].startswith("[archive] url") and found)
+    assert (False, True) == (status["safe"], site.translated('but "" at 10.0.0.3:5002') in status["reason"])
+
+
+def test_a_removal_keeps_writes_possible_and_reaches_a_host_that_cannot_store_it(site):
+    """Also, of two hosts that remove each other, one stays."""
+    two_copies = {"THREEFOLD_STORAGE__MIN_IN_SYNC": "2"}
+    for number in (1, 2):
+        site.serve(number, THREE, **two_copies)
+    site.post(1, "two copies")
+    for force in ("", "--force"):
+        refused = site.attempt(1, f"threefold cluster remove 10.0.0.2 --data data {force}")
+        assert (1, True) == (refused.returncode, "all writes would fail" in refused.stderr)
+    site.post(1, "still two")
+
+    third = site.serve(3, THREE, **two_copies)
+    site.in_sync(1, 2, 3)
+    hosts_file = site.home(3) / "data" / "hosts.json"
+    before = hosts_file.read_text()
+    run_command("nsenter", "-t", str(third.process.pid), "-m", "mount", "--bind", str(hosts_file), str(hosts_file))
+    site.repeat(1, "threefold cluster remove 10.0.0.3 --data data")
+    assert (0, before) == (third.wait(), hosts_file.read_text())
+
+    for number in (1, 2):
+        assert 0 == site.running[number].stop()
+    for number in (1, 2):
+        site.serve(number)
+    site.in_sync(1, 2)
+    with ThreadPoolExecutor() as threads:
+        lines = {number: f"threefold cluster remove 10.0.0.{3 - number} --data data" for number in (1, 2)}
+        removals = {number: threads.submit(site.attempt, number, line) for number, line in lines.items()}
+    (staying,) = [number for number, removal in removals.items() if removal.result().returncode == 0]
+    assert 0 == site.running[3 - staying].wait()
+    site.post(staying, "alone")
+    assert ["two copies", "still two", "alone"] == site.read(staying)
