@@ -13,7 +13,7 @@ import click
 import structlog
 import uvloop
 
-from common import config, hostport, ids, keyring, process
+from common import config, hostport, ids, keyring, process, processor
 from common.config import config_option
 from common.errors import FailedError, FatalError
 from common.protocol.codec import OTHER_VERSION
@@ -97,6 +97,7 @@ class Options(NamedTuple):
 @click.option("--metrics", help="host:port at which it serves Prometheus metrics; overrides [metrics].")
 def run_logging(*, port: int, host: str, path: Path, name: str | None, member: str | None, metrics: str | None) -> None:
     """Run a logging node, which stores and reads messages, and its Hazelcast member."""
+    processor.check()
     settings, address = config.load(path, os.environ), _reachable(host, port)
     keys = process.keyring_of(settings, path.parent, address)
     for warning in hostport.server_warnings(address, keys=keys is not None):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from common import config, ids, process
+from common import config, ids, process, processor
 from common.config import config_option, expanded
 from common.errors import FatalError, StoreError
 from nodes.storage.maintenance import backup
@@ -51,6 +51,7 @@ def _restore_backup(folder: Path, journal: Path, name: str) -> None:
 
 
 def _restore_archive(url: str, journal: Path, settings: config.Config) -> None:
+    processor.check()
     from nodes.storage.archive.bucket import Bucket  # noqa: PLC0415 (a backup needs neither obstore nor pyarrow)
     from nodes.storage.archive.restore import restore  # noqa: PLC0415
 

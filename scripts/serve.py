@@ -16,7 +16,7 @@ import click
 import msgspec
 import structlog
 
-from common import config, hostport, keyring, process
+from common import config, hostport, keyring, process, processor
 from common.config import config_option, expanded
 from common.errors import FatalError
 from common.roster import FILE, FIRST_PORT, OFFSETS, Roster, RosterFile, ports_of, read_roster, write_roster
@@ -71,6 +71,7 @@ def main(
     threefold serve --host A --peers A,B,C           on each of three new hosts
     threefold serve --host D --peers A               add a host to a running cluster
     """  # noqa: D301 (click keeps the lines after a backspace character)
+    processor.check()
     own, others = _addresses(host, peers, port)
     given = config.load(path, os.environ)
     if given.serve.host:
