@@ -27,7 +27,10 @@ class ApiError(FatalError):
 
 
 class Api:
-    """Messages as dictionaries with `id`, `time` and `msg`. The arguments are those of `Client`."""
+    """Messages as dictionaries with `id`, `time` and `msg`. The arguments are those of `Client`.
+
+    Other keywords are ignored, as in 0.1.0.
+    """
 
     def __init__(
         self,
@@ -39,6 +42,7 @@ class Api:
         pause_s: float = PAUSE_S,
         sleep: Callable[[float], object] = time.sleep,
         clock: Callable[[], float] = time.monotonic,
+        **_ignored: object,
     ) -> None:
         self._new_client = partial(
             Client, urls or url, token, ca_file=ca_file, proxy_loopback=False, pause_s=pause_s, sleep=sleep, clock=clock
@@ -127,9 +131,9 @@ def field_options(given: Iterable[str]) -> dict[str, str]:
     return found
 
 
-def batched(lines: Iterable[AnyStr]) -> Iterator[list[AnyStr]]:
-    """Yield the lines in batches of at most BATCH_MESSAGES and BATCH_BYTES."""
-    return batches.batched(lines, len, max_bytes=BATCH_BYTES, max_items=BATCH_MESSAGES)
+def batched(lines: Iterable[AnyStr] = (), *, texts: Iterable[AnyStr] | None = None) -> Iterator[list[AnyStr]]:
+    """Yield the lines in batches of at most BATCH_MESSAGES and BATCH_BYTES; `texts` is their earlier name."""
+    return batches.batched(lines if texts is None else texts, len, max_bytes=BATCH_BYTES, max_items=BATCH_MESSAGES)
 
 
 def stored(

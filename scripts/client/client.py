@@ -8,7 +8,7 @@ import re
 import time
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, SupportsIndex
 from urllib.parse import quote
 
 from .connection import EVENTS, FIRST_PAUSE_S, LINES, Connection
@@ -217,8 +217,13 @@ class Client:
             UnavailableError: no facade answers it.
             ValueError: `position` is quoted or bytes, or is combined with a time or an order.
         """
-        if position is not None and not _is_position(position):  # earlier releases took it for a field
+        # 0.1.0 took these names for fields. A value that the parameter cannot have still is one.
+        if position is not None and not _is_position(position):
             more["position"], position = _position_field(position), None
+        if not isinstance(context_lines, SupportsIndex):
+            more["context_lines"], context_lines = context_lines, 0
+        if on_progress is not None and not callable(on_progress):
+            more["on_progress"], on_progress = on_progress, None
         search = search_parameters(query, contains, fields, more)
         if position is not None:
             if since or until or newest_first or context_lines:

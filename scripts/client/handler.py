@@ -96,7 +96,8 @@ class Handler(logging.Handler):
         self._retry_s = CLOSE_S if retry_s is None else float(retry_s)
         self._failing_exit_s = FAILING_EXIT_S if retry_s is None else self._retry_s
         self._exit_hooks = exit_hooks
-        self._fields = {**(fields or {}), **more}
+        # 0.1.0 took `fields` for a field.
+        self._fields = {**({"fields": fields} if isinstance(fields, str | int | float) else fields or {}), **more}
         self._senders: dict[int, Sender] = {}  # by process id: a fork copies the queue of its parent, but no thread
         self._flushed_in_vain = False
         super().__init__(level)

@@ -243,6 +243,27 @@ def test_read_takes_fields_as_send_does(serve):
     assert fields | {"limit": "1000"} == dict(parse_qsl(facade.seen[0]["QUERY_STRING"]))
 
 
+@pytest.mark.parametrize(
+    ("name", "value", "sent"),
+    [
+        ("context_lines", "3", "3"),
+        ("context_lines", "", ""),
+        ("context_lines", 1.5, "1.5"),
+        ("on_progress", "yes", "yes"),
+        ("on_progress", False, "false"),
+        ("position", 0, "0"),
+        ("fields", "all", "all"),
+    ],
+)
+def test_a_value_that_a_newer_parameter_cannot_have_is_a_field(serve, name, value, sent):
+    """As in 0.1.0, which did not have these parameters."""
+    facade = Facade(page("1"))
+    with Client(serve(facade)) as client:
+        assert ["1"] == [message.text for message in client.read(**{name: value})]
+
+    assert [f"field.{name}={sent}&limit=1000"] == [request["QUERY_STRING"] for request in facade.seen]
+
+
 @pytest.mark.parametrize("position", [b"p1.0", '"p1.0"', "b'p1.0'", b""])
 def test_a_position_in_bytes_or_quotes_is_refused(serve, position):
     """As a field it would match nothing."""
@@ -373,9 +394,10 @@ def test_https_checks_the_certificate(tmp_path):
 def test_programs_of_an_earlier_release_work(serve):
     """They import `scripts.api`, and get dictionaries."""
     address = serve(storing())
-    with closing(Api(url=f"http://{address}")) as api:
+    with closing(Api(url=f"http://{address}", token="", unknown=1)) as api:
         assert [STORED] == api.send(["from a program"]) == api.send(texts=["a"]) == api.send(lines=[b"a"])
     assert {"from": "1h", "field.a": "b"} == earlier.query(["a=b"], since="1h", until=None)
     assert [1_000, 1] == [len(batch) for batch in earlier.batched([b"a"] * 1_001)]
+    assert [["a"]] == list(earlier.batched(texts=["a"]))
     with pytest.raises(ApiError, match="refused"):
         Api(NOBODY).cluster()
