@@ -15,8 +15,10 @@ ThreefoldError
 ├── StoreError                  the local store failed, or did not finish in time
 │   ├── ChangedError            a segment has changed under a background job (nodes.storage.log.writer)
 │   └── UnusableError           the file of a journal cannot be trusted any more (nodes.storage.db.connections)
+├── OverrunError                some work has used up its processor time, or is no longer wanted
 ├── RequestError                the client's request is wrong; it must be changed before it is sent again
 │   ├── QueryError              a search query is not understood
+│   ├── CostlyQueryError        a search takes too much processor time
 │   ├── MediaTypeError          the type, charset or coding of the body is not supported
 │   ├── UnauthenticatedError    the bearer token is missing or unknown
 │   ├── ForbiddenError          the token does not permit the operation
@@ -106,6 +108,10 @@ class StoreError(ThreefoldError):
     """
 
 
+class OverrunError(ThreefoldError):
+    """Raised when some work has used up its `common.query.cost.TimeBudget`, or its result is no longer wanted."""
+
+
 class RequestError(ThreefoldError):
     """Raised when a client's request is not valid: the text names the field and the limit."""
 
@@ -116,6 +122,16 @@ class QueryError(RequestError):
     def __init__(self, message: str, position: int) -> None:
         super().__init__(message)
         self.position = position
+
+
+class CostlyQueryError(RequestError):
+    """Raised when a search takes too much processor time; another node would take as long."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(
+            f"{reason}. Use fewer or shorter regular expressions and wildcards, and avoid long repetitions: "
+            'write msg~"user.*denied" instead of msg~"user.{1,300}denied"'
+        )
 
 
 class MediaTypeError(RequestError):

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from common.errors import (
+    CostlyQueryError,
     CrossSiteError,
     ForbiddenError,
     KeyConflictError,
@@ -40,6 +41,7 @@ SECURITY = (  # headers of every response; the web pages have their own policy
 STATUS: dict[type[ThreefoldError], int] = {
     RequestError: 400,
     QueryError: 400,
+    CostlyQueryError: 400,
     UnauthenticatedError: 401,
     ForbiddenError: 403,
     CrossSiteError: 403,

@@ -8,7 +8,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from contextvars import Context
+from contextvars import Context, ContextVar
 from typing import Any, Generic, TypeVar
 
 import structlog
@@ -24,6 +24,15 @@ IDLE_GREENLETS = 64  # most idle greenlets that are kept for reuse: a new one co
 
 T = TypeVar("T")
 Result = TypeVar("Result")
+
+
+# Of the request that the current greenlet serves: the Event of CONNECTION_CLOSED.
+connection_closed: "ContextVar[Event | None]" = ContextVar("connection_closed", default=None)
+
+
+def is_abandoned() -> bool:
+    """True if the client of the current request has left."""
+    return (closed := connection_closed.get()) is not None and closed.is_set()
 
 
 class Event:

@@ -66,7 +66,7 @@ def _line(message: dict[str, Any]) -> str:
         is_word = isinstance(value, str) and value.isprintable() and " " not in value
         style = _MATCH if name in matches.get("fields", ()) else {"dim": True}
         line += styled(f"  {name}={value if is_word else json.dumps(value)}", **style)
-    return line
+    return line + styled("  (not fully highlighted)", dim=True) if matches.get("incomplete") else line
 
 
 def listing(document: dict[str, Any], member: str, form: Format) -> None:

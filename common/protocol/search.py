@@ -8,6 +8,7 @@ from msgspec import Meta
 
 from common.errors import InvalidMessageError
 from common.protocol.content import Content
+from common.query.cost import cost_of
 from common.query.message import DecodedMessage
 from common.query.text import as_text, composed, fields_of, folded
 from common.query.tree import And, Builtin, Condition, Contains, Equals
@@ -18,6 +19,8 @@ CONTAINS_CHARACTERS = 1_000  # limit on a text that is searched for
 NAME_CHARACTERS = 128  # limit on the name of a field
 FIELDS = 16  # limit on the fields of one search
 TREE_CHARACTERS = 65_536  # limit on an expression tree as JSON
+# The reason with which a node refuses a search as INVALID. Older facades could not decode a new code.
+TOO_COSTLY = "the search takes too long for one message"
 
 Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
 FieldName = Annotated[str, Meta(min_length=1, max_length=NAME_CHARACTERS)]
@@ -63,6 +66,12 @@ def condition_of(search: Search) -> Condition:
         except (msgspec.DecodeError, RecursionError) as error:
             raise InvalidMessageError(f"the tree of a search is not valid: {error}") from error
     return And(tuple(operands))
+
+
+@functools.lru_cache(maxsize=256)
+def search_cost(search: Search) -> int:
+    """The worst-case work for one byte of a message; see `common.query.cost`."""
+    return cost_of(condition_of(search))
 
 
 class Matcher:

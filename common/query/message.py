@@ -4,18 +4,18 @@ Stored messages are never searched this way; nodes scan them by column.
 """
 
 import itertools
-import re
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 
 from common.query.levels import level_of
 from common.query.text import FieldValue, as_text, composed, fields_of, folded
-from common.query.tree import And, Builtin, Condition, Contains, Not, Or, Regex, Subject, Term, compiled, terms
+from common.query.tree import And, Builtin, Condition, Contains, Not, Or, Regex, Subject, Term, compiled
 
 SPANS = 50  # limit on the highlighted matches of one term in one value
 
 Span = tuple[int, int]  # start and end, in code points
+Normalise = Callable[[str], str]
 
 
 class DecodedMessage:
@@ -24,6 +24,8 @@ class DecodedMessage:
     def __init__(self, text: str, fields: str) -> None:
         self._text = text
         self._encoded_fields = fields
+        self.characters = len(text) + len(fields)
+        self._forms: dict[tuple[str, Normalise], _Normalised] = {}
 
     @cached_property
     def level(self) -> str:
@@ -39,21 +41,66 @@ class DecodedMessage:
                 return any(map(self.satisfies, operands))
             case Not(operand):
                 return not self.satisfies(operand)
+            case Contains(Builtin.ANY_TEXT, text) if text not in self._all_text:
+                return False
+            case Contains(subject, text):
+                return any(text in self._folded(value) for value in self._values(subject).values())
             case _:
                 return any(map(condition.accepts, self._values(condition.subject).values()))
 
-    def spans(self, condition: Condition) -> dict[Subject, list[Span]]:
-        """Where the terms that are not negated match: sorted, disjoint spans by subject."""
-        spans: dict[Subject, list[Span]] = {}
-        for term, is_positive in terms(condition):
-            for subject, value in self._values(term.subject).items():
-                if is_positive and term.accepts(value):
-                    spans.setdefault(subject, []).extend(_spans(term, value))
-        return {subject: _merged(overlapping) for subject, overlapping in spans.items()}
+    def matches(self, terms: Iterable[Term]) -> Iterator[dict[Subject, list[Span]]]:
+        """Where some terms match. Spans may overlap.
+
+        Each item is one step of the work, and may be empty. RE2 may read the whole rest of a value for one match, so
+        that is a step.
+        """
+        for term in terms:
+            values = self._values(term.subject)
+            if isinstance(term, Regex):
+                for subject, value in values.items():
+                    form = self._normalised(value, composed)
+                    for found in itertools.islice(compiled(term.expression).finditer(form.text), SPANS):
+                        start, end = found.span()
+                        yield {subject: [form.source(start, end)] if start < end else []}
+                    yield {}
+            elif term.subject is Builtin.ANY_TEXT and isinstance(term, Contains) and term.text not in self._all_text:
+                yield {}
+            else:
+                yield {subject: spans for subject, value in values.items() if (spans := self._spans(term, value))}
+
+    def _spans(self, term: Term, value: str) -> list[Span]:
+        """The parts of a value that a term matches."""
+        if not (isinstance(term, Contains) and term.text):
+            return [(0, len(value))] if term.accepts(value) else []
+        if term.text not in self._folded(value):
+            return []
+        form, spans, end = self._normalised(value, folded), list[Span](), 0
+        while len(spans) < SPANS and (start := form.text.find(term.text, end)) >= 0:
+            end = start + len(term.text)
+            spans.append(form.source(start, end))
+        return spans
+
+    def _folded(self, value: str) -> str:
+        return value.lower() if value.isascii() else self._normalised(value, folded).text
+
+    def _normalised(self, value: str, normalise: Normalise) -> "_Normalised":
+        if (value, normalise) not in self._forms:
+            self._forms[value, normalise] = _Normalised(value, normalise)
+        return self._forms[value, normalise]
 
     @cached_property
     def _fields(self) -> dict[str, FieldValue]:
         return fields_of(self._encoded_fields)
+
+    @cached_property
+    def _texts(self) -> dict[Subject, str]:
+        values: Iterable[tuple[Subject, FieldValue]] = [(Builtin.TEXT, self._text), *self._fields.items()]
+        return {name: value for name, value in values if isinstance(value, str)}
+
+    @cached_property
+    def _all_text(self) -> str:
+        """All texts, folded and joined. One search in them rules out most words."""
+        return "\n".join(map(self._folded, self._texts.values()))
 
     def _values(self, subject: Subject) -> dict[Subject, str]:
         match subject:
@@ -62,35 +109,31 @@ class DecodedMessage:
             case Builtin.LEVEL:
                 return {subject: self.level} if self.level else {}
             case Builtin.ANY_TEXT:
-                values: Iterable[tuple[Subject, FieldValue]] = [(Builtin.TEXT, self._text), *self._fields.items()]
-                return {name: value for name, value in values if isinstance(value, str)}
+                return self._texts
             case _:
                 return {name: as_text(value) for name, value in self._fields.items() if composed(name) == subject}
 
 
-def _spans(term: Term, value: str) -> Iterator[Span]:
-    """The parts of a value that a term has matched."""
-    match term:
-        case Contains(text=text) if text:
-            normalise, pattern = folded, re.compile(re.escape(text))
-        case Regex():
-            normalise, pattern = composed, compiled(term.expression)
-        case _:
-            yield 0, len(value)
-            return
-    normalised = normalise(value)
-    sources = None if normalised == value or value.isascii() else _sources(value, normalise)
-    for found in itertools.islice(pattern.finditer(normalised), SPANS):
-        start, end = found.span()
-        if start < end:
-            yield (sources[start][0], sources[end - 1][1]) if sources else (start, end)
+class _Normalised:
+    """A value in the form in which terms search it."""
 
+    def __init__(self, value: str, normalise: Normalise) -> None:
+        self._value, self._normalise = value, normalise
+        self.text = normalise(value)
 
-def _sources(value: str, normalise: Callable[[str], str]) -> list[Span]:
-    """For each character of the normalised value, the letter of the original, with its accents, that it comes from."""
-    starts = [index for index, character in enumerate(value) if not (index and _joins_previous(character))]
-    letters = itertools.pairwise([*starts, len(value)])
-    return [(start, end) for start, end in letters for _ in normalise(value[start:end])]
+    def source(self, start: int, end: int) -> Span:
+        """The part of the value from which a part of `text` comes."""
+        if self._value.isascii() or self.text == self._value:
+            return start, end
+        return self._letters[start][0], self._letters[end - 1][1]
+
+    @cached_property
+    def _letters(self) -> list[Span]:
+        """For each character of `text`, the letter of the value, with its accents, that it comes from."""
+        value = self._value
+        starts = [index for index, character in enumerate(value) if not (index and _joins_previous(character))]
+        letters = itertools.pairwise([*starts, len(value)])
+        return [(start, end) for start, end in letters for _ in self._normalise(value[start:end])]
 
 
 def _joins_previous(character: str) -> bool:
@@ -98,11 +141,12 @@ def _joins_previous(character: str) -> bool:
     return unicodedata.category(character)[0] == "M" or "\u1160" <= character <= "\u11ff"
 
 
-def _merged(spans: Iterable[Span]) -> list[Span]:
-    merged: list[Span] = []
+def merged(spans: Iterable[Span]) -> list[Span]:
+    """The same positions as sorted, disjoint spans."""
+    result: list[Span] = []
     for start, end in sorted(spans):
-        if merged and start <= merged[-1][1]:
-            merged[-1] = (merged[-1][0], max(end, merged[-1][1]))
+        if result and start <= result[-1][1]:
+            result[-1] = (result[-1][0], max(end, result[-1][1]))
         else:
-            merged.append((start, end))
-    return merged
+            result.append((start, end))
+    return result

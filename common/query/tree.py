@@ -71,7 +71,7 @@ class Equals(Term, frozen=True):
 class Wildcard(Term, frozen=True):
     """The whole value consists of `parts`, which are folded, with anything between them."""
 
-    parts: tuple[str, ...]
+    parts: Annotated[tuple[str, ...], Meta(min_length=2)]
 
     @property
     def expression(self) -> str:
@@ -79,8 +79,16 @@ class Wildcard(Term, frozen=True):
         return f"(?s)^{'.*'.join(map(re2.escape, self.parts))}$"
 
     def accepts(self, value: str) -> bool:
-        """Match the folded value."""
-        return bool(compiled(self.expression).search(folded(value)))
+        """Find the parts in the folded value, each as early as possible. Many parts would make RE2 slow."""
+        value, first, last = folded(value), self.parts[0], self.parts[-1]
+        start, end = len(first), len(value) - len(last)
+        if start > end or not (value.startswith(first) and value.endswith(last)):
+            return False
+        for part in self.parts[1:-1]:
+            if (found := value.find(part, start, end)) < 0:
+                return False
+            start = found + len(part)
+        return True
 
 
 class Regex(Term, frozen=True):

@@ -26,7 +26,7 @@ from facade import problem
 from facade.api import coding
 from facade.api.route import Route
 from facade.auth.access import Access, Origins, cors_headers, is_of_browser, preflight_headers
-from facade.scheduler import CONNECTION_CLOSED
+from facade.scheduler import CONNECTION_CLOSED, connection_closed
 from facade.status.metrics import FacadeMetrics
 
 log = structlog.get_logger()
@@ -92,6 +92,7 @@ class Middleware:
         scope = route.scope(request.method, verbose="verbose" in request.params)
         request.context.client = self._access.check(scope, request.auth, request.remote_addr)
         closed = request.env.get(CONNECTION_CLOSED)
+        connection_closed.set(closed)
         is_allowed = partial(self._access.is_allowed, scope, request.auth)
         request.context.must_end = lambda: (closed is not None and closed.is_set()) or not is_allowed()
 
@@ -99,6 +100,7 @@ class Middleware:
         self, request: falcon.Request, response: falcon.Response, _resource: object, _succeeded: bool
     ) -> None:
         """Record status and duration; for a stream, the time up to its first byte."""
+        connection_closed.set(None)
         response.set_header("Server-Timing", request.context.timing.header())
         spent_s = self._clock() - request.context.began_s
         tracing.end_request(request.context.span, response.status_code)

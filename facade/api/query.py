@@ -8,19 +8,21 @@ from typing import Any
 from urllib.parse import urlencode
 
 from common import ids, times
-from common.errors import RequestError
+from common.errors import CostlyQueryError, OverrunError, RequestError
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NAME_CHARACTERS, NO_SEARCH, TREE_CHARACTERS, Search
 from common.query import parser
+from common.query.cost import TimeBudget
 from common.query.text import composed, folded
-from common.query.tree import EVERYTHING, And, Builtin, Contains, Equals, Or
+from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Equals, Or
 from facade.api.ingest.records import RecordShape
 
 LIMIT = 100  # messages in a page by default
 SEARCH = ("q", "contains", "field.NAME")  # the parameters that select messages; each may be repeated
 EXTRAS = ("level", "matches")  # what the parameter `with` can add to each message
 QUERIES = 4  # limit on the repetitions of `q`
+PARSE_S = 0.25  # of processor time after which no further `q` is parsed; compiling the patterns of one may take 0.2 s
 PARAMETERS = ("after", "limit", "from", "to", "order", "position", "since", "wait", "with", *SEARCH)
 
 Parameters = Mapping[str, str | list[str]]  # a repeated parameter has a list
@@ -87,7 +89,7 @@ def parse(parameters: Parameters, now_ns: int | None = None) -> Query:
     )
 
 
-def search(parameters: Parameters) -> Search:
+def search(parameters: Parameters, *, parse_s: float = PARSE_S) -> Search:
     """The search that the parameters describe: every `q` and `contains`, and any of the values of each field.
 
     Raises:
@@ -105,7 +107,7 @@ def search(parameters: Parameters) -> Search:
         raise RequestError(f"field.NAME needs a name of 1 to {NAME_CHARACTERS} characters")
     if any(len(text) > CONTAINS_CHARACTERS for text in (*texts, *(value for _, value in pairs))):
         raise RequestError(f"a text to search for has at most {CONTAINS_CHARACTERS} characters")
-    conditions = [condition for condition in map(parser.parse, queries) if condition != EVERYTHING]
+    conditions = [condition for condition in _parsed(queries, TimeBudget(parse_s)) if condition != EVERYTHING]
     if not conditions and len(texts) == 1 and len(pairs) == len(fields):
         return Search(texts[0], pairs)  # nodes of earlier releases understand this form, too
     conditions += [Or(tuple(Equals(composed(name), folded(value)) for value in fields[name])) for name in fields]
@@ -114,6 +116,17 @@ def search(parameters: Parameters) -> Search:
     if len(combined.tree) > TREE_CHARACTERS:
         raise RequestError("the conditions are too long together; a wildcard can replace many, such as q=host=web-*")
     return combined
+
+
+def _parsed(queries: Sequence[str], budget: TimeBudget) -> list[Condition]:
+    conditions = []
+    try:
+        for text in queries:
+            with budget:
+                conditions.append(parser.parse(text))
+    except OverrunError as error:
+        raise CostlyQueryError("the regular expressions of the queries take too long to compile") from error
+    return conditions
 
 
 def options(parameters: Parameters) -> dict[str, str]:

@@ -12,17 +12,17 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from common import ids
-from common.errors import ServiceError
+from common.errors import CostlyQueryError, ServiceError
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, Page
-from common.protocol.search import Search, condition_of
+from common.protocol.search import Search
 from common.query.message import DecodedMessage
 from common.query.text import fields_of
-from common.query.tree import Builtin
+from facade.api.highlights import Highlighter
 from facade.api.query import Query
-from facade.api.schema import Highlights, MessageBody
+from facade.api.schema import MessageBody
 from facade.client.client import Client
-from facade.scheduler import Scheduler
+from facade.scheduler import Scheduler, connection_closed
 
 log = structlog.get_logger()
 
@@ -50,16 +50,17 @@ class Presenter:
 
     def bodies(self, entries: Sequence[Message]) -> Iterator[MessageBody]:
         """The body of each message."""
-        return map(self._with_extras, self.scheduler.paced(entries)) if self.extras else map(message_body, entries)
+        if not self.extras:
+            return map(message_body, entries)
+        highlighter = Highlighter(self.scheduler, self.search)
+        return (self._with_extras(entry, highlighter) for entry in self.scheduler.paced(entries))
 
-    def _with_extras(self, entry: Message) -> MessageBody:
+    def _with_extras(self, entry: Message, highlighter: Highlighter) -> MessageBody:
         body, message = message_body(entry), DecodedMessage(entry.msg, entry.fields)
         if "level" in self.extras:
             body = replace(body, level=message.level or UNSET)
         if "matches" in self.extras:
-            spans = message.spans(condition_of(self.search))
-            in_fields = {name: spans[name] for name in spans if isinstance(name, str)}
-            body = replace(body, matches=Highlights(spans.get(Builtin.TEXT, []), in_fields))
+            body = replace(body, matches=highlighter.highlights(message))
         return body
 
 
@@ -98,6 +99,7 @@ class Stream:
 
     def __init__(self, chunks: Generator[bytes, None, None], on_close: Callable[[], None]) -> None:
         self._chunks = chunks
+        self._closed = connection_closed.get()
         self._on_close: Callable[[], None] | None = on_close
         try:
             self._first: bytes | None = next(chunks, b"")
@@ -110,7 +112,11 @@ class Stream:
 
     def __next__(self) -> bytes:
         first, self._first = self._first, None
-        return next(self._chunks) if first is None else first
+        token = connection_closed.set(self._closed)  # the handler of the request has returned
+        try:
+            return next(self._chunks) if first is None else first
+        finally:
+            connection_closed.reset(token)
 
     def close(self) -> None:
         """End the stream; the server always calls this."""
@@ -133,13 +139,13 @@ def pages(client: Client, first: Page, query: Query) -> Iterator[Page]:
 
 @contextmanager
 def aborting() -> Iterator[None]:
-    """Raise ConnectionAbortedError if no node answers in the block.
+    """Raise ConnectionAbortedError if no node answers in the block, or one refuses the search.
 
     The status has been sent, so only a broken connection shows the client that the body is incomplete.
     """
     try:
         yield
-    except ServiceError as error:
+    except (ServiceError, CostlyQueryError) as error:
         log.error("stream aborted", reason=error)  # noqa: TRY400 (no defect of ours)
         raise ConnectionAbortedError(str(error)) from error
 

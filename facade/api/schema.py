@@ -90,6 +90,9 @@ class Highlights(Struct, frozen=True):
 
     msg: Spans
     fields: Annotated[dict[str, Spans], Meta(description="The same for the values of fields, by name")]
+    incomplete: Annotated[bool, Meta(description="Matches may be missing: finding them took too long")] | UnsetType = (
+        UNSET
+    )
 
 
 class MessageBody(Struct, frozen=True):

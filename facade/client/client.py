@@ -18,6 +18,7 @@ from msgspec import structs
 
 from common import ids
 from common.errors import (
+    CostlyQueryError,
     DisconnectedError,
     FailedError,
     OverloadError,
@@ -56,7 +57,7 @@ from common.protocol.messages import (
     Tailed,
     WireMessage,
 )
-from common.protocol.search import NO_SEARCH, Search
+from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search
 from common.protocol.versions import for_version_6, negotiate, refuses_large_fields, refuses_packed, refuses_version_7
 from common.registry_client import ANSWER_S, LookupOutcome, RegistryLookup
 from common.roster import Roster
@@ -65,7 +66,7 @@ from common.telemetry.metrics import Timing
 from facade.client.health import FailureDetector, NodeStatistics
 from facade.client.posts import BATCH_BYTES, REFUSAL_S, AheadError, OldLimitError, PackingRefusedError, Posts
 from facade.client.throttle import Throttle
-from facade.scheduler import Scheduler, Semaphore, SingleFlight
+from facade.scheduler import Scheduler, Semaphore, SingleFlight, is_abandoned
 
 log = structlog.get_logger()
 
@@ -554,6 +555,7 @@ class Client:
 
         Raises:
             PeerError: the attempt failed.
+            CostlyQueryError: the node has refused a search, as any other would.
             UnavailableError: the node is still reading shortly before `ends_s`; another one would take as long.
         """
         timeout_s = attempt.timeout_s
@@ -561,9 +563,12 @@ class Client:
             try:
                 return self._try(attempt.address, request, expect, timeout_s)
             except RefusedError as error:
+                if error.reason.endswith(TOO_COSTLY):
+                    raise CostlyQueryError(TOO_COSTLY) from error
                 if error.code != Code.PENDING:
                     raise
-                if (left_s := ends_s - self._clock()) < RESUME_S:
+                is_unwanted = hasattr(request, "search") and is_abandoned()  # a node cancels what nobody resumes
+                if (left_s := ends_s - self._clock()) < RESUME_S or is_unwanted:
                     raise UnavailableError("logging-service", error.reason) from error
                 timeout_s = min(timeout_s, left_s)
 

@@ -60,6 +60,11 @@ class Delivery:
         """The size of all texts and fields."""
         return sum(map(content_bytes, self.entries))
 
+    @cached_property
+    def longest_bytes(self) -> int:
+        """The size of the longest message."""
+        return max(map(content_bytes, self.entries), default=0)
+
     def encoded(self, encode: Callable[["Delivery", T], Iterable[bytes]], style: T) -> Iterable[bytes]:
         """The result of `encode(self, style)`, which is computed once for a shared batch."""
         if not self.start:

@@ -48,6 +48,7 @@ from nodes.storage.maintenance.opening import ADVICE, INHERITED, open_tables, re
 from nodes.storage.maintenance.repair import Repairs
 from nodes.storage.maintenance.sealer import Sealer
 from nodes.storage.read import feed, lookups, ranges, scans
+from nodes.storage.read.limits import ScanLimits, ScanQueue
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.segments.remote import Downloads, Fetched, NotFetchedError, Remote
@@ -143,7 +144,7 @@ class SqliteJournal:
         self._clock, self._short_s = clock, short_s
         self.cluster_name, self.retention, self.sizes = cluster_name, retention, sizes
         self.sealing = False
-        self.scan_s = SCAN_S
+        self.scan_s, self._scans = SCAN_S, ScanQueue()
         self.key_bytes = 0
         self.local_bytes = math.inf
         self._flushed_ms = 0
@@ -384,8 +385,9 @@ class SqliteJournal:
         Raises:
             InvalidMessageError: the position is not valid.
         """
-        database = self._scanners if wanted.search else self._readers
-        return await self._read(database, lambda log: feed.read(log, wanted, stored, live))
+        if wanted.search:
+            return await self._scan(partial(feed.read, stored=stored, live=live), wanted)
+        return await self._read(self._readers, lambda log: feed.read(log, wanted, stored=stored, live=live))
 
     async def count(self, wanted: Count) -> Counted:
         """The messages in each step of time, as far as they are counted within `scan_s`."""
@@ -510,10 +512,11 @@ class SqliteJournal:
 
     # Internals
 
-    async def _scan(self, scan: Callable[[Log, R, Callable[[], bool]], T], request: R) -> T:
-        """Run a scan, which asks whether it is late. The time for which it waits for a thread or the bucket counts."""
-        ends_s = time.monotonic() + self.scan_s
-        return await self._read(self._scanners, lambda log: scan(log, request, lambda: time.monotonic() >= ends_s))
+    async def _scan(self, scan: Callable[[Log, R, ScanLimits], T], request: R) -> T:
+        """Run a scan within its limits; raises InvalidMessageError if its search is too costly."""
+        return await self._scans.run(
+            lambda limits: self._read(self._scanners, lambda log: scan(log, request, limits)), self.scan_s
+        )
 
     async def _read(
         self, pool: Database | ConnectionPool, work: Callable[[Log], T], fetched: Fetched | None = None

@@ -8,6 +8,7 @@ from common.protocol.content import Message, canonical
 from common.protocol.search import Search, condition_of
 from common.query import parser
 from common.query.message import DecodedMessage
+from common.query.tree import terms
 from nodes.storage.read import filters
 from nodes.storage.segments.batch import MessageBatch
 from tests.fuzz.outcome import Outcome
@@ -43,5 +44,5 @@ def _check(query, batch):
     assert (condition,) == condition_of(search).operands
     assert [message.satisfies(condition) for message in messages] == filters.matching(batch, search).to_pylist()
     for message in messages:
-        message.spans(condition)
+        list(message.matches(term for term, _ in terms(condition)))
     return "parsed"

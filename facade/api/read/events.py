@@ -7,6 +7,7 @@ from contextlib import closing
 import msgspec
 
 from common import ids
+from common.errors import CostlyQueryError
 from common.protocol.messages import Page
 from facade.api.query import Query
 from facade.api.read.feed import Feed, encoded
@@ -91,6 +92,16 @@ def by_id(
             if batch.entries or time.monotonic() - sent_s > keep_alive_s - TIMER_S:
                 yield from _identified(batch, feed.presenter, cursor, sent) if batch.entries else [b": still here\n\n"]
                 sent_s = time.monotonic()
+
+
+def with_refusal(chunks: Generator[bytes, None, None]) -> Generator[bytes, None, None]:
+    """The same events. If their search is refused later, the last event says why, in a comment; see TRUNCATED."""
+    try:
+        yield from chunks
+    except ConnectionAbortedError as error:
+        if isinstance(error.__cause__, CostlyQueryError):
+            yield f"event: refused\n: {error}\n\n".encode()
+        raise
 
 
 class EventCursor:

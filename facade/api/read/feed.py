@@ -8,10 +8,11 @@ from contextlib import contextmanager, suppress
 import msgspec
 from msgspec.structs import replace
 
-from common.errors import InvalidMessageError, RequestError, ServiceError
+from common.errors import CostlyQueryError, InvalidMessageError, RequestError, ServiceError
 from common.protocol.messages import PAGE_MESSAGES, Arrived, Tailed
 from common.protocol.position import NOW, PREFIX, Position
-from common.protocol.search import Search, matcher
+from common.protocol.search import Search, matcher, search_cost
+from common.query.cost import INLINE_WORK, STEP_WORK
 from common.telemetry.metrics import Timing
 from facade.api import query
 from facade.api.responses import SEARCH_S, Presenter, aborting, is_full, joined
@@ -123,6 +124,8 @@ class Feed:
                 read = Position.parse(page.next).named
                 while not page.more and subscription.is_attached and self._wait(subscription, interval_s):
                     shared = subscription.take()
+                    if shared and not self._can_filter(shared):
+                        break  # a node searches these messages, within its limits
                     batch = shared.after(read) if shared else Delivery((), (), self._position)
                     batch = batch.matching(self.search, self.client.scheduler)
                     self._position = batch.next
@@ -137,8 +140,17 @@ class Feed:
         journal, matches = tailed.journal, matcher(self.search).matches
         with aborting():
             while tailed.journal == journal and not (self.must_end() or self.subscriptions.stopped):
-                yield Delivery(list(filter(matches, tailed.entries)), (), "")
+                if not self._can_filter(Delivery(tailed.entries, (), "")):
+                    raise CostlyQueryError("the search is too costly until every node is upgraded")
+                yield Delivery(list(filter(matches, self.client.scheduler.paced(tailed.entries))), (), "")
                 tailed = self.client.tail(journal, tailed.next, tailed.node)
+
+    def _can_filter(self, batch: Delivery) -> bool:
+        """True if the facade can search a batch itself: no message holds up other requests, and the batch ends soon."""
+        if not self.search:
+            return True
+        cost = search_cost(self.search)
+        return cost * batch.longest_bytes <= INLINE_WORK and cost * batch.content_bytes <= STEP_WORK
 
     def _read(self, limit: int, *, each: bool = False) -> Arrived:
         page = self.client.since(self._position, limit, self.search, each=each, timing=self._timing, first=self._node)

@@ -169,7 +169,7 @@ def _send_events(
     response.content_type = EVENTS
     response.cache_control = ["no-store"]
     response.set_header("X-Accel-Buffering", "no")  # else nginx holds events back until 4 KiB have come
-    _stream(request, response, chunks, services.streams)
+    _stream(request, response, events.with_refusal(chunks), services.streams)
 
 
 def _read(

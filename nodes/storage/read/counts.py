@@ -2,7 +2,7 @@
 
 import bisect
 import heapq
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 import pyarrow as pa
 
@@ -15,25 +15,26 @@ from common.query.summaries import Summary
 from common.zones import zone_of
 from nodes.storage.log.snapshot import Log
 from nodes.storage.read import aggregates, filters, strings
+from nodes.storage.read.limits import ScanLimits
 from nodes.storage.segments.batch import Batch
 
 POINT_BYTES = 12  # of one point of a distribution in a reply
-STATISTICS_COST = 6  # in the unit of `filters.cost`
+STATISTICS_COST = 6  # in the unit of `common.query.cost`
 
 
-def scan(log: Log, request: Count, is_late: Callable[[], bool]) -> tuple[dict[int, SentSummary], str | None]:
+def scan(log: Log, request: Count, limits: ScanLimits) -> tuple[dict[int, SentSummary], str | None]:
     """The summary of each step that has matches, by its start, and the cursor from which to continue."""
     steps, cursor = _Steps(request.top), None
-    cost = filters.cost(request.search) + len(request.by) + STATISTICS_COST * bool(request.of)
-    for window in filters.windows_of(log, request, cost=cost, reads_texts=filters.reads_texts(request.search)):
-        for begin_ms, part in _by_step(_selected(window.batches, request), request):
+    cost, reads_texts = len(request.by) + STATISTICS_COST * bool(request.of), filters.reads_texts(request.search)
+    for window in filters.windows_of(log, request, limits, added_cost=cost, reads_texts=reads_texts):
+        for begin_ms, part in _by_step(_selected(window.batches, request, limits), request):
             if begin_ms != steps.begin_ms:
-                if steps.begin_ms is not None and (steps.is_full() or is_late()):
+                if steps.begin_ms is not None and (steps.is_full() or limits.is_late()):
                     return steps.result(), ids.last_id(begin_ms - 1)
                 steps.start(begin_ms)
             _add(steps.current, part)
         cursor = window.end
-        if steps.is_full() or is_late():
+        if steps.is_full() or limits.is_late():
             break
     return steps.result(), cursor
 
@@ -69,10 +70,10 @@ class _Steps:
         return POINT_BYTES * sum(len(numbers.points) for numbers in self.current.numbers.values())
 
 
-def _selected(batches: Iterable[Batch], request: Count) -> Iterator[pa.RecordBatch]:
+def _selected(batches: Iterable[Batch], request: Count, limits: ScanLimits) -> Iterator[pa.RecordBatch]:
     """The matches of each batch, with the column `time`, and `group` and `number` if they are wanted and exist."""
     for batch in batches:
-        mask = filters.matching(batch, request.search)
+        mask = filters.matching(batch, request.search, limits)
         if not mask.true_count:
             continue
         columns = {"time": batch.times()}

@@ -24,10 +24,12 @@ from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, ReadSince
 from common.protocol.position import BEGINNING, GAPS, NOW, Position, birth
 from common.protocol.replication import Record
-from common.protocol.search import Search
+from common.protocol.search import Search, search_cost
+from common.query.cost import STEP_WORK
 from nodes.storage.log import pending
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.streams import READ_AHEAD, decoded
+from nodes.storage.read.limits import ScanLimits
 from nodes.storage.segments.catalog import SEALED
 from nodes.storage.values import Stored
 from nodes.storage.write import aliases
@@ -50,7 +52,9 @@ class FeedPage(NamedTuple):
     truncated: bool = False
 
 
-def read(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> FeedPage:
+def read(
+    log: Log, wanted: ReadSince, limits: ScanLimits | None = None, *, stored: Mapping[int, int], live: Sequence[int]
+) -> FeedPage:
     """The next page of a position, up to the version vector `stored`; `live` are the origins that may still grow."""
     present = log.vector  # a position must not pass records that this snapshot lacks
     stored = {origin: min(upto, present[origin]) for origin, upto in stored.items() if origin in present}
@@ -58,10 +62,10 @@ def read(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[
         return FeedPage(
             [], [], Position.of(stored, stored, recent=sorted(stored, key=birth), active=live).text(), False
         )
-    return _page(log, wanted, stored, live)
+    return _page(log, wanted, stored, live, limits or ScanLimits(math.inf))
 
 
-def _page(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> FeedPage:
+def _page(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int], limits: ScanLimits) -> FeedPage:
     position = Position.parse(wanted.position)
     told = position.named.pop(GAPS, 0)
     got = position.vector(stored)
@@ -85,12 +89,12 @@ def _page(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence
     entries, positions, used_bytes = list[Message](), list[str](), 0
     ahead = READ_AHEAD if wanted.search else min(wanted.limit + 1, READ_AHEAD)
     merged = heapq.merge(*(_records(log, origin, got.get(origin, 0), stored[origin], ahead) for origin in origins))
-    tested, most = _tested(log, merged, wanted.search)
+    tested, most, most_bytes = _tested(log, merged, wanted.search, limits)
     has_aliases = bool(origins) and aliases.exist(log)
     begun_at = dict(got)
     with log.ending_early(lambda: got != begun_at):
         for scanned, ((arrival, is_alias, origin, sequence, holder), is_match) in enumerate(tested):
-            if len(entries) == wanted.limit or used_bytes >= PAGE_BYTES or scanned == most or arrival > last_arrival:
+            if len(entries) == wanted.limit or used_bytes >= most_bytes or scanned == most or arrival > last_arrival:
                 break
             is_repeat = is_alias and holder.record.sequence <= got.get(holder.origin, 0)
             is_repeat = is_repeat or (has_aliases and _was_read_as_alias(log, holder.record.id, got))
@@ -119,22 +123,25 @@ def _was_read_as_alias(log: Log, message_id: str, got: Mapping[int, int]) -> boo
     )
 
 
-def _tested(log: Log, records: Iterator[_Arrival], search: Search) -> tuple[Iterator[tuple[_Arrival, bool]], int]:
-    """Each record with whether a search finds it, and how many of them one page has time for."""
+def _tested(
+    log: Log, records: Iterator[_Arrival], search: Search, limits: ScanLimits
+) -> tuple[Iterator[tuple[_Arrival, bool]], int, int]:
+    """Each record with whether a search finds it, and how many records and bytes one page has time for."""
     if not search:
-        return ((record, True) for record in records), SCANNED
+        return ((record, True) for record in records), SCANNED, PAGE_BYTES
     from nodes.storage.read import filters  # noqa: PLC0415
     from nodes.storage.segments.batch import MessageBatch  # noqa: PLC0415 (imports pyarrow)
 
     def test(part: Sequence[_Arrival]) -> Iterator[tuple[_Arrival, bool]]:
         batch = MessageBatch([log.message(record[-1]) for record in part])
-        return zip(part, filters.matching(batch, search).to_pylist(), strict=True)
+        return zip(part, filters.matching(batch, search, limits).to_pylist(), strict=True)
 
-    most = min(SCANNED, 1 + SCANNED_COST // filters.cost(search))
+    cost = limits.admit(search_cost(search))
+    most, most_bytes = min(SCANNED, 1 + SCANNED_COST // cost), min(PAGE_BYTES, 1 + STEP_WORK // cost)
     parts = batched(
-        records, lambda record: content_bytes(record[-1].record), max_bytes=PAGE_BYTES, max_items=most // 4 + 1
+        records, lambda record: content_bytes(record[-1].record), max_bytes=most_bytes, max_items=most // 4 + 1
     )
-    return itertools.chain.from_iterable(map(test, parts)), most
+    return itertools.chain.from_iterable(map(test, parts)), most, most_bytes
 
 
 def _records(log: Log, origin: int, after: int, upto: int, ahead: int) -> Iterator[_Arrival]:

@@ -1,7 +1,6 @@
 """Lists the fields of the matching messages, with their most frequent values."""
 
 from collections import defaultdict
-from collections.abc import Callable
 
 import pyarrow as pa
 
@@ -10,21 +9,21 @@ from common.protocol.summaries import SENT_VALUES, SentSummary
 from common.query.summaries import FIELD_NAMES, KEPT_VALUES, Summary, Tally, most_common
 from nodes.storage.log.snapshot import Log
 from nodes.storage.read import aggregates, filters
+from nodes.storage.read.limits import ScanLimits
 from nodes.storage.segments.batch import Batch
 
 REPLY_VALUES = 8_000  # limit on the values of all fields in a reply; each has at most 400 bytes
-SURVEY_COST = 7  # in the unit of `filters.cost`
+SURVEY_COST = 7  # in the unit of `common.query.cost`
 
 
-def scan(log: Log, request: Survey, is_late: Callable[[], bool]) -> Surveyed:
+def scan(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
     """The fields of the newest matches."""
     limit = KEPT_VALUES if request.name else SENT_VALUES
     fields: dict[str, Summary] = defaultdict(lambda: Summary(values=Tally(limit)))
     messages, cursor, skipped = 0, None, set[str]()
-    cost = filters.cost(request.search) + SURVEY_COST
-    for window in filters.windows_of(log, request, cost=cost, newest_first=True):
+    for window in filters.windows_of(log, request, limits, added_cost=SURVEY_COST, newest_first=True):
         for batch in window.batches:
-            mask = filters.matching(batch, request.search)
+            mask = filters.matching(batch, request.search, limits)
             if not mask.true_count:
                 continue
             messages += mask.true_count
@@ -38,7 +37,7 @@ def scan(log: Log, request: Survey, is_late: Callable[[], bool]) -> Surveyed:
                             fields[name].values, aggregates.groups(values.dictionary_encode(), keeps_empty=True)
                         )
         cursor = window.end
-        if is_late():
+        if limits.is_late():
             break
     listed = most_common(fields)
     for name in skipped.intersection(listed):

@@ -1,36 +1,36 @@
 """Answers searches, counts and surveys. All are scans, but unfiltered counts of whole hours, which are precomputed."""
 
 from collections import Counter
-from collections.abc import Callable
 
 from common import ids
 from common.protocol.messages import COUNTED_VALUES, PAGE_MESSAGES, Count, Counted, Read, StepCount, Survey, Surveyed
 from common.protocol.summaries import SentSummary
 from nodes.storage.log import totals
 from nodes.storage.log.snapshot import Log
+from nodes.storage.read.limits import ScanLimits
 from nodes.storage.values import ABOVE_ALL, HOUR_MS, Matches
 
 
-def search(log: Log, request: Read, is_late: Callable[[], bool]) -> Matches:
+def search(log: Log, request: Read, limits: ScanLimits) -> Matches:
     """The first messages that match a search."""
     from nodes.storage.read import pages  # noqa: PLC0415 (imports pyarrow)
 
-    return pages.scan(log, request, is_late)
+    return pages.scan(log, request, limits)
 
 
-def survey(log: Log, request: Survey, is_late: Callable[[], bool]) -> Surveyed:
+def survey(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
     """The fields of the newest messages that match a search."""
     from nodes.storage.read import fields  # noqa: PLC0415 (imports pyarrow)
 
-    return fields.scan(log, request, is_late)
+    return fields.scan(log, request, limits)
 
 
-def count(log: Log, request: Count, is_late: Callable[[], bool]) -> Counted:
+def count(log: Log, request: Count, limits: ScanLimits) -> Counted:
     """The steps that have messages, as far as they are counted in time; the service fills in `node`."""
     if request.needs_scan:
         from nodes.storage.read import counts  # noqa: PLC0415 (imports pyarrow)
 
-        summaries, cursor = counts.scan(log, request, is_late)
+        summaries, cursor = counts.scan(log, request, limits)
     else:
         by_step, cursor = _precomputed(log, request)
         summaries = {begin_ms: SentSummary(messages) for begin_ms, messages in by_step.items() if messages}

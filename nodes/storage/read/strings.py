@@ -1,7 +1,9 @@
 """The conversions of `common.query.text`, for whole Arrow arrays of strings."""
 
+import bisect
 import functools
 import struct
+from collections.abc import Iterator
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -40,6 +42,16 @@ def lacks(values: pa.Array, text: str) -> bool:
     """True if a quick check shows that no value contains a folded text."""
     lowered = pc.ascii_lower(_joined(values))[0].as_buffer().to_pybytes()
     return lowered.isascii() and text.encode() not in lowered
+
+
+def slices(values: pa.Array, most_bytes: int) -> Iterator[pa.Array]:
+    """The values in slices of at most `most_bytes`; a longer value is a slice of its own."""
+    offsets = memoryview(values.buffers()[1])[4 * values.offset : 4 * (values.offset + len(values) + 1)].cast("i")
+    start = 0
+    while start < len(values):
+        end = max(start + 1, bisect.bisect_right(offsets, offsets[start] + most_bytes) - 1)
+        yield values.slice(start, end - start)
+        start = end
 
 
 def _is_ascii(values: pa.Array) -> bool:

@@ -109,3 +109,11 @@ def test_a_node_that_catches_up_is_compared_with_the_fullest_one():
 
     assert ["h:1 is catching up: 20 of 100 messages"] == list(output.catching_up([joining, *ready]))
     assert [] == list(output.catching_up([joining, {"address": "h:2", "state": "down", "messages": 0}]))
+
+
+def test_incomplete_highlights_are_marked(capsys):
+    """So that nobody takes them for all matches."""
+    complete = {"time": "08:00", "msg": "disk full", "matches": {"msg": [[0, 4]], "fields": {}}}
+    output.messages([complete, complete | {"matches": {"msg": [], "fields": {}, "incomplete": True}}], "table")
+
+    assert [False, True] == ["not fully highlighted" in line for line in capsys.readouterr().out.splitlines()]

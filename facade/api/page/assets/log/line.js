@@ -68,6 +68,7 @@ export class Line extends Component {
           <span class="level">${message.level?.toUpperCase()}</span>
           <bdi class="text"><${Text} lines=${open ? lines : summaryOf(lines, innerWidth / CHARACTER_PX)} /></bdi>
           ${more > 0 && html`<span class="more">+${number(more)} ${more === 1 ? "line" : "lines"}</span>`}
+          ${message.matches?.incomplete && html`<span class="more" title="Finding the matches of this query took too long">not fully highlighted</span>`}
         </div>
         ${!open && html`<${Values} message=${message} onNarrow=${onNarrow} />`}
       </div>

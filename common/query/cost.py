@@ -1,0 +1,57 @@
+"""What a search costs: an estimate of its worst case, and a limit on the processor time that it really takes.
+
+RE2 needs linear time, but up to 4 ns for each byte and instruction, which is 0.7 s for one pattern on one long message.
+Most patterns are a thousand times faster than that. So the estimate only sizes the steps of the work, and a search is
+refused only for the time that it has taken.
+"""
+
+import time
+from collections import Counter
+
+from common.errors import OverrunError
+from common.query.tree import Condition, Regex, Subject, Term, Wildcard, compiled, terms
+
+FIELDS_PER_TEXT = 4  # reading so many fields takes about as long as searching the texts
+# Work is a cost times the bytes that are searched.
+STEP_WORK = 48_000_000  # of one step of a scan; at worst 0.35 s
+INLINE_WORK = 1_000_000  # limit on the work that a facade does without letting other requests run; at worst 7 ms
+
+
+class TimeBudget:
+    """Processor time for some work, whose steps run in `with` blocks, one at a time, in any thread.
+
+    Waiting does not count, so a busy machine refuses no more than an idle one. A step that has begun is finished.
+    """
+
+    def __init__(self, limit_s: float) -> None:
+        self.limit_s = limit_s
+        self.spent_s = 0.0
+        self.is_cancelled = False
+        self._began_s = 0.0
+
+    def check(self) -> None:
+        """Raise OverrunError if nothing is left."""
+        if self.is_cancelled or self.spent_s > self.limit_s:
+            raise OverrunError
+
+    def __enter__(self) -> None:
+        self.check()
+        self._began_s = time.thread_time()
+
+    def __exit__(self, *_error: object) -> None:
+        self.spent_s += time.thread_time() - self._began_s
+
+
+def cost_of(condition: Condition) -> int:
+    """The worst-case work for one byte of a message, in searches for one word."""
+    by_subject = Counter[Subject]()
+    for term, _ in terms(condition):
+        by_subject[term.subject] += term_cost(term)
+    # Different fields are different bytes of a message, so the work on them does not add up.
+    of_fields = [by_subject.pop(subject) for subject in list(by_subject) if isinstance(subject, str)]
+    return max(1, by_subject.total() + max(of_fields, default=0) + len(of_fields) // FIELDS_PER_TEXT)
+
+
+def term_cost(term: Term) -> int:
+    """The same for one term."""
+    return max(1, compiled(term.expression).programsize // 2) if isinstance(term, Regex | Wildcard) else 1

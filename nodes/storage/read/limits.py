@@ -1,0 +1,104 @@
+"""Limits the work of scans, so that no search keeps a node from answering others.
+
+Windows are sized by the cost of a search and the average length of messages. A batch with long messages can still take
+too long; then the scan is repeated with narrower windows. A search that takes too long for one message is refused.
+Such repetitions, and all very costly searches, run one at a time, which leaves a connection to the other scans.
+"""
+
+import asyncio
+import math
+import time
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from common.errors import InvalidMessageError, OverrunError
+from common.protocol.search import TOO_COSTLY
+from common.query.cost import TimeBudget
+
+BATCH_S = 1.0  # limit on the processor time for testing the messages of one batch
+CHEAP = 16  # up to this cost, a window has whole row groups, whose size is known, so it needs no limit
+COSTLY = 1_000  # from this cost on, one long message may take half a second
+NARROWINGS = [1, 32, 10**9]  # by which the cost is multiplied; the last one leaves one message in each window
+
+T = TypeVar("T")
+
+
+class _MustQueueError(Exception):
+    """Raised by a costly scan that was started beside others."""
+
+
+class ScanLimits:
+    """The limits of one attempt at a scan.
+
+    Args:
+        scan_s: seconds after which the scan returns what it has, with a cursor.
+        is_queued: no other costly scan runs.
+        narrowing: one of NARROWINGS.
+
+    Attributes:
+        budget: for the tests of the current batch.
+        messages: the length of that batch.
+    """
+
+    def __init__(self, scan_s: float, *, is_queued: bool = True, narrowing: int = 1) -> None:
+        self.budget, self.messages = TimeBudget(math.inf), 0
+        self._ends_s = time.monotonic() + scan_s
+        self._is_queued = is_queued
+        self._narrowing = narrowing
+
+    def admit(self, cost: int) -> int:
+        """Begin a scan whose search has some cost, and return the cost by which to size its windows."""
+        if cost >= COSTLY and not self._is_queued:
+            raise _MustQueueError
+        if cost > CHEAP:
+            self.budget.limit_s = BATCH_S
+        return cost * self._narrowing
+
+    def start_batch(self, messages: int) -> None:
+        """Renew the budget. It is not shared by a window, which has a batch for each overlapping segment."""
+        self.budget.spent_s, self.messages = 0.0, messages
+
+    def is_late(self) -> bool:
+        """True if the scan should return. The time for which it has waited for a thread or the bucket counts."""
+        return self.budget.is_cancelled or time.monotonic() >= self._ends_s
+
+
+class ScanQueue:
+    """Runs the scans of one journal."""
+
+    def __init__(self) -> None:
+        self._costly = asyncio.Lock()
+
+    async def run(self, scan: Callable[[ScanLimits], Awaitable[T]], scan_s: float) -> T:
+        """The result of a scan. If the caller is cancelled, the scan's thread stops after its current step.
+
+        Raises:
+            InvalidMessageError: the search takes longer than BATCH_S for one message.
+        """
+        limits, narrowings = ScanLimits(scan_s, is_queued=False), NARROWINGS
+        try:
+            return await _attempt(scan, limits)
+        except _MustQueueError:
+            pass
+        except OverrunError:
+            narrowings = NARROWINGS[1:]
+        async with self._costly:
+            for narrowing in narrowings:
+                # A repetition may take as long as the attempt that was wasted.
+                limits = ScanLimits(scan_s + BATCH_S * (narrowing > 1), narrowing=narrowing)
+                try:
+                    return await _attempt(scan, limits)
+                except OverrunError:
+                    continue
+        raise InvalidMessageError(TOO_COSTLY)
+
+
+async def _attempt(scan: Callable[[ScanLimits], Awaitable[T]], limits: ScanLimits) -> T:
+    try:
+        return await scan(limits)
+    except OverrunError as error:
+        if limits.messages == 1:  # no window is narrower
+            raise InvalidMessageError(TOO_COSTLY) from error
+        raise
+    finally:
+        limits.budget.is_cancelled = True

@@ -1,0 +1,89 @@
+"""Tests of the limits on the work of scans, on a real journal."""
+
+import asyncio
+import time
+from contextlib import closing
+
+import pytest
+
+from common import ids
+from common.errors import InvalidMessageError
+from common.protocol.content import Message
+from common.protocol.search import Search
+from common.query.parser import parse
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.read.limits import BATCH_S
+from tests.support.costly import COSTLY_QUERY, long_text
+from tests.support.nodes.journals import range_of
+
+
+@pytest.fixture
+def journal(tmp_path):
+    """A journal that may seal."""
+    with closing(SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1")) as opened:
+        opened.sealing = True
+        yield opened
+
+
+async def store(journal, texts):
+    """Commit some texts, and return their ids."""
+    messages = [Message(ids.new_id(), text) for text in texts]
+    await journal.commit([range_of(messages)], None)
+    return [message.id for message in messages]
+
+
+def read(journal, query, after=""):
+    """A page of a search."""
+    return journal.read(after, 100, wanted=Search.of(parse(query)))
+
+
+def test_long_messages_among_short_ones_are_searched_in_several_pages(journal):
+    """A segment's average hides them, so its first window has all. No page takes long, and no match is lost."""
+
+    async def check():
+        stored = await store(journal, [*(long_text() + "z" * (row % 2) for row in range(20)), *["short"] * 20_000])
+        await journal.sealer.seal_all()
+        found, cursors = [], [""]
+        while cursors[-1] is not None and cursors[-1] < stored[20]:
+            page = await read(journal, 'msg~"[0-7].{100}[0-9a-f]z" OR msg~"[8-9a-f].{100}[0-9a-f]z"', cursors[-1])
+            found += [message.id for message in page.entries]
+            cursors.append(page.next)
+        assert stored[1:20:2] == found
+        assert cursors[1] < stored[19]
+
+    asyncio.run(check())
+
+
+def test_costly_searches_leave_room_for_others(journal):
+    """They wait for each other, a plain search does not wait for them, and each is refused."""
+
+    async def check():
+        await store(journal, [long_text(), "disk full"])
+        costly = [asyncio.create_task(read(journal, COSTLY_QUERY)) for _ in range(2)]
+        await asyncio.sleep(0)
+        for _ in range(3):
+            assert ["disk full"] == [message.msg for message in (await read(journal, "disk")).entries]
+        assert not any(task.done() for task in costly)
+        for task in costly:
+            with pytest.raises(InvalidMessageError, match="too long"):
+                await task
+
+    asyncio.run(check())
+
+
+def test_a_cancelled_scan_stops(journal):
+    """Its thread does not go on until the limit."""
+
+    async def check():
+        await store(journal, [long_text()[:10_000], "disk full"])
+        await read(journal, "disk")  # imports pyarrow
+        began_s, task = time.process_time(), asyncio.create_task(read(journal, COSTLY_QUERY))
+        while time.process_time() - began_s < 0.2 * BATCH_S:
+            await asyncio.sleep(0.005)
+        assert task.cancel()
+        await asyncio.wait([task])
+        return time.process_time()
+
+    cancelled_s = asyncio.run(check())
+    journal.close()  # waits for the thread
+    assert time.process_time() - cancelled_s < 0.4 * BATCH_S
