@@ -239,7 +239,7 @@ def test_what_is_found_can_be_downloaded(strict_page, embedded_cluster):
     header, *rows = csv.reader(io.StringIO(files["CSV"], newline=""))
     assert ["time", "msg", "saved", "n", "'=x", "id", "node"] == header
     assert [str(-place) for place in range(len(odd))] == [row[3] for row in rows]
-    assert [f"'{text}" for text in odd[:-1]] + odd[-1:] == [row[4] for row in rows]
+    assert [*(f"'{text}" for text in odd[:4]), "'\t'=1", "'\r'=1", odd[-1]] == [row[4] for row in rows]
     assert [] == [cell for row in rows for cell in row if re.match(r"[=+@\t\r]|-\D", cell)]
 
 

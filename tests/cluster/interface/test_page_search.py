@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from playwright.sync_api import expect
 
+from tests.support.costly import COSTLY_QUERY, long_text
 from tests.support.incident import ERRORS, ERRORS_AFTER_EXCLUSIONS, EXCLUSIONS, store_incident
 from tests.support.page import CHROMIUM, downloaded, line_of, live, post, post_at, search, texts, url, violations
 
@@ -230,6 +231,33 @@ def test_csv_has_a_distinct_column_for_each_field(strict_page, log):
     assert len(header) == len({name.lower() for name in header}) < 1_024
     assert (["1.0"] * 7, [""] * 7) == (full[2:9], empty[2:9])
     assert '"f34-29":"x"' in wide[-1][header.index("other fields")]
+
+
+def test_csv_has_no_formula_wherever_a_spreadsheet_splits_it(strict_page, log):
+    """At commas, semicolons or tabs, with or without regard to quotes; in texts, values and the names of fields."""
+    signs, starts = "=+-@\uff1d\uff0b\uff0d\uff20", ["", "a,", "a;", "a\t", "a\n", "a\r", "a\r\n", "a\u2028", ";;"]
+    gaps = ["", " ", '"', '" ', "\t", "\xa0", "\u3000", "\ufeff"]
+    values = [f"{start}{gap}{sign}SUM(1)" for start in starts for gap in gaps for sign in signs]
+    plain = ["a-b; c=d, e@f", 'say "hi";\n\tat x', "-1.5"]
+    post(log, *({"msg": text, "fields": {"split": text}} for text in (*plain, *values)))
+    post(log, {"msg": "names", "fields": dict.fromkeys(["split", " =a", "a;=b", "a;'=b", "a,@b"], "1")})
+    strict_page.goto(url(log, q="split=*"))
+    text = downloaded(strict_page, "CSV")
+
+    header, *rows = csv.reader(io.StringIO(text, newline=""))
+    assert (len(header), len(plain) + len(values) + 1) == (len(set(header)), len(rows))
+    assert plain == [row[1] for row in rows[: len(plain)]]
+    cells = {cell for line in text.splitlines() for cell in re.split("[,;\t]", line)}
+    for separator in ",;\t":
+        cells.update(*csv.reader(io.StringIO(text, newline=""), delimiter=separator))
+    assert {"-1.5"} == {cell for cell in cells if re.match(rf'[\s"\ufeff]*[{re.escape(signs)}]', cell)}
+
+
+def test_incomplete_highlights_are_marked(strict_page, log):
+    """So that nobody takes them for all matches."""
+    post(log, {"msg": long_text(), "fields": {"costly": True}})
+    strict_page.goto(url(log, q="costly=true (blob OR " + " OR ".join(COSTLY_QUERY.split(" OR ")[:40]) + ")"))
+    expect(strict_page.get_by_text("not fully highlighted")).to_be_visible(timeout=60_000)
 
 
 def test_a_second_download_is_offered_after_the_first(page, log):

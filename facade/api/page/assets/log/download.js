@@ -8,7 +8,12 @@ import { urlOf } from "./search.js";
 const PART_BYTES = 4e6; // that are kept in memory; the browser keeps the rest where it wants
 const COLUMNS = 1000; // fields with a column of their own; some spreadsheets open only 1,024 columns
 const OVERFLOW = "other fields"; // the column that has the rest, as JSON
-const FORMULA = /^[=+\-@\t\r＝＋－＠]/; // a spreadsheet would run it; the last four are the wide forms of the first
+const SIGN = "[=+\\-@＝＋－＠﹦﹢﹣﹫]"; // starts a formula, also in its wide and small forms
+const BREAK = "[,;\\t-\\r\\x1c-\\x1e\\x85\\u2028\\u2029]"; // ends a cell or a row in some spreadsheet
+const SKIPPED = '[\\s"\\p{Cc}\\p{Cf}]'; // a spreadsheet may drop it from the start of a cell
+const FORMULA = new RegExp(`^(?:[\\t\\r]|${SKIPPED}*${SIGN})`, "u");
+// A spreadsheet that splits at semicolons or tabs does not see our quotes, so a cell may start inside a value.
+const INNER_FORMULA = new RegExp(`${BREAK}(?:(?!${BREAK})${SKIPPED})*(?=${SIGN})`, "gu");
 const NUMBER = /^[-+]?\d+(\.\d+)?(e[-+]?\d+)?$/;
 
 /** Collects text as a Blob. */
@@ -48,16 +53,16 @@ async function* linesOf(stream) {
   }
 }
 
-/** A cell of a table (RFC 4180) that no spreadsheet runs as a formula. */
+/** A cell of a table (RFC 4180) in which no spreadsheet finds a formula, wherever it splits the line. */
 function cell(value) {
   const text = String(value ?? "").replaceAll("\0", "\\x00"); // many programs stop reading at a NUL
-  const safe = FORMULA.test(text) && !NUMBER.test(text) ? `'${text}` : text;
+  const safe = (FORMULA.test(text) && !NUMBER.test(text) ? "'" : "") + text.replace(INNER_FORMULA, "$&'");
   return /[",;\r\n\t]/.test(safe) || safe !== text ? `"${safe.replaceAll('"', '""')}"` : safe;
 }
 
 /** A heading for each field that differs from all others in any letter case: a field `time` becomes `fields.time`. */
 function headingsOf(names) {
-  const key = (name) => name.trim().toLowerCase().replace(/^'/, "");
+  const key = (name) => name.trim().toLowerCase().replaceAll("'", "");
   const taken = new Set(["", "time", "msg", "id", "node", OVERFLOW]);
   return names.map((name) => {
     while (taken.has(key(name))) name = `fields.${name}`;
