@@ -1,0 +1,194 @@
+"""Finds the public surface in the code. `python -m tests.tools.surface` adds what is new to docs/compatibility.md.
+
+It never removes anything from that page, and never adds a keyword to a method that takes fields as keywords.
+"""
+
+import ast
+import importlib
+import inspect
+import json
+import re
+import textwrap
+
+import click
+import msgspec
+
+from common import config
+from facade.api import openapi
+from scripts import api, cli, client
+from scripts.client import api as earlier_api
+from scripts.launcher.processes import ROOT
+
+PAGE = ROOT / "docs" / "compatibility.md"
+PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
+COLUMNS = 120
+FIELDS = "**fields"  # marks a method whose other keywords are fields
+BLOCK = re.compile(r"^## (.+)\n((?:(?!## |```).*\n)*)```text\n((?:(?!```).*\n)*)```$", re.MULTILINE)
+
+
+def listed(page):
+    """The surface on a page: for each heading with a block of text, its names, each with its parts."""
+    return {heading: _parsed(block) for heading, _, block in BLOCK.findall(page)}
+
+
+def present():
+    """The surface of the code, in the same form."""
+    document = json.loads(openapi.description())
+    constants = _constants()
+    variables = [text for text in constants if re.fullmatch("(THREEFOLD|FACADE)_[A-Z_]*[A-Z]", text)]
+    return {
+        "HTTP": dict(_operations(document)),
+        "JSON": dict(_objects(document)),
+        "Commands": dict(_programs()),
+        "Configuration": {
+            f"[{table.encode_name}]": [key.encode_name for key in msgspec.structs.fields(table.type)]
+            for table in msgspec.structs.fields(config.Config)
+        }
+        | {"environment": variables},
+        "Metrics": {"metrics": [text for text in constants if re.fullmatch("threefold_[a-z_]+", text)]},
+        "Python": dict(_python()),
+    }
+
+
+def missing(promised, found):
+    """Each name and part of one surface that another lacks."""
+    return [
+        f"{heading}: {name} {part}".strip()
+        for heading, names in promised.items()
+        for name, parts in names.items()
+        for part in ([""] if name not in found[heading] else [one for one in parts if one not in found[heading][name]])
+    ]
+
+
+def shadowing(promised, found):
+    """The new keywords of methods that take fields as keywords."""
+    return [
+        f"{name} {part}"
+        for name, parts in promised["Python"].items()
+        if FIELDS in parts
+        for part in found["Python"].get(name, ())
+        if part.endswith("=") and part not in parts
+    ]
+
+
+def extended(page, found):
+    """A page with the additions of a surface."""
+
+    def rewritten(match):
+        heading, introduction, block = match.groups()
+        names = _parsed(block)
+        for name, parts in found[heading].items():
+            if FIELDS not in (known := names.get(name, [])):
+                names[name] = list(dict.fromkeys([*known, *parts]))
+        lines = (
+            textwrap.fill(
+                f"{name}: {' '.join(parts)}" if parts else name,
+                COLUMNS,
+                subsequent_indent="    ",
+                break_on_hyphens=False,
+            )
+            for name, parts in names.items()
+        )
+        return f"## {heading}\n{introduction}```text\n" + "".join(f"{line}\n" for line in lines) + "```"
+
+    return BLOCK.sub(rewritten, page)
+
+
+def _parsed(block):
+    lines = (line.partition(": ") for line in block.replace("\n    ", " ").splitlines())
+    return {name: parts.split() for name, _, parts in lines}
+
+
+def _sources():
+    return sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
+
+
+def _constants():
+    """The string constants of the product. Some metrics exist only in a process with an archive or a map."""
+    nodes = (node for path in _sources() for node in ast.walk(ast.parse(path.read_text())))
+    return sorted({node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str)})
+
+
+def _operations(document):
+    for path, operations in document["paths"].items():
+        for method, operation in operations.items():
+            parameters = [one["name"] for one in operation.get("parameters", ()) if one["in"] != "path"]
+            successes = [response for status, response in operation["responses"].items() if status < "400"]
+            headers = [name for response in successes for name in response.get("headers", ())]
+            types = [name for one in (operation.get("requestBody", {}), *successes) for name in one.get("content", ())]
+            parts = [*parameters, *headers, *types, *sorted(operation["responses"])]
+            yield f"{method.upper()} {path}", list(dict.fromkeys(part.replace(" ", "") for part in parts))
+
+
+def _objects(document):
+    for name, schema in sorted(document["components"]["schemas"].items()):
+        yield name, [*schema.get("properties", ()), *map(str, schema.get("enum", ()))]
+
+
+def _programs():
+    yield from _commands("threefold", cli.main)
+    for path in _sources():
+        if '\nif __name__ == "__main__":' in path.read_text():
+            module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
+            name, main = (
+                f"python -m {module.removesuffix('.__main__')}",
+                vars(importlib.import_module(module)).get("main"),
+            )
+            yield from (
+                _commands(name, main) if isinstance(main, click.Command) and main is not cli.main else [(name, [])]
+            )
+    for path in sorted((ROOT / "scripts").glob("*.sh")):
+        yield f"scripts/{path.name}", []
+
+
+def _commands(name, command):
+    parts = []
+    for parameter in command.params:
+        if isinstance(parameter, click.Option):
+            parts += [*parameter.opts, *parameter.secondary_opts]
+            parts += [f"{max(parameter.opts, key=len)}={choice}" for choice in getattr(parameter.type, "choices", ())]
+    yield name, parts
+    for word, subcommand in sorted(getattr(command, "commands", {}).items()):
+        yield from _commands(f"{name} {word}", subcommand)
+
+
+def _python():
+    for prefix, module, names in (("threefold", client, client.__all__), ("scripts.api", api, earlier_api.__all__)):
+        yield prefix, list(names)
+        for name in names:
+            value = getattr(module, name)
+            if inspect.isfunction(value):
+                yield f"{prefix}.{name}()", _parameters(value)
+            elif inspect.isclass(value) and value.__module__.startswith("scripts."):
+                yield from _class(f"{prefix}.{name}", value)
+    yield "scripts.client.api", list(earlier_api.__all__)
+
+
+def _class(name, kind):
+    own = [base for base in reversed(kind.__mro__) if base.__module__.startswith("scripts.")]
+    members = {key: value for base in own for key, value in vars(base).items()}
+    attributes = [key for base in own for key in inspect.get_annotations(base)]
+    attributes += [key for base in own for key in re.findall(r"self\.(\w+) = ", inspect.getsource(base))]
+    attributes += [key for key, value in members.items() if isinstance(value, property)]
+    yield name, [key for key in dict.fromkeys(attributes) if not key.startswith("_")]
+    for key, value in members.items():
+        if key == "__init__" and not kind.__dict__.get("__dataclass_fields__"):
+            yield f"{name}()", _parameters(value, skipped=1)
+        elif inspect.isfunction(value) and not key.startswith("_"):
+            yield f"{name}.{key}()", _parameters(value, skipped=1)
+
+
+def _parameters(function, skipped=0):
+    parts = []
+    for place, parameter in enumerate(list(inspect.signature(function).parameters.values())[skipped:], 1):
+        if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD):
+            parts.append(f"{place}.{parameter.name}")
+        if parameter.kind in (parameter.KEYWORD_ONLY, parameter.POSITIONAL_OR_KEYWORD):
+            parts.append(f"{parameter.name}=")
+        if parameter.kind is parameter.VAR_KEYWORD:
+            parts.append("**ignored" if parameter.name.startswith("_") else FIELDS)
+    return parts
+
+
+if __name__ == "__main__":
+    PAGE.write_text(extended(PAGE.read_text(), present()))
