@@ -63,10 +63,22 @@ class DecodedMessage:
                         start, end = found.span()
                         yield {subject: [form.source(start, end)] if start < end else []}
                     yield {}
-            elif term.subject is Builtin.ANY_TEXT and isinstance(term, Contains) and term.text not in self._all_text:
-                yield {}
+            elif term.subject is Builtin.ANY_TEXT and isinstance(term, Contains) and term.text:
+                yield self._word_spans(term)
             else:
                 yield {subject: spans for subject, value in values.items() if (spans := self._spans(term, value))}
+
+    def _word_spans(self, word: Contains) -> dict[Subject, list[Span]]:
+        """Where a word matches. The search of the fields ends when all its occurrences are found."""
+        spans: dict[Subject, list[Span]] = {}
+        remaining = self._all_text.count(word.text)
+        for subject, value in self._texts.items():
+            if remaining <= 0 and "\n" not in word.text:  # else a match across two values may have hidden others
+                break
+            if found := self._spans(word, value):
+                spans[subject] = found
+                remaining -= len(found)
+        return spans
 
     def _spans(self, term: Term, value: str) -> list[Span]:
         """The parts of a value that a term matches."""
@@ -100,7 +112,8 @@ class DecodedMessage:
     @cached_property
     def _all_text(self) -> str:
         """All texts, folded and joined. One search in them rules out most words."""
-        return "\n".join(map(self._folded, self._texts.values()))
+        texts = self._texts.values()
+        return joined.lower() if (joined := "\n".join(texts)).isascii() else "\n".join(map(self._folded, texts))
 
     def _values(self, subject: Subject) -> dict[Subject, str]:
         match subject:
