@@ -140,7 +140,7 @@ def test_founders_that_were_split_become_one_cluster_which_a_typo_and_a_copy_do_
     assert "--moved-from" in site.refusal(3, "--peers 10.0.0.1")
     assert "still runs, so this data folder is a copy" in site.refusal(3, "--moved-from 10.0.0.2")
     (site.home(3) / "data" / "hosts.json").unlink()
-    site.post(1, "after the copy")
+    site.post(1, "after-the-copy")
     site.serve(3).wait_for("ready")
     assert ["side-1", "side-2"] == site.read(3)
     assert 0 == site.running[3].stop()
@@ -154,7 +154,7 @@ def test_founders_that_were_split_become_one_cluster_which_a_typo_and_a_copy_do_
     site.start(number, f"{line} --data data")
     status = site.in_sync(1, 2, 4)
     assert (True, cluster_id) == (status["safe"], status["cluster_id"])
-    assert ["side-1", "side-2", "after the copy"] == site.read(4)
+    assert ["side-1", "side-2", "after-the-copy"] == site.read(4)
 
 
 def test_a_hand_configured_cluster_does_not_use_a_stranger(site):
@@ -229,11 +229,11 @@ def test_a_removal_keeps_writes_possible_and_reaches_a_host_that_cannot_store_it
     two_copies = {"THREEFOLD_STORAGE__MIN_IN_SYNC": "2"}
     for number in (1, 2):
         site.serve(number, THREE, **two_copies)
-    site.post(1, "two copies")
+    site.post(1, "two-copies")
     for force in ("", "--force"):
         refused = site.attempt(1, f"threefold cluster remove 10.0.0.2 --data data {force}")
         assert (1, True) == (refused.returncode, "all writes would fail" in refused.stderr)
-    site.post(1, "still two")
+    site.post(1, "still-two")
 
     third = site.serve(3, THREE, **two_copies)
     site.in_sync(1, 2, 3)
@@ -254,4 +254,4 @@ def test_a_removal_keeps_writes_possible_and_reaches_a_host_that_cannot_store_it
     (staying,) = [number for number, removal in removals.items() if removal.result().returncode == 0]
     assert 0 == site.running[3 - staying].wait()
     site.post(staying, "alone")
-    assert ["two copies", "still two", "alone"] == site.read(staying)
+    assert ["two-copies", "still-two", "alone"] == site.read(staying)

@@ -90,6 +90,7 @@ class Core:
         """The addresses of the other nodes: the members first, then those that are configured or connected."""
         replica = self.replica
         connected = [peer.address for peer in replica.peers.values() if peer.connected and peer.incarnation]
+        connected = [address for address in connected if address not in self.membership.retired]
         members = [peer.address for peer in replica.members]
         addresses = dict.fromkeys([*members, *self.membership.configured, *connected])
         return [address for address in addresses if address != replica.own]

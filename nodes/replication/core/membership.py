@@ -38,6 +38,7 @@ class Membership:
 
     Attributes:
         configured: as the argument; `threefold serve` changes it while the replica runs.
+        retired: the nodes of removed hosts, whose addresses may belong to another cluster by now.
         renewed_s: when the last renewal that a registry may have received was sent.
     """
 
@@ -45,6 +46,7 @@ class Membership:
         self.replica = replica
         self._records = records
         self.configured = tuple(configured)
+        self.retired: set[str] = set()
         self._asked_s: dict[tuple[object, ...], float] = {}  # when each unanswered request to the registries was sent
         self.renewed_s = replica.now_s
         self._next_renewal_s = replica.now_s

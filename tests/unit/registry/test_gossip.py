@@ -54,3 +54,14 @@ def test_another_cluster_is_refused(cluster, hosts):
     (reply,) = answers(stored.append, ShareHosts(cluster=cluster, hosts=hosts))
 
     assert (Code.FORBIDDEN, []) == (reply.code, stored)
+
+
+def test_of_two_hosts_that_remove_each_other_one_stays():
+    """The second command is refused. After a split both removals are stored already, and this host stays."""
+    without_a, without_b = (A._replace(removed=True), B), (A, B._replace(removed=True))
+    requests = [(A, B), 0], [without_b, 1], [without_a, 1], [without_a, 0]
+    *_, refused, merged = answers(
+        [].append, *(ShareHosts(cluster="logs", hosts=hosts, keep=keep) for hosts, keep in requests)
+    )
+
+    assert (Code.FORBIDDEN, (A.address,)) == (refused.code, Roster(A.address, merged.hosts).active)

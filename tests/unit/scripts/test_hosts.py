@@ -3,13 +3,17 @@
 import pytest
 from msgspec.structs import replace
 
+from common.cluster.identity import with_hosts
+from common.cluster.ids import ClusterId
 from common.errors import FatalError, UnreachableError
 from common.protocol.admin import Report
 from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
+from common.protocol.identity import Certainty, Identified, Identify, Profile
 from common.protocol.messages import Code, Failure, State
-from common.roster import Roster, ports_of
+from common.roster import Roster, RosterFile, ports_of, write_roster
 from scripts.launcher.hosts import HostsClient
-from tests.support.waiting import ManualClock
+from scripts.launcher.removal import RemovalWatch
+from tests.support.waiting import ManualClock, eventually
 
 A, B, C, D = (f"10.0.0.{number}:5000" for number in (1, 2, 3, 4))
 
@@ -26,6 +30,7 @@ class Peers:
         nodes = tuple(ports_of(host).node for host in hosts)
         self.rosters = {ports_of(host).registry: founded(host, *hosts) for host in hosts}
         self.replies = dict.fromkeys(nodes, Report(service="logging-service", state=State.READY, in_sync=nodes))
+        self.profiles, self.invited = {}, ()
         self.clock = clock = ManualClock()
         self.client = HostsClient(
             self, "logs", clock=clock, sleep=lambda s: setattr(clock, "now_s", clock.now_s + 8 * s)
@@ -33,12 +38,21 @@ class Peers:
 
     def call(self, address, request, *, timeout_s):
         del timeout_s
+        if isinstance(request, Identify) and address in self.profiles:
+            return Identified(profile=self.profiles[address])
         if address in self.replies:
             return self.replies[address]
         if not isinstance(request, ShareHosts) or address not in self.rosters:
             raise UnreachableError(address, "no connection")
         self.rosters[address] = self.rosters[address].merged(request.hosts)
-        return HostsShared(hosts=self.rosters[address].entries)
+        return HostsShared(hosts=self.rosters[address].entries, invited=self.invited)
+
+    def with_id(self, cluster_id, certainty=Certainty.FINAL):
+        """Let the hosts tell a cluster id; without one they are of an earlier version."""
+        for roster in self.rosters.values():
+            profile = Profile(name="logs", cluster_id=cluster_id, certainty=certainty)
+            self.profiles[ports_of(roster.own).node] = with_hosts(profile, roster)
+        return self
 
     def change(self, host, **fields):
         self.replies[ports_of(host).node] = replace(self.replies[ports_of(host).node], **fields)
@@ -128,3 +142,64 @@ def test_other_removals_that_are_refused():
     peers.replies |= dict.fromkeys(peers.rosters, Failure(code=Code.FAILED, reason="no space left"))
     with pytest.raises(FatalError, match="no remaining host has confirmed"):
         peers.remove(B)
+
+
+@pytest.mark.parametrize("running", [(C,), (C, D)])
+def test_a_typo_in_the_founders_is_refused(running):
+    """Unless the running host expects this one, or only running hosts are named."""
+    peers = Peers(*running).with_id("a")
+    with pytest.raises(FatalError, match="typo"):
+        peers.client.enter(A, [A, B, C], None)
+    assert "a" == peers.client.enter(A, [C], None).cluster_id
+    peers.invited = (A, B)
+
+    assert (*running, A) == peers.client.enter(A, [A, B, C], None).active
+
+
+def test_a_journal_joins_only_its_own_family():
+    """New founders take its id instead. A roster with a reused address is no reason to merge either."""
+    journal_id = ClusterId("b.x", Certainty.FINAL)
+    assert "b" == Peers(B).with_id("b").client.enter(A, [B], None, journal_id=journal_id).cluster_id
+    assert Peers(A, B).with_id("a", Certainty.PROVISIONAL).client.enter(A, [A, B], None, journal_id=journal_id)
+    with pytest.raises(FatalError, match="than the journal"):
+        Peers(A, B).with_id("a").client.enter(A, [A, B], None, journal_id=journal_id)
+    with pytest.raises(FatalError, match=r"delete hosts\.json"):
+        Peers(A, B).with_id("b").client.enter(A, [B], founded(A, A), journal_id=journal_id)
+
+
+def test_a_host_moves_only_if_it_no_longer_runs_at_its_old_address():
+    """Another cluster may have that address by now."""
+    stored = Roster(A, cluster_id="a").merged(map(HostEntry, (A, B)))
+    with pytest.raises(FatalError, match="is a copy"):
+        Peers(A).with_id("a").client.move(stored, D)
+    moved = Peers(A).with_id("b").client.move(stored, D)
+
+    assert (D, (B, D), "a") == (moved.own, moved.active, moved.cluster_id)
+
+
+def test_a_removal_that_would_stop_writes_or_meets_another_one_is_refused():
+    """A host that is down does not count for `min_in_sync`, and may itself be removed."""
+    peers = Peers(A, B, C)
+    del peers.replies[ports_of(C).node]
+    for host in (A, B):
+        peers.change(host, in_sync=(ports_of(A).node, ports_of(B).node))
+    with pytest.raises(FatalError, match="all writes would fail"):
+        peers.remove(B, force=True, min_in_sync=2)
+    assert (A, B) == peers.remove(C, force=True, min_in_sync=2)[1].active
+    peers.replies[ports_of(A).registry] = Failure(code=Code.FORBIDDEN, reason="at the same time")
+    with pytest.raises(FatalError, match="not removed: at the same time"):
+        peers.remove(B)
+
+
+def test_a_host_hears_of_its_removal_although_its_file_does_not_change(tmp_path):
+    """It may stop once a host that stays has its messages."""
+    write_roster(tmp_path, founded(A, A, B))
+    peers = Peers(A, B)
+    peers.rosters[ports_of(B).registry] = founded(B, A, B).without(A)
+    watch = RemovalWatch(RosterFile(tmp_path), lambda _roster: peers.client)
+    eventually(lambda: watch.roster().is_removed)
+    assert "" == peers.client.why_not_handed_over(roster := watch.roster())
+    watch.close()
+    peers.rosters[ports_of(B).registry] = founded(B, A, B).without(B)
+
+    assert "no other host" in peers.client.why_not_handed_over(roster)

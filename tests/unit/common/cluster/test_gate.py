@@ -1,0 +1,122 @@
+"""Tests of the checks of cluster ids, between processes that call each other in memory."""
+
+import asyncio
+
+import pytest
+from msgspec import UNSET
+
+from common.cluster.gate import BlockingGate, Gate
+from common.cluster.identity import LASTING_S, OLDER_S, QUIET_S, IdFollower
+from common.errors import ForeignError, UnreachableError
+from common.protocol.admin import Inspect, Report
+from common.protocol.identity import Certainty
+from common.protocol.messages import WIRE, Code, Failure, Ping, State
+from tests.support.waiting import ManualClock
+from tests.unit.common.cluster.test_ids import node
+
+READY = Report(service="test", state=State.READY)
+
+
+class Servers:
+    """A transport to servers by address.
+
+    Attributes:
+        handled: the ids of the requests that got past the checks.
+    """
+
+    def __init__(self):
+        self.clock, self.handlers, self.handled = ManualClock(), {}, []
+
+    def add(self, address, hosts, cluster_id):
+        identity = IdFollower(node(address[0], hosts, cluster_id, Certainty.FINAL), clock=self.clock)
+        identity.sources = lambda _other: ()
+        self.handlers[address] = Gate(identity, self).guard(self._handle)
+        return identity
+
+    def add_older(self, address):
+        async def handle(request):
+            if request.cluster_id is UNSET:
+                return await self._handle(request)
+            self.handled.append("refused")
+            return Failure(code=Code.INVALID, reason="Ping: Object contains unknown field `cluster_id`")
+
+        self.handlers[address] = handle
+
+    async def _handle(self, request):
+        self.handled.append(request.cluster_id)
+        return READY
+
+    async def call(self, address, request, *, timeout_s):
+        del timeout_s
+        if address not in self.handlers:
+            raise UnreachableError(address, "no connection")
+        return await self.handlers[address](request)
+
+
+class Blocking:
+    """A blocking transport on top of another one."""
+
+    def __init__(self, transport):
+        self.call = lambda *arguments, **options: asyncio.run(transport.call(*arguments, **options))
+
+
+@pytest.fixture
+def servers():
+    """No servers yet."""
+    return Servers()
+
+
+@pytest.fixture(params=["async", "blocking"])
+def call(request, servers):
+    """Sends a request as a facade of the hosts 1 to 3 that has just started."""
+    identity = IdFollower(node(9), clock=servers.clock)
+    gate = Blocking(Gate(identity, servers)) if request.param == "async" else BlockingGate(identity, Blocking(servers))
+    return lambda address, message=None: gate.call(address, message or Ping(), timeout_s=1.0)
+
+
+def test_a_caller_learns_the_id_of_its_cluster_and_never_reaches_a_stranger(servers, call):
+    """Also if the stranger is asked first, and when it is the only one left."""
+    servers.add("1:5005", "1", "a")
+    servers.add("2:5005", "123", "b")
+    with pytest.raises(ForeignError):
+        call("1:5005")
+    assert READY == call("2:5005")
+    del servers.handlers["2:5005"]
+    with pytest.raises(ForeignError, match=r"another cluster \(id a, not b\)"):
+        call("1:5005")
+
+    assert ["b"] == servers.handled
+
+
+def test_a_caller_follows_its_cluster_after_a_wipe(servers, call):
+    """The same addresses have a new id."""
+    for cluster_id in "ba":
+        servers.add("1:5005", "123", cluster_id)
+        call("1:5005")
+
+    assert ["b", "a"] == servers.handled
+
+
+def test_an_earlier_version_is_called_without_the_id_for_a_while(servers, call):
+    """So that not every request travels twice, and a stranger at its address is noticed."""
+    servers.add_older("1:5005")
+    for seconds in (0, 1, OLDER_S):
+        servers.clock.now_s += seconds
+        assert READY == call("1:5005")
+
+    assert ["refused", UNSET, UNSET, "refused", UNSET] == servers.handled
+
+
+def test_a_server_reports_lasting_calls_of_another_cluster(servers):
+    """Not the few refusals with which founders find their id. A request without an id is answered."""
+    servers.add("1:5002", "1", "a")
+
+    def report_after(seconds, *requests):
+        servers.clock.now_s += seconds
+        for request in requests:
+            assert Code.FOREIGN == asyncio.run(servers.call("1:5002", request, timeout_s=1.0)).code
+        return asyncio.run(servers.call("1:5002", Inspect(wire=WIRE), timeout_s=1.0)).profile.foreign_calls
+
+    assert "" == report_after(0, Ping(cluster_id="b"))
+    assert "another cluster (id b)" in report_after(LASTING_S, Ping(cluster_id="b"))
+    assert "" == report_after(QUIET_S)

@@ -1,0 +1,71 @@
+"""Tests of the rules for cluster ids; tests/simulation runs them under faults."""
+
+import pytest
+
+from common.cluster import ids
+from common.cluster.ids import NO_ID, ClusterId
+from common.protocol.identity import Certainty, Profile
+
+PROVISIONAL, INHERITED, FINAL = Certainty
+
+
+def node(number, hosts="123", cluster_id="", certainty=PROVISIONAL, name="logs"):
+    """The profile of a logging node whose configuration has a node and a registry on some hosts."""
+    return Profile(
+        address=f"{number}:5002",
+        name=name,
+        cluster_id=cluster_id,
+        certainty=certainty,
+        nodes=tuple(f"{host}:5002" for host in hosts),
+        registries=tuple(f"{host}:5005" for host in hosts),
+    )
+
+
+@pytest.mark.parametrize(
+    ("own", "others", "expected"),
+    [
+        (node(1), [], NO_ID),
+        (node(1), [node(2, cluster_id="b")], ("b", PROVISIONAL)),
+        (node(1, cluster_id="c"), [node(2, cluster_id="b"), node(3, cluster_id="d")], ("b", PROVISIONAL)),
+        (node(1, cluster_id="c"), [node(2, cluster_id="b"), node(3, cluster_id="b")], ("b", FINAL)),
+        (node(1, cluster_id="a"), [node(2, cluster_id="b", certainty=FINAL)], ("b", FINAL)),
+        (node(1, cluster_id="b", certainty=FINAL), [node(2, cluster_id="a", certainty=FINAL)], ("b", FINAL)),
+        (node(1, "1", "a"), [], ("a", FINAL)),
+        (node(4), [node(1, cluster_id="b", certainty=FINAL)], ("b", FINAL)),  # added by hand
+        (node(7, "783", "c"), [node(3, cluster_id="b", certainty=FINAL)], ("c", PROVISIONAL)),  # a typo
+        (node(1, cluster_id="c"), [node(2, cluster_id="b", certainty=FINAL, name="other")], ("c", PROVISIONAL)),
+        (node(1, "123", "b.x", INHERITED), [node(2, cluster_id="a", certainty=FINAL)], ("b.x", INHERITED)),
+        (node(1, "123", "b.x", INHERITED), [node(2, cluster_id="b", certainty=FINAL)], ("b", FINAL)),
+        (node(1, cluster_id="a"), [node(2, "123", "b.x", INHERITED)], ("b.x", INHERITED)),
+    ],
+)
+def test_a_node_takes_the_firmest_id_of_its_own_cluster(own, others, expected):
+    """A final id never changes, and one common address does not make a cluster."""
+    assert expected == ids.id_for_node(own, others, own.nodes)
+
+
+@pytest.mark.parametrize(
+    ("stored", "is_copy", "of_host", "expected"),
+    [
+        (("a", FINAL), False, "", ("a", FINAL)),
+        (("a", FINAL), False, "b", ("a", FINAL)),  # restored on a host of a wiped cluster
+        (("a", FINAL), True, "", ("a.new", INHERITED)),
+        (("a.x", FINAL), True, "", ("a.new", INHERITED)),
+        (("a.x", FINAL), False, "a", ("a", INHERITED)),  # a copy that was told to join
+        (("a", PROVISIONAL), True, "", NO_ID),
+        (NO_ID, False, "b", ("b", PROVISIONAL)),
+    ],
+)
+def test_a_copy_starts_as_another_cluster_of_the_same_family(stored, is_copy, of_host, expected):
+    """Unless its host has joined the cluster."""
+    assert expected == ids.id_at_start(ClusterId(*stored), is_copy=is_copy, of_host=of_host, fresh="new")
+
+
+def test_a_process_without_a_journal_follows_the_majority_of_those_most_like_it():
+    """Not a stranger with some of the addresses, and not one node with the journal of another cluster."""
+    facade, stranger = node(9), node(1, "128", "a", FINAL)
+    ours, intruder = [node(number, "123", "c", FINAL) for number in (2, 3)], node(1, "123", "b", FINAL)
+
+    assert "c" == ids.profile_to_follow(facade, [stranger, intruder, *ours], 0.0).cluster_id
+    assert ids.profile_to_follow(facade, [stranger], ids.similarity(facade, ours[0])) is None
+    assert ids.profile_to_follow(facade, [node(1, "1", "a", FINAL)], 0.0) is None

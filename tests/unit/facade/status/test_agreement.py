@@ -1,0 +1,55 @@
+"""Tests of how the status compares the settings of the logging nodes."""
+
+import pytest
+
+from common import config
+from common.cluster.identity import profile_of
+from common.protocol.admin import ArchiveReport, Report
+from common.protocol.messages import State
+from facade.status.agreement import agreement_warnings, disagreements
+
+
+def report(tables=None, problem=None):
+    """The report of a node with some settings, and with an archive if `problem` is a text."""
+    counts = dict.fromkeys(("messages", "size_bytes", "copied_bytes", "waiting", "requests", "received_bytes"), 1)
+    archive = None if problem is None else ArchiveReport(**counts, lag_s=0.0, problem=problem)
+    profile = profile_of(config.check(tables or {}))
+    return Report(service="logging-service", state=State.READY, profile=profile, archive=archive)
+
+
+@pytest.mark.parametrize(
+    ("table", "key", "value", "is_safe"),
+    [
+        ("storage", "retention_days", 7, False),
+        ("storage", "retention_gb", 0.5, False),
+        ("storage", "min_in_sync", 2, False),
+        ("archive", "url", "s3://logs", False),
+        ("security", "tokens", "tokens.toml", False),
+        ("storage", "seal", False, True),
+        ("limits", "fields", 10, True),
+    ],
+)
+def test_a_difference_names_its_key_and_hosts(table, key, value, is_safe):
+    """A node of an earlier version reports no settings, and is not compared."""
+    nodes = {"a:1": report(), "b:1": report(), "c:1": report({table: {key: value}})}
+    nodes["d:1"] = Report(service="logging-service", state=State.READY)
+    (warning,) = agreement_warnings(nodes, [], {})
+
+    assert (True, True) == (warning.startswith(f"[{table}] {key} is "), "at a:1 and b:1, but " in warning)
+    assert ([] if is_safe else [warning]) == list(disagreements(nodes))
+
+
+def test_settings_of_a_single_host_and_other_spellings_may_differ():
+    """Such as the size of a disk, and the folder of a file."""
+    one = report({"archive": {"url": "s3://logs/a/", "local_gb": 1}, "security": {"tokens": "/a"}})
+    other = report({"archive": {"url": "s3://logs/a"}, "security": {"tokens": "/b"}, "storage": {"retention_gb": 0}})
+
+    assert [] == list(agreement_warnings({"a:1": one, "b:1": other}, [], {}))
+
+
+def test_an_archive_that_fails_at_some_nodes_is_not_safe():
+    """The last node might be one of them. An outage of the bucket is only a warning."""
+    denied = report(problem="access denied")
+
+    assert "fails at b:1: access denied" in next(disagreements({"a:1": report(problem=""), "b:1": denied}))
+    assert [] == list(disagreements({"a:1": denied, "b:1": denied}))

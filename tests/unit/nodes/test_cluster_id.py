@@ -1,0 +1,138 @@
+"""Tests of the cluster id in journals, backups and archives; tests/simulation has the agreement between nodes."""
+
+import asyncio
+from contextlib import closing
+
+import pytest
+from msgspec.structs import replace
+
+from common import config
+from common.cluster.gate import NetworkGate
+from common.cluster.identity import profile_of
+from common.cluster.ids import ClusterId
+from common.errors import FatalError, StoreError, UnreachableError
+from common.protocol.identity import Certainty, Identified
+from common.protocol.replication import InSyncSet, Member
+from nodes import cluster_id
+from nodes.cluster_id import IdKeeper
+from nodes.storage.archive import manifest
+from nodes.storage.archive.bucket import Bucket
+from nodes.storage.archive.manifest import ArchiveManifest, Head
+from nodes.storage.archive.restore import restore
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance import backup
+
+A, B, C = (f"10.0.0.{number}:5002" for number in (1, 2, 3))
+FINAL = ClusterId("a", Certainty.FINAL)
+
+
+def profile(address, *nodes, **storage):
+    """The profile of a node in a configuration with some nodes."""
+    return profile_of(config.check({"service_ips": {"logging-service": nodes}, "storage": storage}), address)
+
+
+class Peers:
+    """A network on which some profiles answer."""
+
+    def __init__(self, *profiles):
+        self._profiles = {one.address: one for one in profiles}
+
+    async def call(self, address, _request, *, timeout_s):
+        del timeout_s
+        if address not in self._profiles:
+            raise UnreachableError(address, "no connection")
+        return Identified(profile=self._profiles[address])
+
+
+def started(path, own, *peers, draws="a"):
+    """The identity of a node after its start; it leaves an in-sync set in its journal."""
+
+    async def start():
+        with closing(SqliteJournal(path, own.name, own.address)) as journal:
+            keeper = IdKeeper(own, journal, draw=lambda: draws)
+            await keeper.establish(NetworkGate(keeper, Peers(*peers)))
+            await journal.commit([], InSyncSet(1, (Member(own.address, 1, 1, listed=True),)))
+            return keeper
+
+    return asyncio.run(start())
+
+
+def test_a_backup_keeps_the_id_in_its_cluster_and_forks_it_elsewhere(tmp_path):
+    """Another cluster does not overwrite the backup."""
+    assert FINAL == started(tmp_path / "a", profile(A, A)).held
+    assert FINAL == backup.back_up(tmp_path / "a", tmp_path / "backup")[0].cluster_id
+    for name in "bc":
+        backup.restore(tmp_path / "backup", tmp_path / name)
+
+    assert FINAL == started(tmp_path / "b", profile(B, A, B), draws="x").held
+    assert ("a.x", Certainty.FINAL) == started(tmp_path / "c", profile(C, C), draws="x").held
+    assert "a.x" == started(tmp_path / "c", profile(C, C), draws="y").held.text
+    backup.back_up(tmp_path / "c", tmp_path / "backup")
+    started(tmp_path / "other", profile(A, A), draws="b")
+    with pytest.raises(StoreError, match="another cluster"):
+        backup.back_up(tmp_path / "other", tmp_path / "backup")
+
+
+def test_a_journal_at_another_address_forgets_its_peers(tmp_path):
+    """It would ask them for records, and those of an earlier version would send them."""
+    started(tmp_path / "a", profile(A, A))
+
+    assert started(tmp_path / "a", profile(A, A)).opened.in_sync
+    assert started(tmp_path / "a", profile(B, B)).opened.in_sync is None
+
+
+def test_an_archive_belongs_to_the_family_of_its_cluster(tmp_path):
+    """A journal that is restored from it is of that family."""
+    (tmp_path / "bucket").mkdir()
+    bucket, own = Bucket(f"file://{tmp_path}/bucket"), profile(A, A)
+    assert manifest.commit(bucket, ArchiveManifest(cluster=own.name, family="a", head=Head(number=1)))
+    with pytest.raises(StoreError, match="belongs to another cluster"):
+        manifest.read(bucket, own.name, 1, "b")
+    asyncio.run(restore(bucket, own.name, tmp_path / "journal"))
+
+    assert manifest.read(bucket, own.name, 1, started(tmp_path / "journal", own, draws="x").held.text)
+
+
+@pytest.mark.parametrize(
+    ("days", "cluster_days", "joins"), [(7, 30, False), (7, 0, False), (30, 7, True), (0, 7, True)]
+)
+def test_a_new_node_with_a_stricter_retention_does_not_join(tmp_path, days, cluster_days, joins):
+    """No limit is the least strict one."""
+    peer = replace(profile(B, A, B, retention_days=cluster_days), cluster_id="b", certainty=Certainty.FINAL)
+    own = profile(A, A, B, retention_days=days)
+    if joins:
+        assert "b" == started(tmp_path / "a", own, peer).held.text
+    else:
+        with pytest.raises(FatalError, match=f"retention_days is 7 here and {cluster_days} in the cluster"):
+            started(tmp_path / "a", own, peer)
+
+
+def test_hazelcast_stops_while_another_cluster_calls(monkeypatch):
+    """And starts again afterwards."""
+    monkeypatch.setattr(cluster_id, "WATCH_S", 0.001)
+    reasons, events = iter(["", "called", "called", ""]), []
+
+    class Identity:
+        def foreign_calls(self):
+            return next(reasons, "")
+
+    async def main():
+        restarted = asyncio.Event()
+
+        async def work():
+            events.append("start")
+            if len(events) > 1:
+                restarted.set()
+            try:
+                await asyncio.Future()
+            finally:
+                events.append("stop")
+
+        task = asyncio.create_task(cluster_id.run_unless_called_by_others(Identity(), work))
+        await restarted.wait()
+        task.cancel()
+        await asyncio.wait([task])
+
+    asyncio.run(main())
+
+    assert ["start", "stop", "start", "stop"] == events
