@@ -147,7 +147,7 @@ def write_private(path: Path, text: str) -> None:
             os.chown(draft, path.stat().st_uid, path.stat().st_gid)
         draft.replace(path)
     except OSError as error:
-        raise FatalError(f"cannot write {error.filename}: {error.strerror}") from error
+        raise FatalError(f"cannot write {error.filename or path}: {error.strerror}") from error
 
 
 def flush_folder(path: Path) -> None:

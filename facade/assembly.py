@@ -35,11 +35,12 @@ class Assembly:
         own: host:port at which it listens; None if a WSGI server decides that.
         tokens, keys: the credentials of clients and of processes; None: no authentication.
         warnings: about unprotected interfaces of this facade.
-        hosts: the roster, if `threefold serve` has started this facade.
+        hosts: the roster, if this facade belongs to a host of `threefold serve`.
 
     Attributes:
         app: the WSGI application, which must be called in a greenlet of the scheduler.
         metrics: served at `/metrics`.
+        pools: the connections to registries and nodes.
         subscriptions: feeds the event streams.
     """
 
@@ -56,7 +57,7 @@ class Assembly:
         hosts: RosterFile | None = None,
     ) -> None:
         policy = RetryPolicy(settings.facade.attempt_timeout_s, settings.facade.deadline_s)
-        pools = PooledTransport(keys, scheduler.loop, in_flight=IN_FLIGHT)
+        self.pools = pools = PooledTransport(keys, scheduler.loop, in_flight=IN_FLIGHT)
         client = Client(
             scheduler,
             WaitingTransport(pools, scheduler.wait),
@@ -88,7 +89,10 @@ class Assembly:
         scheduler.repeat(PROBE_INTERVAL_S, client.probe_session, stop)
         scheduler.repeat(LATE_S, client.look_again, stop)
         scheduler.repeat(INTERVAL_S, collector.status, stop)
-        if name and hostport.split(name)[0] not in hostport.EVERYWHERE:  # else it has no address to register
+        if hosts and not own:  # the host's built-in facade registers `name`
+            client.use_roster(hosts.roster)
+            scheduler.repeat(FOLLOW_S, partial(hosts.refresh, client.use_roster), stop)
+        elif name and hostport.split(name)[0] not in hostport.EVERYWHERE:  # else it has no address to register
             registration = Registration(scheduler.loop, pools, client.registries, name="facade", address=name)
 
             def use_roster(roster: Roster) -> None:

@@ -1,14 +1,21 @@
 """The facade as a WSGI application: `waitress-serve --call facade.wsgi:create`."""
 
+import contextlib
 import os
+import socket
 import sys
+from collections.abc import Callable
 from pathlib import Path
+from wsgiref.types import StartResponse, WSGIEnvironment
 
 import structlog
 
-from common import config, hostport, process
+from common import config, data_folder, hostport, process
 from common.errors import FatalError
+from common.roster import RosterFile
 from common.telemetry import logs, tracing
+from facade import problem
+from facade.api.routes import error_response
 from facade.assembly import Assembly
 from facade.auth.tokens import Tokens
 from facade.scheduler import Scheduler
@@ -17,29 +24,128 @@ from facade.server.waitress_host import WaitressHost
 
 log = structlog.get_logger()
 
+FOLLOW_S = 0.5  # interval at which the facade looks for a host of `threefold serve`, and for its new settings
+
 
 def create() -> Bridge:
     """Start a facade with the configuration in THREEFOLD_CONFIG, and return its WSGI application.
 
-    The server decides where it listens, so this facade does not register an address. It uses the key of
-    `[facade] address`. An invalid configuration ends the process with one sentence.
+    Beside `threefold serve` it takes the settings, keys and tokens of that host, whichever starts first. The server
+    decides where it listens, so this facade does not register an address. It uses the key of `[facade] address`, or
+    that of the host. An invalid configuration ends the process with one sentence.
     """
     logs.configure("facade")
     try:
         tracing.configure("facade")
         path = config.expanded(Path(os.environ.get(config.CONFIG_FILE) or config.default_path(os.environ)))
-        settings = config.load(path, os.environ)
-        tokens = Tokens(path.parent / settings.security.tokens) if settings.security.tokens else None
-        keys = process.keyring_of(settings, path.parent, settings.facade.address)
+        return _Facade(path.absolute()).bridge
     except FatalError as error:
         sys.exit(f"facade: {error}")
-    scheduler, warnings = Scheduler(), list[str]()
 
-    def warn_if_open(address: str) -> None:
-        for warning in hostport.facade_warnings(address, tokens=tokens is not None):
-            log.warning(warning)
-            warnings.append(warning)
 
-    facade = Assembly(scheduler, settings, scheduler.event(), own=None, tokens=tokens, keys=keys, warnings=warnings)
-    host = WaitressHost(settings.facade.streams, settings.limits.stalled_s, on_address=warn_if_open)
-    return Bridge(scheduler, facade.app, settings.limits, watch_client=host.watch_client)
+class _Facade:
+    """A facade that is assembled again when a host of `threefold serve` starts with other settings.
+
+    Args:
+        path: a config.toml, or the serve.toml of a host, which need not exist yet.
+
+    Raises:
+        FatalError: the configuration, the keys or the tokens are not valid.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._given = self._path = path
+        self._scheduler = Scheduler()
+        self._is_hand_configured = False
+        self._state: object = None  # what the present assembly was made from
+        self._retire: Callable[[], object] = lambda: None
+        self._problem = ""
+        self._app: Callable[..., object] = self._refuse
+        self._limits = config.Config().limits
+        self._watch_client: Callable[[WSGIEnvironment], Callable[[], bool]] = lambda _environ: lambda: False
+        if self._locate():
+            self._assemble()
+        self._scheduler.repeat(FOLLOW_S, self._follow, self._scheduler.event())
+        self.bridge = Bridge(self._scheduler, self._app, self._limits, watch_client=self._watch_client)
+
+    def _follow(self) -> None:
+        if self._is_hand_configured:
+            return
+        try:
+            if self._scheduler.wait(self._scheduler.loop.run_in_executor(None, self._locate)) and self._assemble():
+                self.bridge.replace(self._app, self._limits, watch_client=self._watch_client)
+            self._problem = ""
+        except FatalError as error:
+            if str(error) != self._problem:
+                log.warning("keeping the last configuration", reason=str(error))
+            self._problem = str(error)
+
+    def _locate(self) -> bool:
+        """Find the configuration; False if it is a serve.toml that does not exist yet.
+
+        A facade that has found a cluster stays with it: another one on this machine must not get its messages.
+        """
+        if self._path.name == data_folder.CONFIG:
+            with contextlib.suppress(PermissionError):  # reading it reports that
+                return self._path.exists()
+            return True
+        settings = config.load(self._given, os.environ)
+        running = filter(data_folder.is_running, data_folder.folders_of(self._given, os.environ))
+        hosts = {folder: config.load(folder / data_folder.CONFIG, {}) for folder in running}
+        folders = [folder for folder, host in hosts.items() if _is_own_address(host.serve.host)]
+        listed = [folder for folder in folders if hosts[folder].registry.addresses[0] in settings.registry.addresses]
+        if not listed and data_folder.has_registry(settings):
+            self._is_hand_configured = True
+        elif len(folders := listed or folders) == 1:
+            self._path = folders[0] / data_folder.CONFIG
+        elif folders:
+            raise FatalError(
+                f"several hosts run with {self._given}: choose one, as in "
+                f"{config.CONFIG_FILE}={folders[0] / data_folder.CONFIG}"
+            )
+        return True
+
+    def _assemble(self) -> bool:
+        """Assemble the facade; False if its settings and its key are the same as before."""
+        folder, scheduler = self._path.parent, self._scheduler
+        settings = config.load(self._path, os.environ)
+        keys = process.keyring_of(settings, folder, settings.serve.host or settings.facade.address)
+        state = (self._path, settings, keys and keys.secret)
+        if self._state and (state == self._state or not settings.serve.host):
+            return False
+        tokens = Tokens(folder / settings.security.tokens) if settings.security.tokens else None
+        hosts = RosterFile(folder) if settings.serve.host else None
+        stop, warnings = scheduler.event(), list[str]()
+
+        def warn_if_open(address: str) -> None:
+            for warning in hostport.facade_warnings(address, tokens=tokens is not None):
+                log.warning(warning)
+                warnings.append(warning)
+
+        def retire() -> None:
+            stop.set()
+            facade.subscriptions.stop()
+            scheduler.loop.call_later(2 * settings.facade.deadline_s, facade.pools.close)  # after the last request
+
+        facade = Assembly(scheduler, settings, stop, own=None, tokens=tokens, keys=keys, warnings=warnings, hosts=hosts)
+        server = WaitressHost(settings.facade.streams, settings.limits.stalled_s, on_address=warn_if_open)
+        self._retire()
+        self._state, self._retire = state, retire
+        self._app, self._limits, self._watch_client = facade.app, settings.limits, server.watch_client
+        log.info("using a configuration", path=str(self._path))
+        return True
+
+    def _refuse(self, environ: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
+        reason = f"there is no {data_folder.CONFIG} in the folder of {config.CONFIG_FILE} yet: start `threefold serve`"
+        headers, body = error_response(environ.get("PATH_INFO", ""), environ.get("CONTENT_TYPE"), 503, reason)
+        start_response("503 Service Unavailable", [*headers, *problem.SECURITY, ("Content-Length", str(len(body)))])
+        return [] if environ["REQUEST_METHOD"] == "HEAD" else [body]
+
+
+def _is_own_address(address: str) -> bool:
+    """True if a host:port is on this machine; containers may share folders, but not addresses."""
+    host = hostport.split(address)[0]
+    with contextlib.suppress(OSError), socket.socket(hostport.family(host)) as probe:
+        probe.bind((host, 0))
+        return True
+    return False

@@ -165,9 +165,10 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
     peers = [address for address in nodes if address != options.address]
     await _refuse_early_conversion(options.journal, peers, options.keys)
     has_copied = False
-    while not stopping.done() and (source := await _serve(settings, options, peers, stopping, has_copied=has_copied)):
-        await _download(options, source, stopping)
-        has_copied = True
+    while not stopping.done():
+        if source := await _serve(settings, options, peers, stopping, has_copied=has_copied):
+            await _download(options, source, stopping)
+            has_copied = True
 
 
 async def _download(options: Options, source: str, stopping: "asyncio.Task[Any]") -> None:
@@ -185,7 +186,7 @@ async def _download(options: Options, source: str, stopping: "asyncio.Task[Any]"
 async def _serve(
     settings: config.Config, options: Options, peers: list[str], stopping: "asyncio.Task[Any]", *, has_copied: bool
 ) -> str | None:
-    """Serve until the process is stopped, or until it should copy the files of a peer, whose address is returned."""
+    """Serve until the process is stopped or the journal must be reopened; returns a peer whose files to copy first."""
     loop, stop, storage, path = asyncio.get_running_loop(), asyncio.Event(), settings.storage, options.journal
     metrics, configured = NodeMetrics(), settings.service_ips.logging_service
     async with contextlib.AsyncExitStack() as stack:
@@ -199,6 +200,7 @@ async def _serve(
             retention=Retention(storage.retention_days, storage.retention_gb),
             sizes=SegmentLimits(segment_rows=storage.segment_records),
             remote=bucket,
+            keeps_reserve=True,
         )
         journal = await asyncio.to_thread(opening)
         stack.push_async_callback(asyncio.to_thread, journal.close)
@@ -256,9 +258,12 @@ async def _serve(
             retention.check(journal),
             *([archiving.run(settings.archive, bucket, journal, replicator, node)] if bucket else []),
         )
-        background = [mapping, behind, *broken, *process.in_background(*works)]
+        room = asyncio.create_task(journal.wait_for_room())
+        background = [mapping, behind, room, *broken, *process.in_background(*works)]
         try:
-            await asyncio.wait({stopping, listening, mapping, behind, *broken}, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(
+                {stopping, listening, mapping, behind, room, *broken}, return_when=asyncio.FIRST_COMPLETED
+            )
             node.leave()
             await replicator.leave(timeout_s=LEAVE_S)
             if mapping.done():

@@ -305,6 +305,8 @@ class LoggingNode:
         # The node that forwards the message of a key has compared its id with its clock; two clocks may disagree.
         if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
             return refusal
+        if not request.forwarded and (reason := self._journal.why_full()):  # only this node can store a forwarded one
+            return failure(Code.STARTING, f"nothing can be written: {reason}")
         known, vector = (set(), ()) if request.fresh or request.forwarded else await self._known_ids(request)
         if not known:
             return await self._store(request, began_s)
@@ -554,6 +556,8 @@ class LoggingNode:
 
     def _reason(self, state: State) -> str:
         core = self._replicator.core
+        if state is not State.LEAVING and (full := self._journal.why_full()):
+            return f"nothing can be written: {full}"[:REASON_CHARACTERS]
         if state is State.JOINING and not core.replica.read_only:
             return core.membership.why_joining()[:REASON_CHARACTERS]
         return core.why_not_written()[:REASON_CHARACTERS] if state is not State.LEAVING else ""

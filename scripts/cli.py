@@ -4,6 +4,7 @@ Those that talk to a facade are in `scripts.commands`. The others are imported o
 `threefold send` must not wait for the libraries of a server.
 """
 
+import contextlib
 import importlib
 import os
 import re
@@ -14,11 +15,11 @@ import click
 from click.core import ParameterSource
 from click.shell_completion import get_completion_class
 
-from common import VERSION, config, files, hostport, process
+from common import VERSION, config, data_folder, files, hostport, process
 from common.config import expanded
-from common.errors import FatalError
-from scripts import output, served
-from scripts.api import field_options, own_errors
+from common.errors import ConfigError
+from scripts import output
+from scripts.api import ApiError, field_options, own_errors
 from scripts.client import Client
 from scripts.client.client import TRUNCATED
 from scripts.commands.count import count, fields
@@ -27,6 +28,7 @@ from scripts.commands.search import query
 from scripts.commands.send import Duration, bench, send
 from scripts.commands.status import DEGRADED, REFRESH_S, status, top
 from scripts.commands.terminal import NAME, Terminal, form_option
+from scripts.launcher import selection
 
 __all__ = [
     "DEGRADED",
@@ -47,6 +49,8 @@ CLIENT_COMMANDS = (send, read, tail, count, fields, get, erase, status, top, ben
 WITH_ENGINE = ("cluster", "demo", "serve")  # the commands that have `--engine`
 # The commands that act on a host of `threefold serve` if one runs, or if `--data` names its folder.
 ON_SERVED_HOST = ("backup", "cluster", "export", "import", "restore")
+LOCAL = f"{NAME}.local"  # in the context's `meta` if no URL was given: the value of `--data`
+REFUSED = "connection refused"  # in the client's error, before its advice
 
 
 class LazyCommand(click.Command):
@@ -74,42 +78,36 @@ class LazyCommand(click.Command):
             args = ["--data", str(options["data"]), *args]
         if self.name in ON_SERVED_HOST:
             data, args = process.take_option("--data", args)
-            _select_host(Path(data) if data else options.get("data"), may_be_new=self.name == "restore")
+            if not set(args) & set(process.HELP["help_option_names"]):
+                subcommand = [word for word in args if word in getattr(command, "commands", ())][:1]
+                given, _ = process.take_option("--config", args)
+                path = expanded(given) if given else _config_path()
+                selection.select(path, Path(data) if data else options.get("data"), " ".join([self.name, *subcommand]))
         return command.make_context(info_name, args, parent, **extra)
 
 
 def configured_url(data: Path | str | None = None) -> str:
     """The URL of the facade of `serve` or `cluster up`. Another program's config.toml in this folder is ignored."""
+    path = selection.served_config(_client_config_path(), data)
+    return hostport.local_url(config.load(path, os.environ).facade.address)
+
+
+def _client_config_path() -> Path:
     path = _config_path()
     if not os.environ.get(config.CONFIG_FILE) and path == Path(config.NAME) and _is_foreign(path):
-        path = config.state_folder(os.environ) / config.NAME
-    return hostport.local_url(config.load(_served_config(path, data), os.environ).facade.address)
+        return config.state_folder(os.environ) / config.NAME
+    return path
 
 
 def _config_path() -> Path:
     return expanded(os.environ.get(config.CONFIG_FILE) or config.default_path(os.environ))
 
 
-def _served_config(path: Path, data: Path | str | None) -> Path:
-    """The configuration of the `threefold serve` that has the folder `data`, or that runs with `path`; else `path`."""
-    if data is None:
-        return served.running_config(path, os.environ)
-    if not os.path.isfile(file := expanded(data) / served.CONFIG):  # noqa: PTH113 (False if it may not be read)
-        raise FatalError(f"cannot read {file}: --data must be the data folder of `threefold serve`, and readable")
-    return file
-
-
-def _select_host(data: Path | None, *, may_be_new: bool) -> None:
-    """Point the configuration of a command at a host of `threefold serve`; `may_be_new`: it need not have run yet."""
-    if data and may_be_new and not (expanded(data) / served.CONFIG).exists():
-        os.environ[config.variable_of("storage", "directory")] = str(expanded(data).resolve())
-    elif (path := _served_config(_config_path(), data)) != _config_path():
-        os.environ.pop(config.variable_of("storage", "directory"), None)  # `--data` may have overridden it
-        os.environ[config.CONFIG_FILE] = str(path)
-
-
 def _is_foreign(path: Path) -> bool:
     """True if a file names none of the tables that only Threefold has. A mistake in one of ours stays an error."""
+    with contextlib.suppress(ConfigError):
+        if data_folder.folders_of(path, os.environ):  # a host has run with it
+            return False
     try:
         return not re.search(r"""(?m)^[\s\["']*(service_ips|hazelcast|facade)[\s"']*[\].=]""", files.read_text(path))
     except (OSError, ValueError):
@@ -120,9 +118,16 @@ class Program(click.Group):
     """The program; an error of the client is one sentence."""
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run a command."""
-        with own_errors():
-            return super().invoke(ctx)
+        """Run a command. If the facade of this machine does not run, say where it was looked for."""
+        try:
+            with own_errors():
+                return super().invoke(ctx)
+        except ApiError as error:
+            cause, is_refused, _ = str(error).partition(REFUSED)
+            if not is_refused or LOCAL not in ctx.meta:
+                raise
+            advice = selection.why_no_facade(_client_config_path(), ctx.meta[LOCAL])
+            raise ApiError(f"{cause}{REFUSED}: {advice}") from error
 
 
 def _with_connection_options(command: click.Command) -> click.Command:
@@ -213,6 +218,8 @@ def main(
         is_option = context.get_parameter_source("urls") is ParameterSource.COMMANDLINE
         all_urls = (*later_urls, *urls) if is_option else later_urls or urls
         certificates = context.meta.get(f"{NAME}.ca_file", ca_file)
+        if not all_urls:
+            context.meta[LOCAL] = context.meta.get(f"{NAME}.data", data)
         return Client(
             " ".join(all_urls) or configured_url(context.meta.get(f"{NAME}.data", data)),
             context.meta.get(f"{NAME}.token", token),

@@ -178,7 +178,8 @@ class Cluster:
         """
         parts = self._logging(numbers) or [part for part in self.parts if part.name.startswith("logging-")]
         if running := [part.name for part in parts if self.process(part) or not ports.is_free(part.address)]:
-            raise FatalError(f"{', '.join(running)} is running: stop it first")
+            how = f", with SIGTERM to the `threefold serve` of {self.folder}" if self.settings.serve.host else ""
+            raise FatalError(f"{', '.join(running)} is running: stop it first{how}")
         names = sorted(journal_name(part.address) for part in parts)
         if len(parts) == len(self.settings.service_ips.logging_service):
             names += [EMBEDDED, EMBEDDED + ADOPTED]  # else the next start would adopt an earlier version's messages
@@ -239,6 +240,8 @@ class Cluster:
             parts = [Part("logging", address, ()) for address in self.logging_nodes()]
         nodes = [part for part in parts if self._answers(part, BUSY_S)]
         if not nodes:
+            if self.settings.serve.host:
+                raise FatalError(f"no logging node answers: check that `threefold serve` runs in {self.folder}")
             raise FatalError("no logging node answers: start the cluster with `up` first")
         return nodes
 

@@ -1,6 +1,7 @@
 """`threefold restore SOURCE`: makes the journal of a logging node on this machine from a backup or an archive."""
 
 import asyncio
+import shlex
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -28,7 +29,8 @@ def main(source: str, node: int, path: Path) -> None:
         journal, settings = cluster.journal(node).resolve(), cluster.settings
     try:
         if journal.exists() and backup.manifest_of(journal).vector:
-            raise FatalError(f"{journal} has messages: stop the nodes, and remove them with `threefold cluster wipe`")
+            wipe = f"threefold cluster wipe --data {shlex.quote(str(cluster.folder))}"
+            raise FatalError(f"{journal} has messages: stop the nodes, and remove them with `{wipe}`")
         if "://" in source:
             _restore_archive(source, journal, settings)
         else:

@@ -92,6 +92,7 @@ def main(
             roster = HostsClient(transport, settings.hazelcast.cluster_name).enter(own, others, stored)
         if not (folder / FILE).exists() or read_roster(folder) != roster:  # a restart must work on a full disk, too
             write_roster(folder, roster)
+        served.remember(path, folder, os.environ)
         environ = config.without_overrides(os.environ)
         with closing(Cluster(served.write_config(folder, settings), environ=environ)) as cluster:
             _run(cluster, Supervisor({part.name: part.arguments for part in cluster.parts}, environ), key)

@@ -1,41 +1,25 @@
-"""The data folder of `threefold serve`: where it is, its lock, and the configuration that other commands find there."""
+"""What `threefold serve` writes into its data folder: its lock, and the configuration that other commands read."""
 
 import contextlib
+import errno
 import fcntl
 import json
 import stat
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
 
 from common import config
-from common.errors import ConfigError, FatalError
+from common.data_folder import CONFIG, LOCK, default_folder, remember, running_config
+from common.errors import FatalError
 from common.files import read_text, write_private
 
-CONFIG = "serve.toml"  # the effective configuration of the host, rewritten at each start
-LOCK = "serve.lock"
+__all__ = ["CONFIG", "LOCK", "default_folder", "locked", "remember", "running_config", "update", "write_config"]
+
 LOCK_S = 1.0  # wait for the lock, which other commands take for a moment to test it
 LOCK_PAUSE_S = 0.05
-
-
-def default_folder(path: Path, environ: Mapping[str, str]) -> Path:
-    """The data folder without `--data`: `[storage] directory` if it is set, else one that `cluster up` does not use."""
-    folder = path.parent / config.load(path, environ).storage.directory
-    return folder if config.is_set(path, environ, "storage", "directory") else folder / "serve"
-
-
-def running_config(path: Path, environ: Mapping[str, str]) -> Path:
-    """The effective configuration of a `threefold serve` that runs with this file and no `--data`; else the file."""
-    with contextlib.suppress(ConfigError, OSError):  # the command itself reports an invalid configuration
-        folder = default_folder(path, environ)
-        with (folder / LOCK).open("rb") as file:
-            try:
-                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            except BlockingIOError:
-                return folder / CONFIG
-    return path
 
 
 @contextlib.contextmanager
@@ -77,7 +61,9 @@ def write_config(folder: Path, settings: config.Config) -> Path:
 
 
 def update(path: Path, text: str) -> None:
-    """Make a file private and give it a text. It is written only if it differs, so a restart works on a full disk.
+    """Make a file private and give it a text. It is written only if it differs.
+
+    A disk without room for a second file gets the text in place. Each start repeats this, so a torn write is repaired.
 
     Raises:
         FatalError: it cannot be written.
@@ -85,4 +71,15 @@ def update(path: Path, text: str) -> None:
     with contextlib.suppress(OSError, ValueError):
         if not path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO) and read_text(path).strip() == text:
             return
-    write_private(path, text + "\n")
+    try:
+        write_private(path, text + "\n")
+    except FatalError as error:
+        if getattr(error.__cause__, "errno", 0) not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+        try:
+            with path.open("r+", encoding="utf-8") as file:
+                path.chmod(0o600)
+                file.write(text + "\n")
+                file.truncate()
+        except OSError:
+            raise FatalError(f"cannot write {path}: disk full; free some space") from error

@@ -60,6 +60,16 @@ class Bridge:
         exchange = Exchange(self._scheduler, self._thread, has_left)
         return exchange.start(self._application, environ, start_response)
 
+    def replace(
+        self,
+        application: Callable[..., Any],
+        limits: Limits,
+        *,
+        watch_client: Callable[[WSGIEnvironment], Callable[[], bool]],
+    ) -> None:
+        """Give later requests to another application on the same scheduler."""
+        self._application, self._limits, self._watch_client = application, limits, watch_client
+
     def close(self) -> None:
         """Stop the loop."""
         atexit.unregister(self.close)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import errno
 import math
 import sqlite3
 import sys
@@ -19,7 +20,7 @@ from common.errors import FatalError, StoreError
 from common.protocol.content import Message
 from common.protocol.messages import Count, Counted, Read, ReadSince, Survey, Surveyed
 from common.protocol.position import draw_incarnation
-from common.protocol.replication import HourDigest, InSyncSet, Record
+from common.protocol.replication import HourDigest, InSyncSet, PackedRecords, Record
 from common.protocol.search import NO_SEARCH, Search
 from nodes.storage.db import checksums, schema, tables
 from nodes.storage.db.cache import Change
@@ -36,14 +37,15 @@ from nodes.storage.db.connections import (
     snapshot,
     suspecting_damage,
 )
-from nodes.storage.db.files import Files
+from nodes.storage.db.files import Files, FilesInMemory
+from nodes.storage.db.reserve import Reserve, reserve_of
 from nodes.storage.log import totals
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.verification import MessageCheck
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance import integrity
 from nodes.storage.maintenance.compactor import Compactor
-from nodes.storage.maintenance.migrations import left_by_embedded
+from nodes.storage.maintenance.migrations import EMBEDDED, left_by_embedded
 from nodes.storage.maintenance.opening import ADVICE, INHERITED, open_tables, remember_damage
 from nodes.storage.maintenance.repair import Repairs
 from nodes.storage.maintenance.sealer import Sealer
@@ -74,9 +76,18 @@ START_S = 0.05  # and its time for them in seconds
 START_BYTES = 2_000_000  # size up to which the opening also checks the structure of the file
 PLANS = 3  # attempts to find a moment without a pending cut-off; other nodes decide, too
 SHORT_S = 0.002  # duration of the last transaction up to which the event loop's thread commits: it saves a hand-over
+MESSAGES_SHARE = 0.5  # of the reserve that messages may take; the rest is for removing them
+ROOM_S = 0.5  # pause between two looks for room while the journal is only a copy in memory,
+REOPEN_S = 60.0  # and before the next attempt if the disk has room, but too little for the upgrade
+DISK_FULL = "disk full"
 
 T = TypeVar("T")
 R = TypeVar("R")
+
+
+def _only_removals(new: Sequence[Range]) -> bool:
+    """True if all records are erasures or cut-offs."""
+    return all(type(part.records) is not PackedRecords and all(one.term < 0 for one in part.records) for part in new)
 
 
 class SqliteJournal:
@@ -98,10 +109,13 @@ class SqliteJournal:
         sizes: of its segments.
         remote: the bucket of the archive, if there is one.
         files: opens the files.
+        keeps_reserve: hold back disk space, with which the journal opens and removes messages on a full disk. If that
+            is missing or too small, the journal opens as a copy in memory, and refuses all writes.
 
     Attributes:
         opened: the content when the journal was opened, and the new incarnation.
         name: a UUID of this journal; a copy that another node opens gets a new one.
+        is_copy: it is such a copy; open it again after `wait_for_room`.
         inherited: an earlier version has written to the journal.
         sealing: set it to allow segments, after which earlier versions cannot open the journal.
         segments, sealer, compactor, repairs: the segment files, and the jobs that write them.
@@ -135,6 +149,7 @@ class SqliteJournal:
         sizes: SegmentLimits = DEFAULT_LIMITS,
         remote: Remote | None = None,
         files: Callable[[Path, contextlib.ExitStack], Files] = Files,
+        keeps_reserve: bool = False,
     ) -> None:
         self._path = path
         self._address = address
@@ -156,13 +171,30 @@ class SqliteJournal:
         self.on_expired: Callable[[str], object] = lambda _bound: None
         self._fetches: dict[Hashable, asyncio.Future[Fetched]] = {}
         self._has_deferred = False
-        try:
+        self._reserve = Reserve(reserve_of(path) if keeps_reserve else None)
+        self.is_copy = False
+
+        def open_with(opener: Callable[[Path, contextlib.ExitStack], Files]) -> None:
             with contextlib.ExitStack() as stack, suspecting_damage():
-                self._open(files(path, stack), cluster_name)
+                self._open(opener(path, stack), cluster_name)
                 self.segments.remote = remote
                 self._stack = stack.pop_all()
+
+        try:
+            try:
+                self._reserve.cover(partial(open_with, files))
+            except (OSError, sqlite3.Error) as error:
+                # A copy must not adopt the file of the embedded engine, because that puts the file aside.
+                if not (is_full(error) and keeps_reserve and path.exists()) or path.with_name(EMBEDDED).exists():
+                    raise
+                logger.warning(f"{DISK_FULL}: serving reads from a copy in memory until there is room", path=str(path))
+                self.is_copy = True
+                open_with(FilesInMemory)
+            else:
+                self.segments.reserve = self._reserve
+            self._reserve.refill()
         except (OSError, sqlite3.Error, UnusableError) as error:
-            advice = f"; {ADVICE}" if is_damage(error) else ""
+            advice = f"; {ADVICE}" if is_damage(error) else f"; {DISK_FULL}: free some space" if is_full(error) else ""
             raise FatalError(f"cannot use {path} as a journal: {reason_of(error)}{advice}") from error
         self.sealer = Sealer(self)
         self.compactor = Compactor(self, self.sealer)
@@ -186,13 +218,28 @@ class SqliteJournal:
             last = self.opened.in_sync or InSyncSet(1, ())
             self.opened = replace(self.opened, in_sync=last._replace(members=()))
         self.needs_scrub = bool(self.cache.erased or self.cache.expired)
-        self._wal.checkpoint(writer)
+        if not self.is_copy:
+            self._wal.checkpoint(writer)
         check, ends_s = MessageCheck(), time.perf_counter() + START_S
         while check.step(self._scanners.connection):
             if check.messages > START_MESSAGES or time.perf_counter() > ends_s:
                 return
         if files.size_bytes() <= START_BYTES:
             integrity.check_structure(self._scanners.connection)
+
+    def why_full(self) -> str:
+        """Why clients should not add messages; "" if there is room. Removals and peers may still use the reserve."""
+        is_short = self.is_copy or self._reserve.is_disk_full()
+        return f"{DISK_FULL}: free space in {self._path.parent}" if is_short else ""
+
+    async def wait_for_room(self) -> None:
+        """Return when this journal is a copy in memory, and the disk may have room to open the real one."""
+        if not self.is_copy:
+            await asyncio.Future()
+        if not self._reserve.is_disk_full():
+            await asyncio.sleep(REOPEN_S)
+        while self._reserve.is_disk_full():
+            await asyncio.sleep(ROOM_S)
 
     # Writes
 
@@ -230,7 +277,7 @@ class SqliteJournal:
             done = self._writer.run_here(
                 lambda connection: self._store(connection, new, in_sync, screening.NO_SUSPECTS)
             )
-        except (UnusableError, sqlite3.Error) as error:
+        except (UnusableError, OSError, sqlite3.Error) as error:
             raise self._failure(error) from error
         if done:
             self._checkpoint_if_due()
@@ -250,8 +297,9 @@ class SqliteJournal:
                 lambda log: commit.store(
                     log, self.cache, new, in_sync, self._clock(), limits=limits, suspects=suspects
                 ),
+                share=1.0 if _only_removals(new) else MESSAGES_SHARE,
             )
-        except sqlite3.Error as error:
+        except (OSError, sqlite3.Error) as error:
             if new or not in_sync or not is_full(error) or not self._files.mark_outdated():
                 raise
             logger.warning(
@@ -286,16 +334,19 @@ class SqliteJournal:
         try:
             await self._shrink()
             # Commits would wait in vain for the snapshot of the check to end.
-            done = not self._checks_structure and await self._run(self._writer, self._wal.empty)
+            done = not self._checks_structure and await self._run(self._writer, self._empty_log)
         finally:
             if not done:
                 self.needs_scrub = True
         return done
 
+    def _empty_log(self, connection: sqlite3.Connection) -> bool:
+        return self._reserve.cover(partial(self._wal.empty, connection))
+
     async def _shrink(self) -> None:
         """Return free pages, a few at a time so that commits get in between; a foreign file may free none."""
         free = sys.maxsize
-        while 0 < (left := await self._write(free_pages)) < free:
+        while 0 < (left := await self._write(partial(self._with_room, work=free_pages))) < free:
             free = left
 
     # Records that remove messages; they take effect when they are numbered and committed
@@ -476,6 +527,7 @@ class SqliteJournal:
     def close(self) -> None:
         """Finish the work that was started, and close the file."""
         self._stack.close()
+        self._reserve.refill()  # with the space of the write-ahead log, which the next start needs again
 
     # For background jobs
 
@@ -566,9 +618,9 @@ class SqliteJournal:
             logger.warning("the journal's log could not be copied into its file", reason=str(error))
             self._failure(error)
 
-    def _change(self, connection: sqlite3.Connection, work: Callable[[LogWriter], T]) -> T:
+    def _change(self, connection: sqlite3.Connection, work: Callable[[LogWriter], T], share: float = 1.0) -> T:
         """Run a transaction, then update the cache if it has returned a Change."""
-        result = self._transact(connection, lambda _: work(LogWriter(connection, self.segments)))
+        result = self._transact(connection, lambda _: work(LogWriter(connection, self.segments)), share)
         if isinstance(change := result, Change):
             self.cache.apply(change)
             self._has_deferred |= change.is_deferred
@@ -579,17 +631,34 @@ class SqliteJournal:
                 self.on_expired(change.expired_until)
         return result
 
-    def _transact(self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], T]) -> T:
+    def _transact(
+        self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], T], share: float = 1.0
+    ) -> T:
         """Run `work` in a transaction, unless the last checkpoint failed and fails again."""
         if not self._writer.in_place():
             raise UnusableError("the file is gone or was replaced")
-        self._wal.require(connection)
+        self._reserve.cover(partial(self._wal.require, connection))
         began_s, self._commit_s = time.perf_counter(), float("inf")
-        result = in_transaction(connection, work)
+        result = self._with_room(connection, partial(in_transaction, work=work), share)
         self._commit_s = time.perf_counter() - began_s
         self._on_commit(self._commit_s)
         self._flushed_ms = ids.now_ms()
         return result
+
+    def _with_room(
+        self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], T], share: float = 1.0
+    ) -> T:
+        """Write to the database. On a full disk, empty the write-ahead log, and repeat with a share of the reserve."""
+        if self.is_copy:
+            raise OSError(errno.ENOSPC, "it is open for reads only")
+        try:
+            return work(connection)
+        except sqlite3.Error as error:
+            if not (is_full(error) and self._reserve.is_kept):
+                raise
+        self._empty_log(connection)
+        with self._reserve.lent(share):
+            return work(connection)
 
     async def _run(self, database: Database | ConnectionPool, work: Callable[[sqlite3.Connection], T]) -> T:
         self._require_usable()
@@ -605,7 +674,8 @@ class SqliteJournal:
     def _failure(self, error: BaseException) -> StoreError:
         """Convert an error to a StoreError, and mark the journal as broken if the error is final."""
         if not is_final(error):
-            return StoreError(f"the journal failed: {error}")
+            cause = f"{DISK_FULL}, so " if is_full(error) else ""
+            return StoreError(f"{cause}the journal failed: {error}")
         if not self.why:
             self.why = f"{self._path}: {reason_of(error)}"
             if is_damage(error) and self._writer.in_place():

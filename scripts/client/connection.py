@@ -289,7 +289,7 @@ def _failure(error: Exception) -> UnavailableError:
     if isinstance(error, exceptions.ReadTimeoutError):
         reason = "there was no answer within the timeout"
     elif isinstance(error.__cause__, ConnectionRefusedError) and not is_proxy:
-        reason = "connection refused: no facade runs there; `threefold cluster up` starts a cluster"
+        reason = "connection refused: no facade runs there; `threefold serve` starts one"
     is_unsent = isinstance(error, exceptions.ConnectTimeoutError | exceptions.NewConnectionError)
     is_unsent = is_unsent or _is_untrusted(error) or "WRONG_VERSION_NUMBER" in reason  # https at a port without TLS
     return UnavailableError(reason, may_be_stored=not is_unsent)

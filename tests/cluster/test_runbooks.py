@@ -1,7 +1,6 @@
-"""Runs the runbooks of the manual on real clusters, with the commands and settings that the pages show.
+"""Runs the runbooks for `threefold cluster up` on real clusters, with the commands and settings that the pages show.
 
-Other files cover the rest: chaos/test_upgrade.py upgrades and rolls back, and interface/test_installed.py and
-interface/test_servers.py install the wheel and run waitress.
+test_serve_runbooks.py has those for `threefold serve`, and chaos/test_upgrade.py upgrades and rolls back.
 """
 
 import os
@@ -31,7 +30,7 @@ from tests.support.servers import single
 from tests.support.waiting import eventually
 
 EMBEDDED = '[storage]\nengine = "embedded"\nassemble_s = 3\n'
-SCRIPT_S = 600  # a rolling restart starts some thirty programs
+SCRIPT_S = 600
 
 
 class Operator:
@@ -47,8 +46,7 @@ class Operator:
         addresses = [settings.facade.address, *settings.service_ips.messages_service]
         addresses += [*settings.service_ips.logging_service, *settings.registry.addresses]
         ports = {str(default): address.rpartition(":")[2] for default, address in enumerate(addresses, 5000)}
-        script = re.sub(r"\b500[0-5]\b", lambda match: ports[match[0]], script)
-        return script.replace("/backups/", f"{self.folder}/backups/")
+        return re.sub(r"\b500[0-5]\b", lambda match: ports[match[0]], script)
 
     def run(self, *scripts):
         """Run scripts, in which every command must succeed; return their output."""
@@ -124,7 +122,7 @@ def test_a_replaced_disk_is_refilled(operator):
     """The node has every message again."""
     texts = operator.texts()
     converge(operator.cluster)
-    printed = operator.follow("docs/troubleshooting.md", "### Replace a disk")
+    printed = operator.run(blocks("docs/troubleshooting.md", "### Replace a disk", "sh")[-1])
 
     assert "removed 0 files" not in printed
     assert 0 == differing(operator.cluster, set(texts))
@@ -137,65 +135,6 @@ def test_a_vacuumed_journal_is_still_valid(operator):
     operator.follow("docs/retention.md", "### Vacuum a journal")
 
     assert 0 == differing(operator.cluster, set(texts))
-
-
-@pytest.mark.needs("sqlite3")
-def test_a_restore_returns_to_the_backup_without_erased_messages(operator):
-    """Later messages are gone, and a later erasure is repeated."""
-    texts = operator.texts()
-    with Client(url(operator.cluster)) as api:
-        secret = api.send("a password")
-        converge(operator.cluster)
-        operator.follow("docs/backup.md", "## Back up")
-        api.send("after the backup")
-        api.erase(secret)
-        converge(operator.cluster)
-    *restore, erase_again = blocks("docs/backup.md", "## Restore", "sh")
-    operator.run(*restore)
-    assert [*texts, "a password"] == operator.texts()
-    operator.run(erase_again)
-
-    assert texts == operator.texts()
-
-
-def test_an_export_can_be_imported_again(operator):
-    """The file has every message, and the import doubles none."""
-    texts = operator.texts()
-    operator.follow("docs/backup.md", "## Export and import")
-
-    assert len(texts) == len((operator.folder / "messages.ndjson").read_text().splitlines())
-    assert texts == operator.texts()
-
-
-def test_a_cluster_starts_after_a_complete_outage(operator):
-    """SIGKILL of every process loses nothing."""
-    texts = operator.texts()
-    operator.cluster.end()
-    operator.follow("docs/operation.md", "## After a complete outage")
-
-    assert texts == operator.texts()
-
-
-@pytest.mark.needs("sqlite3")
-def test_an_unsealed_log_is_copied_and_then_sealed_by_a_rolling_restart(tmp_path):
-    """The SQLite copy can be restored. The restart replaces every process, and all messages end up in segments."""
-    texts = [f"line {number}" for number in range(100)]
-    with running_cluster(tmp_path, engine="embedded", more=EMBEDDED + "seal = false\n") as cluster:
-        operator = Operator(cluster)
-        fill(cluster, texts)
-        converge(cluster)
-        operator.follow("docs/backup.md", "## Back up an unsealed log with SQLite")
-        before = {status.pid for status in cluster.status()}
-
-        operator.configure("docs/upgrade.md", "## Turn on sealing")
-        operator.follow("docs/operation.md", "## Rolling restart")
-        assert set() == (before | {None}) & {status.pid for status in cluster.status()}
-        converge(cluster)
-        operator.follow("docs/upgrade.md", "## Turn on sealing")
-        assert all(manifest_of(cluster.journal(number)).segments for number in (1, 2, 3))
-        assert texts == operator.texts()
-
-        assert "restored 100 messages" in operator.run(*blocks("docs/backup.md", "## Restore", "sh")[:3])
 
 
 def test_tokens_and_keys_are_turned_on_and_changed(tmp_path):

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import errno
 import fcntl
 import os
 import queue
@@ -59,14 +60,15 @@ class Database:
     Args:
         path: the file; created if it is missing.
         read_only: the connection never writes, so opening it waits for no lock.
+        uri: opens this database instead of the file.
 
     Raises:
         sqlite3.Error: the file cannot be opened, or is not a database.
     """
 
-    def __init__(self, path: Path, *, read_only: bool = False) -> None:
+    def __init__(self, path: Path, *, read_only: bool = False, uri: str = "") -> None:
         self._path = path
-        uri = f"{path.absolute().as_uri()}?mode={'ro' if read_only else 'rwc'}"
+        uri = uri or f"{path.absolute().as_uri()}?mode={'ro' if read_only else 'rwc'}"
         self.connection = sqlite3.connect(uri, isolation_level=None, check_same_thread=False, uri=True)
         try:
             set_busy_ms(self.connection, BUSY_MS)
@@ -259,6 +261,13 @@ def exclusive(path: Path) -> Iterator[None]:
         yield
 
 
+def connect_without_room(path: Path) -> sqlite3.Connection:
+    """Connect to a file that nobody else uses, on a disk that has no room for the index of the write-ahead log."""
+    connection = sqlite3.connect(f"{path.resolve().as_uri()}?mode=rw", uri=True, isolation_level=None)
+    connection.execute("PRAGMA locking_mode = EXCLUSIVE").fetchone()  # keeps that index in memory
+    return connection
+
+
 def in_transaction(connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], T]) -> T:
     """Run `work` in a transaction: commit and flush it to the disk, or roll it back if it fails."""
     connection.execute("BEGIN IMMEDIATE")
@@ -337,8 +346,10 @@ def suspecting_damage() -> Iterator[None]:
         raise UnusableError(f"the file is damaged: {error}") from error
 
 
-def is_full(error: sqlite3.Error) -> bool:
+def is_full(error: BaseException) -> bool:
     """True if a write failed for lack of room; nothing was committed."""
+    if isinstance(error, OSError):
+        return error.errno in (errno.ENOSPC, errno.EDQUOT)
     code = getattr(error, "sqlite_errorcode", 0)
     return code & _KIND == sqlite3.SQLITE_FULL or code in _NO_ROOM
 

@@ -3,14 +3,16 @@
 import asyncio
 import contextlib
 import shutil
+import sqlite3
 import time
+import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
 
 from common.files import flush_folder
-from nodes.storage.db.connections import ConnectionPool, Database, WriteAheadLog, exclusive
+from nodes.storage.db.connections import ConnectionPool, Database, WriteAheadLog, connect_without_room, exclusive
 from nodes.storage.db.folder import Folder
 
 WRITER_CACHE_KB = 8_000  # holds the index pages that a commit of random keys changes, so that each is written once
@@ -56,8 +58,11 @@ class Files:
         self._requests = ThreadPoolExecutor(REQUESTS, thread_name_prefix="bucket")
         stack.callback(self._requests.shutdown, cancel_futures=True)
 
+    def _open(self, *, read_only: bool) -> Database:
+        return Database(self.path, read_only=read_only)
+
     def _connect(self, *, read_only: bool = True) -> Database:
-        return self._stack.enter_context(contextlib.closing(Database(self.path, read_only=read_only)))
+        return self._stack.enter_context(contextlib.closing(self._open(read_only=read_only)))
 
     def _pool(self, size: int) -> ConnectionPool:
         return self._stack.enter_context(contextlib.closing(ConnectionPool([self._connect() for _ in range(size)])))
@@ -69,7 +74,7 @@ class Files:
     @contextlib.contextmanager
     def checker(self) -> Iterator[Database]:
         """A read-only connection with an empty cache, whose work is interrupted when the block ends."""
-        with contextlib.closing(Database(self.path, read_only=True)) as database:
+        with contextlib.closing(self._open(read_only=True)) as database:
             try:
                 yield database
             finally:
@@ -104,3 +109,22 @@ class Files:
         """Remove the mark of `mark_outdated`."""
         with contextlib.suppress(OSError):  # a mark that stays only makes the next start wait for all replicas
             self._outdated.unlink(missing_ok=True)
+
+
+class FilesInMemory(Files):
+    """Connects to a copy of the database in memory, which can be opened and upgraded on a disk without any room.
+
+    The segments are the real ones. SQLite limits the copy to 1 GiB. Whatever is written to it is lost.
+    """
+
+    def __init__(self, path: Path, stack: contextlib.ExitStack) -> None:
+        self._uri = f"file:/{uuid.uuid4()}?vfs=memdb"
+        super().__init__(path, stack)
+
+    def _open(self, *, read_only: bool) -> Database:
+        if read_only:
+            return Database(self.path, read_only=True, uri=self._uri)
+        self._stack.enter_context(contextlib.closing(sqlite3.connect(self._uri, uri=True, check_same_thread=False)))
+        with contextlib.closing(connect_without_room(self.path)) as original:
+            original.execute("VACUUM INTO ?", (self._uri,))  # the connection above keeps the copy alive
+        return Database(self.path, uri=self._uri)

@@ -18,9 +18,10 @@ from typing import NamedTuple
 from common.errors import StoreError
 from common.files import flush_folder
 from nodes.storage.db import checksums, tables
-from nodes.storage.db.connections import UnusableError, exclusive, snapshot
+from nodes.storage.db.connections import UnusableError, connect_without_room, exclusive, is_full, snapshot
 from nodes.storage.db.files import segments_of
 from nodes.storage.db.folder import Folder
+from nodes.storage.db.reserve import reserve_of
 from nodes.storage.log import totals
 from nodes.storage.log.verification import MessageCheck
 from nodes.storage.segments import catalog
@@ -133,6 +134,7 @@ def remove(journal: Path) -> list[Path]:
     """Remove the files and folders of a closed journal, the database first; return those that existed."""
     databases = dict.fromkeys((journal.resolve(), journal))  # most files lie beside the target of a symbolic link
     paths = [Path(f"{database}{suffix}") for database in databases for suffix in SUFFIXES]
+    reserve_of(journal).unlink(missing_ok=True)
     removed = []
     for path in filter(os.path.lexists, paths):
         if path.is_dir() and not path.is_symlink():
@@ -215,7 +217,15 @@ def _check(database: Path) -> None:
 
 def _connected(database: Path, mode: str = "ro") -> contextlib.closing[sqlite3.Connection]:
     uri = f"{database.resolve().as_uri()}?mode={mode}"
-    return contextlib.closing(sqlite3.connect(uri, uri=True, isolation_level=None))
+    connection = sqlite3.connect(uri, uri=True, isolation_level=None)
+    try:
+        connection.execute("PRAGMA schema_version").fetchone()
+    except sqlite3.Error as error:
+        connection.close()
+        if not is_full(error):
+            raise
+        connection = connect_without_room(database)
+    return contextlib.closing(connection)
 
 
 def _put_in_place(draft: Path, target: Path) -> None:

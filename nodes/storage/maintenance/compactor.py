@@ -205,7 +205,7 @@ class Compactor:
             readers = await journal.in_background(lambda log: list(map(log.file_reader, sources)))
             encoded = rewriting.encode(ordering.in_segments(readers, journal.sizes), journal.sizes, self._rest)
             while new := await journal.in_thread(lambda: next(encoded, None)):
-                await journal.in_thread(partial(segments.folder.write, new.segment.name, new.data))
+                await journal.in_thread(partial(segments.write, new.segment.name, new.data))
                 written.append(new._replace(data=b""))
         await journal.in_transaction(partial(_swap, old=old, written=written))
 

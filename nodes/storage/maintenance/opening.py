@@ -25,7 +25,10 @@ log = structlog.get_logger()
 
 
 INHERITED = "inherited"  # in the table `meta` if an earlier version has written to the journal
-ADVICE = "remove it with `threefold cluster wipe N`, with the number of this node, then the peers fill it again"
+ADVICE = (
+    "remove it with `threefold cluster wipe N`, with the number of this node, or on a host of `threefold serve` with "
+    "`threefold cluster wipe --data FOLDER`; then the peers fill it again"
+)
 
 
 def open_tables(

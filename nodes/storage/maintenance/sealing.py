@@ -104,7 +104,7 @@ def write(segments: Segments, sources: list[SealInput], limits: SegmentLimits, r
     cuts = ordering.straggler_cuts(records)
     for start, stop in itertools.pairwise(cuts):
         encoded = writer.encode(records[start:stop], limits.group_rows, rest)
-        segments.folder.write(encoded.segment.name, encoded.data)
+        segments.write(encoded.segment.name, encoded.data)
         written.append((encoded.segment, encoded.spans))
 
     def shares(positions: pa.Array, sums: list[Sums]) -> list[Share]:

@@ -12,6 +12,7 @@ import structlog
 
 from common.errors import StoreError
 from nodes.storage.db.folder import Folder
+from nodes.storage.db.reserve import Reserve
 from nodes.storage.segments.catalog import HISTORY, Segment, is_intact
 from nodes.storage.segments.claims import ClaimIndex
 from nodes.storage.segments.remote import Fetched, Part, Remote, fetch
@@ -75,6 +76,7 @@ class Segments:
     Attributes:
         history_bytes: the size of the copies when they were last trimmed.
         remote: the bucket, if there is one.
+        reserve: the space with which `write` succeeds on a full disk.
         damaged: why each missing or damaged local segment cannot be read, by name. The dict is replaced, never changed.
         last_id: no id in a block or a segment is higher; "" if there are none. Reads use their snapshot's instead.
         unfinished: the names of the segments into which the sealer is moving messages.
@@ -85,6 +87,7 @@ class Segments:
         self.folder, self.claims = folder, ClaimIndex()
         self.unfinished: frozenset[str] = frozenset()
         self.remote: Remote | None = None
+        self.reserve = Reserve(None)
         self._lost = "", "", 0.0  # the name of an unreadable object, the reason, and until when that is reported
         self.damaged: dict[str, str] = {}
         self.last_id, self.history_bytes = "", 0
@@ -95,6 +98,10 @@ class Segments:
         self._lock = threading.Lock()
         # If only an old SQLite file was restored, these have the data of the missing ones. They stay until the repair.
         self._unlisted_at_start = self._find_missing(listed) - listed.keys()
+
+    def write(self, name: str, data: bytes) -> None:
+        """Store a file that replaces rows or other files, and so frees space. Raises OSError."""
+        self.reserve.cover(lambda: self.folder.write(name, data))
 
     @contextlib.contextmanager
     def pinned(self) -> Iterator[None]:

@@ -8,6 +8,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from nodes.storage.db.reserve import reserve_of
 from tests.support.history import history_cluster, repeating, wait_until
 from tests.support.ledger import HOUR_S, Consumer, Ledger
 from tests.support.processes import run_command
@@ -140,6 +141,7 @@ def test_a_disk_that_fills_while_the_node_seals_loses_nothing(tmp_path, small_di
         for room_bytes in (0, 60_000, 200_000, 500_000):
             ledger.ship_mixture()
             ledger.ship_mixture()
+            reserve_of(cluster.journal(1)).unlink(missing_ok=True)  # with it, sealing would succeed
             with contextlib.suppress(OSError):  # the node may take some of the space meanwhile
                 ballast.write_bytes(bytes(max(shutil.disk_usage(small_disk).free - room_bytes, 0)))
             failures += cluster.command("cluster", "compact").returncode

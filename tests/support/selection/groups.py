@@ -7,7 +7,7 @@ from xdist.scheduler import LoadScopeScheduling
 GROUPS = (
     # Chromium aborts its requests when a network interface comes or goes, so it never runs beside the tests that make
     # network namespaces.
-    *((f"tests/cluster/test_{name}.py", "networks") for name in ("hosts", "host_runbooks")),
+    *((f"tests/cluster/test_{name}.py", "networks") for name in ("hosts", "host_runbooks", "serve_runbooks")),
     ("tests/cluster/hazelcast/test_split.py", "networks"),
     ("tests/cluster/chaos/test_torture.py", "networks"),
     ("tests/cluster/interface/test_page", "networks"),

@@ -1,0 +1,76 @@
+"""How other programs find the data folders of `threefold serve` on this machine, and tell whether a host runs."""
+
+import contextlib
+import fcntl
+import hashlib
+import os
+import socket
+from collections.abc import Mapping
+from pathlib import Path
+
+from common import config, hostport
+from common.errors import ConfigError
+
+CONFIG = "serve.toml"  # the effective configuration of the host, rewritten at each start
+LOCK = "serve.lock"
+LINKS = "data-folders"  # in the state folder: a symbolic link to each data folder, named after its configuration file
+CONNECT_S = 1.0  # timeout of the test whether a registry listens
+
+
+def default_folder(path: Path, environ: Mapping[str, str]) -> Path:
+    """The data folder without `--data`: `[storage] directory` if it is set, else one that `cluster up` does not use."""
+    folder = path.parent / config.load(path, environ).storage.directory
+    return folder if config.is_set(path, environ, "storage", "directory") else folder / "serve"
+
+
+def running_config(path: Path, environ: Mapping[str, str]) -> Path:
+    """The effective configuration of a `threefold serve` that runs with this file and no `--data`; else the file."""
+    with contextlib.suppress(ConfigError):  # the command itself reports an invalid configuration
+        if is_running(folder := default_folder(path, environ)):
+            return folder / CONFIG
+    return path
+
+
+def is_running(folder: Path) -> bool:
+    """True if a `threefold serve` uses a folder; False also if this account may not read it."""
+    try:
+        with (folder / LOCK).open("rb") as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
+def remember(path: Path, folder: Path, environ: Mapping[str, str]) -> None:
+    """Note that a host with the configuration at `path` uses a folder, if the state folder can be written."""
+    links = config.state_folder(environ) / LINKS
+    with contextlib.suppress(OSError):
+        if folder.resolve() != default_folder(path, environ).resolve():
+            links.mkdir(mode=0o700, parents=True, exist_ok=True)
+            for link in (link for link in links.iterdir() if not os.path.exists(link)):  # noqa: PTH110 (never raises)
+                link.unlink(missing_ok=True)
+            (links / f"{_digest(path)}-{_digest(folder)}").symlink_to(folder.resolve())
+
+
+def folders_of(path: Path, environ: Mapping[str, str]) -> list[Path]:
+    """The readable data folders of the hosts that this account has started with a configuration; the default first.
+
+    Raises:
+        ConfigError: the configuration is not valid.
+    """
+    folders = [default_folder(path, environ)]
+    with contextlib.suppress(OSError):
+        folders += sorted((config.state_folder(environ) / LINKS).glob(f"{_digest(path)}-*"))
+    return [*dict.fromkeys(folder.resolve() for folder in folders if os.access(folder / CONFIG, os.R_OK))]
+
+
+def has_registry(settings: config.Config) -> bool:
+    """True if something listens at the address of a registry, so that a cluster with these settings runs."""
+    for address in settings.registry.addresses:
+        with contextlib.suppress(OSError), socket.create_connection(hostport.split(address), CONNECT_S):
+            return True
+    return False
+
+
+def _digest(path: Path) -> str:
+    return hashlib.sha256(os.fsencode(path.resolve())).hexdigest()[:16]

@@ -1,0 +1,109 @@
+"""Disk space that a journal holds back, because opening it and removing messages both need to write first."""
+
+import contextlib
+import os
+import shutil
+import sqlite3
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import TypeVar
+
+from nodes.storage.db.connections import is_full
+
+# The write-ahead log is copied into the database at 4 MB, one step of retention writes 2 MB, and a segment has a few.
+RESERVE_BYTES = 16 << 20
+DISK_SHARE = 1 / 8  # limit on a small disk
+MARGIN_BYTES = 1 << 20  # free beside the reserve before a disk stops being full, so that the state does not flap
+STEP_BYTES = 64 << 10  # of one allocation; some file systems allocate all or nothing
+
+T = TypeVar("T")
+
+
+def reserve_of(journal: Path) -> Path:
+    """The file that holds the reserve of a journal. It has no content, so its name keeps it out of `journal-*`."""
+    journal = journal.resolve()
+    return journal.with_name(f"reserve-{journal.stem}")
+
+
+class Reserve:
+    """A file whose space is lent to writes that fail on a full disk, and taken back as soon as they end.
+
+    Other programs therefore have only a moment in which they can take the space. Any thread may call the methods.
+
+    Args:
+        path: the file; None for no reserve.
+
+    Attributes:
+        is_kept: there is a path.
+    """
+
+    def __init__(self, path: Path | None) -> None:
+        self._path = path
+        self.is_kept = path is not None
+        self._lock = threading.Lock()
+        self._borrowers = 0
+        self._is_short = False
+
+    def is_disk_full(self) -> bool:
+        """True if a write or the start found the disk full, and it has had no room for the whole reserve since."""
+        if self._is_short:
+            self.refill()
+        return self._is_short
+
+    def cover(self, write: Callable[[], T]) -> T:
+        """Run a write that can be repeated; if it finds the disk full, once more with the whole reserve."""
+        try:
+            return write()
+        except (OSError, sqlite3.Error) as error:
+            if not (is_full(error) and self.is_kept):
+                raise
+        with self.lent():
+            return write()
+
+    @contextlib.contextmanager
+    def lent(self, share: float = 1.0) -> Iterator[None]:
+        """Give the file system a share of the full reserve while the block runs."""
+        with self._lock, contextlib.suppress(OSError):  # there is no reserve yet
+            self._borrowers += 1
+            if self._path:
+                os.truncate(self._path, min(self._path.stat().st_size, int((1 - share) * _full_size(self._path))))
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._borrowers -= 1
+            self.refill()
+
+    def refill(self) -> None:
+        """Take as much of the reserve as the disk has room for, unless it is lent."""
+        with self._lock:
+            if self._borrowers or not self._path or not hasattr(os, "posix_fallocate"):
+                return
+            try:
+                _allocate(self._path, _full_size(self._path))
+            except OSError as error:  # any other error, such as a file size limit, says nothing about the disk
+                self._is_short = is_full(error)
+            else:
+                self._is_short = False
+
+
+def _full_size(path: Path) -> int:
+    return min(RESERVE_BYTES, int(DISK_SHARE * shutil.disk_usage(path.parent).total))
+
+
+def _allocate(path: Path, size: int) -> None:
+    """Grow a file towards a size; raises OSError unless there is room for MARGIN_BYTES more.
+
+    It tries instead of asking for the free space, which reflects neither quotas nor the blocks that only root may use.
+    """
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT, 0o600)
+    try:
+        for offset in range(min(os.fstat(descriptor).st_size, size), size, STEP_BYTES):
+            os.posix_fallocate(descriptor, offset, min(STEP_BYTES, size - offset))
+        try:
+            os.posix_fallocate(descriptor, size, MARGIN_BYTES)
+        finally:
+            os.ftruncate(descriptor, size)
+    finally:
+        os.close(descriptor)

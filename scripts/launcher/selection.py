@@ -1,0 +1,159 @@
+"""Chooses the data folder on which a command of `threefold` acts, and says what to do if nothing runs there.
+
+`threefold serve` and `threefold cluster up` have different folders, and `serve` may have any. A command without
+`--data` therefore stops if a host of the same configuration runs elsewhere, or has run there more recently.
+"""
+
+import contextlib
+import os
+import shlex
+from pathlib import Path
+
+import click
+
+from common import config, data_folder
+from common.config import expanded
+from common.data_folder import CONFIG
+from common.errors import FatalError
+from common.roster import FIRST_PORT
+
+STARTS = ("cluster up", "cluster start", "cluster kill")  # commands that only `cluster up` has
+USES_FILES = ("backup", "restore", "cluster wipe", "cluster down", "cluster status")
+USES_NODES = ("export", "import", "cluster verify", "cluster compact", "cluster remove")
+ELSEWHERE = "If `threefold serve` was started with --data or --config, add that option to this command"
+
+
+def served_config(path: Path, data: Path | str | None) -> Path:
+    """The configuration of the `threefold serve` that has the folder `data`, or that runs with `path`; else `path`."""
+    if data is None:
+        return data_folder.running_config(path, os.environ)
+    if not os.access(file := expanded(data) / CONFIG, os.R_OK):
+        raise FatalError(f"cannot read {file}: --data must be the data folder of `threefold serve`, and readable")
+    return file
+
+
+def select(path: Path, data: Path | None, command: str) -> None:
+    """Point the configuration in the environment at the folder that a command such as "cluster wipe" means.
+
+    Raises:
+        FatalError: the command would act on the wrong folder, or needs a host that is stopped.
+    """
+    directory = config.variable_of("storage", "directory")
+    is_unserved = data and not os.path.lexists(expanded(data) / CONFIG)  # new, restored, or that of `cluster up`
+    if data and is_unserved and (command == "restore" or (command in USES_FILES and _journals(expanded(data)))):
+        os.environ[directory] = str(expanded(data).resolve())
+        return
+    file = served_config(path, data)
+    if file == path and command in (*USES_FILES, *USES_NODES) and not config.load(path, os.environ).serve.host:
+        file = _without_running_host(path, command)
+    if file != path:
+        os.environ.pop(directory, None)  # `--data` may have overridden it
+        os.environ[config.CONFIG_FILE] = str(file)
+    if file.name == CONFIG and command != "restore" and not data_folder.is_running(file.parent):
+        if command in (*STARTS, "cluster down", "export", "import"):  # the others can use files, or other hosts
+            raise FatalError(_stopped(file.parent))
+        click.echo(f"note: {_stopped(file.parent)}", err=True)
+
+
+def why_no_facade(path: Path, data: Path | str | None) -> str:
+    """Advice for a client command whose facade on this machine refuses connections."""
+    if (file := served_config(path, data)).name == CONFIG:
+        if data_folder.is_running(file.parent):
+            return f"the host of {file.parent.resolve()} is starting or stopping: try again, or read its log"
+        return _stopped(file.parent)
+    folder = _launcher_folder(path)
+    if hosts := _likelier_hosts(path, folder):
+        return _other_host(hosts, "", data_folder.default_folder(path, os.environ).resolve())
+    return _nothing_runs(path, folder)
+
+
+def _without_running_host(path: Path, command: str) -> Path:
+    """The configuration for a command without `--data` while no host runs in the default folder."""
+    from scripts.launcher import processes  # noqa: PLC0415 (the commands of the client must start quickly)
+
+    settings, folder = config.load(path, os.environ), _launcher_folder(path)
+    if any(str(path.resolve()) in arguments for arguments, _ in processes.running()):
+        return path
+    hosts = _likelier_hosts(path, folder)
+    if (command in USES_NODES or not hosts) and data_folder.has_registry(settings) and _is_known(folder, command):
+        return path
+    if hosts == [folder]:
+        return folder / CONFIG
+    if hosts:
+        raise FatalError(_other_host(hosts, command, folder))
+    is_empty = not _used_s(folder)
+    if is_empty and command in ("backup", "cluster wipe"):
+        raise FatalError(f"there is no journal, and {_nothing_runs(path, folder)}")
+    if command == "cluster remove":
+        raise FatalError(f"found no running `threefold serve`; {_nothing_runs(path, folder)}")
+    if command != "restore":
+        click.echo(f"note: {_nothing_runs(path, folder)}", err=True)
+    return path
+
+
+def _is_known(folder: Path, command: str) -> bool:
+    """False if a command needs files, and no cluster has left any in a folder: then the one that runs has another."""
+    return command in USES_NODES or bool(_used_s(folder))
+
+
+def _likelier_hosts(path: Path, folder: Path) -> list[Path]:
+    """The folders of the hosts that run; else of those that were used after `folder`, the latest first."""
+    hosts = data_folder.folders_of(path, os.environ)
+    later = [host for host in hosts if host == folder or _used_s(host) > _used_s(folder)]
+    return [*filter(data_folder.is_running, hosts)] or sorted(later, key=_used_s, reverse=True)
+
+
+def _other_host(hosts: list[Path], command: str, looked_at: Path) -> str:
+    """Tell the user to name the folder of a host."""
+    if hosts == [looked_at]:
+        return _stopped(looked_at)
+    is_running = data_folder.is_running(hosts[0])
+    option = f"--data {shlex.quote(str(hosts[0]))}"
+    text = f"nothing runs in {looked_at}, but `threefold serve` {'runs' if is_running else 'last ran'} in "
+    text += f"{' and '.join(map(str, hosts))}: add `{option}` to this command"
+    if not is_running and command not in ("backup", "restore", "cluster wipe"):
+        text += f", after you have started the host with {_start_command(hosts[0])}"
+    if command in USES_FILES and _journals(looked_at):
+        text += f". For the cluster of `threefold cluster up`, add `--data {shlex.quote(str(looked_at))}`"
+    return text
+
+
+def _nothing_runs(path: Path, folder: Path) -> str:
+    if (folder / "logs").is_dir() and len(_journals(folder)) != 1:
+        return f"the cluster of {folder} is not running: `threefold cluster up` starts it. {ELSEWHERE}"
+    looked_at = dict.fromkeys(map(str, (data_folder.default_folder(path, os.environ).resolve(), folder)))
+    start = f"threefold serve --data {shlex.quote(str(folder))}" if _journals(folder) else "threefold serve"
+    return f"nothing runs in {' or '.join(looked_at)}: `{start}` starts a host. {ELSEWHERE}"
+
+
+def _stopped(folder: Path) -> str:
+    return f"the host of {folder.resolve()} is stopped: start it with {_start_command(folder)}"
+
+
+def _start_command(folder: Path) -> str:
+    settings = config.load(folder / CONFIG, {})
+    words = ["threefold", "serve", "--host", settings.serve.host.removesuffix(f":{FIRST_PORT}")]
+    words += ["--data", str(folder.resolve())]
+    if Path(settings.security.keys).parent == folder.resolve():  # derived from a secret
+        words += ["--secrets", str(Path(settings.security.tokens).parent)]
+    return f"`{shlex.join(words)}` and its other options"
+
+
+def _launcher_folder(path: Path) -> Path:
+    """The folder of `threefold cluster up`, and of processes that are started by hand."""
+    return (path.parent / config.load(path, os.environ).storage.directory).resolve()
+
+
+def _journals(folder: Path) -> list[Path]:
+    with contextlib.suppress(OSError):
+        return [*folder.glob("*.sqlite")]
+    return []
+
+
+def _used_s(folder: Path) -> float:
+    """When a cluster or host last wrote to a folder, in seconds since 1970; 0 if none has."""
+    times = [folder.stat().st_mtime if os.access(folder / CONFIG, os.F_OK) else 0.0]  # a wipe counts, too
+    for pattern in ("*.sqlite*", "logs/*", CONFIG):
+        with contextlib.suppress(OSError):  # a file is gone, or the folder is another account's
+            times += [file.stat().st_mtime for file in folder.glob(pattern) if not file.name.endswith(("-shm", "-wal"))]
+    return max(times)

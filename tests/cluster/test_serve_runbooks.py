@@ -1,0 +1,216 @@
+"""Runs the runbooks for `threefold serve` as the pages show them, from a wheel, on hosts in network namespaces."""
+
+import contextlib
+import json
+import os
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+from common import ids
+from nodes.storage.maintenance.backup import manifest_of
+from tests.cluster.test_host_runbooks import site, threefold, wheel  # noqa: F401 (fixtures)
+from tests.support.http_client import CLIENT_ERRORS, client
+from tests.support.manual import blocks
+from tests.support.processes import run_command
+from tests.support.served import LONGEST_S, status_of, wait_until_in_sync
+from tests.support.versions import checkout_of
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.needs("ip", "nft", "root", "mount", "sqlite3")
+
+DATA = "--data disk"  # in the home folder of a host, for the /var/lib/threefold of the pages
+SETTINGS = '[storage]\nengine = "embedded"\nassemble_s = 2\n'
+
+
+def steps(page, heading):
+    """The shell blocks of a section, with folders in the home folder of a host."""
+    found = blocks(f"docs/{page}.md", heading, "sh")
+    return [block.replace("/var/lib/threefold", "disk").replace("/backups/", "backups/").strip() for block in found]
+
+
+def follow(hosts, number, *scripts):
+    """The output of scripts, in which every command must succeed."""
+    return hosts.run(number, "\n".join(["set -e", *scripts]))
+
+
+def serve(hosts, number, more=""):
+    """Start a host of three with the documented command."""
+    (line,) = steps("operation", "## Start and stop a host")
+    return hosts.start(number, f"{line} {more}".replace("--host 10.0.0.1", f"--host 10.0.0.{number}"))
+
+
+def configure(hosts, more=""):
+    """Write the config.toml of each host."""
+    for number in hosts.hosts.numbers:
+        (hosts.home(number) / "config.toml").write_text(SETTINGS + more)
+
+
+def call(address, method, path, body=None, token=""):
+    """The status and the document of a reply; (0, {}) if there is none."""
+    headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
+    with contextlib.suppress(*CLIENT_ERRORS), client(address) as connection:
+        reply = connection.call(method, path, body and json.dumps(body).encode(), headers)
+        return reply.status, reply.document
+    return 0, {}
+
+
+def post(address, text, token=""):
+    """Post a message once."""
+    return call(address, "POST", "/v1/messages", {"msg": text}, token)
+
+
+def fill(disk):
+    """Take all free space of a disk, as another program would."""
+    with contextlib.suppress(OSError), (disk / "other").open("ab", buffering=0) as file:
+        while file.write(bytes(4_096)):
+            pass
+    assert 0 == shutil.disk_usage(disk).free
+
+
+def says_disk_full(address):
+    """True if the status names a full disk as its reason."""
+    return "disk full" in (status_of(address) or {}).get("reason", "")
+
+
+@pytest.fixture
+def hosts(site):  # noqa: F811 (a fixture)
+    """Hosts with the embedded engine, and the programs that the runbooks use."""
+    tools = Path(site.environ["PYTHONPATH"])
+    for name in ("sqlite3", "xargs", "mkdir", "sleep", "env"):
+        (tools / name).symlink_to(shutil.which(name))
+    (tools / "waitress-serve").write_text('#!/bin/sh\nexec python -m waitress "$@"\n')
+    (tools / "waitress-serve").chmod(0o700)
+    configure(site)
+    return site
+
+
+@pytest.fixture
+def disk(hosts):
+    """The data folder of the first host, on a file system of 40 MB."""
+    (folder := hosts.home(1) / "disk").mkdir()
+    run_command("mount", "-t", "tmpfs", "-o", "size=40m,mode=700", "small", str(folder))
+    yield folder
+    hosts.kill_all()
+    run_command("umount", "--lazy", str(folder))
+
+
+def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
+    """Each runbook leaves the log as its page promises, and a forgotten --data changes nothing."""
+    everyone, first = (1, 2, 3), hosts.facades(1)[0]
+    configure(hosts, "seal = false\n")
+    for number in everyone:
+        serve(hosts, number)
+    wait_until_in_sync(*hosts.facades(*everyone))
+    hosts.post(1, "kept")
+    secret = eventually(lambda: post(first, "a password")[1].get("id"))
+    follow(hosts, 2, *steps("backup", "## Back up an unsealed log with SQLite"))
+    assert "restored 2 messages" in hosts.run(2, "threefold restore backups/threefold --data drill")
+    assert "backed up 2 messages" in follow(hosts, 1, *steps("backup", "## Back up"))
+    forgotten = hosts.attempt(1, "threefold status")
+    assert (1, True) == (forgotten.returncode, f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr)
+
+    (sealing,) = blocks("docs/upgrade.md", "## Turn on sealing", "toml")
+    configure(hosts, sealing.removeprefix("[storage]\n"))
+    for number in everyone:
+        assert 0 == hosts.running[number].stop()
+        serve(hosts, number).wait_for("ready")
+        follow(hosts, number, *steps("operation", "## Rolling restart"))
+    hosts.repeat(1, *steps("upgrade", "## Turn on sealing"))
+    assert manifest_of(hosts.home(2) / "disk" / "journal-5002.sqlite").segments
+
+    wipe, start, verify, _ = steps("troubleshooting", "### Replace a disk")
+    hosts.running[3].stop()
+    assert "removed 0 files" not in follow(hosts, 3, wipe)
+    hosts.start(3, start)
+    wait_until_in_sync(*hosts.facades(*everyone))
+    follow(hosts, 3, verify, *steps("backup", "## Export and import"))
+    assert 2 == len((hosts.home(3) / "messages.ndjson").read_text().splitlines())
+    assert ["kept", "a password"] == hosts.read(3)
+
+    hosts.post(1, "after the backup")
+    eventually(lambda: call(first, "DELETE", f"/v1/messages/{secret}")[0] == 204)
+    hosts.kill_all()
+    save_erased, wipe, restore, erase_again = steps("backup", "## Restore")
+    forgotten = hosts.attempt(1, wipe.replace(DATA, ""))
+    assert (1, True) == (forgotten.returncode, f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr)
+    follow(hosts, 1, save_erased, wipe, restore)
+    for number in (2, 3):
+        follow(hosts, number, wipe)
+    for number in everyone:
+        serve(hosts, number)
+    wait_until_in_sync(*hosts.facades(*everyone))
+    assert ["kept", "a password"] == hosts.read(2)
+    follow(hosts, 1, erase_again)
+    assert ["kept"] == hosts.read(2)
+
+
+def test_a_host_starts_on_a_full_disk_and_frees_space(hosts, disk):
+    """It reads, refuses posts, erases and compacts. A lower retention makes room, and then it accepts posts."""
+    line, (address,) = f"threefold serve --host 10.0.0.1 {DATA}", hosts.facades(1)
+    hosts.start(1, line).wait_for("ready")
+    old = [ids.first_id(ids.now_ms() - 3_600_000 + number) for number in range(2_000)]
+    export = "".join(json.dumps({"id": one, "msg": os.urandom(2_000).hex()}) + "\n" for one in old)
+    (hosts.home(1) / "old.ndjson").write_text(export)
+    hosts.run(1, f"threefold import {DATA} < old.ndjson")
+    hosts.post(1, "kept")
+    hosts.running[1].kill()
+    fill(disk)
+
+    hosts.start(1, line).wait_for("ready")
+    fill(disk)
+    eventually(lambda: says_disk_full(address) or post(address, "fits")[0] == 503)
+    assert 200 == call(address, "GET", f"/v1/messages/{old[0]}")[0]
+    assert 204 == call(address, "DELETE", f"/v1/messages/{old[-1]}")[0]
+    hosts.repeat(1, *steps("troubleshooting", "### A full disk"))
+    assert 0 == hosts.running[1].stop()
+    fill(disk)
+
+    configure(hosts, "retention_gb = 0.001\n")
+    hosts.start(1, line).wait_for("ready")
+    eventually(lambda: post(address, "there is room again")[0] == 201, timeout_s=LONGEST_S)
+    assert 404 == call(address, "GET", f"/v1/messages/{old[0]}")[0]
+    assert "kept" in hosts.read(1)
+
+
+def test_a_host_is_upgraded_on_a_full_disk(hosts, disk, tmp_path):
+    """It has no reserve, and must rewrite serve.toml and its tables. It reads, and resumes without a restart."""
+    (address,), earlier = hosts.facades(1), checkout_of("4a33425", tmp_path)
+    options = f"serve --host 10.0.0.1 --data {disk} --engine embedded"
+    hosts.start(1, f"env -C {earlier} {sys.executable} -m scripts.cli {options}").wait_for("ready")
+    hosts.post(1, "kept")
+    assert 0 == hosts.running[1].stop()
+    fill(disk)
+
+    hosts.start(1, f"threefold {options}").wait_for("ready")
+    assert ["kept"] == hosts.read(1)
+    eventually(lambda: says_disk_full(address))
+    status, refusal = post(address, "refused")
+    assert (503, True) == (status, "disk full" in refusal["detail"])
+    assert "backed up 1 messages" in follow(hosts, 1, *steps("backup", "## Back up"))
+    (disk / "other").unlink()
+    hosts.post(1, "later")
+    assert (["kept", "later"], []) == (hosts.read(1), hosts.running[1].events("a process ended"))
+
+
+def test_waitress_finds_a_secure_host_that_starts_later_and_follows_the_hosts(hosts):
+    """With either configuration file, it demands the host's tokens, and goes on with a host that joins later."""
+    token = hosts.run(1, "threefold keys init secrets").strip()
+    hosts.run(1, "scp -rp secrets 10.0.0.2:")
+    servers = [f"{hosts.hosts.address(1)}:{port}" for port in (8080, 8081)]
+    for line, server in zip(steps("wsgi", "# Running the facade on waitress"), servers, strict=True):
+        hosts.start(1, "env " + line.replace("127.0.0.1:8080", server))
+    eventually(lambda: all(call(server, "GET", "/readyz")[0] == 503 for server in servers), timeout_s=LONGEST_S)
+
+    first = hosts.start(1, f"threefold serve --host 10.0.0.1 {DATA} --secrets secrets")
+    for server in servers:
+        eventually(lambda server=server: post(server, "early", token)[0] == 201, timeout_s=LONGEST_S)
+        assert 401 == post(server, "anonymous")[0]
+    hosts.start(2, f"threefold serve --host 10.0.0.2 --peers 10.0.0.1 {DATA} --secrets secrets")
+    wait_until_in_sync(*servers, token=token)  # each lists the two hosts
+    assert 0 == first.stop()
+    for server in servers:
+        eventually(lambda server=server: post(server, "late", token)[0] == 201, timeout_s=LONGEST_S)
+    assert {"early", "late"} == set(call(hosts.facades(2)[0], "GET", "/facade", token=token)[1]["logs"])
