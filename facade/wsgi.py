@@ -136,6 +136,9 @@ class _Facade:
         return True
 
     def _refuse(self, environ: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
+        if environ.get("PATH_INFO") == "/livez":  # a restart would not help
+            start_response("200 OK", [*problem.SECURITY, ("Content-Length", "0")])
+            return []
         reason = f"there is no {data_folder.CONFIG} in the folder of {config.CONFIG_FILE} yet: start `threefold serve`"
         headers, body = error_response(environ.get("PATH_INFO", ""), environ.get("CONTENT_TYPE"), 503, reason)
         start_response("503 Service Unavailable", [*headers, *problem.SECURITY, ("Content-Length", str(len(body)))])

@@ -77,6 +77,7 @@ def update(path: Path, text: str) -> None:
         if getattr(error.__cause__, "errno", 0) not in (errno.ENOSPC, errno.EDQUOT):
             raise
         try:
+            path.with_name(f"{path.name}.new").unlink(missing_ok=True)  # the draft of `write_private`
             with path.open("r+", encoding="utf-8") as file:
                 path.chmod(0o600)
                 file.write(text + "\n")

@@ -119,7 +119,7 @@ def _other_host(hosts: list[Path], command: str, looked_at: Path) -> str:
 
 
 def _nothing_runs(path: Path, folder: Path) -> str:
-    if (folder / "logs").is_dir() and len(_journals(folder)) != 1:
+    if os.access(folder / "logs" / "facade.log", os.F_OK):
         return f"the cluster of {folder} is not running: `threefold cluster up` starts it. {ELSEWHERE}"
     looked_at = dict.fromkeys(map(str, (data_folder.default_folder(path, os.environ).resolve(), folder)))
     start = f"threefold serve --data {shlex.quote(str(folder))}" if _journals(folder) else "threefold serve"

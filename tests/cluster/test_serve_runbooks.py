@@ -12,9 +12,9 @@ import pytest
 from common import ids
 from nodes.storage.maintenance.backup import manifest_of
 from tests.cluster.test_host_runbooks import site, threefold, wheel  # noqa: F401 (fixtures)
+from tests.support.disks import fill, small_disk
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.manual import blocks
-from tests.support.processes import run_command
 from tests.support.served import LONGEST_S, status_of, wait_until_in_sync
 from tests.support.versions import checkout_of
 from tests.support.waiting import eventually
@@ -62,14 +62,6 @@ def post(address, text, token=""):
     return call(address, "POST", "/v1/messages", {"msg": text}, token)
 
 
-def fill(disk):
-    """Take all free space of a disk, as another program would."""
-    with contextlib.suppress(OSError), (disk / "other").open("ab", buffering=0) as file:
-        while file.write(bytes(4_096)):
-            pass
-    assert 0 == shutil.disk_usage(disk).free
-
-
 def says_disk_full(address):
     """True if the status names a full disk as its reason."""
     return "disk full" in (status_of(address) or {}).get("reason", "")
@@ -90,11 +82,8 @@ def hosts(site):  # noqa: F811 (a fixture)
 @pytest.fixture
 def disk(hosts):
     """The data folder of the first host, on a file system of 40 MB."""
-    (folder := hosts.home(1) / "disk").mkdir()
-    run_command("mount", "-t", "tmpfs", "-o", "size=40m,mode=700", "small", str(folder))
-    yield folder
-    hosts.kill_all()
-    run_command("umount", "--lazy", str(folder))
+    with small_disk(hosts.home(1) / "disk") as folder:
+        yield folder
 
 
 def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
@@ -148,7 +137,7 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
 
 
 def test_a_host_starts_on_a_full_disk_and_frees_space(hosts, disk):
-    """It reads, refuses posts, erases and compacts. A lower retention makes room, and then it accepts posts."""
+    """It reads, says so, erases and compacts. A lower retention makes room, and then it accepts posts."""
     line, (address,) = f"threefold serve --host 10.0.0.1 {DATA}", hosts.facades(1)
     hosts.start(1, line).wait_for("ready")
     old = [ids.first_id(ids.now_ms() - 3_600_000 + number) for number in range(2_000)]
@@ -160,8 +149,7 @@ def test_a_host_starts_on_a_full_disk_and_frees_space(hosts, disk):
     fill(disk)
 
     hosts.start(1, line).wait_for("ready")
-    fill(disk)
-    eventually(lambda: says_disk_full(address) or post(address, "fits")[0] == 503)
+    eventually(lambda: says_disk_full(address))
     assert 200 == call(address, "GET", f"/v1/messages/{old[0]}")[0]
     assert 204 == call(address, "DELETE", f"/v1/messages/{old[-1]}")[0]
     hosts.repeat(1, *steps("troubleshooting", "### A full disk"))
@@ -184,7 +172,7 @@ def test_a_host_is_upgraded_on_a_full_disk(hosts, disk, tmp_path):
     assert 0 == hosts.running[1].stop()
     fill(disk)
 
-    hosts.start(1, f"threefold {options}").wait_for("ready")
+    hosts.start(1, f"threefold {options}", THREEFOLD_FACADE__DEADLINE_S="2").wait_for("ready")
     assert ["kept"] == hosts.read(1)
     eventually(lambda: says_disk_full(address))
     status, refusal = post(address, "refused")

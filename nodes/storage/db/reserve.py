@@ -13,7 +13,7 @@ from nodes.storage.db.connections import is_full
 
 # The write-ahead log is copied into the database at 4 MB, one step of retention writes 2 MB, and a segment has a few.
 RESERVE_BYTES = 16 << 20
-DISK_SHARE = 1 / 8  # limit on a small disk
+DISK_SHARE = 1 / 5  # limit on a small disk
 MARGIN_BYTES = 1 << 20  # free beside the reserve before a disk stops being full, so that the state does not flap
 STEP_BYTES = 64 << 10  # of one allocation; some file systems allocate all or nothing
 

@@ -1,11 +1,16 @@
 """Tests of facade.wsgi without a cluster; tests/cluster/interface/test_servers.py has the HTTP contract."""
 
+import pytest
 import urllib3
 
+from common import config
 from common.hostport import split
-from scripts.launcher.ports import write_config
+from common.roster import Roster, write_roster
+from scripts import served
+from scripts.launcher.ports import free_addresses, write_config
 from tests.support.processes import run_program
 from tests.support.servers import facade_on
+from tests.support.waiting import eventually
 
 
 def test_waitress_serves_the_facade_with_its_configuration(tmp_path):
@@ -18,6 +23,24 @@ def test_waitress_serves_the_facade_with_its_configuration(tmp_path):
         assert 7 == pool.request("GET", "/v1/limits").json()["fields"]
         assert 421 == pool.request("GET", "/facade", headers={"Host": "other.test", "Accept-Language": "en"}).status
         assert [400, 429] == [pool.request("GET", "/v1/messages?limit=0").status for _ in range(2)]
+
+
+@pytest.mark.parametrize("file", ["config.toml", "host/serve.toml"])
+def test_waitress_takes_the_settings_of_a_host_that_starts_later(tmp_path, file):
+    """It is not ready before, and follows each restart of the host with other settings."""
+    write_config(tmp_path / "config.toml")
+    folder, own, state = tmp_path / "host", free_addresses(1)[0], {"XDG_STATE_HOME": str(tmp_path)}
+    with (
+        facade_on("waitress", tmp_path / file, **state) as (address, _),
+        urllib3.HTTPConnectionPool(*split(address), retries=False) as pool,
+    ):
+        assert 503 == pool.request("GET", "/readyz").status
+        for fields in (7, 8):
+            with served.locked(folder):
+                write_roster(folder, Roster(own).joined())
+                served.remember(tmp_path / "config.toml", folder, state)
+                served.write_config(folder, config.check({"serve": {"host": own}, "limits": {"fields": fields}}))
+                eventually(lambda fields=fields: pool.request("GET", "/v1/limits").json().get("fields") == fields)
 
 
 def test_a_missing_configuration_is_one_sentence(tmp_path):

@@ -1,0 +1,100 @@
+"""Tests of a journal on a real file system that has no free space."""
+
+import asyncio
+from contextlib import closing
+
+import pytest
+
+from common import ids
+from common.errors import FatalError, StoreError
+from common.protocol.content import Message
+from nodes.storage.db.reserve import reserve_of
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance import backup
+from scripts import served
+from tests.support.disks import fill, small_disk
+from tests.support.nodes.journals import range_of
+from tests.support.versions import unpack
+
+pytestmark = pytest.mark.needs("mount", "root")
+
+
+@pytest.fixture
+def path(tmp_path):
+    """The path of a journal on a small disk."""
+    with small_disk(tmp_path / "disk") as disk:
+        yield disk / "journal-5002.sqlite"
+
+
+def opened(path, cluster="logs"):
+    """The journal, as a node opens it."""
+    return closing(SqliteJournal(path, cluster, "a:1", keeps_reserve=True))
+
+
+async def add(journal, after, count):
+    """Commit messages of 200 bytes."""
+    messages = [Message(ids.first_id(10**12 + number), "x" * 200) for number in range(after, after + count)]
+    await journal.commit([range_of(messages, after=after)], None)
+
+
+async def test_the_reserve_opens_and_seals_a_journal_and_is_taken_back(path):
+    """Other programs get none of its space, however often the journal is opened."""
+    with opened(path) as journal:
+        await add(journal, 0, 500)
+        assert "" == journal.why_full()
+    for _ in range(3):
+        fill(path.parent)
+        with opened(path) as journal:
+            assert ("disk full" in journal.why_full(), journal.is_copy) == (True, False)
+            journal.sealing = True
+            await journal.compactor.compact()
+            assert 500 == (await journal.size()).sealed_messages
+        assert reserve_of(path).stat().st_size > 7_000_000
+    with opened(path) as journal:
+        (path.parent / "other").unlink()
+        assert "" == journal.why_full()
+
+
+async def test_messages_leave_half_of_the_reserve_for_removals(path):
+    """A commit that does not fit says why, and everything before it stays."""
+    with opened(path) as journal:
+        whole, count = reserve_of(path).stat().st_size, 0
+        fill(path.parent)
+        with pytest.raises(StoreError, match="disk full"):  # noqa: PT012
+            for _ in range(100):
+                await add(journal, count, 1_000)
+                count += 1_000
+        assert count == (await journal.size()).messages > 0
+        assert reserve_of(path).stat().st_size >= 0.45 * whole
+
+
+@pytest.mark.parametrize("version", ["50c0d90-hazelcast", "b5032b9-embedded"])
+async def test_a_journal_without_a_reserve_is_read_until_there_is_room(path, tmp_path, version):
+    """That includes those of earlier versions, whose upgrade waits. A backup works meanwhile."""
+    unpack(version, path)
+    fill(path.parent)
+    manifest, _ = backup.back_up(path, tmp_path / "backup")
+    with opened(path, manifest.cluster) as journal:
+        messages, _ = await journal.read("", 1_000)
+        assert (True, manifest.messages) == (journal.is_copy, (await journal.size()).messages)
+        await journal.check()
+        with pytest.raises(StoreError, match="disk full"):
+            await journal.new_incarnation()
+        room = asyncio.create_task(journal.wait_for_room())
+        await asyncio.sleep(0)
+        assert not room.done()
+        (path.parent / "other").unlink()
+        await asyncio.wait_for(room, 30)
+    with opened(path, manifest.cluster) as journal:
+        assert (False, messages) == (journal.is_copy, (await journal.read("", 1_000))[0])
+
+
+def test_settings_are_rewritten_in_place_and_new_files_are_refused(path):
+    """The error says that the disk is full."""
+    served.update(settings := path.with_name("serve.toml"), "a long old text")
+    fill(path.parent)
+    served.update(settings, "new")
+
+    assert "new\n" == settings.read_text()
+    with pytest.raises(FatalError, match="disk full"):
+        served.update(path.with_name("new.key"), "key")

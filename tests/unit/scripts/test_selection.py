@@ -1,0 +1,125 @@
+"""Tests of the folder that the commands of `threefold` choose, and of their advice."""
+
+import os
+from contextlib import closing
+
+import pytest
+from click.testing import CliRunner
+
+from common import config
+from common.errors import FatalError
+from common.roster import Roster, ports_of, write_roster
+from nodes.storage.journal import SqliteJournal
+from scripts import cli, served
+from scripts.cluster import Cluster, journal_name
+from scripts.launcher.ports import free_addresses, write_config
+
+COMMANDS = ["status", "read", "backup copy", "restore copy", "export", "import"]
+COMMANDS += [f"cluster {words}" for words in ("wipe -y", "status", "verify", "compact", "down", "remove 10.0.0.1")]
+
+
+class Machine:
+    """A configuration, the files that its launchers leave, and the program."""
+
+    def __init__(self, folder):
+        self.folder, self.config = folder, folder / "config.toml"
+        write_config(self.config)
+        self.environ = {"THREEFOLD_CONFIG": str(self.config), "XDG_STATE_HOME": str(folder / "state")}
+
+    def host(self, name):
+        """The folder of a stopped host."""
+        folder, own = self.folder / name, free_addresses(1)[0]
+        write_roster(folder, Roster(own).joined())
+        tables = {
+            "serve": {"host": own},
+            "facade": {"address": own},
+            "storage": {"directory": str(folder)},
+            "service_ips": {"logging-service": [ports_of(own).node]},
+        }
+        served.write_config(folder, config.check(tables))
+        served.remember(self.config, folder, self.environ)
+        SqliteJournal(folder / journal_name(ports_of(own).node), "logs", own).close()
+        return folder
+
+    def launched(self, *, at_s):
+        """The journal of a stopped `cluster up`, which last ran at a time."""
+        with closing(Cluster(self.config)) as cluster:
+            SqliteJournal(journal := cluster.journal(1), "logs", "a:1").close()
+        (journal.parent / "logs").mkdir()
+        (log := journal.parent / "logs" / "facade.log").touch()
+        for file in (log, *journal.parent.glob("journal*")):
+            os.utime(file, (at_s, at_s))
+        return journal
+
+    def run(self, line):
+        """The exit code, and the output with the error."""
+        words = line.replace("copy", str(self.folder / "copy")).split()
+        unset = {"THREEFOLD_STORAGE__DIRECTORY": None, "FACADE_URL": None}  # also restored afterwards
+        result = CliRunner().invoke(cli.main, words, env=self.environ | unset)
+        return result.exit_code, result.output + (
+            str(result.exception) if isinstance(result.exception, FatalError) else ""
+        )
+
+
+@pytest.fixture
+def machine(tmp_path):
+    """A machine on which nothing has run."""
+    return Machine(tmp_path)
+
+
+@pytest.mark.parametrize("name", ["data/serve", "elsewhere"])
+def test_no_command_acts_on_an_older_folder_than_that_of_the_host(machine, name):
+    """Each names the host's folder and `serve`, and nothing is removed or backed up."""
+    journal, folder = machine.launched(at_s=1_000), machine.host(name)
+    for line in COMMANDS:
+        code, text = machine.run(line)
+        assert (1, True, True) == (code, f"--data {folder}" in text, "threefold serve" in text), (line, text)
+        assert str(journal.parent) in text, line
+
+    assert (True, False) == (journal.exists(), (machine.folder / "copy").exists())
+    assert str(journal) in machine.run(f"backup copy --data {journal.parent}")[1]
+
+
+def test_a_running_host_is_named_although_another_folder_is_newer(machine):
+    """`--data` was forgotten."""
+    folder = machine.host("elsewhere")
+    machine.launched(at_s=2**32)
+    with served.locked(folder):
+        for line in COMMANDS:
+            code, text = machine.run(line)
+            assert (1, True) == (code, f"runs in {folder}: add `--data {folder}`" in text), (line, text)
+        assert "is starting or stopping" in machine.run(f"status --data {folder}")[1]
+
+
+def test_a_stopped_host_gets_the_command_that_starts_it(machine):
+    """Commands that need only its files work."""
+    folder = machine.host("elsewhere")
+    for line, expected in (
+        ("status", 1),
+        ("export", 1),
+        ("cluster down", 1),
+        ("backup copy", 0),
+        ("cluster wipe -y", 0),
+    ):
+        code, text = machine.run(f"{line} --data {folder}")
+        assert (expected, True, False) == (code, "`threefold serve --host 127." in text, "cluster up" in text), text
+
+    assert [] == list(folder.glob("journal*"))
+
+
+def test_cluster_up_keeps_its_commands_if_it_ran_last(machine):
+    """They name its folder."""
+    folder, journal = machine.host("data/serve"), machine.launched(at_s=2**32)
+    assert "`threefold cluster up` starts it" in machine.run("status")[1]
+    code, text = machine.run("cluster wipe -y")
+
+    assert (0, True, False) == (code, str(journal.parent) in text, journal.exists())
+    assert list(folder.glob("journal*"))
+
+
+@pytest.mark.parametrize("line", ["status", "backup copy", "cluster wipe -y", "cluster verify"])
+def test_an_unused_folder_is_no_success(machine, line):
+    """The host may have been started by another account."""
+    code, text = machine.run(line)
+
+    assert (1, True, True) == (code, str(machine.folder / "data" / "serve") in text, "--data" in text), text
