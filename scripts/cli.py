@@ -18,7 +18,7 @@ from click.shell_completion import get_completion_class
 from common import VERSION, config, data_folder, files, hostport, process
 from common.config import expanded
 from common.errors import ConfigError
-from scripts import output
+from scripts import output, selection
 from scripts.api import ApiError, field_options, own_errors
 from scripts.client import Client
 from scripts.client.client import TRUNCATED
@@ -28,7 +28,6 @@ from scripts.commands.search import query
 from scripts.commands.send import Duration, bench, send
 from scripts.commands.status import DEGRADED, REFRESH_S, status, top
 from scripts.commands.terminal import NAME, Terminal, form_option
-from scripts.launcher import selection
 
 __all__ = [
     "DEGRADED",

@@ -674,7 +674,7 @@ class SqliteJournal:
     def _failure(self, error: BaseException) -> StoreError:
         """Convert an error to a StoreError, and mark the journal as broken if the error is final."""
         if not is_final(error):
-            cause = f"{DISK_FULL}, so " if is_full(error) else ""
+            cause = f"{DISK_FULL}, so " if is_full(error) and self.why_full() else ""
             return StoreError(f"{cause}the journal failed: {error}")
         if not self.why:
             self.why = f"{self._path}: {reason_of(error)}"

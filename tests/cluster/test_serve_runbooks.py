@@ -119,7 +119,7 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     assert 2 == len((hosts.home(3) / "messages.ndjson").read_text().splitlines())
     assert ["kept", "a password"] == hosts.read(3)
 
-    hosts.post(1, "after the backup")
+    hosts.post(1, "after-the-backup")
     eventually(lambda: call(first, "DELETE", f"/v1/messages/{secret}")[0] == 204)
     hosts.kill_all()
     save_erased, wipe, restore, erase_again = steps("backup", "## Restore")

@@ -69,14 +69,15 @@ def why_no_facade(path: Path, data: Path | str | None) -> str:
 
 def _without_running_host(path: Path, command: str) -> Path:
     """The configuration for a command without `--data` while no host runs in the default folder."""
-    from scripts.launcher import processes  # noqa: PLC0415 (the commands of the client must start quickly)
-
     settings, folder = config.load(path, os.environ), _launcher_folder(path)
-    if any(str(path.resolve()) in arguments for arguments, _ in processes.running()):
-        return path
     hosts = _likelier_hosts(path, folder)
-    if (command in USES_NODES or not hosts) and data_folder.has_registry(settings) and _is_known(folder, command):
-        return path
+    if data_folder.has_registry(settings):
+        # A host on loopback has the default addresses, but not the files of this folder.
+        theirs = {
+            config.load(host / CONFIG, {}).registry.addresses[0] for host in filter(data_folder.is_running, hosts)
+        }
+        if command in USES_NODES or (_used_s(folder) and theirs.isdisjoint(settings.registry.addresses)):
+            return path
     if hosts == [folder]:
         return folder / CONFIG
     if hosts:
@@ -89,11 +90,6 @@ def _without_running_host(path: Path, command: str) -> Path:
     if command != "restore":
         click.echo(f"note: {_nothing_runs(path, folder)}", err=True)
     return path
-
-
-def _is_known(folder: Path, command: str) -> bool:
-    """False if a command needs files, and no cluster has left any in a folder: then the one that runs has another."""
-    return command in USES_NODES or bool(_used_s(folder))
 
 
 def _likelier_hosts(path: Path, folder: Path) -> list[Path]:
