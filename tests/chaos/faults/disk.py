@@ -12,6 +12,7 @@ import psutil
 
 from common.errors import FatalError
 from nodes.storage.db.files import segments_of
+from nodes.storage.db.reserve import reserve_of
 from nodes.storage.maintenance import backup
 from scripts.launcher import processes
 from tests.chaos.faults.stage import DEAD_S, NODES, stopped
@@ -124,6 +125,7 @@ def full(stage):
     processes.end([stage.node(victim)], psutil.Process.terminate)
     _move(stage.cluster.journal(victim), small)
     stage.cluster.start([victim], quiet)
+    reserve_of(stage.cluster.journal(victim)).unlink()  # it would last for the whole fault
     used_bytes = shutil.disk_usage(small).used
     stage.recorder.mark("full")
     run_command("mount", "-o", f"remount,size={used_bytes + ROOM_BYTES}", str(small))
