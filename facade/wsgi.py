@@ -109,6 +109,11 @@ class _Facade:
         """Assemble the facade; False if its settings and its key are the same as before."""
         folder, scheduler = self._path.parent, self._scheduler
         settings = config.load(self._path, os.environ)
+        if settings.facade.has_tls:
+            raise FatalError(
+                "[facade] tls_cert is set, but a WSGI server would not use it: run `python -m facade`, or "
+                "terminate TLS in a proxy and set THREEFOLD_FACADE__TLS_CERT='' and THREEFOLD_FACADE__TLS_KEY=''"
+            )
         keys = process.keyring_of(settings, folder, settings.serve.host or settings.facade.address)
         state = (self._path, settings, keys and keys.secret)
         if self._state and (state == self._state or not settings.serve.host):

@@ -15,7 +15,7 @@ import click
 from click.core import ParameterSource
 from click.shell_completion import get_completion_class
 
-from common import VERSION, config, data_folder, files, hostport, process
+from common import VERSION, config, data_folder, files, process
 from common.config import expanded
 from common.errors import ConfigError
 from scripts import output, selection
@@ -28,6 +28,7 @@ from scripts.commands.search import query
 from scripts.commands.send import Duration, bench, send
 from scripts.commands.status import DEGRADED, REFRESH_S, status, top
 from scripts.commands.terminal import NAME, Terminal, form_option
+from scripts.trust import PinnedContext, pinned_context
 
 __all__ = [
     "DEGRADED",
@@ -87,8 +88,13 @@ class LazyCommand(click.Command):
 
 def configured_url(data: Path | str | None = None) -> str:
     """The URL of the facade of `serve` or `cluster up`. Another program's config.toml in this folder is ignored."""
-    path = selection.served_config(_client_config_path(), data)
-    return hostport.local_url(config.load(path, os.environ).facade.address)
+    return configured_facade(data)[0]
+
+
+def configured_facade(data: Path | str | None = None) -> tuple[str, PinnedContext | None]:
+    """The URL of `configured_url`, and for HTTPS a context that accepts the certificate of that facade."""
+    settings = config.load(path := selection.served_config(_client_config_path(), data), os.environ)
+    return settings.facade.local_url, pinned_context(settings, path.parent)
 
 
 def _client_config_path() -> Path:
@@ -171,7 +177,9 @@ def _with_connection_options(command: click.Command) -> click.Command:
     "else the facade on this machine.",
 )
 @click.option(
-    "--ca-file", type=click.Path(path_type=Path), help="Certificates (PEM) that an https URL is checked against."
+    "--ca-file",
+    type=click.Path(path_type=Path),
+    help="Certificates (PEM) that an https URL is checked against. Default: FACADE_CA_FILE, else the system's.",
 )
 @click.option("--token", default="", envvar="FACADE_TOKEN", help="Bearer token; better: set FACADE_TOKEN instead.")
 @click.option(
@@ -217,12 +225,14 @@ def main(
         is_option = context.get_parameter_source("urls") is ParameterSource.COMMANDLINE
         all_urls = (*later_urls, *urls) if is_option else later_urls or urls
         certificates = context.meta.get(f"{NAME}.ca_file", ca_file)
-        if not all_urls:
+        url, pinned = " ".join(all_urls), None
+        if not url:
             context.meta[LOCAL] = context.meta.get(f"{NAME}.data", data)
+            url, pinned = configured_facade(context.meta[LOCAL])
         return Client(
-            " ".join(all_urls) or configured_url(context.meta.get(f"{NAME}.data", data)),
+            url,
             context.meta.get(f"{NAME}.token", token),
-            ca_file=str(expanded(certificates)) if certificates else None,
+            ca_file=str(expanded(certificates)) if certificates else pinned,
             retry_s=retry_s,
             proxy_loopback=False,
             on_truncated=lambda: click.echo(f"warning: {TRUNCATED}", err=True),

@@ -43,6 +43,15 @@ def test_waitress_takes_the_settings_of_a_host_that_starts_later(tmp_path, file)
                 eventually(lambda fields=fields: pool.request("GET", "/v1/limits").json().get("fields") == fields)
 
 
+def test_waitress_does_not_serve_in_clear_text_what_should_be_encrypted(tmp_path):
+    """It cannot use the certificate, so it does not start."""
+    write_config(path := tmp_path / "config.toml")
+    environ = {"THREEFOLD_FACADE__TLS_CERT": "cert.pem", "THREEFOLD_FACADE__TLS_KEY": "key.pem"}
+    arguments = ("--listen=127.0.0.1:0", "--call", "facade.wsgi:create")
+    ended = run_program("waitress", *arguments, THREEFOLD_CONFIG=str(path), **environ)
+    assert (1, True) == (ended.returncode, "terminate TLS in a proxy" in ended.stderr)
+
+
 def test_a_missing_configuration_is_one_sentence(tmp_path):
     """The server does not start."""
     path = str(tmp_path / "missing.toml")
