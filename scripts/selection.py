@@ -71,12 +71,15 @@ def _without_running_host(path: Path, command: str) -> Path:
     """The configuration for a command without `--data` while no host runs in the default folder."""
     settings, folder = config.load(path, os.environ), _launcher_folder(path)
     hosts = _likelier_hosts(path, folder)
-    if data_folder.has_registry(settings):
-        # A host on loopback has the default addresses, but not the files of this folder.
-        theirs = {
-            config.load(host / CONFIG, {}).registry.addresses[0] for host in filter(data_folder.is_running, hosts)
-        }
-        if command in USES_NODES or (_used_s(folder) and theirs.isdisjoint(settings.registry.addresses)):
+    # A host on loopback has the default addresses, so it is the one that answers there; but it has its own files.
+    running = {
+        config.load(host / CONFIG, {}).registry.addresses[0]: host for host in filter(data_folder.is_running, hosts)
+    }
+    answering = [running[address] for address in settings.registry.addresses if address in running]
+    if command != "cluster remove":
+        if answering and command in USES_NODES:
+            return answering[0] / CONFIG
+        if not answering and (command in USES_NODES or _used_s(folder)) and data_folder.has_registry(settings):
             return path
     if hosts == [folder]:
         return folder / CONFIG

@@ -26,13 +26,14 @@ class Machine:
         write_config(self.config)
         self.environ = {"THREEFOLD_CONFIG": str(self.config), "XDG_STATE_HOME": str(folder / "state")}
 
-    def host(self, name):
+    def host(self, name, registry=None):
         """The folder of a stopped host."""
         folder, own = self.folder / name, free_addresses(1)[0]
         write_roster(folder, Roster(own).joined())
         tables = {
             "serve": {"host": own},
             "facade": {"address": own},
+            "registry": {"addresses": [registry or ports_of(own).registry]},
             "storage": {"directory": str(folder)},
             "service_ips": {"logging-service": [ports_of(own).node]},
         }
@@ -89,6 +90,14 @@ def test_a_running_host_is_named_although_another_folder_is_newer(machine):
             code, text = machine.run(line)
             assert (1, True) == (code, f"runs in {folder}: add `--data {folder}`" in text), (line, text)
         assert "is starting or stopping" in machine.run(f"status --data {folder}")[1]
+
+
+def test_a_host_at_the_configured_addresses_is_asked_but_keeps_its_files(machine):
+    """That is a host on loopback, whose nodes commands reach without `--data`."""
+    folder = machine.host("elsewhere", registry=config.load(machine.config).registry.addresses[0])
+    with served.locked(folder):
+        assert f"check that `threefold serve` runs in {folder}" in machine.run("cluster verify")[1]
+        assert f"add `--data {folder}`" in machine.run("backup copy")[1]
 
 
 def test_a_stopped_host_gets_the_command_that_starts_it(machine):
