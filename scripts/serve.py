@@ -17,7 +17,7 @@ import click
 import msgspec
 import structlog
 
-from common import config, hostport, keyring, process
+from common import config, hostport, keyring, process, processor
 from common.cluster.ids import NO_ID, ClusterId
 from common.cluster.settings import shared_settings
 from common.config import config_option, expanded
@@ -90,6 +90,7 @@ def main(
     threefold serve --host D --peers A               add a host to a running cluster
     threefold serve --host E --moved-from D          after the address has changed
     """  # noqa: D301 (click keeps the lines after a backspace character)
+    processor.check()
     own, others = _addresses(host, peers, port)
     earlier = _address("--moved-from", moved_from, port) if moved_from else ""
     given = certificate.with_files(config.load(path, os.environ), path.parent, tls)
