@@ -173,9 +173,10 @@ async def _run_logging(settings: config.Config, options: Options) -> None:
     peers = [address for address in nodes if address != options.address]
     await _refuse_early_conversion(options.journal, peers, options.keys)
     has_copied = False
-    while not stopping.done() and (copy := await _serve(settings, options, peers, stopping, has_copied=has_copied)):
-        await _download(options, *copy, stopping)
-        has_copied = True
+    while not stopping.done():
+        if copy := await _serve(settings, options, peers, stopping, has_copied=has_copied):
+            await _download(options, *copy, stopping)
+            has_copied = True
 
 
 async def _download(options: Options, source: str, identity: IdKeeper, stopping: "asyncio.Task[Any]") -> None:
@@ -195,7 +196,7 @@ async def _download(options: Options, source: str, identity: IdKeeper, stopping:
 async def _serve(
     settings: config.Config, options: Options, peers: list[str], stopping: "asyncio.Task[Any]", *, has_copied: bool
 ) -> tuple[str, IdKeeper] | None:
-    """Serve until the process is stopped, or until it should copy the files of a peer.
+    """Serve until the process is stopped, its journal must be reopened, or it should copy the files of a peer.
 
     Returns: the address of that peer, and the identity with which to call it.
     """
@@ -263,7 +264,7 @@ async def _serve(
             *([archiving.run(settings.archive, bucket, journal, replicator, node)] if bucket else []),
         )
         agreeing = asyncio.create_task(identity.run(transport))
-        watched = [mapping, agreeing, behind, *broken]
+        watched = [mapping, agreeing, behind, asyncio.create_task(journal.wait_for_room()), *broken]
         background = [*watched, *process.in_background(*works)]
         try:
             await asyncio.wait({stopping, listening, *watched}, return_when=asyncio.FIRST_COMPLETED)
@@ -296,6 +297,7 @@ def _open_journal(
         retention=Retention(storage.retention_days, storage.retention_gb),
         sizes=SegmentLimits(segment_rows=storage.segment_records),
         remote=bucket,
+        keeps_reserve=True,
     )
 
 

@@ -121,6 +121,7 @@ def main(
             roster = client.enter(own, others, stored, journal_id=journal_id, settings=shared_settings(settings))
         if not (folder / FILE).exists() or read_roster(folder) != roster:  # a restart must work on a full disk, too
             write_roster(folder, roster)
+        served.remember(path, folder, os.environ)
         environ = config.without_overrides(os.environ)
         with closing(Cluster(served.write_config(folder, settings), environ=environ)) as cluster:
             _run(cluster, Supervisor({part.name: part.arguments for part in cluster.parts}, environ), key)

@@ -295,7 +295,7 @@ def _failure(error: Exception) -> UnavailableError:
     if isinstance(error, exceptions.ReadTimeoutError):
         reason = "there was no answer within the timeout"
     elif isinstance(error.__cause__, ConnectionRefusedError) and not is_proxy:
-        reason = "connection refused: no facade runs there; `threefold cluster up` starts a cluster"
+        reason = "connection refused: no facade runs there; `threefold serve` starts one"
     elif "self-signed" in reason or "local issuer" in reason:
         reason += "; to trust a private CA or a self-signed certificate, set FACADE_CA_FILE=ca.pem"
     elif "WRONG_VERSION_NUMBER" in reason:
