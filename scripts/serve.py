@@ -119,8 +119,7 @@ def main(
             stored = client.move(stored, own) if stored and stored.own != own else stored
             journal_id = _journal_id(folder / journal_name(ports_of(own).node))
             roster = client.enter(own, others, stored, journal_id=journal_id, settings=shared_settings(settings))
-        if not (folder / FILE).exists() or read_roster(folder) != roster:  # a restart must work on a full disk, too
-            write_roster(folder, roster)
+        _store_roster(folder, roster)
         served.remember(path, folder, os.environ)
         environ = config.without_overrides(os.environ)
         with closing(Cluster(served.write_config(folder, settings), environ=environ)) as cluster:
@@ -269,6 +268,17 @@ def _stored_roster(folder: Path, own: str, moved_from: str = "") -> Roster | Non
         f"{folder} belongs to the host {roster.own} of a cluster: start with --host {roster.own}, "
         f"or add --moved-from {roster.own} if its address has changed"
     )
+
+
+def _store_roster(folder: Path, roster: Roster) -> None:
+    """Store a roster; raises FatalError if that fails, unless its hosts are the same: a restart needs no room."""
+    stored = read_roster(folder) if (folder / FILE).exists() else None
+    try:
+        if stored != roster:
+            write_roster(folder, roster)
+    except FatalError:
+        if not stored or (stored.own, stored.entries) != (roster.own, roster.entries):
+            raise
 
 
 def _engine(chosen: str | None, settings: config.Config, path: Path, own: str) -> str:

@@ -12,7 +12,7 @@ from msgspec import structs
 from common.cluster import ids
 from common.cluster.ids import ClusterId
 from common.cluster.settings import shared_settings
-from common.config import Config
+from common.config import Config, ServiceIps
 from common.protocol.identity import Profile
 from common.protocol.messages import Code, Failure
 from common.roster import Roster, RosterFile, ports_of
@@ -24,6 +24,7 @@ LASTING_S = 3.0  # calls with another id are reported after this time; nodes agr
 QUIET_S = 10.0  # and until there was none for this time; a cluster calls each of its addresses every second
 OLDER_S = 10.0  # how long an address gets requests without an id after it has refused one as an unknown field
 REMEMBERED = 100  # limit on the foreign ids, and on the addresses outside the configuration, that are remembered
+DEFAULT_NODES = ServiceIps().logging_service
 
 
 class Mismatch(NamedTuple):
@@ -138,7 +139,8 @@ class ProcessIdentity(ABC):
                 log.warning("refusing calls of another cluster", sender=caller.address, theirs=other_id, own=own_id)
         reason = f"it belongs to another cluster (id {own_id}, not {other_id})"
         if not (own_id and other_id):
-            reason = f"{'the caller' if own_id else 'it'} has not learned the id of its cluster from a logging node"
+            who = "the caller" if own_id else "it"
+            reason = f"{who} has no cluster id yet; if that lasts, compare [service_ips] logging-service on both sides"
         return Failure(code=Code.FOREIGN, reason=reason, cluster_id=own_id)
 
     def foreign_calls(self) -> str:
@@ -187,6 +189,8 @@ class IdFollower(ProcessIdentity):
     ) -> None:
         if is_registry and profile.address not in profile.registries:  # it was started with --host or --port
             profile = structs.replace(profile, registries=(*profile.registries, profile.address))
+        if not (is_registry or roster) and (len(profile.nodes) == 1 or profile.nodes == DEFAULT_NODES):
+            profile = structs.replace(profile, nodes=())  # such a process needs no list, so this may not be a real one
         super().__init__(profile, clock)
         self._is_registry = is_registry
         self._roster = roster

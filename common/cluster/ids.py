@@ -58,11 +58,12 @@ def id_at_start(stored: ClusterId, *, is_copy: bool, of_host: str, fresh: str) -
 def are_related(one: Profile, other: Profile) -> bool:
     """True if the configurations of two processes describe one cluster.
 
-    A single common node is not enough: that is what a typo or a reused address looks like.
+    A single common host is not enough: that is what a typo or a reused address looks like.
     """
-    if shared := {*one.nodes} & {*other.nodes}:
-        return len(shared) > 1 or {*one.nodes} == {*other.nodes}
-    return not {*one.registries}.isdisjoint(other.registries)  # one of them has no list of nodes of its own
+    nodes, registries = {*one.nodes} & {*other.nodes}, {*one.registries} & {*other.registries}
+    if len(nodes) > 1 or len(registries) > 1:
+        return True
+    return {*one.nodes} == {*other.nodes} if nodes else bool(registries)  # one may have no list of nodes of its own
 
 
 def similarity(one: Profile, other: Profile) -> float:

@@ -118,7 +118,7 @@ class SqliteJournal:
         opened: the content when the journal was opened, and the new incarnation.
         name: a UUID of this journal; a copy that another node opens gets a new one.
         cluster_id, holder: the stored id of its cluster, and the address of the node that stored it.
-        is_copy: it is such a copy; open it again after `wait_for_room`.
+        is_in_memory: it is such a copy; open it again after `wait_for_room`.
         inherited: an earlier version has written to the journal.
         sealing: set it to allow segments, after which earlier versions cannot open the journal.
         segments, sealer, compactor, repairs: the segment files, and the jobs that write them.
@@ -175,7 +175,7 @@ class SqliteJournal:
         self._fetches: dict[Hashable, asyncio.Future[Fetched]] = {}
         self._has_deferred = False
         self._reserve = Reserve(reserve_of(path) if keeps_reserve else None)
-        self.is_copy = False
+        self.is_in_memory = False
 
         def open_with(opener: Callable[[Path, contextlib.ExitStack], Files]) -> None:
             with contextlib.ExitStack() as stack, suspecting_damage():
@@ -191,7 +191,7 @@ class SqliteJournal:
                 if not (is_full(error) and keeps_reserve and path.exists()) or path.with_name(EMBEDDED).exists():
                     raise
                 logger.warning(f"{DISK_FULL}: serving reads from a copy in memory until there is room", path=str(path))
-                self.is_copy = True
+                self.is_in_memory = True
                 open_with(FilesInMemory)
             else:
                 self.segments.reserve = self._reserve
@@ -222,7 +222,7 @@ class SqliteJournal:
             last = self.opened.in_sync or InSyncSet(1, ())
             self.opened = replace(self.opened, in_sync=last._replace(members=()))
         self.needs_scrub = bool(self.cache.erased or self.cache.expired)
-        if not self.is_copy:
+        if not self.is_in_memory:
             self._wal.checkpoint(writer)
         check, ends_s = MessageCheck(), time.perf_counter() + START_S
         while check.step(self._scanners.connection):
@@ -233,12 +233,12 @@ class SqliteJournal:
 
     def why_full(self) -> str:
         """Why clients should not add messages; "" if there is room. Removals and peers may still use the reserve."""
-        is_short = self.is_copy or self._reserve.is_disk_full()
+        is_short = self.is_in_memory or self._reserve.is_disk_full()
         return f"{DISK_FULL}: free space in {self._path.parent}" if is_short else ""
 
     async def wait_for_room(self) -> None:
         """Return when this journal is a copy in memory, and the disk may have room to open the real one."""
-        if not self.is_copy:
+        if not self.is_in_memory:
             await asyncio.Future()
         if not self._reserve.is_disk_full():
             await asyncio.sleep(REOPEN_S)
@@ -661,7 +661,7 @@ class SqliteJournal:
         self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], T], share: float = 1.0
     ) -> T:
         """Write to the database. On a full disk, empty the write-ahead log, and repeat with a share of the reserve."""
-        if self.is_copy:
+        if self.is_in_memory:
             raise OSError(errno.ENOSPC, "it is open for reads only")
         try:
             return work(connection)

@@ -4,9 +4,11 @@ import asyncio
 
 import pytest
 from msgspec import UNSET
+from msgspec.structs import replace
 
+from common import config
 from common.cluster.gate import BlockingGate, Gate
-from common.cluster.identity import LASTING_S, OLDER_S, QUIET_S, IdFollower
+from common.cluster.identity import LASTING_S, OLDER_S, QUIET_S, IdFollower, profile_of
 from common.errors import ForeignError, UnreachableError
 from common.protocol.admin import Inspect, Report
 from common.protocol.identity import Certainty
@@ -30,19 +32,19 @@ class Servers:
     def add(self, address, hosts, cluster_id):
         identity = IdFollower(node(address[0], hosts, cluster_id, Certainty.FINAL), clock=self.clock)
         identity.sources = lambda _other: ()
-        self.handlers[address] = Gate(identity, self).guard(self._handle)
+        self.handlers[address] = Gate(identity, self).guard(self.handle)
         return identity
 
     def add_older(self, address):
         async def handle(request):
             if request.cluster_id is UNSET:
-                return await self._handle(request)
+                return await self.handle(request)
             self.handled.append("refused")
             return Failure(code=Code.INVALID, reason="Ping: Object contains unknown field `cluster_id`")
 
         self.handlers[address] = handle
 
-    async def _handle(self, request):
+    async def handle(self, request):
         self.handled.append(request.cluster_id)
         return READY
 
@@ -120,3 +122,14 @@ def test_a_server_reports_lasting_calls_of_another_cluster(servers):
     assert "" == report_after(0, Ping(cluster_id="b"))
     assert "another cluster (id b)" in report_after(LASTING_S, Ping(cluster_id="b"))
     assert "" == report_after(QUIET_S)
+
+
+def test_a_command_without_a_list_of_nodes_uses_any_cluster_at_its_registry(servers):
+    """Such as `export` with the default configuration, beside a single host of `threefold serve`."""
+    host = config.check({"service_ips": {"logging-service": ["127.0.0.1:5002"]}})
+    registry = IdFollower(replace(profile_of(host, "127.0.0.1:5005"), cluster_id="a"), is_registry=True)
+    registry.sources = lambda _other: ()
+    servers.handlers["127.0.0.1:5005"] = Gate(registry, servers).guard(servers.handle)
+    gate = BlockingGate(IdFollower(profile_of(config.Config())), Blocking(servers))
+
+    assert READY == gate.call("127.0.0.1:5005", Ping(), timeout_s=1.0)

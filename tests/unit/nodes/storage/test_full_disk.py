@@ -45,7 +45,7 @@ async def test_the_reserve_opens_and_seals_a_journal_and_is_taken_back(path):
     for _ in range(3):
         fill(path.parent)
         with opened(path) as journal:
-            assert ("disk full" in journal.why_full(), journal.is_copy) == (True, False)
+            assert ("disk full" in journal.why_full(), journal.is_in_memory) == (True, False)
             journal.sealing = True
             await journal.compactor.compact()
             assert 500 == (await journal.size()).sealed_messages
@@ -76,7 +76,7 @@ async def test_a_journal_without_a_reserve_is_read_until_there_is_room(path, tmp
     manifest, _ = backup.back_up(path, tmp_path / "backup")
     with opened(path, manifest.cluster) as journal:
         messages, _ = await journal.read("", 1_000)
-        assert (True, manifest.messages) == (journal.is_copy, (await journal.size()).messages)
+        assert (True, manifest.messages) == (journal.is_in_memory, (await journal.size()).messages)
         await journal.check()
         with pytest.raises(StoreError, match="disk full"):
             await journal.new_incarnation()
@@ -86,7 +86,7 @@ async def test_a_journal_without_a_reserve_is_read_until_there_is_room(path, tmp
         (path.parent / "other").unlink()
         await asyncio.wait_for(room, 30)
     with opened(path, manifest.cluster) as journal:
-        assert (False, messages) == (journal.is_copy, (await journal.read("", 1_000))[0])
+        assert (False, messages) == (journal.is_in_memory, (await journal.read("", 1_000))[0])
 
 
 def test_settings_are_rewritten_in_place_and_new_files_are_refused(path):
