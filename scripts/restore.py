@@ -20,8 +20,9 @@ from scripts.cluster import Cluster
 @click.command()
 @click.argument("source")
 @click.option("--node", default=1, show_default=True, help="Number of the logging node that gets the backup.")
+@click.option("--merge", is_flag=True, help="Add the messages to a running cluster that SOURCE does not come from.")
 @config_option
-def main(source: str, node: int, path: Path) -> None:
+def main(source: str, node: int, path: Path, *, merge: bool = False) -> None:
     """Restore SOURCE at a stopped, wiped logging node on this machine.
 
     SOURCE is the folder of a backup, or the URL of an archive, such as s3://logs/production. The other nodes copy the
@@ -38,13 +39,16 @@ def main(source: str, node: int, path: Path) -> None:
             _restore_archive(source, journal, settings)
         else:
             _restore_backup(expanded(source), journal, settings.hazelcast.cluster_name)
+        # The configured archive is this cluster's own, even if it has got a new id after the loss of all disks.
+        if (merge or source.rstrip("/") == settings.archive.url.rstrip("/")) and backup.cluster_id_of(journal).family:
+            backup.loosen_cluster_id(journal)
         restored = backup.cluster_id_of(journal)
     except (StoreError, OSError, sqlite3.Error) as error:
         raise FatalError(f"cannot restore {source} to {journal}: {error}") from error
     if hosts and are_of_different_families(restored.family, hosts.roster.cluster_id):
         click.echo(
             f"warning: {source} is of another cluster (id {restored.text}, not {hosts.roster.cluster_id}): "
-            "hosts that still have their journals will refuse this one",
+            "hosts that still have their journals will refuse this one, unless you wipe it and restore with --merge",
             err=True,
         )
     if not settings.serve.host:

@@ -48,11 +48,12 @@ def id_at_start(stored: ClusterId, *, is_copy: bool, of_host: str, fresh: str) -
         of_host: the id in hosts.json, if `threefold serve` runs the node.
         fresh: a new id.
     """
+    fork = f"{family_of(stored.text)}.{fresh}" if is_copy and stored.text else stored.text
     if stored.certainty is Certainty.PROVISIONAL:
-        return ClusterId(of_host or ("" if is_copy else stored.text))
+        return ClusterId(of_host or fork)
     if of_host and family_of(of_host) == family_of(stored.text):
         return stored if of_host == stored.text else ClusterId(of_host, Certainty.INHERITED)
-    return ClusterId(f"{family_of(stored.text)}.{fresh}", Certainty.INHERITED) if is_copy else stored
+    return ClusterId(fork, Certainty.INHERITED) if is_copy else stored
 
 
 def are_related(one: Profile, other: Profile) -> bool:

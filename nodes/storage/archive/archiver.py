@@ -202,7 +202,7 @@ class Archiver:
         try:
             async with self._uploader.lock:
                 self._is_uploader = False
-                self._uploader.head = head = await self._read_manifests()
+                self._uploader.head = head = await self._read_manifests(sample.vector)
         finally:
             await self._note_progress(sample)
         self._bucket.failure = ""
@@ -289,12 +289,11 @@ class Archiver:
 
     # From the manifests to the catalog
 
-    async def _read_manifests(self) -> Head:
+    async def _read_manifests(self, vector: Mapping[int, int]) -> Head:
         """Store the new manifests, after checking that the bucket still has the last known one."""
 
         async def read(number: int) -> ArchiveManifest | None:
-            name, cluster_id = self._journal.cluster_name, self._journal.cluster_id.text
-            return await self._journal.request(partial(manifest.read, self._bucket, name, number, cluster_id))
+            return await self._journal.request(partial(manifest.read, self._bucket, self._journal.cluster_name, number))
 
         head = await self._journal.in_background(lambda log: slots.head(log.sql))
         if head.number and not ((known := await read(head.number)) and known.head == head):
@@ -303,6 +302,7 @@ class Archiver:
                 raise StoreError(f"{self._bucket.failure}: its manifest {head.number} is missing or differs")
             head = Head()
         while new := await read(head.number + 1):
+            manifest.check_owner(self._bucket, new, self._journal.cluster_id.text, vector)
             self._uploader.replaced(await self._journal.in_transaction(partial(slots.note, manifest=new)))
             head = new.head
         return head

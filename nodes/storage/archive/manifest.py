@@ -116,8 +116,8 @@ def commit(bucket: Bucket, manifest: ArchiveManifest) -> bool:
     return bucket.create(_name(number), data, draft=f"{HISTORY}/{number:012}_{token}")
 
 
-def read(bucket: Bucket, cluster: str, number: int, cluster_id: str = "") -> ArchiveManifest | None:
-    """A manifest of the cluster with a name and, if it is known, an id; None if it does not exist.
+def read(bucket: Bucket, cluster: str, number: int) -> ArchiveManifest | None:
+    """A manifest; None if it does not exist.
 
     Raises:
         StoreError: it cannot be read, or belongs to another cluster.
@@ -133,12 +133,19 @@ def read(bucket: Bucket, cluster: str, number: int, cluster_id: str = "") -> Arc
         raise StoreError(f"{bucket.url}/{_name(number)} is damaged: {error}") from error
     if manifest.cluster != cluster:
         raise StoreError(f"{bucket.url} belongs to cluster {manifest.cluster!r}, not {cluster!r}: use another prefix")
-    if are_of_different_families(manifest.family, cluster_id):
-        raise StoreError(
-            f"{bucket.url} belongs to another cluster (id {manifest.family}, not {cluster_id}): "
-            "use another prefix, or take it over with `threefold restore`"
-        )
     return manifest
+
+
+def check_owner(bucket: Bucket, manifest: ArchiveManifest, cluster_id: str, vector: Mapping[int, int]) -> None:
+    """Raise StoreError if a manifest is of another cluster than a node with an id and a version vector.
+
+    A cluster into which the archive was restored has its records, and continues it under its own id.
+    """
+    if are_of_different_families(manifest.family, cluster_id) and vector.keys().isdisjoint(manifest.head.vector):
+        raise StoreError(
+            f"{bucket.url} belongs to another cluster (id {manifest.family}, not {cluster_id}) and has records that "
+            "this node lacks: use another prefix or, if that cluster is gone, run `threefold restore` with this URL"
+        )
 
 
 def read_all(bucket: Bucket, cluster: str) -> Iterator[ArchiveManifest]:

@@ -18,6 +18,7 @@ from typing import NamedTuple
 from common.cluster.ids import NO_ID, ClusterId, are_of_different_families
 from common.errors import StoreError
 from common.files import flush_folder
+from common.protocol.identity import Certainty
 from nodes.storage.db import checksums, schema, tables
 from nodes.storage.db.connections import UnusableError, connect_without_room, exclusive, is_full, snapshot
 from nodes.storage.db.files import segments_of
@@ -62,6 +63,12 @@ def cluster_id_of(database: Path) -> ClusterId:
     """The cluster id in a journal or a snapshot of any format."""
     with _connected(database) as connection:
         return tables.cluster_id(schema.format_of(connection)[1])
+
+
+def loosen_cluster_id(journal: Path) -> None:
+    """Make the cluster id of a closed journal provisional, so that its node takes that of a running cluster."""
+    with exclusive(journal), _connected(journal, "rw") as connection:
+        tables.set_meta(connection, {tables.CERTAINTY: str(Certainty.PROVISIONAL.value)})
 
 
 def back_up(journal: Path, folder: Path) -> tuple[Manifest, int]:

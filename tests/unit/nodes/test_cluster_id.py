@@ -4,6 +4,7 @@ import asyncio
 from contextlib import closing
 
 import pytest
+from click.testing import CliRunner
 from msgspec.structs import replace
 
 from common import config
@@ -21,6 +22,7 @@ from nodes.storage.archive.manifest import ArchiveManifest, Head
 from nodes.storage.archive.restore import restore
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
+from scripts import restore as restore_command
 
 A, B, C = (f"10.0.0.{number}:5002" for number in (1, 2, 3))
 FINAL = ClusterId("a", Certainty.FINAL)
@@ -81,16 +83,31 @@ def test_a_journal_at_another_address_forgets_its_peers(tmp_path):
     assert started(tmp_path / "a", profile(B, B)).opened.in_sync is None
 
 
-def test_an_archive_belongs_to_the_family_of_its_cluster(tmp_path):
+def test_an_archive_belongs_to_its_family_and_to_a_cluster_that_has_its_records(tmp_path):
     """A journal that is restored from it is of that family."""
     (tmp_path / "bucket").mkdir()
     bucket, own = Bucket(f"file://{tmp_path}/bucket"), profile(A, A)
-    assert manifest.commit(bucket, ArchiveManifest(cluster=own.name, family="a", head=Head(number=1)))
+    first = ArchiveManifest(cluster=own.name, family="a", head=Head(number=1, vector={7: 1}))
+    assert manifest.commit(bucket, first)
     with pytest.raises(StoreError, match="belongs to another cluster"):
-        manifest.read(bucket, own.name, 1, "b")
+        manifest.check_owner(bucket, first, "b", {8: 1})
+    manifest.check_owner(bucket, first, "b", {7: 1, 8: 1})
     asyncio.run(restore(bucket, own.name, tmp_path / "journal"))
 
-    assert manifest.read(bucket, own.name, 1, started(tmp_path / "journal", own, draws="x").held.text)
+    assert "a.x" == started(tmp_path / "journal", own, draws="x").held.text
+
+
+@pytest.mark.parametrize(("options", "expected"), [((), "a.x"), (("--merge",), "b")])
+def test_a_backup_joins_another_cluster_only_if_it_is_told_to(tmp_path, options, expected):
+    """As after the loss of all disks, when the cluster has started empty."""
+    started(tmp_path / "lost", profile(C, C))
+    backup.back_up(tmp_path / "lost", tmp_path / "backup")
+    (path := tmp_path / "config.toml").write_text("# defaults")
+    restored = CliRunner().invoke(restore_command.main, [str(tmp_path / "backup"), "--config", str(path), *options])
+    peer = replace(profile(B, A, B), cluster_id="b", certainty=Certainty.FINAL)
+
+    assert 0 == restored.exit_code
+    assert expected == started(tmp_path / "data" / "journal-5002.sqlite", profile(A, A, B), peer, draws="x").held.text
 
 
 @pytest.mark.parametrize(

@@ -52,7 +52,8 @@ def test_a_node_takes_the_firmest_id_of_its_own_cluster(own, others, expected):
         (("a", FINAL), True, "", ("a.new", INHERITED)),
         (("a.x", FINAL), True, "", ("a.new", INHERITED)),
         (("a.x", FINAL), False, "a", ("a", INHERITED)),  # a copy that was told to join
-        (("a", PROVISIONAL), True, "", NO_ID),
+        (("a", PROVISIONAL), True, "", ("a.new", PROVISIONAL)),
+        (NO_ID, True, "", NO_ID),
         (NO_ID, False, "b", ("b", PROVISIONAL)),
     ],
 )
