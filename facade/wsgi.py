@@ -77,8 +77,12 @@ class _Facade:
             self._problem = ""
         except FatalError as error:
             if str(error) != self._problem:
-                log.warning("keeping the last configuration", reason=str(error))
+                log.warning("the configuration cannot be used", reason=str(error))
             self._problem = str(error)
+            if self._path.name == data_folder.CONFIG:  # the host's new settings may ask for tokens
+                self._retire()
+                self._state, self._retire, self._app = None, lambda: None, self._refuse
+                self.bridge.replace(self._app, self._limits, watch_client=self._watch_client)
 
     def _locate(self) -> bool:
         """Find the configuration; False if it is a serve.toml that does not exist yet.
@@ -145,6 +149,7 @@ class _Facade:
             start_response("200 OK", [*problem.SECURITY, ("Content-Length", "0")])
             return []
         reason = f"there is no {data_folder.CONFIG} in the folder of {config.CONFIG_FILE} yet: start `threefold serve`"
+        reason = "the settings of the host cannot be used: see the log of this server" if self._problem else reason
         headers, body = error_response(environ.get("PATH_INFO", ""), environ.get("CONTENT_TYPE"), 503, reason)
         start_response("503 Service Unavailable", [*headers, *problem.SECURITY, ("Content-Length", str(len(body)))])
         return [] if environ["REQUEST_METHOD"] == "HEAD" else [body]

@@ -208,33 +208,33 @@ async def _serve(
         stack.push_async_callback(asyncio.to_thread, journal.close)
         roster = options.hosts.roster if options.hosts else None
         identity = IdKeeper(profile_of(settings, options.address, roster), journal, roster)
-        transport = NetworkGate(identity, stack.enter_context(contextlib.closing(PipelinedTransport(options.keys))))
-        await identity.establish(transport)
+        network = NetworkGate(identity, stack.enter_context(contextlib.closing(PipelinedTransport(options.keys))))
+        await identity.establish(network)
         limits = Settings(
             assemble_s=storage.assemble_s, min_in_sync=storage.min_in_sync, newcomer=bool(roster and roster.has_joined)
         )
         core = Core(options.address, identity.opened, configured, limits, now_s=loop.time())
-        replicator = Replicator(core, journal, transport, settings.registry.addresses)
+        replicator = Replicator(core, journal, network, settings.registry.addresses)
         if options.hosts:
             stack.enter_context(_following(options.hosts, identity, replicator, peers))
-        anti_entropy = AntiEntropy(replicator, journal, transport)
-        gate = SealingGate(replicator, journal, transport, storage.seal)
+        anti_entropy = AntiEntropy(replicator, journal, network)
+        sealing = SealingGate(replicator, journal, network, storage.seal)
         node = LoggingNode(
             options.address,
             options.engine,
             journal,
             replicator,
             anti_entropy,
-            gate=gate,
+            gate=sealing,
             logs_texts=settings.logs.texts,
         )
         snapshots = transfer.SnapshotSource(path.resolve())
         node.offer_snapshots(snapshots)
         server = Server(
             options.address,
-            transport.guard(metrics.measured(node.handle)),
+            network.guard(metrics.measured(node.handle)),
             options.keys,
-            direct=transport.guard_direct(metrics.measured_direct(replicator.direct)),
+            direct=network.guard_direct(metrics.measured_direct(replicator.direct)),
             peer_in_flight=IN_FLIGHT,
         )
         metrics.watch(node.report, lambda: forecast.health(journal, ids.now_ms()), lambda: server.refused)
@@ -245,25 +245,25 @@ async def _serve(
         listening = asyncio.create_task(server.serve(stop))
         broken = [asyncio.create_task(one.wait()) for one in (journal.broken, replicator.broken)]
         mapping = asyncio.create_task(
-            _run_map(settings, options, node, transport, metrics, journal=journal, replicator=replicator)
+            _run_map(settings, options, node, network, metrics, journal=journal, replicator=replicator)
         )
         least_lag = min(transfer.FAR_BEHIND, storage.segment_records)
         behind = asyncio.create_task(
-            transfer.wait_for_source(replicator, journal, transport, gate, least_lag=least_lag, has_copied=has_copied)
+            transfer.wait_for_source(replicator, journal, network, sealing, least_lag=least_lag, has_copied=has_copied)
         )
         works = (
-            gate.run(),
+            sealing.run(),
             journal.sealer.run(retries_s=max(RETRIES_S, 3 * settings.facade.deadline_s)),
             journal.compactor.run(),
             snapshots.run(),
             anti_entropy.repair.run(),
             anti_entropy.run(),
-            retention.run(journal, replicator, transport, peers),
+            retention.run(journal, replicator, network, peers),
             retention.scrub(journal, replicator),
             retention.check(journal),
             *([archiving.run(settings.archive, bucket, journal, replicator, node)] if bucket else []),
         )
-        agreeing = asyncio.create_task(identity.run(transport))
+        agreeing = asyncio.create_task(identity.run(network))
         watched = [mapping, agreeing, behind, asyncio.create_task(journal.wait_for_room()), *broken]
         background = [*watched, *process.in_background(*works)]
         try:
@@ -340,7 +340,7 @@ async def _run_map(
     settings: config.Config,
     options: Options,
     node: LoggingNode,
-    transport: NetworkGate,
+    network: NetworkGate,
     metrics: NodeMetrics,
     *,
     journal: SqliteJournal,
@@ -361,7 +361,7 @@ async def _run_map(
         cluster = cluster_of(hosts.roster, settings.hazelcast.cluster_name)
     else:
         registries = settings.registry.addresses
-        cluster = await find_cluster(transport, registries, options.address, launch=launch, member=options.member)
+        cluster = await find_cluster(network, registries, options.address, launch=launch, member=options.member)
 
     def current() -> HazelcastCluster:
         return cluster_of(hosts.roster, cluster.cluster_name) if hosts and launch else cluster
@@ -393,7 +393,7 @@ async def _run_map(
             log_path=log_path,
         )
         works.append(partial(keep_running, lambda: start(members=current().members)))
-    separate = [run_unless_called_by_others(transport.identity, work) for work in works]
+    separate = [run_unless_called_by_others(network.identity, work) for work in works]
     tasks = process.in_background(message_map.run(), *separate)
     try:
         await asyncio.Future()

@@ -104,6 +104,8 @@ def main(
         signal.signal(number, lambda *_: sys.exit(0))
     with served.locked(folder):
         stored = _stored_roster(folder, own, earlier)
+        if earlier and not (stored or others):  # it would found a new cluster
+            raise FatalError(f"{folder} has no {FILE}: use the data folder of {earlier} as --data, or add --peers")
         settings = _settings(given, path, own, folder, engine=_engine(engine, given, path, own), secrets=secrets)
         _check_listeners(settings)
         _warn_if_open(settings)
@@ -252,8 +254,6 @@ def _stored_roster(folder: Path, own: str, moved_from: str = "") -> Roster | Non
             "use that port, or another folder with --data"
         )
     if not (folder / FILE).exists():
-        if moved_from:
-            raise FatalError(f"{folder} has no {FILE}: --moved-from needs the data folder of {moved_from} as --data")
         return None
     roster = read_roster(folder).with_any_host()
     if roster.is_removed:

@@ -130,7 +130,7 @@ class ProcessIdentity(ABC):
         """Note a call with another id, and return its answer."""
         other_id, sender = mismatch
         now_s, own_id = self._clock(), self.profile.cluster_id
-        self._callers = {text: one for text, one in self._callers.items() if now_s - one.last_s < QUIET_S}
+        self._callers = {text: caller for text, caller in self._callers.items() if now_s - caller.last_s < QUIET_S}
         if other_id and len(self._callers) < REMEMBERED:
             caller = self._callers.setdefault(other_id, _ForeignCaller(now_s))
             was_lasting = caller.is_lasting
@@ -175,7 +175,7 @@ class IdFollower(ProcessIdentity):
 
     Args:
         profile, clock: see ProcessIdentity.
-        roster: the hosts, if `threefold serve` runs this one. Then only the own host changes an id.
+        roster: the hosts, if `threefold serve` runs this source. Then only the own host changes an id.
         is_registry: a registry follows the logging nodes, and other processes follow the registries.
     """
 
@@ -221,13 +221,15 @@ class IdFollower(ProcessIdentity):
         return [address for address in addresses if address != profile.address]
 
     def learn(self, profiles: Sequence[Profile]) -> None:
-        """Take the id of the own host, or else of the source whose configuration is most like this one."""
+        """Take the id of the own host, or else of the source whose configuration is most like this source."""
         own = self.profile
         if self._authority:
-            chosen = next((one for one in profiles if one.address == self._authority and one.cluster_id), None)
+            chosen = next(
+                (source for source in profiles if source.address == self._authority and source.cluster_id), None
+            )
         else:
             # A process that is less like this one than its last source may have taken over the address of a dead one.
-            same = [ids.similarity(own, one) for one in profiles if one.cluster_id == own.cluster_id]
+            same = [ids.similarity(own, source) for source in profiles if source.cluster_id == own.cluster_id]
             self._similarity = max(same, default=self._similarity) if own.cluster_id else 0.0
             if chosen := ids.profile_to_follow(own, profiles, self._similarity):
                 self._similarity = ids.similarity(own, chosen)

@@ -52,8 +52,8 @@ def id_at_start(stored: ClusterId, *, is_copy: bool, of_host: str, fresh: str) -
     if stored.certainty is Certainty.PROVISIONAL:
         return ClusterId(of_host or fork)
     if of_host and family_of(of_host) == family_of(stored.text):
-        return stored if of_host == stored.text else ClusterId(of_host, Certainty.INHERITED)
-    return ClusterId(fork, Certainty.INHERITED) if is_copy else stored
+        return stored if of_host == stored.text else ClusterId(of_host, Certainty.COPIED)
+    return ClusterId(fork, Certainty.COPIED) if is_copy else stored
 
 
 def are_related(one: Profile, other: Profile) -> bool:
@@ -78,10 +78,12 @@ def id_for_node(own: Profile, others: Iterable[Profile], active: Collection[str]
     held = ClusterId(own.cluster_id, own.certainty)
     if held.certainty is Certainty.FINAL:
         return held
-    related = [one for one in others if one.cluster_id and _may_adopt(own, one)]
-    offers = [ClusterId(one.cluster_id, one.certainty) for one in related]
-    best = min([held, *offers] if held.text else offers, key=lambda one: (-one.certainty, one.text), default=NO_ID)
-    holders = {one.address for one in related if one.cluster_id == best.text}
+    related = [peer for peer in others if peer.cluster_id and _may_adopt(own, peer)]
+    offers = [ClusterId(peer.cluster_id, peer.certainty) for peer in related]
+    best = min(
+        [held, *offers] if held.text else offers, key=lambda offer: (-offer.certainty, offer.text), default=NO_ID
+    )
+    holders = {peer.address for peer in related if peer.cluster_id == best.text}
     if best.certainty is Certainty.FINAL and holders.isdisjoint(active):  # a registry may outlive a wiped cluster
         return ClusterId(best.text, held.certainty)
     if best.text and own.address in active and {own.address, *holders} >= {*active}:
@@ -90,7 +92,7 @@ def id_for_node(own: Profile, others: Iterable[Profile], active: Collection[str]
 
 
 def _may_adopt(own: Profile, other: Profile) -> bool:
-    if own.certainty is Certainty.INHERITED and family_of(own.cluster_id) != family_of(other.cluster_id):
+    if own.certainty is Certainty.COPIED and family_of(own.cluster_id) != family_of(other.cluster_id):
         return False
     return own.name == other.name and are_related(own, other)
 
@@ -98,13 +100,19 @@ def _may_adopt(own: Profile, other: Profile) -> bool:
 def profile_to_follow(own: Profile, others: Sequence[Profile], least_similarity: float) -> Profile | None:
     """The process whose id one without a journal takes; None if none is related and similar enough."""
     related = [
-        one for one in others if one.cluster_id and are_related(own, one) and similarity(own, one) >= least_similarity
+        source
+        for source in others
+        if source.cluster_id and are_related(own, source) and similarity(own, source) >= least_similarity
     ]
-    votes = Counter(one.cluster_id for one in related)
+    votes = Counter(source.cluster_id for source in related)
 
-    def rank(one: Profile) -> tuple[object, ...]:
+    def rank(source: Profile) -> tuple[object, ...]:
         # Nodes settle on the lowest provisional id. Different final ids stay apart, so the majority is followed.
-        support = (-votes[one.cluster_id], one.cluster_id != own.cluster_id) if one.certainty is Certainty.FINAL else ()
-        return -similarity(own, one), -one.certainty, support, one.cluster_id
+        support = (
+            (-votes[source.cluster_id], source.cluster_id != own.cluster_id)
+            if source.certainty is Certainty.FINAL
+            else ()
+        )
+        return -similarity(own, source), -source.certainty, support, source.cluster_id
 
     return min(related, key=rank, default=None)

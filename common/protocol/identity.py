@@ -15,7 +15,7 @@ class Certainty(enum.IntEnum):
     """How firmly a logging node holds its cluster id."""
 
     PROVISIONAL = 0  # not every node is known to have it, so another id may replace it
-    INHERITED = 1  # its journal comes from a cluster with a final id; only an id of the same family may replace it
+    COPIED = 1  # its journal comes from a cluster with a final id; only an id of the same family may replace it
     FINAL = 2  # every node has had it, and it never changes
 
 

@@ -156,9 +156,7 @@ class StatusCollector:
         self._views: dict[str, tuple[object, float]] = {}  # the members that each node sees, and since when
         self._leases: dict[tuple[str, str], LeaseInfo] = {}
         self._members: tuple[str, ...] = ()
-        self._foreign: dict[
-            str, str
-        ] = {}  # the addresses that have refused this collection for its cluster id, and why
+        self._foreign: dict[str, str] = {}  # why each address of another cluster has refused this collection
 
     def status(self, *, max_age_s: float = MAX_AGE_S) -> ClusterStatus:
         """The status with the latest events, at most `max_age_s` old; shared by the requests of a facade."""

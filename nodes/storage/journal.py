@@ -118,7 +118,7 @@ class SqliteJournal:
         opened: the content when the journal was opened, and the new incarnation.
         name: a UUID of this journal; a copy that another node opens gets a new one.
         cluster_id, holder: the stored id of its cluster, and the address of the node that stored it.
-        is_in_memory: it is such a copy; open it again after `wait_for_room`.
+        is_in_memory: it is a read-only copy in memory, because the disk is full; open it again after `wait_for_room`.
         inherited: an earlier version has written to the journal.
         sealing: set it to allow segments, after which earlier versions cannot open the journal.
         segments, sealer, compactor, repairs: the segment files, and the jobs that write them.

@@ -72,5 +72,5 @@ def _are_apart(one: Profile | None, other: Profile | None) -> bool:
     if not (one and other and one.cluster_id and other.cluster_id) or one.cluster_id == other.cluster_id:
         return False
     weaker = min(one.certainty, other.certainty)
-    is_foreign = weaker is Certainty.INHERITED and ids.are_of_different_families(one.cluster_id, other.cluster_id)
+    is_foreign = weaker is Certainty.COPIED and ids.are_of_different_families(one.cluster_id, other.cluster_id)
     return weaker is Certainty.FINAL or is_foreign or not ids.are_related(one, other)

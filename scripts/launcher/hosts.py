@@ -85,21 +85,21 @@ class HostsClient:
         can_start = stored is not None or own in peers or not peers
         answers = self._first_rosters(others, FOUND_S if can_start else JOIN_S) if others else {}
         profiles = self._profiles(answers)
-        found = [RunningPeer(host, shared, profiles.get(host)) for host, shared in answers.items()]
+        running = [RunningPeer(host, shared, profiles.get(host)) for host, shared in answers.items()]
         roster = stored or Roster(own)
-        for peer in found:
+        for peer in running:
             if stored:
                 check_same_cluster(stored, journal_id, peer)
             else:
-                check_may_join(own, peers, journal_id, peer, found[0])
+                check_may_join(own, peers, journal_id, peer, running[0])
             roster = roster.merged(peer.shared.hosts)
         if stored:
             if silent := tuple(peer for peer in others if peer not in answers and peer not in roster.active):
                 log.warning("some peers are not in this cluster; each joins when it starts with --peers", peers=silent)
             return replace(roster, invited=silent)
-        if found:
+        if running:
             if settings and (reason := why_not_join(settings, [profile.settings for profile in profiles.values()])):
-                raise FatalError(f"cannot join {found[0].address}: {reason}")
+                raise FatalError(f"cannot join {running[0].address}: {reason}")
             ranked = sorted(profiles.values(), key=lambda profile: (-profile.certainty, profile.cluster_id))
             cluster_id = next((profile.cluster_id for profile in ranked if profile.cluster_id), "")
             invited = tuple(peer for peer in others if peer not in roster.active)
@@ -270,7 +270,10 @@ def why_writes_stop(reports: Mapping[str, Report], host: str, min_in_sync: int) 
     settings = [report.profile.settings for report in reports.values() if report.profile]
     least = max([min_in_sync, *(int(values[MIN_IN_SYNC]) for values in settings if MIN_IN_SYNC in values)])
     in_sync = reports[host].in_sync if host in reports else ()
-    if len(in_sync) != least:
+    staying = [
+        other for other in reports if other != host and ports_of(other).node in in_sync
+    ]  # one may have just died
+    if len(in_sync) < least or len(staying) >= least:
         return ""
     return (
         f"[storage] min_in_sync is {least}, and without it fewer hosts would be in sync, so all writes would fail. "

@@ -62,7 +62,7 @@ async def fill(journal: SqliteJournal, bucket: Bucket) -> Head:
         sequence += len(records)
     await _settle(journal)
     if family := next((one.family for one in reversed(manifests) if one.family), ""):
-        await journal.store_cluster_id(ClusterId(family, Certainty.INHERITED))
+        await journal.store_cluster_id(ClusterId(family, Certainty.COPIED))
     return head
 
 

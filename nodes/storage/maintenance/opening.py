@@ -97,8 +97,7 @@ def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, add
     if found.get("address", address) != address:
         log.warning("the journal was made by another node", path=str(path), node=found["address"])
         name = str(uuid.uuid4())
-    if found.get("address", address) != address and HOLDER not in found:  # a copy from a version without cluster ids
-        set_meta(connection, {HOLDER: found["address"]})
+        set_meta(connection, {HOLDER: found.get(HOLDER, found["address"])})  # earlier versions stored no holder
     set_meta(connection, {"format": found_format, "cluster": cluster_name, "journal": name, "address": address})
     return name
 

@@ -20,7 +20,7 @@ from common.query.tree import Builtin
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.windows import ScanWindow, windows
 from nodes.storage.read import strings
-from nodes.storage.read.limits import CHEAP, ScanLimits
+from nodes.storage.read.limits import UNLIMITED_COST, ScanLimits
 from nodes.storage.segments.batch import Batch
 from nodes.storage.segments.reader import Reader
 from nodes.storage.values import ABOVE_ALL
@@ -37,7 +37,7 @@ def matching(batch: Batch, search: Search, limits: ScanLimits | None = None) -> 
     """Whether the search finds each message, as booleans without nulls; raises OverrunError beyond the limits."""
     limits = limits or ScanLimits(math.inf)
     limits.start_batch(len(batch))
-    kept_slices = FOLDED_SLICES if search_cost(search) > CHEAP else 0
+    kept_slices = FOLDED_SLICES if search_cost(search) > UNLIMITED_COST else 0
     return _Evaluator(batch, limits.budget, kept_slices).evaluate(condition_of(search))
 
 

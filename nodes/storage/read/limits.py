@@ -16,8 +16,8 @@ from common.protocol.search import TOO_COSTLY
 from common.query.cost import TimeBudget
 
 BATCH_S = 1.0  # limit on the processor time for testing the messages of one batch
-CHEAP = 16  # up to this cost, a window has whole row groups, whose size is known, so it needs no limit
-COSTLY = 1_000  # from this cost on, one long message may take half a second
+UNLIMITED_COST = 16  # up to this cost, a window has whole row groups, whose size is known, so it needs no limit
+QUEUED_COST = 1_000  # from this cost on, one long message may take half a second
 NARROWINGS = [1, 32, 10**9]  # by which the cost is multiplied; the last one leaves one message in each window
 
 T = TypeVar("T")
@@ -48,9 +48,9 @@ class ScanLimits:
 
     def admit(self, cost: int) -> int:
         """Begin a scan whose search has some cost, and return the cost by which to size its windows."""
-        if cost >= COSTLY and not self._is_queued:
+        if cost >= QUEUED_COST and not self._is_queued:
             raise _MustQueueError
-        if cost > CHEAP:
+        if cost > UNLIMITED_COST:
             self.budget.limit_s = BATCH_S
         return cost * self._narrowing
 

@@ -178,11 +178,9 @@ def test_a_host_moves_only_if_it_no_longer_runs_at_its_old_address():
 
 
 def test_a_removal_that_would_stop_writes_or_meets_another_one_is_refused():
-    """A host that is down does not count for `min_in_sync`, and may itself be removed."""
+    """A host that is down does not count for `min_in_sync`, even before it is fenced, and may itself be removed."""
     peers = Peers(A, B, C)
     del peers.replies[ports_of(C).node]
-    for host in (A, B):
-        peers.change(host, in_sync=(ports_of(A).node, ports_of(B).node))
     with pytest.raises(FatalError, match="all writes would fail"):
         peers.remove(B, force=True, min_in_sync=2)
     assert (A, B) == peers.remove(C, force=True, min_in_sync=2)[1].active

@@ -6,7 +6,7 @@ from common.cluster import ids
 from common.cluster.ids import NO_ID, ClusterId
 from common.protocol.identity import Certainty, Profile
 
-PROVISIONAL, INHERITED, FINAL = Certainty
+PROVISIONAL, COPIED, FINAL = Certainty
 
 
 def node(number, hosts="123", cluster_id="", certainty=PROVISIONAL, name="logs"):
@@ -34,9 +34,9 @@ def node(number, hosts="123", cluster_id="", certainty=PROVISIONAL, name="logs")
         (node(4), [node(1, cluster_id="b", certainty=FINAL)], ("b", FINAL)),  # added by hand
         (node(7, "783", "c"), [node(3, cluster_id="b", certainty=FINAL)], ("c", PROVISIONAL)),  # a typo
         (node(1, cluster_id="c"), [node(2, cluster_id="b", certainty=FINAL, name="other")], ("c", PROVISIONAL)),
-        (node(1, "123", "b.x", INHERITED), [node(2, cluster_id="a", certainty=FINAL)], ("b.x", INHERITED)),
-        (node(1, "123", "b.x", INHERITED), [node(2, cluster_id="b", certainty=FINAL)], ("b", FINAL)),
-        (node(1, cluster_id="a"), [node(2, "123", "b.x", INHERITED)], ("b.x", INHERITED)),
+        (node(1, "123", "b.x", COPIED), [node(2, cluster_id="a", certainty=FINAL)], ("b.x", COPIED)),
+        (node(1, "123", "b.x", COPIED), [node(2, cluster_id="b", certainty=FINAL)], ("b", FINAL)),
+        (node(1, cluster_id="a"), [node(2, "123", "b.x", COPIED)], ("b.x", COPIED)),
     ],
 )
 def test_a_node_takes_the_firmest_id_of_its_own_cluster(own, others, expected):
@@ -49,9 +49,9 @@ def test_a_node_takes_the_firmest_id_of_its_own_cluster(own, others, expected):
     [
         (("a", FINAL), False, "", ("a", FINAL)),
         (("a", FINAL), False, "b", ("a", FINAL)),  # restored on a host of a wiped cluster
-        (("a", FINAL), True, "", ("a.new", INHERITED)),
-        (("a.x", FINAL), True, "", ("a.new", INHERITED)),
-        (("a.x", FINAL), False, "a", ("a", INHERITED)),  # a copy that was told to join
+        (("a", FINAL), True, "", ("a.new", COPIED)),
+        (("a.x", FINAL), True, "", ("a.new", COPIED)),
+        (("a.x", FINAL), False, "a", ("a", COPIED)),  # a copy that was told to join
         (("a", PROVISIONAL), True, "", ("a.new", PROVISIONAL)),
         (NO_ID, True, "", NO_ID),
         (NO_ID, False, "b", ("b", PROVISIONAL)),
