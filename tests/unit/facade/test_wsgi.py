@@ -27,7 +27,7 @@ def test_waitress_serves_the_facade_with_its_configuration(tmp_path):
 
 @pytest.mark.parametrize("file", ["config.toml", "host/serve.toml"])
 def test_waitress_takes_the_settings_of_a_host_that_starts_later(tmp_path, file):
-    """It is not ready before, and follows each restart of the host; it does not stay open if it cannot use the tokens."""
+    """It is not ready before, and follows each restart of the host, and closes if it cannot use the tokens."""
     write_config(tmp_path / "config.toml")
     folder, own, state = tmp_path / "host", free_addresses(1)[0], {"XDG_STATE_HOME": str(tmp_path)}
     with (
