@@ -48,6 +48,12 @@ def ports_of(address: str) -> HostPorts:
     return HostPorts(*(hostport.join(host, port + offset) for offset in OFFSETS))
 
 
+def host_of_node(node: str) -> str:
+    """The address of the host whose logging node is at host:port."""
+    host, port = hostport.split(node)
+    return hostport.join(host, port - OFFSETS[HostPorts._fields.index("node")])
+
+
 @dataclass(frozen=True, slots=True)
 class Roster:
     """The hosts of a cluster, as one of them knows them.
@@ -68,6 +74,11 @@ class Roster:
     def active(self) -> tuple[str, ...]:
         """The addresses of the hosts that are not removed, in order."""
         return tuple(entry.address for entry in self.entries if not entry.removed)
+
+    @property
+    def awaited(self) -> tuple[str, ...]:
+        """The invited hosts that have not joined yet."""
+        return tuple(host for host in self.invited if all(entry.address != host for entry in self.entries))
 
     @property
     def is_removed(self) -> bool:

@@ -263,7 +263,7 @@ async def _serve(
             retention.check(journal),
             *([archiving.run(settings.archive, bucket, journal, replicator, node)] if bucket else []),
         )
-        agreeing = asyncio.create_task(identity.run(network))
+        agreeing = asyncio.create_task(identity.run(network, lambda: core.in_sync))
         watched = [mapping, agreeing, behind, asyncio.create_task(journal.wait_for_room()), *broken]
         background = [*watched, *process.in_background(*works)]
         try:

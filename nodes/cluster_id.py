@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Never
 
 import structlog
+from msgspec import structs
 
 from common.cluster import ids
 from common.cluster.gate import NetworkGate
@@ -16,12 +17,13 @@ from common.cluster.ids import ClusterId
 from common.cluster.settings import why_not_join
 from common.errors import FatalError, StoreError
 from common.protocol.identity import Certainty, Profile
+from common.protocol.replication import InSyncSet
 from common.roster import Roster
 from nodes.storage.journal import SqliteJournal
 
 log = structlog.get_logger()
 
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.05, 1.0  # between two rounds while the id is not final; doubled each time
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.05, 1.0  # between two rounds; doubled each time
 WATCH_S = 1.0  # between two checks for calls of another cluster
 
 
@@ -55,7 +57,10 @@ class IdKeeper(ProcessIdentity):
     ) -> None:
         super().__init__(profile, clock)
         self._journal, self._draw = journal, draw
-        self._active = roster.nodes if roster else profile.nodes
+        # Such a node leaves the list of nodes to its registries. Until one has answered, its id cannot become final.
+        is_default = profile.nodes == ids.DEFAULT_NODES and profile.address not in profile.nodes
+        self._lacks_nodes = not roster and (is_default or profile.nodes == (profile.address,))
+        self._active = roster.nodes if roster else () if self._lacks_nodes else profile.nodes
         self._refusal = ""  # why this node must not join the cluster that it has found
         is_copy = journal.holder not in (profile.address, *profile.nodes)
         self.opened = replace(journal.opened, in_sync=None) if is_copy else journal.opened
@@ -90,8 +95,12 @@ class IdKeeper(ProcessIdentity):
             self.hold(chosen)
 
     def introduced(self, profile: Profile) -> None:
-        """Consider a node that has joined on the other side of a split while the cluster was founded."""
-        if profile.certainty is not Certainty.FINAL and profile.address in profile.nodes:
+        """Consider the id of a node that this one may not know.
+
+        That node has joined during a split while the cluster was founded, or before the founders lost their disks.
+        """
+        is_refounded = {*profile.founders} == {*self.profile.nodes}
+        if profile.address in profile.nodes and (profile.certainty is not Certainty.FINAL or is_refounded):
             self.learn([profile])
 
     async def establish(self, gate: NetworkGate) -> None:
@@ -106,17 +115,25 @@ class IdKeeper(ProcessIdentity):
             self.learn(())  # the id of a single node is final at once
         await self._store()
 
-    async def run(self, gate: NetworkGate) -> None:
-        """Compare the id with the peers until it is final and stored, then wait; raises as `establish`."""
+    async def run(self, gate: NetworkGate, in_sync: Callable[[], InSyncSet]) -> Never:
+        """Compare the id with the peers until it is final; raises as `establish`.
+
+        From then on, this node introduces itself to the configured nodes that are not in its current in-sync set.
+        """
         pause_s = FIRST_PAUSE_S
-        while self.profile.certainty is not Certainty.FINAL or self._is_unstored:
+        while True:
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
             await self._ask(gate)
             await self._store()
-        await asyncio.Future()
+            if self.profile.certainty is Certainty.FINAL:
+                present = {self.profile.address, *(member.address for member in in_sync().members)}
+                await gate.profiles(node for node in self._active if node not in present)
 
     async def _ask(self, gate: NetworkGate) -> None:
+        if self._lacks_nodes and (nodes := await gate.configured_nodes(self.profile.registries)):
+            self._lacks_nodes, self._active = False, nodes
+            self.profile = structs.replace(self.profile, nodes=nodes)
         self.learn(await gate.profiles(self.sources()))
         if self._refusal:
             raise FatalError(f"this node cannot join its cluster: {self._refusal}")

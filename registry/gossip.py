@@ -80,7 +80,7 @@ class Gossip:
             self._merge(())  # stores a cluster id for which the disk had no room
             since_s = asyncio.get_running_loop().time() - NOTIFY_S
             self._unaware_s = {host: at_s for host, at_s in self._unaware_s.items() if at_s > since_s}
-            hosts = dict.fromkeys((*self.roster.active, *self._unaware_s))
+            hosts = dict.fromkeys((*self.roster.active, *self._unaware_s, *self.roster.awaited))
             await asyncio.gather(*(self._share(host) for host in hosts if host != self.roster.own))
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(GOSSIP_S):

@@ -22,7 +22,17 @@ from common.cluster.ids import NO_ID, ClusterId
 from common.cluster.settings import shared_settings
 from common.config import config_option, expanded
 from common.errors import FatalError
-from common.roster import FILE, FIRST_PORT, OFFSETS, Roster, RosterFile, ports_of, read_roster, write_roster
+from common.roster import (
+    FILE,
+    FIRST_PORT,
+    OFFSETS,
+    Roster,
+    RosterFile,
+    host_of_node,
+    ports_of,
+    read_roster,
+    write_roster,
+)
 from common.rpc.client import SingleTransport
 from facade.auth import tokens
 from facade.server import certificate
@@ -30,6 +40,7 @@ from nodes.storage.maintenance import backup
 from scripts import served
 from scripts.cluster import ENGINES, FREED_S, Cluster, journal_name
 from scripts.launcher import ports, processes, secret
+from scripts.launcher.admission import check_own_archive
 from scripts.launcher.hosts import HostsClient
 from scripts.launcher.removal import RemovalWatch
 from scripts.launcher.supervisor import Supervisor
@@ -109,19 +120,7 @@ def main(
         settings = _settings(given, path, own, folder, engine=_engine(engine, given, path, own), secrets=secrets)
         _check_listeners(settings)
         _warn_if_open(settings)
-        if key:
-            secret.write_keys(
-                folder / secret.KEYS,
-                key,
-                own,
-                [*others, *(entry.address for entry in stored.entries)] if stored else others,
-            )
-        with closing(SingleTransport(process.keyring_of(settings, folder, keyring.OPERATOR))) as transport:
-            client = HostsClient(transport, settings.hazelcast.cluster_name)
-            stored = client.move(stored, own) if stored and stored.own != own else stored
-            journal_id = _journal_id(folder / journal_name(ports_of(own).node))
-            roster = client.enter(own, others, stored, journal_id=journal_id, settings=shared_settings(settings))
-        _store_roster(folder, roster)
+        _store_roster(folder, _enter(settings, folder, others, stored, key))
         served.remember(path, folder, os.environ)
         environ = config.without_overrides(os.environ)
         with closing(Cluster(served.write_config(folder, settings), environ=environ)) as cluster:
@@ -162,7 +161,9 @@ def _write_keys(folder: Path, key: bytes, roster: Roster) -> bool:
     Removed hosts keep their keys, because they hand over their last messages after the removal.
     """
     try:
-        secret.write_keys(folder / secret.KEYS, key, roster.own, [entry.address for entry in roster.entries])
+        secret.write_keys(
+            folder / secret.KEYS, key, roster.own, [*(entry.address for entry in roster.entries), *roster.awaited]
+        )
     except FatalError as error:
         log.warning("cannot store the keys of the other hosts", reason=str(error))
         time.sleep(KEYS_PAUSE_S)
@@ -237,12 +238,32 @@ def _address(option: str, text: str, port: int) -> str:
     return address
 
 
-def _journal_id(journal: Path) -> ClusterId:
-    """The cluster id in a journal; NO_ID if it cannot be read, which its logging node will report."""
+def _enter(
+    settings: config.Config, folder: Path, peers: Sequence[str], stored: Roster | None, key: bytes | None
+) -> Roster:
+    """Ask the other hosts, and return the roster with which this one starts; raises FatalError if it must not."""
+    own, shared = settings.serve.host, shared_settings(settings)
+    journal_id, former = _origin_of(folder / journal_name(ports_of(own).node))
+    if key:
+        known = [entry.address for entry in stored.entries] if stored else []
+        secret.write_keys(folder / secret.KEYS, key, own, [*peers, *known, *former])
+    with closing(SingleTransport(process.keyring_of(settings, folder, keyring.OPERATOR))) as transport:
+        client = HostsClient(transport, settings.hazelcast.cluster_name)
+        stored = client.move(stored, own) if stored and stored.own != own else stored
+        roster = client.enter(own, peers, stored, journal_id=journal_id, settings=shared)
+        if settings.archive.url and roster.cluster_id != journal_id.text:
+            check_own_archive(journal_id.text, shared, client.profiles(former - {*roster.active}))
+    return roster
+
+
+def _origin_of(journal: Path) -> tuple[ClusterId, set[str]]:
+    """The cluster id in a journal, and the hosts that it knows; none if it is unreadable, which its node reports."""
     try:
-        return backup.cluster_id_of(journal)
+        cluster_id = backup.cluster_id_of(journal)
+        nodes = backup.nodes_of(journal) if cluster_id.text else ()
     except sqlite3.Error:
-        return NO_ID
+        return NO_ID, set()
+    return cluster_id, {host_of_node(node) for node in nodes}
 
 
 def _stored_roster(folder: Path, own: str, moved_from: str = "") -> Roster | None:

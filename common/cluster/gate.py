@@ -15,9 +15,9 @@ from common.errors import ForeignError, PeerError
 from common.protocol.admin import Inspect, Report
 from common.protocol.codec import Reply, Request
 from common.protocol.identity import Identified, Identify, Profile
-from common.protocol.messages import Code, Failure
+from common.protocol.messages import Code, Failure, Lookup, LookupResult
 from common.protocol.versions import UNKNOWN_CLUSTER_ID
-from common.rpc.client import AsyncTransport, Network, Transport
+from common.rpc.client import AsyncTransport, Network, Transport, expected
 from common.rpc.pipeline import Watcher
 from common.rpc.server import DirectHandler, Handler
 
@@ -65,6 +65,16 @@ class Gate(Generic[Inner]):
             return None
 
         return [profile for profile in await asyncio.gather(*map(ask, addresses)) if profile]
+
+    async def configured_nodes(self, registries: Iterable[str]) -> tuple[str, ...]:
+        """The logging nodes in the configuration of the first registry that answers, of any version; else none."""
+        for registry in registries:
+            with contextlib.suppress(PeerError):
+                reply = await self._transport.call(
+                    registry, Lookup(name="configured-logging-service"), timeout_s=PROFILE_S
+                )
+                return expected(registry, reply, LookupResult).values
+        return ()
 
     def guard(self, handler: Handler) -> Handler:
         """A handler that answers Identify, and passes on the requests of this cluster and of versions without ids."""

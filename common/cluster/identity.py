@@ -12,8 +12,8 @@ from msgspec import structs
 from common.cluster import ids
 from common.cluster.ids import ClusterId
 from common.cluster.settings import shared_settings
-from common.config import Config, ServiceIps
-from common.protocol.identity import Profile
+from common.config import Config
+from common.protocol.identity import PROFILE_ADDRESSES, Profile
 from common.protocol.messages import Code, Failure
 from common.roster import Roster, RosterFile, ports_of
 
@@ -24,7 +24,6 @@ LASTING_S = 3.0  # calls with another id are reported after this time; nodes agr
 QUIET_S = 10.0  # and until there was none for this time; a cluster calls each of its addresses every second
 OLDER_S = 10.0  # how long an address gets requests without an id after it has refused one as an unknown field
 REMEMBERED = 100  # limit on the foreign ids, and on the addresses outside the configuration, that are remembered
-DEFAULT_NODES = ServiceIps().logging_service
 
 
 class Mismatch(NamedTuple):
@@ -48,10 +47,13 @@ def profile_of(settings: Config, address: str = "", roster: Roster | None = None
 
 
 def with_hosts(profile: Profile, roster: Roster) -> Profile:
-    """A profile with the addresses of a roster. Removed hosts count, so that one that returns is recognized."""
-    hosts = [ports_of(entry.address) for entry in roster.entries]
+    """A profile with the addresses of a roster. Removed and invited hosts count, so that they are recognized."""
+    hosts = [*map(ports_of, dict.fromkeys([*(entry.address for entry in roster.entries), *roster.invited]))]
     return structs.replace(
-        profile, nodes=tuple(host.node for host in hosts), registries=tuple(host.registry for host in hosts)
+        profile,
+        nodes=tuple(host.node for host in hosts[:PROFILE_ADDRESSES]),
+        registries=tuple(host.registry for host in hosts[:PROFILE_ADDRESSES]),
+        founders=tuple(ports_of(entry.address).node for entry in roster.entries if not entry.since),
     )
 
 
@@ -149,7 +151,8 @@ class ProcessIdentity(ABC):
             if caller.is_lasting and self._clock() - caller.last_s < QUIET_S and other_id != self.profile.cluster_id:
                 return (
                     f"{self.profile.address} refuses calls from {caller.address or 'a process'} of another cluster "
-                    f"(id {other_id}), which still lists this address: remove it there"
+                    f"(id {other_id}), which still lists this address: remove it there or, if this host has lost its "
+                    "disk, start it on an empty folder with a host of that cluster as --peers"
                 )
         return ""
 
@@ -175,7 +178,7 @@ class IdFollower(ProcessIdentity):
 
     Args:
         profile, clock: see ProcessIdentity.
-        roster: the hosts, if `threefold serve` runs this source. Then only the own host changes an id.
+        roster: the hosts, if `threefold serve` runs this source. Then it follows only its own host.
         is_registry: a registry follows the logging nodes, and other processes follow the registries.
     """
 
@@ -189,7 +192,7 @@ class IdFollower(ProcessIdentity):
     ) -> None:
         if is_registry and profile.address not in profile.registries:  # it was started with --host or --port
             profile = structs.replace(profile, registries=(*profile.registries, profile.address))
-        if not (is_registry or roster) and (len(profile.nodes) == 1 or profile.nodes == DEFAULT_NODES):
+        if not (is_registry or roster) and len(profile.nodes) == 1:
             profile = structs.replace(profile, nodes=())  # such a process needs no list, so this may not be a real one
         super().__init__(profile, clock)
         self._is_registry = is_registry
@@ -238,8 +241,8 @@ class IdFollower(ProcessIdentity):
 
     @property
     def _authority(self) -> str:
-        """Under `threefold serve`, the process of the own host that alone changes a known id; else empty."""
-        if not (self._roster and self.profile.cluster_id):
+        """Under `threefold serve`, the process of the own host from which alone the id comes; else empty."""
+        if not self._roster:
             return ""
         host = ports_of(self._roster.own)
         return host.node if self._is_registry else host.registry

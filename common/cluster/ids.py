@@ -4,9 +4,11 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
+from common.config import ServiceIps
 from common.protocol.identity import Certainty, Profile
 
 RANDOM_BITS = 64
+DEFAULT_NODES = ServiceIps().logging_service
 
 
 class ClusterId(NamedTuple):
@@ -62,9 +64,9 @@ def are_related(one: Profile, other: Profile) -> bool:
     A single common host is not enough: that is what a typo or a reused address looks like.
     """
     nodes, registries = {*one.nodes} & {*other.nodes}, {*one.registries} & {*other.registries}
-    if len(nodes) > 1 or len(registries) > 1:
-        return True
-    return {*one.nodes} == {*other.nodes} if nodes else bool(registries)  # one may have no list of nodes of its own
+    if {one.nodes, other.nodes} & {(), DEFAULT_NODES}:  # one of them has no list of nodes
+        return bool(registries) or one.nodes == other.nodes != ()
+    return len(nodes) > 1 or len(registries) > 1 or {*one.nodes} == {*other.nodes}
 
 
 def similarity(one: Profile, other: Profile) -> float:
@@ -84,7 +86,7 @@ def id_for_node(own: Profile, others: Iterable[Profile], active: Collection[str]
         [held, *offers] if held.text else offers, key=lambda offer: (-offer.certainty, offer.text), default=NO_ID
     )
     holders = {peer.address for peer in related if peer.cluster_id == best.text}
-    if best.certainty is Certainty.FINAL and holders.isdisjoint(active):  # a registry may outlive a wiped cluster
+    if best.certainty is Certainty.FINAL and holders <= {*own.registries}:  # a registry may outlive a wiped cluster
         return ClusterId(best.text, held.certainty)
     if best.text and own.address in active and {own.address, *holders} >= {*active}:
         return ClusterId(best.text, Certainty.FINAL)

@@ -8,6 +8,7 @@ from common.config import Config
 
 RETENTION = ("[storage] retention_days", "[storage] retention_gb")
 MIN_IN_SYNC, ARCHIVE_URL, TOKENS = "[storage] min_in_sync", "[archive] url", "[security] tokens"
+NO_ARCHIVE = json.dumps("")  # the value of ARCHIVE_URL
 
 # If one of these differs, the cluster is not safe; each has the reason.
 PROMISED = {
@@ -74,7 +75,7 @@ def why_not_join(own: Mapping[str, str], cluster: Sequence[Mapping[str, str]]) -
                 f"hosts: set it to {limits[0]} here, or change it on the other hosts first"
             )
     urls = [values[ARCHIVE_URL] for values in cluster if ARCHIVE_URL in values]
-    if urls and own[ARCHIVE_URL] not in urls and '""' not in urls:
+    if urls and own[ARCHIVE_URL] not in urls and NO_ARCHIVE not in urls:
         return (
             f"{ARCHIVE_URL} is {own[ARCHIVE_URL]} here and {urls[0]} in the cluster, so this host could not read "
             f"archived messages: set it to {urls[0]} here, or pass the --config of the other hosts"

@@ -26,7 +26,9 @@ class Profile(Struct, frozen=True, kw_only=True):
         address: host:port of the process; empty if it does not listen.
         name: its `hazelcast-cluster-name`.
         cluster_id, certainty: the id that it puts into its requests and expects in those of others; empty: none yet.
-        nodes, registries: host:port of those in its configuration. Under `threefold serve`, removed hosts count, too.
+        nodes, registries: host:port of those in its configuration. Under `threefold serve`, removed and invited hosts
+            count, too.
+        founders: under `threefold serve`, the nodes with which the cluster was founded.
         settings: the values of the settings on which all hosts must agree, by key.
         foreign_calls: a sentence if a process of another cluster keeps calling it; else empty.
     """
@@ -37,6 +39,7 @@ class Profile(Struct, frozen=True, kw_only=True):
     certainty: Certainty = Certainty.PROVISIONAL
     nodes: Addresses = ()
     registries: Addresses = ()
+    founders: Addresses = ()
     settings: Annotated[dict[str, str], Meta(max_length=100)] = {}
     foreign_calls: Reason = ""
 

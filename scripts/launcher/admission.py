@@ -1,11 +1,13 @@
 """Checks that the peers in `--peers` belong to the cluster that a starting host of `threefold serve` is meant for."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from common.cluster import ids
 from common.cluster.identity import with_hosts
 from common.cluster.ids import ClusterId
+from common.cluster.settings import ARCHIVE_URL, NO_ARCHIVE
 from common.errors import FatalError
 from common.protocol.hosts import HostsShared
 from common.protocol.identity import Certainty, Profile
@@ -25,10 +27,12 @@ class RunningPeer(NamedTuple):
         return Roster(self.address, self.shared.hosts)
 
 
-def check_same_cluster(stored: Roster, journal_id: ClusterId, peer: RunningPeer) -> None:
-    """Raise FatalError if a peer is not in the cluster of a host that has started before."""
+def check_same_cluster(stored: Roster, named: Sequence[str], journal_id: ClusterId, peer: RunningPeer) -> None:
+    """Raise FatalError if a peer is not in the cluster of a host that has started before, and names it in `--peers`."""
     own = Profile(name="-", cluster_id=stored.cluster_id or journal_id.text, certainty=journal_id.certainty)
-    if stored.overlaps(peer.shared.hosts) and not _are_apart(with_hosts(own, stored), peer.profile):
+    if stored.overlaps(peer.shared.hosts) and not _are_apart(
+        with_hosts(own, replace(stored, invited=tuple(named))), peer.profile
+    ):
         return
     is_copy = peer.profile and journal_id.family and journal_id.family == ids.family_of(peer.profile.cluster_id)
     advice = f"to merge this copy into it, delete {FILE} in the folder" if is_copy else "to join it, use a new folder"
@@ -49,9 +53,11 @@ def check_may_join(
     """
     if not first.roster.overlaps(peer.shared.hosts) or _are_apart(first.profile, peer.profile):
         raise FatalError(f"{peer.address} belongs to another cluster than {first.address}: check --peers")
-    known = {*(entry.address for entry in peer.shared.hosts), *peer.shared.invited}
+    known = {*peer.roster.active, *peer.shared.invited}
     if not peer.profile and {*peer.roster.active} <= {*named}:
         known.add(own)  # an earlier version does not tell whom it expects
+    if peer.profile and journal_id.family and journal_id.family == ids.family_of(peer.profile.cluster_id):
+        known.add(own)  # it was removed, or is a copy
     if own in named and known.isdisjoint({*named} - {peer.address}):
         raise FatalError(
             f"{peer.address} belongs to a running cluster of {', '.join(peer.roster.active)}, which has none of the "
@@ -65,6 +71,23 @@ def check_may_join(
             f"{peer.address} belongs to another cluster (id {peer.profile.cluster_id}) than the journal in this "
             f"data folder (id {journal_id.text}): use a new folder. `threefold export` and `import` move messages"
         )
+
+
+def check_own_archive(cluster_id: str, settings: Mapping[str, str], originals: Mapping[str, Profile]) -> None:
+    """Raise FatalError if a copy would change the archive of the running cluster that it comes from.
+
+    Args:
+        cluster_id: the id in the copied journal.
+        settings: the `shared_settings` of this host.
+        originals: the profiles of the hosts that the journal knows, and that are not in the cluster of this one.
+    """
+    url = settings[ARCHIVE_URL]
+    for host, profile in originals.items():
+        if profile.cluster_id == cluster_id and profile.settings.get(ARCHIVE_URL) == url != NO_ARCHIVE:
+            raise FatalError(
+                f"this data folder is a copy from the running cluster of {host}, and would change its archive {url}: "
+                f"set {ARCHIVE_URL} to a copy of the bucket, or join that cluster with --peers {host}"
+            )
 
 
 def _are_apart(one: Profile | None, other: Profile | None) -> bool:

@@ -84,12 +84,12 @@ class HostsClient:
         others = [peer for peer in peers if peer not in known]
         can_start = stored is not None or own in peers or not peers
         answers = self._first_rosters(others, FOUND_S if can_start else JOIN_S) if others else {}
-        profiles = self._profiles(answers)
+        profiles = self.profiles(answers)
         running = [RunningPeer(host, shared, profiles.get(host)) for host, shared in answers.items()]
         roster = stored or Roster(own)
         for peer in running:
             if stored:
-                check_same_cluster(stored, journal_id, peer)
+                check_same_cluster(stored, peers, journal_id, peer)
             else:
                 check_may_join(own, peers, journal_id, peer, running[0])
             roster = roster.merged(peer.shared.hosts)
@@ -113,7 +113,7 @@ class HostsClient:
 
     def move(self, stored: Roster, own: str) -> Roster:
         """The roster of a host whose address is now `own`; raises FatalError if it still runs at the old one."""
-        old = self._profiles([stored.own]).get(stored.own)
+        old = self.profiles([stored.own]).get(stored.own)
         if old and stored.cluster_id in ("", old.cluster_id):
             raise FatalError(
                 f"{stored.own} still runs, so this data folder is a copy. To add it as a further host, "
@@ -153,6 +153,16 @@ class HostsClient:
             roster = roster.merged(shared.hosts)
         return roster
 
+    def profiles(self, hosts: Iterable[str]) -> dict[str, Profile]:
+        """The profiles of hosts: that of the logging node, which knows how firm its id is, or else of the registry."""
+
+        def identify(host: str) -> Profile:
+            with contextlib.suppress(PeerError):
+                return ask(self._transport, ports_of(host).node, Identify(), Identified, timeout_s=ASK_S).profile
+            return ask(self._transport, ports_of(host).registry, Identify(), Identified, timeout_s=ASK_S).profile
+
+        return _ask_each(hosts, identify)
+
     def why_not_handed_over(self, roster: Roster) -> str:
         """Why a removed host must not stop yet; empty if a host that stays, and knows of that, has all its messages."""
         answers = self._rosters(roster.active, roster.entries)
@@ -191,16 +201,6 @@ class HostsClient:
             else:
                 break
         return ""
-
-    def _profiles(self, hosts: Iterable[str]) -> dict[str, Profile]:
-        """The profiles of hosts: that of the logging node, which knows how firm its id is, or else of the registry."""
-
-        def identify(host: str) -> Profile:
-            with contextlib.suppress(PeerError):
-                return ask(self._transport, ports_of(host).node, Identify(), Identified, timeout_s=ASK_S).profile
-            return ask(self._transport, ports_of(host).registry, Identify(), Identified, timeout_s=ASK_S).profile
-
-        return _ask_each(hosts, identify)
 
     def _first_rosters(self, peers: Sequence[str], timeout_s: float) -> dict[str, HostsShared]:
         """The rosters of the peers that answer, as soon as any does; none after the timeout."""

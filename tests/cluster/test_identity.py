@@ -205,7 +205,7 @@ def test_the_maps_of_two_clusters_stay_apart(site, runtime):
 
 
 def test_settings_that_differ_are_refused_or_not_safe(site, tmp_path):
-    """A new host is refused. A host that restarts is not, because that is how a setting is changed."""
+    """A new host is refused, and so is a copy. A restart is not, because that is how a setting is changed."""
     (tmp_path / "bucket").mkdir()
     archive = {"THREEFOLD_ARCHIVE__URL": f"file://{tmp_path}/bucket", "THREEFOLD_ARCHIVE__LOCAL_GB": "0"}
     for number in (1, 2):
@@ -218,6 +218,8 @@ def test_settings_that_differ_are_refused_or_not_safe(site, tmp_path):
     assert site.in_sync(1, 2, 3)["safe"]
 
     assert 0 == site.running[3].stop()
+    shutil.copytree(site.home(3) / "data", site.home(4) / "data", ignore=shutil.ignore_patterns("hosts.json"))
+    assert "would change its archive" in site.refusal(4, **archive)
     site.serve(3)
     site.in_sync(1, 2, 3)
     status = eventually(lambda: (found := status_of(*site.facades(1)))["reason"].startswith("[archive] url") and found)

@@ -351,7 +351,7 @@ class Node(Host):
                 retention.run(journal, replicator, wire, peers, now_ms=self.now_ms, pause_s=simulation.retention_s),
                 retention.scrub(journal, replicator),
                 anti_entropy.run(),
-                self.identity.run(wire),
+                self.identity.run(wire, lambda: replicator.core.in_sync),
                 journal.compactor.run(),
                 *((self.gate.run(), journal.sealer.run(), anti_entropy.repair.run()) if self.seal else ()),
             )

@@ -38,8 +38,6 @@ def run(seed, *, light=False):
     result.problems += strangers.leaks(served)
     result.joins = sum(machine.roster is not None for machine in served.machines.values()) - len(founders)
     result.removals, result.strangers = len(served.removed), len(served.strangers)
-    for stranger in served.strangers:
-        stranger.kill()
     simulation.close()
     result.faults = simulation.faults
     result.problems += served.problems[:1] + [f"defect: {one}" for one in served.world.defects[:3]]

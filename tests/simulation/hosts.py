@@ -213,7 +213,7 @@ class ServedRun(Run):
 
     def agrees(self):
         """True if all removed machines have stopped, and the others have one id and ask exactly their registries."""
-        orders = {machine.registries for machine in self.members}
+        orders = {machine.registries or () for machine in self.members}
         expected = {machine.registry.address for machine in self.members if machine.address not in self.removed}
         has_one_order = len(orders) == 1 and set(*orders) == expected and len(expected) == len(self.members)
         return has_one_order and len(self.ids()) == 1

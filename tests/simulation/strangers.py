@@ -24,7 +24,7 @@ def reuse_address(served):
         member.kill()
         member.is_away = True
         served.excuse(served.apart)
-        _start(served, stranger, Roster(stranger.address).merged(map(HostEntry, (stranger.address, *others))))
+        start(served, stranger, Roster(stranger.address).merged(map(HostEntry, (stranger.address, *others))))
 
         def give_back(member=member, stranger=stranger):
             _stop(stranger)
@@ -46,7 +46,7 @@ def mistype_peer(served):
         if roster.has_joined:
             served.problems.append(f"{stranger.address} has joined by a typo")
     served.fault(f"{stranger.address} names {member.address} by mistake")
-    _start(served, stranger, roster)  # also after a refusal, as if that member had been down
+    start(served, stranger, roster)  # also after a refusal, as if that member had been down
 
 
 def copy_disk(served):
@@ -56,7 +56,25 @@ def copy_disk(served):
         stranger.node.disk = Disk(member.node.disk.tables.backup())
         stranger.copied = set(member.node.disk.tables.texts)
         served.fault(f"a copy of {member.address} starts at {stranger.address}")
-        _start(served, stranger, Roster(stranger.address).joined())
+        start(served, stranger, Roster(stranger.address).joined())
+
+
+def start(served, stranger, roster):
+    """Start a stranger, and write to it once a second."""
+
+    def write():
+        node = stranger.node
+        if node.ready:
+            request = Append(entries=(Message(served.simulation.new_id(), FOREIGN + stranger.address),), fresh=True)
+            node.process.run(node.process.create_task, answer_request(node.service.handle, request, None))
+        if not stranger.is_retired:
+            served.world.later(1.0, write)
+
+    stranger.roster = roster
+    served.strangers.append(stranger)
+    served.simulation.hosts += stranger.parts
+    stranger.start()
+    write()
 
 
 def leaks(served):
@@ -79,23 +97,6 @@ def stop_all(served):
 
 def _new_machine(served):
     return Machine(served, OUTSIDE + len(served.strangers))
-
-
-def _start(served, stranger, roster):
-    """Start a stranger, and write to it once a second."""
-
-    def write():
-        node = stranger.node
-        if node.ready:
-            request = Append(entries=(Message(served.simulation.new_id(), FOREIGN + stranger.address),), fresh=True)
-            node.process.run(node.process.create_task, answer_request(node.service.handle, request, None))
-        if not stranger.is_retired:
-            served.world.later(1.0, write)
-
-    stranger.roster = roster
-    served.strangers.append(stranger)
-    stranger.start()
-    write()
 
 
 def _stop(stranger):

@@ -1,11 +1,15 @@
 """Hosts of `threefold serve` join and are removed: fixed schedules, and random ones with faults."""
 
 import re
+from dataclasses import replace
 
 import pytest
 
-from tests.simulation import host_runs
-from tests.simulation.hosts import ServedRun
+from common.protocol.hosts import HostEntry
+from common.roster import Roster
+from tests.simulation import host_runs, strangers
+from tests.simulation.cluster import Disk
+from tests.simulation.hosts import Machine, ServedRun
 from tests.support.processes import run_program
 
 SEEDS = 12  # `python -m tests.simulation.run --hosts` runs hundreds
@@ -164,3 +168,74 @@ def test_no_change_of_the_hosts_breaks_a_promise():
 
     assert counts, ended.stdout + ended.stderr
     assert min(map(int, counts.groups())) >= SEEDS
+
+
+def founded_by(machine, *numbers):
+    """The roster with which a machine starts on an empty disk when none of the hosts in its `--peers` answers."""
+    return Roster(machine.address).merged(HostEntry(f"10.0.0.{number}:5000") for number in numbers)
+
+
+def test_a_new_cluster_at_two_addresses_of_an_old_one_stays_apart():
+    """The survivor keeps calling both, while they wait for their third founder."""
+    served = ServedRun(8, founders=(1, 2, 3))
+    assert served.simulation.written("ours", within_s=5.0)
+    for member in served.members[1:]:
+        member.kill()
+        stranger = Machine(served, member.number)
+        strangers.start(served, stranger, founded_by(stranger, 2, 3, 9))
+    served.simulation.pass_time(15.0)
+
+    assert all(stranger.node.disk.tables.texts for stranger in served.strangers)
+    assert [] == list(strangers.leaks(served))
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_founders_that_lost_their_disks_find_a_host_that_is_not_in_their_list(is_running):
+    """It has replaced the third founder, and has the history."""
+    served = ServedRun(9, founders=(1, 2, 3))
+    one, two, three, four = (served.machines[number] for number in (1, 2, 3, 4))
+    served.join(four, one)
+    assert served.settles()
+    assert "" == served.remove(three, one)
+    assert served.settles()
+    assert served.simulation.written("history", within_s=5.0)
+    for machine in (one, two, *(() if is_running else (four,))):
+        machine.kill()
+    served.simulation.pass_time(5.0)
+    for machine in (one, two):
+        machine.node.disk, machine.roster = Disk(), founded_by(machine, 1, 2, 3)
+        machine.start()
+    served.simulation.pass_time(12.0)
+    four.start()
+
+    assert served.settles()
+    assert ["history"] == one.node.disk.tables.texts
+
+
+def test_one_host_and_two_new_ones_start_with_the_same_list_at_once():
+    """The new ones found a cluster before the first one answers, and then take its id."""
+    served = ServedRun(10, founders=(1,))
+    one, cluster_id = served.machines[1], served.machines[1].roster.cluster_id
+    one.kill()
+    for machine in (served.machines[2], served.machines[3]):
+        served.add(machine, founded_by(machine, 1, 2, 3))
+    served.simulation.pass_time(12.0)
+    one.roster = replace(one.roster, invited=("10.0.0.2:5000", "10.0.0.3:5000"))
+    one.start()
+
+    assert served.settles()
+    assert {cluster_id} == served.ids()
+
+
+def test_all_hosts_move_at_once():
+    """None of them answers while the others start, so each knows only their new addresses from `--peers`."""
+    served = ServedRun(11, founders=(1, 2))
+    pairs = [(served.machines[number], served.machines[number + 2]) for number in (1, 2)]
+    for old, _ in pairs:
+        old.kill()
+        served.drop(old)
+    for (old, new), (_, other) in zip(pairs, pairs[::-1], strict=True):
+        new.node.disk = old.node.disk
+        served.add(new, replace(served.client(new).move(old.roster, new.address), invited=(other.address,)))
+
+    assert served.settles()

@@ -65,6 +65,13 @@ def cluster_id_of(database: Path) -> ClusterId:
         return tables.cluster_id(schema.format_of(connection)[1])
 
 
+def nodes_of(database: Path) -> set[str]:
+    """The host:port of the node that held the cluster id of a journal, and of those in its last in-sync set."""
+    with _connected(database) as connection:
+        in_sync, holder = tables.in_sync_set(connection), tables.meta(connection).get(tables.HOLDER)
+        return {*([holder] if holder else ()), *(member.address for member in (in_sync.members if in_sync else ()))}
+
+
 def loosen_cluster_id(journal: Path) -> None:
     """Make the cluster id of a closed journal provisional, so that its node takes that of a running cluster."""
     with exclusive(journal), _connected(journal, "rw") as connection:

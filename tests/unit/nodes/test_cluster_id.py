@@ -13,6 +13,7 @@ from common.cluster.identity import profile_of
 from common.cluster.ids import ClusterId
 from common.errors import FatalError, StoreError, UnreachableError
 from common.protocol.identity import Certainty, Identified
+from common.protocol.messages import Lookup, LookupResult
 from common.protocol.replication import InSyncSet, Member
 from nodes import cluster_id
 from nodes.cluster_id import IdKeeper
@@ -34,13 +35,16 @@ def profile(address, *nodes, **storage):
 
 
 class Peers:
-    """A network on which some profiles answer."""
+    """A network on which some nodes answer, and a registry that lists them."""
 
     def __init__(self, *profiles):
+        self._configured = tuple(profile.address for profile in profiles)
         self._profiles = {one.address: one for one in profiles}
 
-    async def call(self, address, _request, *, timeout_s):
+    async def call(self, address, request, *, timeout_s):
         del timeout_s
+        if isinstance(request, Lookup):
+            return LookupResult(name=request.name, values=self._configured)
         if address not in self._profiles:
             raise UnreachableError(address, "no connection")
         return Identified(profile=self._profiles[address])
@@ -52,7 +56,7 @@ def started(path, own, *peers, draws="a"):
     async def start():
         with closing(SqliteJournal(path, own.name, own.address)) as journal:
             keeper = IdKeeper(own, journal, draw=lambda: draws)
-            await keeper.establish(NetworkGate(keeper, Peers(*peers)))
+            await keeper.establish(NetworkGate(keeper, Peers(own, *peers)))
             await journal.commit([], InSyncSet(1, (Member(own.address, 1, 1, listed=True),)))
             return keeper
 
@@ -73,6 +77,13 @@ def test_a_backup_keeps_the_id_in_its_cluster_and_forks_it_elsewhere(tmp_path):
     started(tmp_path / "other", profile(A, A), draws="b")
     with pytest.raises(StoreError, match="another cluster"):
         backup.back_up(tmp_path / "other", tmp_path / "backup")
+
+
+def test_a_node_that_lists_only_itself_asks_the_peers_that_its_registry_lists(tmp_path):
+    """Else each node of such a cluster would found one of its own."""
+    peer = replace(profile(B, A, B), cluster_id="b", certainty=Certainty.FINAL)
+
+    assert "b" == started(tmp_path / "a", profile(A, A), peer).held.text
 
 
 def test_a_journal_at_another_address_forgets_its_peers(tmp_path):

@@ -201,3 +201,11 @@ def test_a_host_hears_of_its_removal_although_its_file_does_not_change(tmp_path)
     peers.rosters[ports_of(B).registry] = founded(B, A, B).without(B)
 
     assert "no other host" in peers.client.why_not_handed_over(roster)
+
+
+def test_a_removed_host_in_the_list_does_not_hide_a_typo():
+    """Its address may well have gone to the new cluster."""
+    peers = Peers(C, B).with_id("a")
+    peers.rosters = {ports_of(C).registry: founded(C, B, C).without(B)}
+    with pytest.raises(FatalError, match="typo"):
+        peers.client.enter(A, [A, B, C], None)
