@@ -5,6 +5,7 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
+from functools import cache
 from typing import Never
 
 import structlog
@@ -27,8 +28,9 @@ FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.05, 1.0  # between two rounds; doubled each t
 WATCH_S = 1.0  # between two checks for calls of another cluster
 
 
+@cache
 def draw_id() -> str:
-    """The id of a new cluster."""
+    """The id of a new cluster. It stays the same in a process, which reopens a journal that had no room for it."""
     return ids.new_id(time.time(), secrets.randbits(ids.RANDOM_BITS))
 
 

@@ -49,6 +49,7 @@ CLIENT_COMMANDS = (send, read, tail, count, fields, get, erase, status, top, ben
 WITH_ENGINE = ("cluster", "demo", "serve")  # the commands that have `--engine`
 # The commands that act on a host of `threefold serve` if one runs, or if `--data` names its folder.
 ON_SERVED_HOST = ("backup", "cluster", "export", "import", "restore")
+HTTPS_PORT = "this port serves HTTPS"  # in the answer of a facade that was started with another configuration
 LOCAL = f"{NAME}.local"  # in the context's `meta` if no URL was given: the value of `--data`
 REFUSED = "connection refused"  # in the client's error, before its advice
 
@@ -128,11 +129,11 @@ class Program(click.Group):
             with own_errors():
                 return super().invoke(ctx)
         except ApiError as error:
-            cause, is_refused, _ = str(error).partition(REFUSED)
-            if not is_refused or LOCAL not in ctx.meta:
+            symptom = next((text for text in (REFUSED, HTTPS_PORT) if text in str(error)), "")
+            if not symptom or LOCAL not in ctx.meta:
                 raise
             advice = selection.why_no_facade(_client_config_path(), ctx.meta[LOCAL])
-            raise ApiError(f"{cause}{REFUSED}: {advice}") from error
+            raise ApiError(f"{str(error).partition(symptom)[0]}{symptom}: {advice}") from error
 
 
 def _with_connection_options(command: click.Command) -> click.Command:
@@ -228,6 +229,7 @@ def main(
         url, pinned = " ".join(all_urls), None
         if not url:
             context.meta[LOCAL] = context.meta.get(f"{NAME}.data", data)
+            selection.check_no_other_cluster(selection.served_config(_client_config_path(), context.meta[LOCAL]))
             url, pinned = configured_facade(context.meta[LOCAL])
         return Client(
             url,

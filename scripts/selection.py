@@ -18,7 +18,8 @@ from common.errors import FatalError
 from common.roster import FIRST_PORT
 
 STARTS = ("cluster up", "cluster start", "cluster kill")  # commands that only `cluster up` has
-USES_FILES = ("backup", "restore", "cluster wipe", "cluster down", "cluster status")
+USES_PROCESSES = ("cluster down", "cluster status")
+USES_FILES = ("backup", "restore", "cluster wipe", *USES_PROCESSES)
 USES_NODES = ("export", "import", "cluster verify", "cluster compact", "cluster remove")
 ELSEWHERE = "If `threefold serve` was started with --data or --config, add that option to this command"
 
@@ -32,6 +33,13 @@ def served_config(path: Path, data: Path | str | None) -> Path:
     return file
 
 
+def check_no_other_cluster(file: Path) -> None:
+    """Raise FatalError if a configuration is that of a stopped host, and another cluster has its addresses now."""
+    is_stopped = file.name == CONFIG and not data_folder.is_running(file.parent)
+    if is_stopped and data_folder.has_registry(settings := config.load(file, {})):
+        raise FatalError(f"{_stopped(file.parent)}. Another cluster runs at its address, {settings.serve.host}")
+
+
 def select(path: Path, data: Path | None, command: str) -> None:
     """Point the configuration in the environment at the folder that a command such as "cluster wipe" means.
 
@@ -41,6 +49,10 @@ def select(path: Path, data: Path | None, command: str) -> None:
     directory = config.variable_of("storage", "directory")
     is_unserved = data and not os.path.lexists(expanded(data) / CONFIG)  # new, restored, or that of `cluster up`
     if data and is_unserved and (command == "restore" or (command in USES_FILES and _journals(expanded(data)))):
+        if command in USES_PROCESSES and expanded(data).resolve() != _launcher_folder(path):
+            raise FatalError(
+                f"nothing runs in {data}: `threefold {command}` acts on the cluster of {_launcher_folder(path)}"
+            )
         os.environ[directory] = str(expanded(data).resolve())
         return
     file = served_config(path, data)
@@ -52,6 +64,8 @@ def select(path: Path, data: Path | None, command: str) -> None:
     if file.name == CONFIG and command != "restore" and not data_folder.is_running(file.parent):
         if command in (*STARTS, "cluster down", "export", "import"):  # the others can use files, or other hosts
             raise FatalError(_stopped(file.parent))
+        if command in USES_NODES:
+            check_no_other_cluster(file)
         click.echo(f"note: {_stopped(file.parent)}", err=True)
 
 

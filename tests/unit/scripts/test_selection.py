@@ -1,6 +1,8 @@
 """Tests of the folder that the commands of `threefold` choose, and of their advice."""
 
 import os
+import shutil
+import socket
 from contextlib import closing
 
 import pytest
@@ -132,3 +134,21 @@ def test_an_unused_folder_is_no_success(machine, line):
     code, text = machine.run(line)
 
     assert (1, True, True) == (code, str(machine.folder / "data" / "serve") in text, "--data" in text), text
+
+
+def test_no_command_reaches_another_cluster_at_the_address_of_a_stopped_host(machine):
+    """It would report on that cluster, or erase its messages."""
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        folder = machine.host("elsewhere", registry=f"127.0.0.1:{other.getsockname()[1]}")
+        for line in ("status", "send hello", "cluster compact"):
+            code, text = machine.run(f"{line} --data {folder}")
+            assert (1, True) == (code, "Another cluster runs at its address" in text), (line, text)
+
+
+def test_a_folder_with_a_copied_journal_does_not_select_the_processes_of_another_one(machine):
+    """`down` would stop them."""
+    (folder := machine.folder / "other").mkdir()
+    shutil.copy(machine.launched(at_s=1_000), folder)
+    code, text = machine.run(f"cluster down --data {folder}")
+
+    assert (1, True) == (code, f"nothing runs in {folder}" in text), text
