@@ -100,7 +100,7 @@ def _without_running_host(path: Path, command: str) -> Path:
     if hosts:
         raise FatalError(_other_host(hosts, command, folder))
     is_empty = not _used_s(folder)
-    if is_empty and command in ("backup", "cluster wipe"):
+    if is_empty and command == "backup":
         raise FatalError(f"there is no journal, and {_nothing_runs(path, folder)}")
     if command == "cluster remove":
         raise FatalError(f"found no running `threefold serve`; {_nothing_runs(path, folder)}")

@@ -140,8 +140,8 @@ def _run(cluster: Cluster, supervisor: Supervisor, key: bytes | None) -> None:
     try:
         while not signals:
             roster = watch.roster()
-            if key and keyed != hosts.roster and _write_keys(cluster.folder, key, hosts.roster):
-                keyed = hosts.roster
+            if key and keyed != roster and _write_keys(cluster.folder, key, roster):
+                keyed = roster
             if roster.is_removed and _hand_over(cluster, supervisor, watch, signals):
                 return
             supervisor.check(is_starting=is_starting)

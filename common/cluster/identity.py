@@ -217,6 +217,9 @@ class IdFollower(ProcessIdentity):
         profile = self.profile
         if self._authority:
             return [self._authority]
+        # A registry that has just started must not wait for hung nodes: it concludes from silence that none runs.
+        if self._is_registry and not profile.cluster_id and other in profile.nodes:
+            return [other]
         named = profile.nodes if self._is_registry else profile.registries
         if other and len(self._unnamed) < REMEMBERED:
             self._unnamed.add(other)

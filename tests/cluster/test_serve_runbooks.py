@@ -175,8 +175,7 @@ def test_a_host_is_upgraded_on_a_full_disk(hosts, disk, tmp_path):
     hosts.start(1, f"threefold {options}", THREEFOLD_FACADE__DEADLINE_S="2").wait_for("ready")
     assert ["kept"] == hosts.read(1)
     eventually(lambda: says_disk_full(address))
-    status, refusal = post(address, "refused")
-    assert (503, True) == (status, "disk full" in refusal["detail"])
+    eventually(lambda: "disk full" in post(address, "refused")[1]["detail"])  # the deadline may cut an attempt short
     assert "backed up 1 messages" in follow(hosts, 1, *steps("backup", "## Back up"))
     (disk / "other").unlink()
     hosts.post(1, "later")

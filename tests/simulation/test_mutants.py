@@ -329,8 +329,8 @@ def _permanent_floor(record_of, sequence, origin, _upto, bound):
 
 
 @mutant("an overtaken reader is not told", feed, "read")
-def _never_truncated(read, *arguments):
-    return read(*arguments)._replace(truncated=False)
+def _never_truncated(read, *arguments, **options):
+    return read(*arguments, **options)._replace(truncated=False)
 
 
 @mutant(

@@ -139,6 +139,8 @@ def _of(info):  # noqa: C901, PLR0911, PLR0912 (a table of types)
             return st.sampled_from([member.value for member in cls])
         case inspect.VarTupleType(item_type=item):
             return st.lists(_of(item), max_size=LONGEST)
+        case inspect.DictType(key_type=key, value_type=value):
+            return st.dictionaries(_of(key), _of(value), max_size=LONGEST)
         case inspect.TupleType(item_types=types):
             return st.tuples(*map(_of, types)).map(list)
         case inspect.NamedTupleType(fields=fields):

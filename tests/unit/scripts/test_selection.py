@@ -129,11 +129,12 @@ def test_cluster_up_keeps_its_commands_if_it_ran_last(machine):
 
 
 @pytest.mark.parametrize("line", ["status", "backup copy", "cluster wipe -y", "cluster verify"])
-def test_an_unused_folder_is_no_success(machine, line):
-    """The host may have been started by another account."""
+def test_an_unused_folder_is_named(machine, line):
+    """The host may have been started by another account. Only a wipe succeeds, as scripts begin with one."""
     code, text = machine.run(line)
 
-    assert (1, True, True) == (code, str(machine.folder / "data" / "serve") in text, "--data" in text), text
+    assert code == int("wipe" not in line)
+    assert (True, True) == (str(machine.folder / "data" / "serve") in text, "--data" in text), text
 
 
 def test_no_command_reaches_another_cluster_at_the_address_of_a_stopped_host(machine):
