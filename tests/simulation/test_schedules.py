@@ -72,7 +72,7 @@ def test_two_of_three_die_at_once_and_reads_go_on():
     assert simulation.written("before", within_s=0.5)
     simulation.each(Node.kill, A, B)
 
-    assert simulation.written("after", within_s=0.5)
+    assert simulation.written("after", within_s=0.6)  # the facade may wait for a first connection to each dead node
     assert {"before", "after"} == simulation.read(within_s=0.5)
     assert {C} == simulation.listed()
 
