@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -25,11 +25,12 @@ from common.roster import Roster, RosterFile
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
 from nodes import archiving, forecast, retention
-from nodes.cluster_id import IdKeeper, run_unless_called_by_others
+from nodes.cluster_id import IdKeeper
 from nodes.hazelcast.client import MapClient
 from nodes.hazelcast.feeder import Budget, Source
 from nodes.hazelcast.map import MessageMap, feeder_of, quiet_abandoned_calls
 from nodes.hazelcast.member import HazelcastCluster, cluster_of, find_cluster, keep_running, running_member
+from nodes.hazelcast.separation import run_apart
 from nodes.messages import MessagesNode
 from nodes.metrics import NodeMetrics
 from nodes.replication import transfer
@@ -245,7 +246,9 @@ async def _serve(
         listening = asyncio.create_task(server.serve(stop))
         broken = [asyncio.create_task(one.wait()) for one in (journal.broken, replicator.broken)]
         mapping = asyncio.create_task(
-            _run_map(settings, options, node, network, metrics, journal=journal, replicator=replicator)
+            _run_map(
+                settings, options, node, network, metrics, journal=journal, replicator=replicator, identity=identity
+            )
         )
         least_lag = min(transfer.FAR_BEHIND, storage.segment_records)
         behind = asyncio.create_task(
@@ -345,6 +348,7 @@ async def _run_map(
     *,
     journal: SqliteJournal,
     replicator: Replicator,
+    identity: IdKeeper,
 ) -> None:
     """Run the Hazelcast member of the node and use the map, unless the engine is embedded, until this is cancelled.
 
@@ -370,7 +374,14 @@ async def _run_map(
         listed = [replica.address for replica in replicator.core.in_sync.listed]
         return node.state() is State.READY and feeder_of(current(), listed, visible) == options.address
 
-    client = MapClient(cluster.cluster_name, sorted(cluster.members, key=lambda member: member != cluster.own))
+    def members() -> list[str]:
+        return sorted(current().members, key=lambda member: member != cluster.own)
+
+    async def connect() -> None:
+        client.seeds = members()
+        await client.run()
+
+    client = MapClient(cluster.cluster_name, members())
     message_map = MessageMap(
         client,
         Source(journal, confirmed=lambda: replicator.may_be_shown(dict(replicator.core.replica.pending))),
@@ -380,7 +391,8 @@ async def _run_map(
     )
     node.use_map(message_map, own_member=cluster.own or "")
     metrics.count_missed(lambda: message_map.missed)
-    works: list[Callable[[], Awaitable[object]]] = [client.run]
+    apart = partial(run_apart, hosts if launch else None, identity)
+    works = [message_map.run(), apart(connect)]
     if cluster.own:
         log_path = options.directory / "logs" / f"hazelcast-{hostport.split(options.address)[1]}.log"
         with contextlib.suppress(OSError):  # if it can be neither removed nor written, no member starts
@@ -392,9 +404,8 @@ async def _run_map(
             heap_mb=settings.hazelcast.heap_mb,
             log_path=log_path,
         )
-        works.append(partial(keep_running, lambda: start(members=current().members)))
-    separate = [run_unless_called_by_others(network.identity, work) for work in works]
-    tasks = process.in_background(message_map.run(), *separate)
+        works.append(apart(partial(keep_running, lambda: start(members=current().members))))
+    tasks = process.in_background(*works)
     try:
         await asyncio.Future()
     finally:

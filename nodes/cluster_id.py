@@ -3,7 +3,7 @@
 import asyncio
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import cache
 from typing import Never
@@ -25,7 +25,6 @@ from nodes.storage.journal import SqliteJournal
 log = structlog.get_logger()
 
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.05, 1.0  # between two rounds; doubled each time
-WATCH_S = 1.0  # between two checks for calls of another cluster
 
 
 @cache
@@ -45,6 +44,7 @@ class IdKeeper(ProcessIdentity):
         clock: seconds from any start.
 
     Attributes:
+        strangers: the configured nodes that had another id when they last answered.
         opened: the content of the journal; a copy from another cluster forgets its peers, so that it never calls them.
     """
 
@@ -63,6 +63,7 @@ class IdKeeper(ProcessIdentity):
         is_default = profile.nodes == ids.DEFAULT_NODES and profile.address not in profile.nodes
         self._lacks_nodes = not roster and (is_default or profile.nodes == (profile.address,))
         self._active = roster.nodes if roster else () if self._lacks_nodes else profile.nodes
+        self.strangers: set[str] = set()
         self._refusal = ""  # why this node must not join the cluster that it has found
         is_copy = journal.holder not in (profile.address, *profile.nodes)
         self.opened = replace(journal.opened, in_sync=None) if is_copy else journal.opened
@@ -89,7 +90,10 @@ class IdKeeper(ProcessIdentity):
 
     def learn(self, profiles: Sequence[Profile]) -> None:
         """Take the firmest id of the peers, unless this node is new and its settings would harm them."""
-        chosen = ids.id_for_node(self.profile, profiles, self._active)
+        own = self.profile
+        if self._journal.last_arrival():  # a log is at stake, and its id may stay provisional while a host is dead
+            profiles = [peer for peer in profiles if own.address in peer.nodes or ids.have_common_origin(own, peer)]
+        chosen = ids.id_for_node(own, profiles, self._active)
         if chosen.text != self.profile.cluster_id and not self._journal.opened.vector:
             cluster = [profile.settings for profile in profiles if profile.cluster_id == chosen.text]
             self._refusal = self._refusal or why_not_join(self.profile.settings, cluster)
@@ -99,10 +103,10 @@ class IdKeeper(ProcessIdentity):
     def introduced(self, profile: Profile) -> None:
         """Consider the id of a node that this one may not know.
 
-        That node has joined during a split while the cluster was founded, or before the founders lost their disks.
+        That node was added by hand, during a split, or before the founders lost their disks.
         """
         is_refounded = {*profile.founders} == {*self.profile.nodes}
-        if profile.address in profile.nodes and (profile.certainty is not Certainty.FINAL or is_refounded):
+        if is_refounded or (profile.certainty is not Certainty.FINAL and ids.have_common_origin(self.profile, profile)):
             self.learn([profile])
 
     async def establish(self, gate: NetworkGate) -> None:
@@ -130,15 +134,20 @@ class IdKeeper(ProcessIdentity):
             await self._store()
             if self.profile.certainty is Certainty.FINAL:
                 present = {self.profile.address, *(member.address for member in in_sync().members)}
-                await gate.profiles(node for node in self._active if node not in present)
+                self._note_strangers(await gate.profiles(node for node in self._active if node not in present))
 
     async def _ask(self, gate: NetworkGate) -> None:
         if self._lacks_nodes and (nodes := await gate.configured_nodes(self.profile.registries)):
             self._lacks_nodes, self._active = False, nodes
             self.profile = structs.replace(self.profile, nodes=nodes)
-        self.learn(await gate.profiles(self.sources()))
+        self.learn(profiles := await gate.profiles(self.sources()))
+        self._note_strangers(profiles)
         if self._refusal:
             raise FatalError(f"this node cannot join its cluster: {self._refusal}")
+
+    def _note_strangers(self, profiles: Sequence[Profile]) -> None:
+        self.strangers -= {peer.address for peer in profiles}
+        self.strangers |= {peer.address for peer in profiles if peer.cluster_id != self.profile.cluster_id}
 
     @property
     def _is_unstored(self) -> bool:
@@ -153,22 +162,3 @@ class IdKeeper(ProcessIdentity):
                 log.debug("the cluster id is not stored yet", reason=str(error))
             else:
                 log.info("cluster id", cluster_id=held.text, certainty=held.certainty.name.lower())
-
-
-async def run_unless_called_by_others(identity: ProcessIdentity, work: Callable[[], Awaitable[object]]) -> Never:
-    """Run the Hazelcast member or client, but not while another cluster lists this node's address.
-
-    Members know no cluster id: those with one name would merge their maps as soon as one of them finds the other.
-    """
-    while True:
-        running = asyncio.ensure_future(work())
-        try:
-            while not (reason := identity.foreign_calls()):
-                if (await asyncio.wait([running], timeout=WATCH_S))[0]:
-                    running.result()
-        finally:
-            running.cancel()
-            await asyncio.wait([running])
-        log.warning("running without Hazelcast, so that the maps of two clusters do not merge", reason=reason)
-        while identity.foreign_calls():
-            await asyncio.sleep(WATCH_S)

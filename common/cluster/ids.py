@@ -69,6 +69,13 @@ def are_related(one: Profile, other: Profile) -> bool:
     return len(nodes) > 1 or len(registries) > 1 or {*one.nodes} == {*other.nodes}
 
 
+def have_common_origin(one: Profile, other: Profile) -> bool:
+    """True if two processes have the same founders or, without `threefold serve`, one lists all nodes of the other."""
+    if one.founders and other.founders:
+        return {*one.founders} == {*other.founders}
+    return {*one.nodes} <= {*other.nodes} or {*other.nodes} <= {*one.nodes}
+
+
 def similarity(one: Profile, other: Profile) -> float:
     """The share of all configured addresses that two processes have in common, from 0 to 1."""
     first, second = ({*profile.nodes, *profile.registries} for profile in (one, other))

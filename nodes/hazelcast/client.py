@@ -61,7 +61,7 @@ class MapClient:
     def __init__(self, cluster_name: str, members: Sequence[str]) -> None:
         self.on_overwritten: Callable[[str, str | None], object] = lambda _key, _value: None
         self._cluster_name = cluster_name
-        self._addresses = list(members)
+        self.seeds = list(members)  # the members that `run` tries, in this order
         self._client: HazelcastClient | None = None
         self._map: Map[Any, Any] | None = None
         self._away = False
@@ -156,7 +156,7 @@ class MapClient:
         """
         attempts = 0
         while True:
-            client = HazelcastClient(**self._settings(self._addresses[attempts % len(self._addresses)]))
+            client = HazelcastClient(**self._settings(self.seeds[attempts % len(self.seeds)]))
             attempts += 1
             opening = asyncio.create_task(self._open(client))
             try:
@@ -167,7 +167,7 @@ class MapClient:
                     attempts = 0
                     await self._lost(client)
                 if attempts % REPORTED_ATTEMPTS == 0:
-                    log.warning("no Hazelcast member answers", members=self._addresses)
+                    log.warning("no Hazelcast member answers", members=self.seeds)
             finally:
                 self._client = self._map = None
                 # `opening` is not cancelled: it ends with an error when the client is closed, and closes its sockets.

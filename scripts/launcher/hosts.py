@@ -113,13 +113,15 @@ class HostsClient:
 
     def move(self, stored: Roster, own: str) -> Roster:
         """The roster of a host whose address is now `own`; raises FatalError if it still runs at the old one."""
-        old = self.profiles([stored.own]).get(stored.own)
-        if old and stored.cluster_id in ("", old.cluster_id):
+        old, shared = self.profiles([stored.own]).get(stored.own), self._rosters([stored.own]).get(stored.own)
+        entry = next(entry for entry in stored.entries if entry.address == stored.own)
+        # If its entry has changed, another host has moved there.
+        if old and stored.cluster_id in ("", old.cluster_id) and (not shared or entry in shared.hosts):
             raise FatalError(
                 f"{stored.own} still runs, so this data folder is a copy. To add it as a further host, "
                 f"delete {FILE} in it, and start with --peers {stored.own} instead of --moved-from"
             )
-        return replace(stored.without(stored.own), own=own).joined()
+        return replace(stored.without(stored.own).without(own), own=own).joined()  # `own` may be another host's old one
 
     def remove(self, roster: Roster, name: str, *, force: bool, min_in_sync: int) -> tuple[str, Roster]:
         """Remove the host that is called `name` (host or host:port); returns its address and the new roster.

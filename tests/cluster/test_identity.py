@@ -186,7 +186,7 @@ def test_a_hand_configured_cluster_does_not_use_a_stranger(site):
 
 
 def test_the_maps_of_two_clusters_stay_apart(site, runtime):
-    """Hazelcast members with one name would merge, so the stranger stops its member until it is no longer listed."""
+    """Members with one name would merge, so the stranger stops its member until the others have forgotten it."""
     del runtime
     for number in (1, 2):
         site.serve(number, "--peers 10.0.0.1,10.0.0.2 --engine " + ("hazelcast" if number == 2 else "embedded"))
@@ -194,13 +194,14 @@ def test_the_maps_of_two_clusters_stay_apart(site, runtime):
     site.says(2, '[storage] engine is "embedded" at 10.0.0.1:5002, but "hazelcast" at 10.0.0.2:5002')
     site.running[1].kill()
     stranger = site.serve(1, "--engine hazelcast", data="staging")
-    stranger.wait_for("running without Hazelcast")
+    stranger.wait_for("stopping Hazelcast")
 
     def has_member():
         return any("java" in child.name() for child in stranger.descendants() if child.is_running())
 
     eventually(lambda: not has_member())
     site.repeat(2, "threefold cluster remove 10.0.0.1 --force --data data")
+    assert "was removed" in site.running[2].wait_for("stopping Hazelcast")["reason"]
     eventually(has_member, timeout_s=LONGEST_S)
 
 

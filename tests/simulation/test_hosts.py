@@ -239,3 +239,18 @@ def test_all_hosts_move_at_once():
         served.add(new, replace(served.client(new).move(old.roster, new.address), invited=(other.address,)))
 
     assert served.settles()
+
+
+def test_a_cluster_whose_id_is_not_final_does_not_take_that_of_a_stranger():
+    """Two of its founders never started, and a new cluster is founded at their addresses."""
+    served = ServedRun(12, founders=(1, 2, 3), apart=(2, 3))
+    for member in served.members[1:]:
+        member.kill()
+    served.network.heal()
+    assert served.simulation.written("ours", within_s=10.0)
+    for number in (2, 3):
+        strangers.start(served, stranger := Machine(served, number), founded_by(stranger, 2, 3))
+    served.simulation.pass_time(15.0)
+
+    assert all(stranger.node.disk.tables.texts for stranger in served.strangers)
+    assert [] == list(strangers.leaks(served))

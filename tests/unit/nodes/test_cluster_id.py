@@ -15,7 +15,6 @@ from common.errors import FatalError, StoreError, UnreachableError
 from common.protocol.identity import Certainty, Identified
 from common.protocol.messages import Lookup, LookupResult
 from common.protocol.replication import InSyncSet, Member
-from nodes import cluster_id
 from nodes.cluster_id import IdKeeper
 from nodes.storage.archive import manifest
 from nodes.storage.archive.bucket import Bucket
@@ -133,34 +132,3 @@ def test_a_new_node_with_a_stricter_retention_does_not_join(tmp_path, days, clus
     else:
         with pytest.raises(FatalError, match=f"retention_days is 7 here and {cluster_days} in the cluster"):
             started(tmp_path / "a", own, peer)
-
-
-def test_hazelcast_stops_while_another_cluster_calls(monkeypatch):
-    """And starts again afterwards."""
-    monkeypatch.setattr(cluster_id, "WATCH_S", 0.001)
-    reasons, events = iter(["", "called", "called", ""]), []
-
-    class Identity:
-        def foreign_calls(self):
-            return next(reasons, "")
-
-    async def main():
-        restarted = asyncio.Event()
-
-        async def work():
-            events.append("start")
-            if len(events) > 1:
-                restarted.set()
-            try:
-                await asyncio.Future()
-            finally:
-                events.append("stop")
-
-        task = asyncio.create_task(cluster_id.run_unless_called_by_others(Identity(), work))
-        await restarted.wait()
-        task.cancel()
-        await asyncio.wait([task])
-
-    asyncio.run(main())
-
-    assert ["start", "stop", "start", "stop"] == events

@@ -209,3 +209,13 @@ def test_a_removed_host_in_the_list_does_not_hide_a_typo():
     peers.rosters = {ports_of(C).registry: founded(C, B, C).without(B)}
     with pytest.raises(FatalError, match="typo"):
         peers.client.enter(A, [A, B, C], None)
+
+
+def test_two_hosts_swap_their_addresses():
+    """The second one starts while the first already runs at its old address."""
+    peers = Peers()
+    first = peers.client.move(founded(A, A, B, C), B)
+    peers.rosters[ports_of(B).registry] = first
+    second = peers.with_id("a").client.move(founded(B, A, B, C), A)
+
+    assert {A, B, C} == {*first.merged(second.entries).active}

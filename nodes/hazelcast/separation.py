@@ -1,0 +1,75 @@
+"""Keeps the map apart from that of another cluster.
+
+Members know no cluster id. Those with one name merge their maps as soon as one finds the other, and each looks for
+hours at every address that it has known.
+"""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Set
+from typing import Never
+
+import structlog
+
+from common.roster import RosterFile
+from nodes.cluster_id import IdKeeper
+
+log = structlog.get_logger()
+
+WATCH_S = 1.0  # between two checks for a reason to stop
+STAGGER_S = 20.0  # between the restarts of two members, in which the first gets its copy of the map again
+
+
+async def run_apart(hosts: RosterFile | None, identity: IdKeeper, work: Callable[[], Awaitable[object]]) -> Never:
+    """Run a member or a client, except while another cluster calls this node, and restart it after a removal."""
+    removed = RemovedHosts(hosts, lambda: identity.strangers)
+    await run_unless(lambda: identity.foreign_calls() or removed.why_restart(), work)
+
+
+async def run_unless(why_stop: Callable[[], str], work: Callable[[], Awaitable[object]]) -> Never:
+    """Run a member or a client until this is cancelled; stop it for as long as `why_stop` returns a reason."""
+    while True:
+        running = asyncio.ensure_future(work())
+        try:
+            while not (reason := why_stop()):
+                if (await asyncio.wait([running], timeout=WATCH_S))[0]:
+                    running.result()
+        finally:
+            running.cancel()
+            await asyncio.wait([running])
+        log.warning("stopping Hazelcast, so that the maps of two clusters do not merge", reason=reason)
+        while why_stop():
+            await asyncio.sleep(WATCH_S)
+
+
+class RemovedHosts:
+    """Asks for one restart after each removal of a host, so that a member or client forgets its address.
+
+    The hosts take turns, which keeps the map, unless another cluster has that address already.
+
+    Args:
+        hosts: the roster; None without `threefold serve`, where a change of the addresses needs a restart anyway.
+        strangers: returns the addresses of logging nodes that belong to another cluster.
+        clock: seconds from any start.
+    """
+
+    def __init__(
+        self, hosts: RosterFile | None, strangers: Callable[[], Set[str]], clock: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._hosts, self._strangers, self._clock = hosts, strangers, clock
+        self._forgotten = {host.node for host in hosts.roster.removed} if hosts else set()
+        self._due_s: float | None = None
+
+    def why_restart(self) -> str:
+        """A reason, once, when the restart is due; else an empty string."""
+        if not self._hosts or (roster := self._hosts.roster).is_removed:
+            return ""
+        if not (removed := {host.node for host in roster.removed} - self._forgotten):
+            return ""
+        if self._due_s is None:
+            turn = 0 if removed & self._strangers() else roster.active.index(roster.own)
+            self._due_s = self._clock() + turn * STAGGER_S
+        if self._clock() < self._due_s:
+            return ""
+        self._forgotten, self._due_s = self._forgotten | removed, None
+        return f"{', '.join(sorted(removed))} was removed, so it is restarted without that address"

@@ -1,0 +1,55 @@
+"""Tests of when a node stops its Hazelcast member; tests/cluster/test_identity.py has real members."""
+
+import asyncio
+
+import pytest
+
+from common.protocol.hosts import HostEntry
+from common.roster import Roster, RosterFile, write_roster
+from nodes.hazelcast import separation
+from nodes.hazelcast.separation import STAGGER_S, RemovedHosts
+from tests.support.waiting import ManualClock
+
+A, B, C = (f"10.0.0.{number}:5000" for number in (1, 2, 3))
+
+
+def test_hazelcast_stops_while_another_cluster_calls(monkeypatch):
+    """And starts again afterwards."""
+    monkeypatch.setattr(separation, "WATCH_S", 0.001)
+    reasons, events = iter(["", "called", "called", ""]), []
+
+    async def main():
+        restarted = asyncio.Event()
+
+        async def work():
+            events.append("start")
+            if len(events) > 1:
+                restarted.set()
+            try:
+                await asyncio.Future()
+            finally:
+                events.append("stop")
+
+        task = asyncio.create_task(separation.run_unless(lambda: next(reasons, ""), work))
+        await restarted.wait()
+        task.cancel()
+        await asyncio.wait([task])
+
+    asyncio.run(main())
+
+    assert ["start", "stop", "start", "stop"] == events
+
+
+@pytest.mark.parametrize(("strangers", "wait_s"), [(set(), STAGGER_S), ({"10.0.0.3:5002"}, 0)])
+def test_a_member_restarts_once_after_a_removal(tmp_path, strangers, wait_s):
+    """In its turn, or at once if another cluster has the address."""
+    write_roster(tmp_path, Roster(B).merged(map(HostEntry, (A, B, C))))
+    hosts, clock = RosterFile(tmp_path), ManualClock()
+    removed = RemovedHosts(hosts, lambda: strangers, clock)
+    assert "" == removed.why_restart()
+    hosts.roster = hosts.roster.without(C)
+    if wait_s:
+        assert "" == removed.why_restart()
+    clock.now_s += wait_s
+
+    assert [True, False] == [bool(removed.why_restart()) for _ in range(2)]
