@@ -59,7 +59,7 @@ class IdKeeper(ProcessIdentity):
     ) -> None:
         super().__init__(profile, clock)
         self._journal, self._draw = journal, draw
-        # Such a node leaves the list of nodes to its registries. Until one has answered, its id cannot become final.
+        # A node without a list of its peers gets it from a registry. Until then, its id cannot become final.
         is_default = profile.nodes == ids.DEFAULT_NODES and profile.address not in profile.nodes
         self._lacks_nodes = not roster and (is_default or profile.nodes == (profile.address,))
         self._active = roster.nodes if roster else () if self._lacks_nodes else profile.nodes
@@ -94,9 +94,9 @@ class IdKeeper(ProcessIdentity):
         if self._journal.last_arrival():  # a log is at stake, and its id may stay provisional while a host is dead
             profiles = [peer for peer in profiles if own.address in peer.nodes or ids.have_common_origin(own, peer)]
         chosen = ids.id_for_node(own, profiles, self._active)
-        if chosen.text != self.profile.cluster_id and not self._journal.opened.vector:
+        if chosen.text != own.cluster_id and not self._journal.opened.vector:
             cluster = [profile.settings for profile in profiles if profile.cluster_id == chosen.text]
-            self._refusal = self._refusal or why_not_join(self.profile.settings, cluster)
+            self._refusal = self._refusal or why_not_join(own.settings, cluster)
         if not self._refusal:
             self.hold(chosen)
 

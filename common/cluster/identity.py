@@ -178,7 +178,7 @@ class IdFollower(ProcessIdentity):
 
     Args:
         profile, clock: see ProcessIdentity.
-        roster: the hosts, if `threefold serve` runs this source. Then it follows only its own host.
+        roster: the hosts, if `threefold serve` runs this process. Then it follows only its own host.
         is_registry: a registry follows the logging nodes, and other processes follow the registries.
     """
 
@@ -227,7 +227,7 @@ class IdFollower(ProcessIdentity):
         return [address for address in addresses if address != profile.address]
 
     def learn(self, profiles: Sequence[Profile]) -> None:
-        """Take the id of the own host, or else of the source whose configuration is most like this source."""
+        """Take the id of the own host, or else of the source whose configuration is most like that of this process."""
         own = self.profile
         if self._authority:
             chosen = next(

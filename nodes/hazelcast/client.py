@@ -55,13 +55,14 @@ class MapClient:
         members: host:port of each of its members, in the order in which they are tried.
 
     Attributes:
+        seeds: as `members`; a change applies from the next connection on.
         on_overwritten: called with the key and the new value (None if it is no string) when any client replaces one.
     """
 
     def __init__(self, cluster_name: str, members: Sequence[str]) -> None:
         self.on_overwritten: Callable[[str, str | None], object] = lambda _key, _value: None
         self._cluster_name = cluster_name
-        self.seeds = list(members)  # the members that `run` tries, in this order
+        self.seeds = list(members)
         self._client: HazelcastClient | None = None
         self._map: Map[Any, Any] | None = None
         self._away = False
