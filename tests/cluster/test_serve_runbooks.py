@@ -145,11 +145,15 @@ def test_a_host_starts_on_a_full_disk_and_frees_space(hosts, disk):
     (hosts.home(1) / "old.ndjson").write_text(export)
     hosts.run(1, f"threefold import {DATA} < old.ndjson")
     hosts.post(1, "kept")
-    hosts.running[1].kill()
-    fill(disk)
 
-    hosts.start(1, line).wait_for("ready")
-    eventually(lambda: says_disk_full(address))
+    def restarts_full():
+        """A start may free megabytes that the killed node has left, such as its write-ahead log."""
+        hosts.running[1].kill()
+        fill(disk)
+        hosts.start(1, line).wait_for("ready")
+        return says_disk_full(address)
+
+    eventually(restarts_full, timeout_s=LONGEST_S)
     assert 200 == call(address, "GET", f"/v1/messages/{old[0]}")[0]
     assert 204 == call(address, "DELETE", f"/v1/messages/{old[-1]}")[0]
     hosts.repeat(1, *steps("troubleshooting", "### A full disk"))

@@ -135,7 +135,13 @@ def restore(simulation, backup, *, kept):
         simulation.world.later(chance.uniform(0.0, 0.2), lambda node=node: node.runs or node.start())
     if not simulation.becomes_safe(15.0):
         yield f"not in sync after a restore: {simulation.describe()}"
-    elif simulation.read(within_s=10.0) != {text for text in expected if not text.startswith(SHORT_LIVED)}:
+    elif _first_read(simulation) != {text for text in expected if not text.startswith(SHORT_LIVED)}:
         yield "the first read after a restore failed, or was wrong"
     elif any(set(node.disk.tables.texts) != expected for node in nodes):
         yield "a restore changed the log"
+
+
+def _first_read(simulation):
+    """The texts of the first read. The reset of the session leaves it about a second, too little for a slow bucket."""
+    texts = simulation.read(within_s=10.0)
+    return simulation.read(within_s=10.0) if texts is None and simulation.store else texts
