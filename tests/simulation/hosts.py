@@ -160,6 +160,8 @@ class ServedRun(Run):
 
     def remove(self, machine, at, *, force=False):
         """Run `cluster remove` at a machine, which alone is told; returns why it refuses."""
+        if all(entry.address != machine.address for entry in at.roster.entries):
+            return "it is not a host of this cluster"
         roster = at.roster.without(machine.address)
         if reason := self._why_needed(machine, roster, at, force=force):
             return reason
