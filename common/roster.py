@@ -61,7 +61,7 @@ class Roster:
     Attributes:
         own: the address of that host.
         entries: one for each address, in the order in which the registries are asked.
-        cluster_id: the last id of its logging node, or that of the cluster which it has joined; empty before.
+        cluster_id: the last known id of its cluster; empty until it has one.
         invited: the hosts in its `--peers` that were not in the cluster when it started.
     """
 

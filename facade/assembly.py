@@ -7,7 +7,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from common import config, hostport, keyring
 from common.cluster.gate import PROFILE_S, BlockingGate, Gate
-from common.cluster.identity import IdFollower, profile_of
+from common.cluster.identity import IdFollower
 from common.registry_client import Registration
 from common.roster import FOLLOW_S, Roster, RosterFile
 from common.rpc.client import PooledTransport, WaitingTransport
@@ -60,8 +60,7 @@ class Assembly:
     ) -> None:
         policy = RetryPolicy(settings.facade.attempt_timeout_s, settings.facade.deadline_s)
         self.pools = pools = PooledTransport(keys, scheduler.loop, in_flight=IN_FLIGHT)
-        first_roster = hosts.roster if hosts else None
-        identity = IdFollower(profile_of(settings, own or "", first_roster), first_roster)
+        identity = IdFollower.of(settings, hosts, own or "")
         client = Client(
             scheduler,
             BlockingGate(identity, WaitingTransport(pools, scheduler.wait), scheduler.all, PROFILE_S),

@@ -73,8 +73,8 @@ def run_messages(port: int, host: str, path: Path) -> None:
     keys = process.keyring_of(settings, path.parent, address)
     for warning in hostport.server_warnings(address, keys=keys is not None):
         log.warning(warning)
-    identity, hosts = IdFollower.of(settings, path.parent, address), RosterFile.of(settings, path.parent)
-    uvloop.run(_run_messages(identity, settings.registry.addresses, keys, hosts))
+    hosts = RosterFile.of(settings, path.parent)
+    uvloop.run(_run_messages(IdFollower.of(settings, hosts, address), settings.registry.addresses, keys, hosts))
 
 
 class Options(NamedTuple):

@@ -37,7 +37,7 @@ class IdKeeper(ProcessIdentity):
     """The identity of a logging node.
 
     Args:
-        profile: that of this node, with the id in hosts.json if there is one.
+        profile: this node's profile, with the id in hosts.json if there is one.
         journal: has the id of its last start.
         roster: the hosts, if `threefold serve` runs this node.
         draw: returns a new id.

@@ -50,7 +50,8 @@ def main(port: int | None, host: str | None, service_ips: str | None, path: Path
 async def _serve(address: str, settings: config.Config, folder: Path) -> None:
     keys = process.keyring_of(settings, folder, address)
     directory = Directory.from_config(settings, is_known=keys.has_key_of if keys else lambda _address: True)
-    identity, hosts = IdFollower.of(settings, folder, address, is_registry=True), RosterFile.of(settings, folder)
+    hosts = RosterFile.of(settings, folder)
+    identity = IdFollower.of(settings, hosts, address, is_registry=True)
     # A host that has not heard of this one does not know this registry's key, but it knows that of the operator.
     transport = PipelinedTransport(process.keyring_of(settings, folder, keyring.OPERATOR) if hosts else keys)
     with contextlib.closing(transport):

@@ -33,7 +33,7 @@ class Gossip:
         directory: answers all other requests.
         transport: sends requests to the other registries.
         store: writes a roster to the disk, or raises FatalError. A roster is used and passed on only after that.
-        identity: that of this registry; the roster keeps its cluster id.
+        identity: this registry's identity; its cluster id is stored in the roster.
     """
 
     def __init__(

@@ -243,7 +243,8 @@ class Cluster:
 
     def _own_nodes(self) -> tuple[BlockingGate, list[Part]]:
         """A transport for this cluster alone, and those of its logging nodes that answer."""
-        gate = BlockingGate(IdFollower.of(self.settings, self.path.parent), self.transport)
+        hosts = RosterFile.of(self.settings, self.path.parent)
+        gate = BlockingGate(IdFollower.of(self.settings, hosts), self.transport)
         parts = [part for part in self.parts if part.name.startswith("logging-")]
         if self.settings.serve.host:
             parts = [Part("logging", address, ()) for address in self.logging_nodes()]

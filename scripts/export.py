@@ -26,6 +26,7 @@ from common.errors import FatalError, InvalidMessageError, RequestError, Service
 from common.files import arriving_lines, why_no_text
 from common.protocol.content import Message, MessageId, Text, canonical, content_bytes
 from common.protocol.search import fields_of
+from common.roster import RosterFile
 from common.rpc.client import PooledTransport, WaitingTransport
 from facade.client.client import Client, RetryPolicy
 from facade.client.posts import Outcome
@@ -80,7 +81,9 @@ def connected(settings: config.Config, folder: Path) -> Iterator[Client]:
     pools = PooledTransport(process.keyring_of(settings, folder, keyring.OPERATOR), scheduler.loop)
     try:
         transport = BlockingGate(
-            IdFollower.of(settings, folder), WaitingTransport(pools, scheduler.wait), scheduler.all
+            IdFollower.of(settings, RosterFile.of(settings, folder)),
+            WaitingTransport(pools, scheduler.wait),
+            scheduler.all,
         )
         yield Client(scheduler, transport, settings.registry.addresses, POLICY)
     finally:

@@ -41,7 +41,7 @@ def main(source: str, node: int, path: Path, *, merge: bool = False) -> None:
             _restore_backup(expanded(source), journal, settings.hazelcast.cluster_name)
         # The configured archive is this cluster's own, even if it has got a new id after the loss of all disks.
         if (merge or source.rstrip("/") == settings.archive.url.rstrip("/")) and backup.cluster_id_of(journal).family:
-            backup.loosen_cluster_id(journal)
+            backup.make_cluster_id_provisional(journal)
         restored = backup.cluster_id_of(journal)
     except (StoreError, OSError, sqlite3.Error) as error:
         raise FatalError(f"cannot restore {source} to {journal}: {error}") from error

@@ -20,7 +20,7 @@ class PinnedContext(ssl.SSLContext):
 
     Args:
         settings: the configuration of the facade.
-        folder: that of its configuration file.
+        folder: the folder of the configuration file.
     """
 
     def __new__(cls, _settings: config.Config, _folder: Path) -> Self:

@@ -3,7 +3,6 @@
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import NamedTuple
 
 import structlog
@@ -27,7 +26,7 @@ REMEMBERED = 100  # limit on the foreign ids, and on the addresses outside the c
 
 
 class Mismatch(NamedTuple):
-    """The id of a process with which a call has failed, and its host:port; that is empty if it is unknown."""
+    """The cluster id and host:port of a process whose id differs from ours. The address is empty if unknown."""
 
     cluster_id: str
     address: str
@@ -61,11 +60,11 @@ class ProcessIdentity(ABC):
     """The cluster id of this process, and what it knows of processes that have another one.
 
     Args:
-        profile: that of this process at its start.
+        profile: this process's profile at its start.
         clock: seconds from any start.
 
     Attributes:
-        profile: the current one.
+        profile: its current profile.
         on_change: called with each new id.
     """
 
@@ -193,7 +192,9 @@ class IdFollower(ProcessIdentity):
         if is_registry and profile.address not in profile.registries:  # it was started with --host or --port
             profile = structs.replace(profile, registries=(*profile.registries, profile.address))
         if not (is_registry or roster) and len(profile.nodes) == 1:
-            profile = structs.replace(profile, nodes=())  # such a process needs no list, so this may not be a real one
+            profile = structs.replace(
+                profile, nodes=()
+            )  # it does not use the list, so a single entry may be a placeholder
         super().__init__(profile, clock)
         self._is_registry = is_registry
         self._roster = roster
@@ -201,9 +202,10 @@ class IdFollower(ProcessIdentity):
         self._similarity = 0.0  # with the process from which the id was taken
 
     @classmethod
-    def of(cls, settings: Config, config_folder: Path, address: str = "", *, is_registry: bool = False) -> "IdFollower":
-        """The identity of the process at host:port, or of a command; raises FatalError if hosts.json is damaged."""
-        hosts = RosterFile.of(settings, config_folder)
+    def of(
+        cls, settings: Config, hosts: RosterFile | None, address: str = "", *, is_registry: bool = False
+    ) -> "IdFollower":
+        """The identity of the process at host:port, or of a command, which has no address."""
         roster = hosts.roster if hosts else None
         return cls(profile_of(settings, address, roster), roster, is_registry=is_registry)
 
@@ -227,14 +229,14 @@ class IdFollower(ProcessIdentity):
         return [address for address in addresses if address != profile.address]
 
     def learn(self, profiles: Sequence[Profile]) -> None:
-        """Take the id of the own host, or else of the source whose configuration is most like that of this process."""
+        """Adopt the id of this host, or else of the source with the most similar configuration."""
         own = self.profile
         if self._authority:
             chosen = next(
                 (source for source in profiles if source.address == self._authority and source.cluster_id), None
             )
         else:
-            # A process that is less like this one than its last source may have taken over the address of a dead one.
+            # A source that is less similar than the last one may have taken over a dead host's address.
             same = [ids.similarity(own, source) for source in profiles if source.cluster_id == own.cluster_id]
             self._similarity = max(same, default=self._similarity) if own.cluster_id else 0.0
             if chosen := ids.profile_to_follow(own, profiles, self._similarity):
@@ -244,7 +246,7 @@ class IdFollower(ProcessIdentity):
 
     @property
     def _authority(self) -> str:
-        """Under `threefold serve`, the process of the own host from which alone the id comes; else empty."""
+        """Under `threefold serve`, the only source of the id, which is a process on this host; else empty."""
         if not self._roster:
             return ""
         host = ports_of(self._roster.own)

@@ -27,7 +27,7 @@ NO_ID = ClusterId()
 
 
 def new_id(now_s: float, random_bits: int) -> str:
-    """The id of a new cluster. Older ids sort first, so a node that starts late does not change that of the others."""
+    """The id of a new cluster. Older ids sort first, so a late starter adopts the existing id."""
     return f"{int(now_s) % 2**32:08x}{random_bits:016x}"
 
 
@@ -107,7 +107,7 @@ def _may_adopt(own: Profile, other: Profile) -> bool:
 
 
 def profile_to_follow(own: Profile, others: Sequence[Profile], least_similarity: float) -> Profile | None:
-    """The process whose id one without a journal takes; None if none is related and similar enough."""
+    """The source whose id a process without a journal adopts; None if none is related and similar enough."""
     related = [
         source
         for source in others

@@ -47,7 +47,7 @@ class Profile(Struct, frozen=True, kw_only=True):
 class Identify(WireMessage, frozen=True, kw_only=True):
     """Asks any server for its profile, whichever cluster the sender belongs to. Answered by Identified.
 
-    `profile` is that of the sender, so that a logging node also hears of peers that it does not know yet.
+    `profile` describes the sender, so that a logging node also hears of peers that it does not know yet.
     """
 
     profile: Profile | None = None

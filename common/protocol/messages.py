@@ -65,7 +65,7 @@ class WireMessage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
         ADDED: the fields that wire version 5 does not have; see `common.protocol.versions`.
         v: the protocol version; 0 outside of a frame.
         context: the context of the client request that caused this one; unset outside of a frame.
-        cluster_id: that of the sender, in a request and in a Failure with the code FOREIGN; see `common.cluster.gate`.
+        cluster_id: the sender's id, in a request and in a Failure with the code FOREIGN; see `common.cluster.gate`.
             Earlier versions leave it out.
 
     Only `common.protocol.codec` sets `v` and `context`.

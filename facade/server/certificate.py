@@ -132,7 +132,7 @@ def with_files(settings: config.Config, folder: Path, options: Mapping[str, str 
 
     Args:
         settings: the configuration.
-        folder: that of its file.
+        folder: the folder of the configuration file.
         options: `tls_cert` and `tls_key` of a command line, relative to the current folder; they take precedence.
 
     Raises:

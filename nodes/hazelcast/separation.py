@@ -1,4 +1,4 @@
-"""Keeps the map apart from that of another cluster.
+"""Keeps this cluster's map from merging with another cluster's.
 
 Members know no cluster id. Those with one name merge their maps as soon as one finds the other, and each looks for
 hours at every address that it has known.

@@ -26,15 +26,19 @@ class RunningPeer(NamedTuple):
         """Its roster."""
         return Roster(self.address, self.shared.hosts)
 
+    def shares_family_with(self, journal_id: ClusterId) -> bool:
+        """True if a journal with this id comes from the peer's cluster, or from a copy of it."""
+        return bool(self.profile and journal_id.family and journal_id.family == ids.family_of(self.profile.cluster_id))
+
 
 def check_same_cluster(stored: Roster, named: Sequence[str], journal_id: ClusterId, peer: RunningPeer) -> None:
-    """Raise FatalError if a peer is not in the cluster of a host that has started before, and names it in `--peers`."""
+    """Raise FatalError if a restarting host has a peer of another cluster in `named`, its `--peers`."""
     own = Profile(name="-", cluster_id=stored.cluster_id or journal_id.text, certainty=journal_id.certainty)
     if stored.overlaps(peer.shared.hosts) and not _are_apart(
         with_hosts(own, replace(stored, invited=tuple(named))), peer.profile
     ):
         return
-    is_copy = peer.profile and journal_id.family and journal_id.family == ids.family_of(peer.profile.cluster_id)
+    is_copy = peer.shares_family_with(journal_id)
     advice = f"to merge this copy into it, delete {FILE} in the folder" if is_copy else "to join it, use a new folder"
     raise FatalError(f"{peer.address} belongs to another cluster than this data folder: {advice}")
 
@@ -56,7 +60,7 @@ def check_may_join(
     known = {*peer.roster.active, *peer.shared.invited}
     if not peer.profile and {*peer.roster.active} <= {*named}:
         known.add(own)  # an earlier version does not tell whom it expects
-    if peer.profile and journal_id.family and journal_id.family == ids.family_of(peer.profile.cluster_id):
+    if peer.shares_family_with(journal_id):
         known.add(own)  # it was removed, or is a copy
     if own in named and known.isdisjoint({*named} - {peer.address}):
         raise FatalError(
@@ -91,7 +95,7 @@ def check_own_archive(cluster_id: str, settings: Mapping[str, str], originals: M
 
 
 def _are_apart(one: Profile | None, other: Profile | None) -> bool:
-    """True if two hosts have different ids, and neither would take that of the other."""
+    """True if two hosts have different ids, and neither would adopt the other's."""
     if not (one and other and one.cluster_id and other.cluster_id) or one.cluster_id == other.cluster_id:
         return False
     weaker = min(one.certainty, other.certainty)

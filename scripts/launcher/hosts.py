@@ -3,13 +3,14 @@
 import contextlib
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from typing import TypeVar
 
 import structlog
 
 from common import hostport
+from common.cluster.gate import in_threads
 from common.cluster.ids import NO_ID, ClusterId
 from common.cluster.settings import MIN_IN_SYNC, why_not_join
 from common.errors import FatalError, PeerError, RefusedError
@@ -29,7 +30,6 @@ FOUND_S = 2.0  # how long a host that can start without its peers looks for them
 JOIN_S = 60.0  # how long a new host waits for any of its peers
 SETTLE_S = 5.0  # how long a removal waits for hosts that are out of sync; a fenced one is back within seconds
 LEAVE_S = 120.0  # how long it waits for the removed host to stop
-THREADS = 16
 
 T = TypeVar("T")
 
@@ -156,7 +156,7 @@ class HostsClient:
         return roster
 
     def profiles(self, hosts: Iterable[str]) -> dict[str, Profile]:
-        """The profiles of hosts: that of the logging node, which knows how firm its id is, or else of the registry."""
+        """The profile of each host's logging node, which knows the id's certainty; if it is down, the registry's."""
 
         def identify(host: str) -> Profile:
             with contextlib.suppress(PeerError):
@@ -285,12 +285,14 @@ def why_writes_stop(reports: Mapping[str, Report], host: str, min_in_sync: int) 
 
 def _ask_each(hosts: Iterable[str], ask_one: Callable[[str], T]) -> dict[str, T]:
     """The answers of the hosts that give one; all are asked at the same time."""
-    answers = {}
-    with ThreadPoolExecutor(THREADS) as threads:
-        for host, answer in [(host, threads.submit(ask_one, host)) for host in hosts]:
-            with contextlib.suppress(PeerError):
-                answers[host] = answer.result()
-    return answers
+
+    def answer_of(host: str) -> dict[str, T]:
+        with contextlib.suppress(PeerError):
+            return {host: ask_one(host)}
+        return {}
+
+    results = in_threads(partial(answer_of, host) for host in hosts)
+    return {host: answer for result in results for host, answer in result.items()}
 
 
 def _is_in_sync(node: str, report: Report, others: Mapping[str, Report]) -> bool:

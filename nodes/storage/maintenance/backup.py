@@ -72,8 +72,8 @@ def nodes_of(database: Path) -> set[str]:
         return {*([holder] if holder else ()), *(member.address for member in (in_sync.members if in_sync else ()))}
 
 
-def loosen_cluster_id(journal: Path) -> None:
-    """Make the cluster id of a closed journal provisional, so that its node takes that of a running cluster."""
+def make_cluster_id_provisional(journal: Path) -> None:
+    """Make the cluster id of a closed journal provisional, so that its node adopts a running cluster's id."""
     with exclusive(journal), _connected(journal, "rw") as connection:
         tables.set_meta(connection, {tables.CERTAINTY: str(Certainty.PROVISIONAL.value)})
 
