@@ -1,7 +1,8 @@
 """The columns and the footer of a segment file; docs/storage.md describes them."""
 
+import array
 import zlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -13,7 +14,7 @@ from nodes.storage.segments import fields as field_arrays
 from nodes.storage.segments.fields import FieldArrays
 from nodes.storage.values import RECORD_COLUMNS, Stored, checksums_of
 
-HASHES = "hashes."  # prefix of the index of a field whose values are mostly distinct, such as trace ids
+HASHES = "hashes."  # in files of 4a33425, begins the name of the index of a field with mostly distinct values
 FIELD = "field."  # begins the name of a field's column
 FIELD_COLUMNS = 100  # limit on those columns; below OVERFLOW
 OVERFLOW = 127  # the column number of a field that is in the column `overflow`
@@ -28,7 +29,21 @@ RECORDS = pa.schema(
 UNCHANGED = [name for name in RECORDS.names if name != "fields"]  # stored as they are
 
 
-class Footer(msgspec.Struct):
+class FilePart(msgspec.Struct, array_like=True):
+    """Consecutive row groups with the records of at most one normal segment. A large file has several parts.
+
+    Attributes:
+        groups: the number of its row groups.
+        arrivals: its lowest and its highest arrival number.
+        sequences: the lowest and the highest sequence number of each origin.
+    """
+
+    groups: int
+    arrivals: tuple[int, int]
+    sequences: dict[int, tuple[int, int]]
+
+
+class Footer(msgspec.Struct, omit_defaults=True):
     """What a file says about itself, as JSON in its Parquet metadata.
 
     Attributes:
@@ -37,6 +52,7 @@ class Footer(msgspec.Struct):
         has_overflow: whether any field has no column.
         starts: the first row of each row group, and finally the number of rows.
         first_ids, last_ids, row_bytes: the bounds and the average uncompressed row size of each row group.
+        parts, offsets: only in a large file. The second is the result of `footers.row_group_offsets`.
     """
 
     fields: list[str]
@@ -46,7 +62,9 @@ class Footer(msgspec.Struct):
     first_ids: list[str]
     last_ids: list[str]
     row_bytes: list[int]
-    version: int = 1
+    version: int
+    parts: list[FilePart] = []
+    offsets: list[int] = []
 
 
 def records_of(lists: Mapping[str, Sequence[Any]]) -> pa.RecordBatch:
@@ -92,9 +110,10 @@ def footer_bytes(file: pa.NativeFile) -> bytes:
     return bytes(file.read_at(length, size - length))
 
 
-def hashes(texts: Iterable[str]) -> pa.Array:
-    """The hashes of ids, keys or folded values, for the columns that index them."""
-    return pa.array(list(map(zlib.crc32, map(str.encode, texts))), pa.uint32())
+def hashes(texts: pa.Array) -> pa.Array:
+    """The hashes of those ids, keys or folded values that are not null, for the columns that index them."""
+    crcs = array.array("I", map(zlib.crc32, texts.drop_null().view(pa.binary()).to_pylist()))
+    return pa.Array.from_buffers(pa.uint32(), len(crcs), [None, pa.py_buffer(crcs)])
 
 
 def encode_fields(

@@ -133,7 +133,7 @@ class FileReader(Reader):
         """Uses the hashes of a field whose values are mostly distinct."""
         if HASHES + field not in self._metadata.leaves:
             return True
-        return bool(pc.equal(self.hashes(HASHES + field), columns.hashes([value])[0]).true_count)
+        return bool(pc.equal(self.hashes(HASHES + field), columns.hashes(pa.array([value]))[0]).true_count)
 
     # Reading rows
 

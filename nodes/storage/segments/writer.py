@@ -1,9 +1,9 @@
-"""Encodes records as a segment file, one row group at a time."""
+"""Encodes records as a segment file, one part at a time. A normal segment is one part, and a large one has several."""
 
 import itertools
 import zlib
-from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -12,22 +12,20 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from common.protocol.content import Message
-from common.query.text import folded
-from nodes.storage.segments import columns, fields
+from nodes.storage.segments import columns, fields, footers
 from nodes.storage.segments.batch import Batch
 from nodes.storage.segments.catalog import Segment, Span, name_of
-from nodes.storage.segments.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, HASHES, UNCHANGED, Footer
+from nodes.storage.segments.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, UNCHANGED, FilePart, Footer
 from nodes.storage.segments.fields import FieldArrays
 
 GROUP_BYTES = 3_000_000  # limit on the texts and fields of a row group, which a read of one message decodes
-RARE = 200  # a field gets no column if fewer than one in so many messages have it
+RARE = 200  # a field gets no column if fewer than one in so many messages of a part have it
 SPAN_GAP = 10_000  # sequence numbers further apart begin a new span, so that a repair fetches little in vain
-INDEXED = 4  # limit on the fields with an index, which takes about 3 bytes for each value
-ZSTD_LEVEL = 3
+ZSTD_LEVEL = 1  # on log lines it is smaller than the levels 2 to 5, which take more short matches
 
 _ENCODINGS = {
     **dict.fromkeys(("id", "key"), "DELTA_BYTE_ARRAY"),
-    **dict.fromkeys(("time", "sequence", "arrival", "arrived_ms"), "DELTA_BINARY_PACKED"),
+    **dict.fromkeys(("time", "sequence", "arrival", "arrived_ms", "id_hashes", "key_hashes"), "DELTA_BINARY_PACKED"),
 }
 
 
@@ -39,15 +37,26 @@ class Encoded(NamedTuple):
     spans: list[Span]
 
 
+class Outline(NamedTuple):
+    """What must be known about all records of a file before its first row group is written.
+
+    Attributes:
+        fields: the fields that get a column.
+        repetitive: those of them that get a dictionary.
+        hashes: the result of `sorted_hashes`.
+    """
+
+    fields: list[str]
+    repetitive: list[str]
+    hashes: pa.RecordBatch
+
+
 class _Group(Batch):
     """The records of one row group."""
 
     def __init__(self, records: pa.RecordBatch) -> None:
         self.records = records
         self._fields, self._inexact = fields.split(records["fields"])
-        self.hashes = {
-            f"{name}_hashes": columns.hashes(records[name].drop_null().to_pylist()) for name in ("id", "key")
-        }
 
     def __len__(self) -> int:
         return len(self.records)
@@ -64,10 +73,6 @@ class _Group(Batch):
     def messages(self, rows: Sequence[int]) -> list[Message]:
         return [Message(*(self.records[name][row].as_py() for name in ("id", "msg", "fields"))) for row in rows]
 
-    def index(self, name: str) -> None:
-        values = self.field(name)
-        self.hashes[HASHES + name] = columns.hashes(map(folded, values.dictionary.to_pylist()) if values else ())
-
     def encode(self, names: Sequence[str], hashes: pa.RecordBatch) -> pa.RecordBatch:
         return pa.record_batch(
             {
@@ -80,83 +85,153 @@ class _Group(Batch):
         )
 
 
+class FileWriter:
+    """Writes a file into memory, part by part. `rest` is called between steps."""
+
+    def __init__(self, outline: Outline, rest: Callable[[], None]) -> None:
+        self._outline, self._rest = outline, rest
+        self._sink = pa.BufferOutputStream()
+        self._parquet: pq.ParquetWriter = None
+        self._footer = Footer(
+            fields=outline.fields,
+            dictionaries=["level", "layout", *(FIELD + name for name in outline.repetitive)],
+            has_overflow=False,
+            starts=[0],
+            first_ids=[],
+            last_ids=[],
+            row_bytes=[],
+            version=1,
+        )
+        self._parts: list[FilePart] = []
+        self._spans: list[Span] = []
+        self._keys: list[str] = []  # the lowest and the highest of each row group
+        self._content_bytes = self._keyed = self._last_key_ms = 0
+
+    def add_part(self, groups: Sequence[_Group]) -> None:
+        """Write the result of `row_groups` for the next records. Every part of every file passes here."""
+        for group in groups:
+            self._rest()
+            self._add_group(group)
+        numbers = pa.concat_batches([group.records.select(["origin", "sequence", "arrival"]) for group in groups])
+        spans, sequences = list(_spans(numbers)), dict[int, tuple[int, int]]()
+        for origin, after, upto in spans:
+            sequences[origin] = sequences.get(origin, (after + 1,))[0], upto
+        first_arrival, last_arrival = pc.min_max(numbers["arrival"]).as_py().values()
+        self._parts.append(FilePart(len(groups), (first_arrival, last_arrival), sequences))
+        self._spans += spans
+
+    def finish(self) -> Encoded:
+        """The file, after at least one part."""
+        footer = self._footer
+        data = self._close()
+        # `data` is final from here on: its name, size and checksum follow.
+        first_arrival = min(part.arrivals[0] for part in self._parts)
+        last_arrival = max(part.arrivals[1] for part in self._parts)
+        segment = Segment(
+            name=name_of(first_arrival, data),
+            size_bytes=len(data),
+            footer_crc=zlib.crc32(columns.footer_bytes(pa.BufferReader(data))),
+            length=footer.starts[-1],
+            content_bytes=self._content_bytes,
+            first_id=footer.first_ids[0],
+            last_id=footer.last_ids[-1],
+            first_arrival=first_arrival,
+            last_arrival=last_arrival,
+            first_key=min(self._keys, default=""),
+            last_key=max(self._keys, default=""),
+            keyed=self._keyed,
+            last_key_ms=self._last_key_ms,
+            messages=footer.starts[-1],
+            newest_arrival=last_arrival,
+            has_claims=True,
+        )
+        return Encoded(data, segment, _joined(self._spans))
+
+    def _add_group(self, group: _Group) -> None:
+        footer, records = self._footer, group.records
+        batch = group.encode(footer.fields, self._outline.hashes.slice(footer.starts[-1], len(group)))
+        self._rest()
+        self._parquet = self._parquet or self._open(batch.schema)
+        self._parquet.write_batch(batch)
+        footer.has_overflow |= bool(set(group.names()).difference(footer.fields))
+        footer.starts.append(footer.starts[-1] + len(group))
+        footer.first_ids.append(records["id"][0].as_py())
+        footer.last_ids.append(records["id"][-1].as_py())
+        footer.row_bytes.append(records.nbytes // len(group))
+        self._content_bytes += pc.sum(content_sizes(records)).as_py()
+        if keyed := len(group) - records["key"].null_count:
+            self._keyed += keyed
+            self._keys += pc.min_max(records["key"]).as_py().values()
+            self._last_key_ms = max(self._last_key_ms, _last_key_ms(group))
+
+    def _open(self, schema: pa.Schema) -> pq.ParquetWriter:
+        distinct = (FIELD + name for name in self._outline.fields if name not in self._outline.repetitive)
+        return pq.ParquetWriter(
+            self._sink,
+            schema,
+            compression="zstd",
+            compression_level=ZSTD_LEVEL,
+            use_dictionary=[*self._footer.dictionaries, "origin", "term", "overflow.list.element.name"],
+            column_encoding=_ENCODINGS | dict.fromkeys(distinct, "DELTA_LENGTH_BYTE_ARRAY"),
+            write_statistics=["time", "id", "level", "origin", "sequence"],  # no text or field is copied to the footer
+            write_page_checksum=True,
+            store_schema=False,
+        )
+
+    def _close(self) -> bytes:
+        footer = self._footer
+        if footer.starts[-1] != len(self._outline.hashes):
+            raise ValueError(f"a file has {footer.starts[-1]} rows, but hashes for {len(self._outline.hashes)}")
+        self._parquet.add_key_value_metadata({FOOTER_KEY: msgspec.json.encode(footer)})
+        self._parquet.close()
+        data = self._sink.getvalue()
+        if len(self._parts) == 1:
+            return bytes(data)
+        end = columns.footer_bytes(pa.BufferReader(data))
+        footer.parts, footer.offsets = self._parts, footers.row_group_offsets(end)
+        return b"".join([data[: len(data) - len(end)], footers.with_description(end, msgspec.json.encode(footer))])
+
+
 def encode(records: pa.RecordBatch, group_rows: int, rest: Callable[[], None]) -> Encoded:
-    """Encode RECORDS, at least one, with distinct and ascending ids; `rest` is called between steps."""
-    sizes = content_sizes(records)
-    starts = list(_group_starts(sizes, group_rows))
+    """Encode RECORDS, at least one, with distinct and ascending ids, as one part; `rest` is called between steps."""
+    groups = row_groups(records, group_rows, rest)
+    names = frequent_fields(_field_counts(groups), len(records))
+    repetitive = [name for name in names if _is_repetitive(groups, name)]
+    file = FileWriter(Outline(names, repetitive, sorted_hashes((group.records for group in groups), rest)), rest)
+    file.add_part(groups)
+    return file.finish()
+
+
+def row_groups(records: pa.RecordBatch, group_rows: int, rest: Callable[[], None]) -> list[_Group]:
+    """Cut the RECORDS of one part into row groups, and parse their fields."""
     groups = []
-    for start, stop in itertools.pairwise(starts):
+    for start, stop in itertools.pairwise(_group_starts(content_sizes(records), group_rows)):
         rest()
         groups.append(_Group(records[start:stop]))
-    names = _frequent_fields(groups, len(records))
-    footer = Footer(
-        fields=names,
-        dictionaries=["level", "layout", *(FIELD + name for name in names if _is_repetitive(groups, name))],
-        has_overflow=any(set(group.names()).difference(names) for group in groups),
-        starts=starts,
-        first_ids=[group.ids()[0].as_py() for group in groups],
-        last_ids=[group.ids()[-1].as_py() for group in groups],
-        row_bytes=[group.records.nbytes // len(group) for group in groups],
-    )
-    if len(groups) > 1:  # else the values are read as quickly as an index
-        distinct = [name for name in names if FIELD + name not in footer.dictionaries]
-        ids_first = sorted(distinct, key=lambda name: not name.lower().endswith("id"))
-        for group, name in itertools.product(groups, ids_first[:INDEXED]):
-            rest()
-            group.index(name)
-    data = _write(groups, footer, rest)
-    first_arrival, last_arrival = pc.min_max(records["arrival"]).as_py().values()
-    first_key, last_key = pc.min_max(records["key"]).as_py().values()
-    segment = Segment(
-        name=name_of(first_arrival, data),
-        size_bytes=len(data),
-        footer_crc=zlib.crc32(columns.footer_bytes(pa.BufferReader(data))),
-        length=len(records),
-        content_bytes=pc.sum(sizes).as_py(),
-        first_id=footer.first_ids[0],
-        last_id=footer.last_ids[-1],
-        first_arrival=first_arrival,
-        last_arrival=last_arrival,
-        first_key=first_key or "",
-        last_key=last_key or "",
-        keyed=pc.count(records["key"]).as_py(),
-        last_key_ms=max(map(_last_key_ms, groups)) if last_key else 0,
-        messages=len(records),
-        newest_arrival=last_arrival,
-        has_claims=True,
-    )
-    return Encoded(data, segment, list(_spans(records)))
+    return groups
+
+
+def frequent_fields(counts: Mapping[str, int], part_rows: int) -> list[str]:
+    """The fields that get a column, given how many messages have each. SQL ignores case, so one spelling gets one."""
+    chosen: dict[str, str] = {}
+    for name, messages in Counter(counts).most_common(FIELD_COLUMNS):
+        if messages * RARE >= part_rows and name.isprintable():
+            chosen.setdefault(name.lower(), name)
+    return list(chosen.values())
+
+
+def sorted_hashes(batches: Iterable[pa.RecordBatch], rest: Callable[[], None]) -> pa.RecordBatch:
+    """The columns `id_hashes` and `key_hashes` of a file, given its ids and keys: ascending, padded with nulls."""
+    hashes = defaultdict[str, list[pa.Array]](list)
+    for batch, name in ((batch, name) for batch in batches for name in ("id", "key")):
+        rest()
+        hashes[f"{name}_hashes"] += columns.hashes(batch[name]), pa.nulls(batch[name].null_count, pa.uint32())
+    return pa.record_batch({name: pa.concat_arrays(arrays).sort() for name, arrays in hashes.items()})
 
 
 def content_sizes(records: pa.RecordBatch) -> pa.Array:
     """The bytes of text and fields of each record."""
     return pc.add(pc.binary_length(records["msg"]), pc.binary_length(records["fields"])).cast(pa.int64())
-
-
-def _write(groups: Sequence[_Group], footer: Footer, rest: Callable[[], None]) -> bytes:
-    hashes = pa.record_batch({name: _sorted_hashes(groups, name) for name in groups[0].hashes})
-    encoded = (
-        group.encode(footer.fields, hashes.slice(start, len(group)))
-        for group, start in zip(groups, footer.starts, strict=False)
-    )
-    first, sink = next(encoded), pa.BufferOutputStream()
-    with pq.ParquetWriter(
-        sink,
-        first.schema,
-        compression="zstd",
-        compression_level=ZSTD_LEVEL,
-        use_dictionary=[*footer.dictionaries, "origin", "term", "overflow.list.element.name"],
-        column_encoding=_ENCODINGS | dict.fromkeys(hashes.column_names, "DELTA_BINARY_PACKED"),
-        write_statistics=["time", "id", "level", "origin", "sequence"],  # no text or field is copied into the footer
-        write_page_checksum=True,
-        store_schema=False,
-    ) as writer:
-        for batch in itertools.chain([first], encoded):
-            rest()
-            writer.write_batch(batch)
-            rest()
-        writer.add_key_value_metadata({FOOTER_KEY: msgspec.json.encode(footer)})
-    return bytes(sink.getvalue())
 
 
 def _group_starts(sizes: pa.Array, group_rows: int) -> Iterator[int]:
@@ -167,31 +242,19 @@ def _group_starts(sizes: pa.Array, group_rows: int) -> Iterator[int]:
     yield start
 
 
-def _frequent_fields(groups: Iterable[_Group], count: int) -> list[str]:
-    """The fields that get a column. SQL engines ignore case, so only one spelling of a name gets one."""
+def _field_counts(groups: Iterable[_Group]) -> Counter[str]:
     counts = Counter[str]()
     for group in groups:
         top = group.overflow().names.value_counts()
         top = top.take(pc.array_sort_indices(top.field("counts"), order="descending")[: 2 * FIELD_COLUMNS])
         counts.update({entry["values"]: entry["counts"] for entry in top.to_pylist()})
-    chosen: dict[str, str] = {}
-    for name, messages in counts.most_common(FIELD_COLUMNS):
-        if messages * RARE >= count and name.isprintable():
-            chosen.setdefault(name.lower(), name)
-    return list(chosen.values())
+    return counts
 
 
 def _is_repetitive(groups: Iterable[_Group], name: str) -> bool:
     """True if a field's values occur twice on average, in the first row group that has it."""
     values = next(values for group in groups if (values := group.field(name)) is not None)
     return bool(2 * len(values.dictionary) <= len(values) - values.null_count)
-
-
-def _sorted_hashes(groups: Sequence[_Group], name: str) -> pa.Array:
-    """The hashes of a column's values in ascending order, padded with nulls."""
-    hashes = [group.hashes[name] for group in groups]
-    padding = pa.nulls(sum(map(len, groups)) - sum(map(len, hashes)), pa.uint32())
-    return pa.concat_arrays([*hashes, padding]).sort()
 
 
 def _last_key_ms(group: _Group) -> int:
@@ -205,3 +268,14 @@ def _spans(records: pa.RecordBatch) -> Iterator[Span]:
         gaps = pc.indices_nonzero(pc.greater(pc.pairwise_diff(numbers), SPAN_GAP)).to_pylist()
         for start, stop in itertools.pairwise([0, *gaps, len(numbers)]):
             yield Span(origin.as_py(), numbers[start].as_py() - 1, numbers[stop - 1].as_py())
+
+
+def _joined(spans: Iterable[Span]) -> list[Span]:
+    """The spans of several parts, without those gaps that are narrower than SPAN_GAP."""
+    joined = list[Span]()
+    for span in sorted(spans):
+        if joined and joined[-1].origin == span.origin and span.after - joined[-1].upto < SPAN_GAP:
+            joined[-1] = joined[-1]._replace(upto=max(joined[-1].upto, span.upto))
+        else:
+            joined.append(span)
+    return joined

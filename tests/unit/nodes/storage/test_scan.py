@@ -4,7 +4,6 @@ import asyncio
 from contextlib import closing
 
 import pyarrow as pa
-from pyarrow import parquet
 
 from common import ids
 from common.protocol.content import Message, canonical
@@ -54,4 +53,3 @@ def test_every_value_of_an_indexed_field_is_found(tmp_path):
     ) as journal:
         journal.sealing, journal.scan_s = True, float("inf")
         asyncio.run(check())
-    assert "hashes.trace_id" in parquet.ParquetFile(next(tmp_path.rglob("*.parquet"))).schema.names
