@@ -28,6 +28,7 @@ from nodes.storage.values import ABOVE_ALL, ALL_IDS, IdRange, Stored
 
 if TYPE_CHECKING:
     from nodes.storage.segments.file_reader import FileReader
+    from nodes.storage.segments.index.parts import PartIndex
 
 _ROWS = f"""SELECT {RECORD}, crc, coalesce(incarnation, 0), arrival
     FROM messages LEFT JOIN incarnations ON number = origin WHERE """  # noqa: S608 (made of constants, also below)
@@ -43,6 +44,7 @@ class Course(NamedTuple):
     Attributes:
         is_scan: it takes the whole range, not one page.
         reads_texts: it reads most columns.
+        needs_rows: False for a part about which its index says enough.
     """
 
     after: str
@@ -50,6 +52,7 @@ class Course(NamedTuple):
     newest_first: bool
     is_scan: bool = False
     reads_texts: bool = True
+    needs_rows: "Callable[[Reader, PartIndex], bool]" = lambda _reader, _part: True
 
 
 class Log:

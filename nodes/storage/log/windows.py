@@ -1,14 +1,14 @@
 """Divides a scan into windows: consecutive ranges of ids, each with a bounded amount of work.
 
 Windows start small, so that a search with many hits reads little, and grow so that a full scan has few of them. They
-end where a row group ends, which saves reading ids.
+end where a row group ends, which saves reading ids. A part whose index spares the scan its rows counts for little.
 """
 
 import bisect
 import itertools
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -26,6 +26,7 @@ from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.file_batch import FileBatch
 from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.segments.reader import Reader
 
 FIRST_ROWS, MOST_ROWS = 256, 8_192  # SQLite rows in a window
@@ -33,6 +34,7 @@ ROW_BYTES = 3_000_000  # limit on their texts and fields
 BLOCK_BYTES = 3_000_000  # limit on the texts and fields of the blocks in one batch
 MOST_GROUPS = 16  # row groups that end in a window, unless more segments than that overlap
 MOST_OVERLAP = 128  # limit on those in that case; each overlapping segment costs a row group in any window
+MOST_INDEXES = 512  # parts in a window of which only the index is read
 GROWTH = 4
 
 _EXTENT = """SELECT count(*), total(size), min(id), max(id) FROM (
@@ -55,6 +57,18 @@ class ScanWindow(NamedTuple):
     end: str | None
 
 
+class Shortcuts(NamedTuple):
+    """What a scan can tell from the index of a part.
+
+    Attributes:
+        may_match: False if it can skip the part.
+        is_summarised: True if it needs no rows for a batch that is the whole part.
+    """
+
+    may_match: Callable[[PartIndex], bool] = lambda _part: True
+    is_summarised: Callable[[PartIndex], bool] = lambda _part: False
+
+
 def windows(
     log: Log,
     after: str,
@@ -63,7 +77,7 @@ def windows(
     newest_first: bool = False,
     cost: int = 1,
     reads_texts: bool = True,
-    may_match: Callable[[Reader], bool] = lambda _reader: True,
+    shortcuts: Shortcuts = Shortcuts(),  # noqa: B008 (immutable)
 ) -> Iterator[ScanWindow]:
     """The windows between two exclusive ids.
 
@@ -74,19 +88,30 @@ def windows(
         newest_first: the direction.
         cost: the work for a message, in searches for one word.
         reads_texts: the scan reads most columns, so archived segments are fetched whole.
-        may_match: returns False for a block or a segment that the scan can skip.
+        shortcuts: what indexes spare the scan.
     """
-    log.course = Course(after, before, newest_first, is_scan=True, reads_texts=reads_texts)
+    shortcuts = Shortcuts(*map(cache, shortcuts))
+    course = Course(after, before, newest_first, is_scan=True, reads_texts=reads_texts)
     most_groups = MOST_GROUPS / cost
     rows, groups = FIRST_ROWS, min(1, most_groups)
+    log.course = course._replace(needs_rows=partial(_needs_rows, shortcuts, (after, before)))
     while True:
         end, rows = _end_of_rows(log, (after, before), rows, ROW_BYTES * min(1, most_groups), newest_first)
-        end = _end_of_groups(log, _bounds(after, before, end, newest_first), groups, cost, newest_first) or end
-        yield ScanWindow(_batches(log, *_bounds(after, before, end, newest_first), may_match), end)
+        bounds = _bounds(after, before, end, newest_first)
+        end = _end_of_groups(log, bounds, groups, cost, shortcuts, newest_first=newest_first) or end
+        yield ScanWindow(_batches(log, *_bounds(after, before, end, newest_first), shortcuts), end)
         if end is None:
             return
         after, before = (after, end) if newest_first else (end, before)
         rows, groups = min(GROWTH * rows, MOST_ROWS), min(GROWTH * groups, most_groups)
+
+
+def _is_summarised(shortcuts: Shortcuts, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
+    return part.is_between(*bounds) and reader.shows_all(part.rows) and shortcuts.is_summarised(part)
+
+
+def _needs_rows(shortcuts: Shortcuts, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
+    return part.overlaps(*bounds) and not _is_summarised(shortcuts, bounds, reader, part) and shortcuts.may_match(part)
 
 
 def _bounds(after: str, before: str, end: str | None, newest_first: bool) -> tuple[str, str]:
@@ -108,42 +133,66 @@ def _end_of_rows(
         limit = max(1, int(0.9 * count * most_bytes / size))
 
 
-def _end_of_groups(log: Log, bounds: tuple[str, str], limit: float, cost: int, newest_first: bool) -> str | None:
+class _End(NamedTuple):
+    """The work up to an id at which a window may end, in row groups, and whether a part ends there."""
+
+    work: float
+    ends_part: bool
+
+
+def _group_ends(
+    reader: Reader, after: str, before: str, *, limit: float, newest_first: bool
+) -> Iterator[tuple[str, _End]]:
+    """The ends of the row groups between two ids; for a `limit` below 1, only the end of that fraction of the first."""
+    if limit < 1:
+        rows = int(limit * ROW_BYTES / reader.row_bytes())
+        places = itertools.islice(reader.by_id(after, before, newest_first=newest_first), rows, rows + 1)
+        yield from ((end, _End(1, ends_part=False)) for end, _ in places)
+    else:
+        ends = [end for end in reader.group_ends(newest_first=newest_first) if after < end < before]
+        yield from ((end, _End(1, ends_part=end == ends[-1])) for end in ends)
+
+
+def _end_of_groups(
+    log: Log, bounds: tuple[str, str], limit: float, cost: int, shortcuts: Shortcuts, *, newest_first: bool
+) -> str | None:
     """The id at which `limit` row groups have ended, or that fraction of one; None if there are fewer.
 
-    From half of the limit on, the end of a segment is preferred, so that the next window need not open it again.
+    From half of the limit on, the end of a part is preferred, so that the next window need not open it again.
     """
     after, before = bounds
     unfinished = 0  # segments; each costs a row group that the next window reads again
+    ends_within = partial(_group_ends, limit=limit, newest_first=newest_first)
 
-    def ends(segment: Segment) -> Iterator[tuple[str, bool]]:
+    def ends(segment: Segment) -> Iterator[tuple[str, _End]]:
         nonlocal unfinished
         unfinished += 1
         reader = log.reader(segment)
-        if limit < 1:
-            rows = int(limit * ROW_BYTES / reader.row_bytes())
-            places = itertools.islice(reader.by_id(after, before, newest_first=newest_first), rows, rows + 1)
-            yield from ((end, False) for end, _ in places)
-            return
-        group_ends = reader.group_ends(newest_first=newest_first)
-        for end in group_ends:
-            if end < before if newest_first else end > after:
-                yield end, end == group_ends[-1]
-        unfinished -= 1
+        if not reader.indexes:
+            yield from ends_within(reader, after, before)
+        for part in reader.indexes[:: -1 if newest_first else 1]:
+            first_id, last_id = part.entry.first_id, part.entry.last_id
+            if _needs_rows(shortcuts, bounds, reader, part):
+                yield from ends_within(reader, max(after, first_id[:-1]), min(before, f"{last_id}~"))
+            elif part.overlaps(*bounds):
+                yield first_id if newest_first else last_id, _End(limit * cost / MOST_INDEXES, ends_part=False)
+        unfinished -= limit >= 1
 
     segments = log.overlapping(after, before, newest_first=newest_first)
     sources = ((segment.last_id if newest_first else segment.first_id, ends(segment)) for segment in segments)
-    for count, (end, is_last) in enumerate(merge(iter(()), sources, descending_id if newest_first else str), 1):
+    done = 0.0
+    for end, (work, ends_part) in merge(iter(()), sources, descending_id if newest_first else str):
         if not after < end < before:
             break
-        if count >= max(limit, min(unfinished, MOST_OVERLAP / cost)) or (
-            is_last and unfinished == 1 and 2 * count > limit
+        done += work
+        if done >= max(limit, work * min(unfinished, MOST_OVERLAP / cost)) or (
+            ends_part and unfinished == 1 and 2 * done > limit
         ):
             return str(end)
     return None
 
 
-def _batches(log: Log, after: str, before: str, may_match: Callable[[Reader], bool]) -> Iterator[Batch]:
+def _batches(log: Log, after: str, before: str, shortcuts: Shortcuts) -> Iterator[Batch]:
     @cache
     def strings(name: str) -> pa.Array:
         (joined,) = log.sql.execute(_COLUMN.format(name, log.row_condition), (after, before)).fetchone()
@@ -158,21 +207,34 @@ def _batches(log: Log, after: str, before: str, may_match: Callable[[Reader], bo
         found = log.get(wanted)
         return [log.message(found[message_id]) for message_id in wanted]
 
-    def opened(segment: Segment) -> tuple[Reader, range]:
-        reader = log.reader(segment)
-        return reader, reader.rows_between(after, before) if may_match(reader) else range(0)
-
-    readers = together(opened, log.overlapping(after, before))
+    opened = together(
+        lambda segment: _pieces(log.reader(segment), after, before, shortcuts), log.overlapping(after, before)
+    )
+    readers = list(itertools.chain.from_iterable(opened))
     query = f"SELECT count(*) FROM messages WHERE id > ? AND id < ? AND {log.row_condition}"  # noqa: S608 (a constant)
     if count := log.sql.execute(query, (after, before)).fetchone()[0]:
         yield JsonBatch(count, strings, messages)
-    for reader, rows in readers:
-        if isinstance(reader, FileReader) and (batch := FileBatch(reader, rows, log.message)):
+    for reader, rows, part in readers:
+        if isinstance(reader, FileReader) and (batch := FileBatch(reader, rows, log.message, part)):
             yield batch
-    blocks = [reader for reader, rows in readers if rows and isinstance(reader, BlockReader)]
+    blocks = [reader for reader, rows, _ in readers if rows and isinstance(reader, BlockReader)]
     for some in batched(blocks, attrgetter("segment.content_bytes"), max_bytes=BLOCK_BYTES, max_items=len(blocks)):
         if joined := _block_batch(log, some, after, before):
             yield joined
+
+
+def _pieces(
+    reader: Reader, after: str, before: str, shortcuts: Shortcuts
+) -> list[tuple[Reader, range, PartIndex | None]]:
+    """The rows of a segment between two ids, by part, without the parts that are ruled out."""
+    if not reader.indexes:
+        return [(reader, reader.rows_between(after, before), None)]
+    pieces: list[tuple[Reader, range, PartIndex | None]] = []
+    for part in (part for part in reader.indexes if part.overlaps(after, before)):
+        if _is_summarised(shortcuts, (after, before), reader, part) or shortcuts.may_match(part):
+            rows = part.rows if part.is_between(after, before) else reader.rows_between(after, before)
+            pieces.append((reader, range(max(rows.start, part.rows.start), min(rows.stop, part.rows.stop)), part))
+    return pieces
 
 
 def _block_batch(log: Log, readers: Sequence[BlockReader], after: str, before: str) -> Batch:

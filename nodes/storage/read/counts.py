@@ -2,7 +2,10 @@
 
 import bisect
 import heapq
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from operator import itemgetter
+from typing import TypeAlias
 
 import pyarrow as pa
 
@@ -14,25 +17,45 @@ from common.query.steps import step_at
 from common.query.summaries import Summary
 from common.zones import zone_of
 from nodes.storage.log.snapshot import Log
-from nodes.storage.read import aggregates, filters, strings
+from nodes.storage.read import aggregates, filters
+from nodes.storage.read.cube_counts import CubeCounter, StepPart
 from nodes.storage.read.limits import ScanLimits
+from nodes.storage.segments import strings
 from nodes.storage.segments.batch import Batch
 
 POINT_BYTES = 12  # of one point of a distribution in a reply
-STATISTICS_COST = 6  # in the unit of `common.query.cost`
+WAITING_NUMBERS = 32_768  # are summarised together, because each summary costs Python some work for each of its points
+
+_Matches: TypeAlias = pa.RecordBatch | StepPart  # in one step
 
 
 def scan(log: Log, request: Count, limits: ScanLimits) -> tuple[dict[int, SentSummary], str | None]:
     """The summary of each step that has matches, by its start, and the cursor from which to continue."""
-    steps, cursor = _Steps(request.top), None
-    cost, reads_texts = len(request.by) + STATISTICS_COST * bool(request.of), filters.reads_texts(request.search)
-    for window in filters.windows_of(log, request, limits, added_cost=cost, reads_texts=reads_texts):
-        for begin_ms, part in _by_step(_selected(window.batches, request, limits), request):
+    try:
+        step_of = partial(step_at, step_ms=request.step_ms, zone=zone_of(request.tz) if request.tz else None)
+    except ValueError as error:
+        raise InvalidMessageError(str(error)) from error
+    steps, cursor, cubes = _Steps(request.top), None, CubeCounter(request, step_of)
+
+    def by_step(batch: Batch) -> Iterable[tuple[int, _Matches]]:
+        if batch.index and batch.is_whole_part and (counted := cubes.steps(batch.index)) is not None:
+            return counted
+        return _slices(batch, request, limits, step_of)
+
+    for window in filters.windows_of(
+        log,
+        request,
+        limits,
+        added_cost=max(len(request.by), bool(request.of)),
+        reads_texts=filters.reads_texts(request.search),
+        is_summarised=lambda part: cubes.steps(part) is not None,
+    ):
+        for begin_ms, matches in heapq.merge(*map(by_step, window.batches), key=itemgetter(0)):
             if begin_ms != steps.begin_ms:
                 if steps.begin_ms is not None and (steps.is_full() or limits.is_late()):
                     return steps.result(), ids.last_id(begin_ms - 1)
                 steps.start(begin_ms)
-            _add(steps.current, part)
+            steps.add(matches)
         cursor = window.end
         if steps.is_full() or limits.is_late():
             break
@@ -48,10 +71,24 @@ class _Steps:
         self._top = top
         self._finished: dict[int, SentSummary] = {}
         self._bytes = 0
+        self._numbers: list[pa.RecordBatch] = []  # of the current step; not in its summary yet
 
     def start(self, begin_ms: int) -> None:
         self._finish(self._top if self._finished else SENT_VALUES)
         self.begin_ms, self.current = begin_ms, Summary()
+
+    def add(self, matches: _Matches) -> None:
+        if isinstance(matches, StepPart):
+            self.current.messages += matches.messages
+            self.current.values.add(matches.groups.items(), has_more=False)
+            return
+        self.current.messages += len(matches)
+        if "group" in matches.column_names:
+            aggregates.add_values(self.current.values, matches["group"])
+        if "number" in matches.column_names:
+            self._numbers.append(aggregates.finite_numbers(matches))
+            if sum(map(len, self._numbers)) >= WAITING_NUMBERS:
+                self._add_numbers()
 
     def is_full(self) -> bool:
         return len(self._finished) + 1 == PAGE_MESSAGES or self._bytes + self._point_bytes() > PAGE_BYTES
@@ -62,53 +99,48 @@ class _Steps:
 
     def _finish(self, limit: int) -> None:
         if self.begin_ms is not None:
+            self._add_numbers()
             self._finished[self.begin_ms] = sent = SentSummary.of(self.current, limit)
             # A reply has a value up to three times: in `steps`, in the summary, and with its numbers.
             self._bytes += self._point_bytes() + sum(3 * (len(value.encode()) + 12) for value, _ in sent.values)
 
+    def _add_numbers(self) -> None:
+        if self._numbers:
+            aggregates.add_numbers(self.current, pa.concat_batches(self._numbers))
+            self._numbers = []
+
     def _point_bytes(self) -> int:
-        return POINT_BYTES * sum(len(numbers.points) for numbers in self.current.numbers.values())
+        """A waiting number may become a point in its group, and one among all numbers."""
+        points = sum(len(numbers.points) for numbers in self.current.numbers.values())
+        return POINT_BYTES * (points + 2 * sum(map(len, self._numbers)))
 
 
-def _selected(batches: Iterable[Batch], request: Count, limits: ScanLimits) -> Iterator[pa.RecordBatch]:
-    """The matches of each batch, with the column `time`, and `group` and `number` if they are wanted and exist."""
-    for batch in batches:
-        mask = filters.matching(batch, request.search, limits)
-        if not mask.true_count:
-            continue
-        columns = {"time": batch.times()}
-        if request.by_level:
-            columns["group"] = batch.levels()
-        elif named := [column for name in request.by for column in filters.columns_named(batch, name)]:
-            columns["group"] = aggregates.groups(aggregates.first_of(named))
-        if request.of and (named := filters.columns_named(batch, request.of)):
-            spelled = aggregates.first_of(named)
-            columns["number"] = strings.numbers(spelled.dictionary).take(spelled.indices)
-        yield pa.record_batch(columns).filter(mask) if mask.false_count else pa.record_batch(columns)
-
-
-def _by_step(selected: Iterable[pa.RecordBatch], request: Count) -> Iterator[tuple[int, pa.RecordBatch]]:
-    """Slices of overlapping batches, each with the start of its step, in the order of the steps."""
-    try:
-        zone = zone_of(request.tz) if request.tz else None
-    except ValueError as error:
-        raise InvalidMessageError(str(error)) from error
-
-    def slices(rest: pa.RecordBatch) -> Iterator[tuple[int, pa.RecordBatch]]:
-        while len(times := rest["time"]):
-            begin_ms, end_ms = step_at(times[0].as_py(), request.step_ms, zone)
-            length = bisect.bisect_left(times, end_ms, key=pa.Int64Scalar.as_py)
-            yield begin_ms, rest[:length]
-            rest = rest[length:]
-
-    return heapq.merge(*map(slices, selected), key=lambda pair: pair[0])
-
-
-def _add(summary: Summary, part: pa.RecordBatch) -> None:
-    summary.messages += len(part)
-    if is_grouped := "group" in part.column_names:
-        aggregates.add_values(summary.values, part["group"])
-    if "number" in part.column_names:
-        aggregates.add_numbers(summary, part["number"], pa.repeat("", len(part)))
-        if is_grouped:
-            aggregates.add_numbers(summary, part["number"], part["group"].dictionary_decode())
+def _slices(
+    batch: Batch, request: Count, limits: ScanLimits, step_of: Callable[[int], tuple[int, int]]
+) -> Iterator[tuple[int, _Matches]]:
+    """The matches of a batch in each step, with the columns `group` and `number` if they are wanted and exist."""
+    mask = filters.matching(batch, request.search, limits)
+    if not mask.true_count:
+        return
+    first_ms, last_ms = batch.time_bounds()
+    begin_ms, end_ms = step_of(first_ms)
+    columns = {} if last_ms < end_ms else {"time": batch.times()}
+    if request.by_level:
+        columns["group"] = batch.levels()
+    elif named := [column for name in request.by for column in filters.columns_named(batch, name)]:
+        columns["group"] = aggregates.groups(aggregates.first_of(named))
+    if request.of and (named := filters.columns_named(batch, request.of)):
+        spelled = aggregates.first_of(named)
+        columns["number"] = strings.numbers(spelled.dictionary).take(spelled.indices)
+    if not columns:
+        yield begin_ms, StepPart(mask.true_count, {})
+        return
+    rest = pa.record_batch(columns).filter(mask) if mask.false_count else pa.record_batch(columns)
+    if last_ms < end_ms:
+        yield begin_ms, rest
+        return
+    while len(times := rest["time"]):
+        begin_ms, end_ms = step_of(times[0].as_py())
+        length = bisect.bisect_left(times, end_ms, key=pa.Int64Scalar.as_py)
+        yield begin_ms, rest[:length]
+        rest = rest[length:]

@@ -11,6 +11,8 @@ from nodes.storage.log.snapshot import Log
 from nodes.storage.read import aggregates, filters
 from nodes.storage.read.limits import ScanLimits
 from nodes.storage.segments.batch import Batch
+from nodes.storage.segments.index.layout import Values
+from nodes.storage.segments.index.parts import PartIndex
 
 REPLY_VALUES = 8_000  # limit on the values of all fields in a reply; each has at most 400 bytes
 SURVEY_COST = 7  # in the unit of `common.query.cost`
@@ -21,7 +23,16 @@ def scan(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
     limit = KEPT_VALUES if request.name else SENT_VALUES
     fields: dict[str, Summary] = defaultdict(lambda: Summary(values=Tally(limit)))
     messages, cursor, skipped = 0, None, set[str]()
-    for window in filters.windows_of(log, request, limits, added_cost=SURVEY_COST, newest_first=True):
+
+    def is_summarised(part: PartIndex) -> bool:
+        if request.name:
+            return not request.search and (part.lacks(request.name) or bool(_known(part, request.name, request)))
+        return not request.search and part.entry.overflow_names == []
+
+    windows = filters.windows_of(
+        log, request, limits, added_cost=SURVEY_COST, newest_first=True, is_summarised=is_summarised
+    )
+    for window in windows:
         for batch in window.batches:
             mask = filters.matching(batch, request.search, limits)
             if not mask.true_count:
@@ -30,12 +41,7 @@ def scan(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
             names = [request.name] if request.name else _names(batch, mask)
             skipped.update(names[FIELD_NAMES:])
             for name in names[:FIELD_NAMES]:
-                for column in filters.columns_named(batch, name) if request.name else [batch.field(name)]:
-                    if column is not None and len(values := column.filter(mask).drop_null()):
-                        fields[name].messages += len(values)
-                        aggregates.add_values(
-                            fields[name].values, aggregates.groups(values.dictionary_encode(), keeps_empty=True)
-                        )
+                _add(fields, name, batch, mask, request)
         cursor = window.end
         if limits.is_late():
             break
@@ -48,6 +54,26 @@ def scan(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
         has_more=bool(skipped) or len(fields) > len(listed),
         next=cursor,
     )
+
+
+def _add(fields: dict[str, Summary], name: str, batch: Batch, mask: pa.Array, request: Survey) -> None:
+    """Add the values that the selected messages have in a field."""
+    if batch.index and batch.is_whole_part and not mask.false_count and (known := _known(batch.index, name, request)):
+        fields[name].messages += known.messages
+        fields[name].values.add(list(zip(known.values, known.counts, strict=True)), has_more=known.has_more)
+        return
+    for column in filters.columns_named(batch, name) if request.name else [batch.field(name)]:
+        if column is not None and len(values := column.filter(mask).drop_null()):
+            fields[name].messages += len(values)
+            aggregates.add_values(fields[name].values, aggregates.groups(values.dictionary_encode(), keeps_empty=True))
+
+
+def _known(part: PartIndex, name: str, request: Survey) -> Values | None:
+    """The values of a field from an index. A request for one field gets more of them than an index keeps."""
+    if name not in part.entry.fields:
+        return None
+    values = part.values(name)
+    return None if request.name and (values.has_more or not name.isascii()) else values
 
 
 def _names(batch: Batch, mask: pa.Array) -> list[str]:

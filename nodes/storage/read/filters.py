@@ -1,10 +1,11 @@
 """Evaluates an expression tree on a batch.
 
-Most fields are dictionary-encoded, so a term tests each distinct value once, and the rows look up the result.
+Most fields are dictionary-encoded, so a term tests each distinct value once, and the rows look up the result. With an
+index, it reads only the columns in which it may match, and only the texts whose shapes leave a doubt.
 """
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, partial
 
 import pyarrow as pa
@@ -18,16 +19,20 @@ from common.query.cost import STEP_WORK, TimeBudget, term_cost
 from common.query.text import composed
 from common.query.tree import Builtin
 from nodes.storage.log.snapshot import Log
-from nodes.storage.log.windows import ScanWindow, windows
-from nodes.storage.read import strings
+from nodes.storage.log.windows import ScanWindow, Shortcuts, windows
+from nodes.storage.read import pruning
 from nodes.storage.read.limits import UNLIMITED_COST, ScanLimits
+from nodes.storage.segments import strings
 from nodes.storage.segments.batch import Batch
-from nodes.storage.segments.reader import Reader
+from nodes.storage.segments.columns import FIELD
+from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN
+from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.values import ABOVE_ALL
 
 SLICE_BYTES = 500_000  # of strings that are tested at once: they stay in the processor's cache
 LONG_WORD = 100  # characters from which RE2 may need quadratic time for a word
 FOLDED_SLICES = 16  # limit on the folded slices of a batch that are kept for the next term of a long search
+MOSTLY = 3 / 4  # testing all texts is faster than picking out this share of them
 FEW_VALUES = 4  # comparing each row with so many matching values is faster than a lookup
 
 _RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.greater_equal}
@@ -38,7 +43,8 @@ def matching(batch: Batch, search: Search, limits: ScanLimits | None = None) -> 
     limits = limits or ScanLimits(math.inf)
     limits.start_batch(len(batch))
     kept_slices = FOLDED_SLICES if search_cost(search) > UNLIMITED_COST else 0
-    return _Evaluator(batch, limits.budget, kept_slices).evaluate(condition_of(search))
+    index = batch.index if pruning.uses_indexes(search) else None
+    return _Evaluator(batch, index, limits.budget, kept_slices).evaluate(condition_of(search))
 
 
 def windows_of(
@@ -49,15 +55,17 @@ def windows_of(
     added_cost: int = 0,
     newest_first: bool = False,
     reads_texts: bool = True,
+    is_summarised: Callable[[PartIndex], bool] = lambda _part: False,
 ) -> Iterator[ScanWindow]:
-    """The windows of a request, without the segments that their indexes rule out.
+    """The windows of a request, without the parts that their indexes rule out.
 
     They shrink by the cost of the search, and by `added_cost` for what the caller does with the matches.
     """
     cost = limits.admit(search_cost(request.search)) + added_cost
-    may_match = partial(_may_match, condition_of(request.search))
+    condition = condition_of(request.search) if pruning.uses_indexes(request.search) else tree.EVERYTHING
+    shortcuts = Shortcuts(partial(pruning.may_match, condition), is_summarised)
     bounds = request.after, request.before or ABOVE_ALL
-    return windows(log, *bounds, newest_first=newest_first, cost=cost, reads_texts=reads_texts, may_match=may_match)
+    return windows(log, *bounds, newest_first=newest_first, cost=cost, reads_texts=reads_texts, shortcuts=shortcuts)
 
 
 def reads_texts(search: Search) -> bool:
@@ -72,22 +80,12 @@ def columns_named(batch: Batch, name: str) -> list[pa.Array]:
     return [column for column in map(batch.field, spellings) if column is not None]
 
 
-def _may_match(condition: tree.Condition, reader: Reader) -> bool:
-    match condition:
-        case tree.And(operands):
-            return all(_may_match(operand, reader) for operand in operands)
-        case tree.Or(operands):
-            return any(_may_match(operand, reader) for operand in operands)
-        case tree.Equals(str(name), text) if name.isascii():
-            return reader.may_have(name, text)
-    return True
-
-
 class _Evaluator:
     """Evaluates conditions on one batch, in steps of bounded work that a budget pays for."""
 
-    def __init__(self, batch: Batch, budget: TimeBudget, kept_slices: int) -> None:
+    def __init__(self, batch: Batch, index: PartIndex | None, budget: TimeBudget, kept_slices: int) -> None:
         self._batch = batch
+        self._index = index
         self._budget = budget
         self._kept_slices = kept_slices
         self._folded: dict[tuple[int, ...], tuple[pa.Array, pa.Array]] = {}
@@ -111,26 +109,45 @@ class _Evaluator:
 
     def _test_subject(self, term: tree.Term) -> Iterator[pa.Array]:
         """The results of a term for the columns that its subject stands for."""
-        batch = self._batch
+        batch, index = self._batch, self._index
+
+        def may_pass(column: str) -> bool:
+            return not index or (column in index.entry.text_columns and pruning.may_pass_column(term, column, index))
+
         if isinstance(term.subject, str):
-            yield from (self._test_column(term, column) for column in columns_named(batch, term.subject))
+            if not index or pruning.may_pass_field(term, term.subject, index):
+                yield from (self._test_column(term, column) for column in columns_named(batch, term.subject))
         elif term.subject is Builtin.LEVEL:
             yield self._test_column(term, self._levels)
-        else:
-            yield self._test_column(term, batch.texts())
+        elif may_pass(TEXT_COLUMN):
+            yield self._test_texts(term)
         if term.subject is Builtin.ANY_TEXT:
             for name in batch.columns:
-                if (vocabulary := batch.vocabulary(name)) and not self._test(term, vocabulary).true_count:
-                    continue
-                if (mask := self._test_column(term, batch.field(name))).true_count:
+                if may_pass(FIELD + name) and (mask := self._test_column(term, batch.field(name))).true_count:
                     yield pc.and_(mask, batch.is_text(name))
-            members = batch.overflow()
-            if (mask := self._test_column(term, members.values)).true_count:
+            if may_pass(OVERFLOW_COLUMN) and (mask := self._test_column(term, batch.overflow().values)).true_count:
+                members = batch.overflow()
                 yield pc.is_in(pa.arange(0, len(batch)), members.rows.filter(pc.and_(mask, members.is_text)))
+
+    def _test_texts(self, term: tree.Term) -> pa.Array:
+        shapes = self._shapes
+        if not self._index or shapes is None or len(shapes.dictionary) > len(shapes):
+            return self._test_column(term, self._batch.texts())
+        verdicts = pruning.by_shape(term, shapes.dictionary, self._index.shapes(TEXT_COLUMN) or b"")
+        passes, is_open = (_by_row(verdict, shapes.indices) for verdict in verdicts)
+        if not is_open.true_count:
+            return passes
+        if is_open.true_count > MOSTLY * len(shapes):
+            return self._test_column(term, self._batch.texts())
+        return pc.replace_with_mask(passes, is_open, self._test_column(term, self._batch.texts_where(is_open)))
 
     @cached_property
     def _levels(self) -> pa.Array:
         return self._batch.levels()
+
+    @cached_property
+    def _shapes(self) -> pa.Array | None:
+        return self._batch.shapes() if self._index else None
 
     def _test_column(self, term: tree.Term, column: pa.Array) -> pa.Array:
         if not len(column):
@@ -140,11 +157,7 @@ class _Evaluator:
             return pa.concat_arrays([self._test(term, values) for values in strings.slices(column, most_bytes)])
         if len(column.dictionary) > len(column):  # a small part of a row group
             return self._test_column(term, column.dictionary_decode())
-        results, indices = self._test_column(term, column.dictionary), column.indices
-        if results.true_count > FEW_VALUES:
-            return results.take(indices)
-        accepted = pc.indices_nonzero(results).cast(indices.type) if results.true_count else ()
-        return _any_of(len(column), (pc.equal(indices, index) for index in accepted))
+        return _by_row(self._test_column(term, column.dictionary), column.indices)
 
     def _test(self, term: tree.Term, values: pa.Array) -> pa.Array:
         """`term.accepts` for each of some strings; null counts as false."""
@@ -178,6 +191,14 @@ class _Evaluator:
                 return strings.folded(values)
             self._folded[key] = values, strings.folded(values)  # with `values`, so that their address is not reused
         return self._folded[key][1]
+
+
+def _by_row(results: pa.Array, indices: pa.Array) -> pa.Array:
+    """The result of each row, given those of the values of a dictionary."""
+    if results.true_count > FEW_VALUES:
+        return results.take(indices)
+    accepted = pc.indices_nonzero(results).cast(indices.type) if results.true_count else ()
+    return _any_of(len(indices), (pc.equal(indices, index) for index in accepted))
 
 
 def _compare(term: tree.Compare, values: pa.Array) -> pa.Array:

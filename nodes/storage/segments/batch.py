@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 from common.protocol.content import Message
 from common.query.levels import LEVELS, MAY_NAME_LEVEL, level_fields, level_of
 from nodes.storage.segments.fields import FieldArrays, split
+from nodes.storage.segments.index.parts import PartIndex
 
 _LEVELS = pa.array(LEVELS)
 
@@ -25,9 +26,13 @@ class Batch(ABC):
 
     Attributes:
         columns: the names of the fields that have a column of their own. All others are in `overflow`.
+        index: of the part of a file that has these messages, and maybe others.
+        is_whole_part: it has no others.
     """
 
     columns: Collection[str] = ()
+    index: PartIndex | None = None
+    is_whole_part = False
 
     @abstractmethod
     def __len__(self) -> int: ...
@@ -51,6 +56,11 @@ class Batch(ABC):
     def times(self) -> pa.Array:
         """The times in the ids, in milliseconds since 1970."""
         return times_of(self.ids())
+
+    def time_bounds(self) -> tuple[int, int]:
+        """Times between which all of these lie, both inclusive."""
+        times = self.times()
+        return times[0].as_py(), times[-1].as_py()
 
     def levels(self) -> pa.Array:
         """The result of `level_of` for each message, as a dictionary array with null for no level."""
@@ -85,9 +95,13 @@ class Batch(ABC):
         indices = pc.scatter(used.indices, members.rows.filter(is_named), max_index=len(self) - 1)
         return pa.DictionaryArray.from_arrays(indices, members.values.dictionary.take(used.dictionary))
 
-    def vocabulary(self, name: str) -> pa.Array | None:
-        """A short array with at least all values of one of the `columns`; None if there is none."""
-        raise KeyError(name)
+    def shapes(self) -> pa.Array | None:
+        """The shapes of the texts, as a dictionary array; None if they are unknown."""
+        return None
+
+    def texts_where(self, mask: pa.Array) -> pa.Array:
+        """The texts for which a mask is true."""
+        return self.texts().filter(mask)
 
     def is_text(self, name: str) -> pa.Array:
         """Whether the value of one of the `columns` is a JSON string."""

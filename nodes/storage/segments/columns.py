@@ -14,7 +14,6 @@ from nodes.storage.segments import fields as field_arrays
 from nodes.storage.segments.fields import FieldArrays
 from nodes.storage.values import RECORD_COLUMNS, Stored, checksums_of
 
-HASHES = "hashes."  # in files of 4a33425, begins the name of the index of a field with mostly distinct values
 FIELD = "field."  # begins the name of a field's column
 FIELD_COLUMNS = 100  # limit on those columns; below OVERFLOW
 OVERFLOW = 127  # the column number of a field that is in the column `overflow`

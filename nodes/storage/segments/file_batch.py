@@ -6,23 +6,28 @@ from functools import cached_property
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common import ids
 from common.protocol.content import Message
 from nodes.storage.segments import columns
 from nodes.storage.segments.batch import Batch
 from nodes.storage.segments.columns import FIELD
 from nodes.storage.segments.fields import FieldArrays
 from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.values import Stored
 
 
 class FileBatch(Batch):
-    """The visible ones among consecutive rows of a segment."""
+    """The visible ones among consecutive rows of a segment; with an `index`, of one of its parts."""
 
-    def __init__(self, reader: FileReader, rows: range, message: Callable[[Stored], Message]) -> None:
+    def __init__(
+        self, reader: FileReader, rows: range, message: Callable[[Stored], Message], index: PartIndex | None = None
+    ) -> None:
         self._reader, self._rows, self._message = reader, rows, message
-        self._mask = reader.mask().slice(rows.start, len(rows)) if reader.segment.mask else None
-        self._arrays: dict[str, pa.Array] = {}
-        self.columns = reader.footer.fields
+        self._mask = None if reader.shows_all(rows) else reader.mask().slice(rows.start, len(rows))
+        self._arrays: dict[str | int, pa.Array] = {}  # columns by name, and the texts of row groups by number
+        self.columns = index.entry.fields if index else reader.footer.fields
+        self.index, self.is_whole_part = index, bool(index and index.rows == rows and self._mask is None)
 
     def __len__(self) -> int:
         return len(self._rows) if self._mask is None else int(self._mask.true_count)
@@ -39,6 +44,34 @@ class FileBatch(Batch):
         """The texts."""
         return self._column("msg")
 
+    def time_bounds(self) -> tuple[int, int]:
+        """Those of the part, so that no column is read."""
+        if not self.index:
+            return super().time_bounds()
+        return ids.time_ms(self.index.entry.first_id), ids.time_ms(self.index.entry.last_id)
+
+    def shapes(self) -> pa.Array | None:
+        """The shapes of the texts, from the index."""
+        if not self.index or (shapes := self.index.text_shapes()) is None:
+            return None
+        return self._visible(shapes, self.index.rows.start)
+
+    def texts_where(self, mask: pa.Array) -> pa.Array:
+        """Reads only the row groups that have such texts."""
+        if "msg" in self._arrays:
+            return super().texts_where(mask)
+        if self._mask is not None:
+            mask = pc.replace_with_mask(self._mask, self._mask, mask)
+        texts, rows = [], self._rows
+        for group in self._reader.groups_of(rows):
+            base, end = self._reader.footer.starts[group : group + 2]
+            start, stop = max(base, rows.start), min(end, rows.stop)
+            if (within := mask[start - rows.start : stop - rows.start]).true_count:
+                if group not in self._arrays:
+                    self._arrays[group] = self._reader.column("msg", [group])
+                texts.append(self._arrays[group][start - base : stop - base].filter(within))
+        return pa.concat_arrays(texts)
+
     def levels(self) -> pa.Array:
         """The levels that were computed when the file was written."""
         return self._column("level")
@@ -46,10 +79,6 @@ class FileBatch(Batch):
     def field(self, name: str) -> pa.Array | None:
         """The values of a field, from its column or from the overflow."""
         return self._column(FIELD + name) if name in self.columns else super().field(name)
-
-    def vocabulary(self, name: str) -> pa.Array | None:
-        """The dictionary of a column in the whole file."""
-        return self._reader.vocabulary(FIELD + name)
 
     def is_text(self, name: str) -> pa.Array:
         """The types of a field, from the column `layout`."""
@@ -67,9 +96,10 @@ class FileBatch(Batch):
 
     @cached_property
     def _overflow(self) -> FieldArrays:
-        lists = self._column("overflow") if self._reader.footer.has_overflow else pa.array([], columns.OVERFLOW_TYPE)
-        names, values, is_text = lists.flatten().flatten()
-        return FieldArrays(lists.value_parent_indices(), names.dictionary_encode(), values.dictionary_encode(), is_text)
+        has_overflow = self.index.entry.overflow_names != [] if self.index else self._reader.footer.has_overflow
+        if not has_overflow:
+            return _NO_FIELDS
+        return _field_arrays(self._column("overflow"))
 
     def _in_file(self, rows: Sequence[int]) -> list[int]:
         if self._mask is not None:
@@ -79,7 +109,19 @@ class FileBatch(Batch):
     def _column(self, name: str) -> pa.Array:
         if name not in self._arrays:
             groups = self._reader.groups_of(self._rows)
-            skipped = self._rows.start - self._reader.footer.starts[groups[0]]
-            array = self._reader.column(name, groups).slice(skipped, len(self._rows))
-            self._arrays[name] = array if self._mask is None else array.filter(self._mask)
+            array = self._reader.column(name, groups)
+            self._arrays[name] = self._visible(array, self._reader.footer.starts[groups[0]])
         return self._arrays[name]
+
+    def _visible(self, array: pa.Array, first_row: int) -> pa.Array:
+        """The elements of this batch in an array that begins at some row."""
+        array = array.slice(self._rows.start - first_row, len(self._rows))
+        return array if self._mask is None else array.filter(self._mask)
+
+
+def _field_arrays(lists: pa.Array) -> FieldArrays:
+    names, values, is_text = lists.flatten().flatten()
+    return FieldArrays(lists.value_parent_indices(), names.dictionary_encode(), values.dictionary_encode(), is_text)
+
+
+_NO_FIELDS = _field_arrays(pa.array([], columns.OVERFLOW_TYPE))

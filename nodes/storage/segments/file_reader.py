@@ -16,7 +16,8 @@ import pyarrow.parquet as pq
 from common.errors import StoreError
 from nodes.storage.segments import columns
 from nodes.storage.segments.catalog import Segment
-from nodes.storage.segments.columns import FIELD, FOOTER_KEY, HASHES, RECORDS, UNCHANGED, Footer, tuples
+from nodes.storage.segments.columns import FIELD, FOOTER_KEY, RECORDS, UNCHANGED, Footer, tuples
+from nodes.storage.segments.index.parts import PartIndex, parts_of
 from nodes.storage.segments.reader import Probe, Reader
 from nodes.storage.segments.remote import FAILED, Fetch, Fetched, NotFetchedError, Part
 from nodes.storage.segments.store import Segments
@@ -25,7 +26,6 @@ from nodes.storage.values import OPTIONAL_COLUMNS, RECORD_COLUMNS, Cutoff, Store
 
 STEP = 128  # values that an iterator converts to Python objects at once
 CHUNK_METADATA_BYTES = 1_000  # memory for the metadata of one column in one row group
-VOCABULARY_BYTES = 65_536  # limit on the distinct values of a column that stay cached
 OBJECT_BYTES = 600  # memory for a decoded record or a cached array, besides its content
 FEW_ROWS = 200  # the checksums of more rows are computed and cached by row group
 TAIL_BYTES = 32_768  # fetched from the end of an archived file, in the hope that this is its whole footer
@@ -129,11 +129,15 @@ class FileReader(Reader):
             pairs += zip(values.take(rows).to_pylist(), (base + row for row in rows.to_pylist()), strict=True)
         return [(value, row) for value, row in pairs if self.visible[row]]
 
-    def may_have(self, field: str, value: str) -> bool:
-        """Uses the hashes of a field whose values are mostly distinct."""
-        if HASHES + field not in self._metadata.leaves:
-            return True
-        return bool(pc.equal(self.hashes(HASHES + field), columns.hashes(pa.array([value]))[0]).true_count)
+    @cached_property
+    def indexes(self) -> Sequence[PartIndex]:
+        """Reads only the directory of the index."""
+        return parts_of(self._segments, self.segment, self._read_end)
+
+    def _read_end(self, start: int, end: int) -> bytes:
+        """Some bytes of the index or the footer."""
+        with self._open(lambda: [(start, end)], ()) as file:
+            return bytes(file.read_at(end - start, start))
 
     # Reading rows
 
@@ -182,15 +186,6 @@ class FileReader(Reader):
         groups = range(len(self.footer.first_ids)) if groups is None else groups
         chunks = self._read(groups, [name]).column(0)
         return chunks.chunk(0) if chunks.num_chunks == 1 else chunks.combine_chunks()
-
-    def vocabulary(self, name: str) -> pa.Array | None:
-        """The distinct values of a column, with those of hidden rows; None if they are too many to keep in memory."""
-
-        def read() -> pa.Array:
-            values = self.column(name).dictionary
-            return values if values.nbytes <= VOCABULARY_BYTES else pa.nulls(0)
-
-        return self._cached(("vocabulary", name), read) or None if name in self.footer.dictionaries else None
 
     def mask(self) -> pa.Array:
         """Whether each row is visible."""

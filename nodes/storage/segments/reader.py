@@ -15,6 +15,8 @@ from nodes.storage.values import Cutoff, Stored, checksum
 if TYPE_CHECKING:
     import pyarrow as pa
 
+    from nodes.storage.segments.index.parts import PartIndex
+
 
 class Probe:
     """Ids or keys that are looked up in several segments. It hashes them once for each kind of index."""
@@ -95,9 +97,14 @@ class Reader(ABC):
     def last_sequences(self, before: str) -> dict[int, int]:
         """The highest sequence number of each origin, among the visible rows with ids below `before`."""
 
-    def may_have(self, field: str, value: str) -> bool:  # noqa: ARG002
-        """The hook for pruning: False if an index shows that no row has a folded value in a field."""
-        return True
+    @property
+    def indexes(self) -> "Sequence[PartIndex]":
+        """The search index of each part, in the order of the rows; none if the segment has no index."""
+        return ()
+
+    def shows_all(self, rows: range) -> bool:
+        """True if none of some consecutive rows is hidden."""
+        return not self.segment.mask or self.visible.find(0, rows.start, rows.stop) < 0
 
     # Reading rows
 

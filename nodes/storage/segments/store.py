@@ -23,6 +23,7 @@ logger = structlog.get_logger()
 FOOTER_BYTES = 40_000_000  # about 10 million messages
 DECODED_BYTES = 32_000_000  # a whole segment: a read by position may need all of its row groups for each page
 HASH_BYTES = 48_000_000  # 12 million ids and keys
+INDEX_BYTES = 48_000_000  # the shapes of about 30 million messages
 FETCHED_BYTES = 64_000_000  # of objects and column chunks from the bucket
 SMALL_BYTES = 262_144  # a smaller object is fetched whole, which takes no longer than a round trip
 PART_BYTES = 300  # memory for one of them, besides its content
@@ -93,6 +94,7 @@ class Segments:
         self.last_id, self.history_bytes = "", 0
         self._fetched = Cache(FETCHED_BYTES)
         self.footers, self.decoded, self.hashes = Cache(FOOTER_BYTES), Cache(DECODED_BYTES), Cache(HASH_BYTES)
+        self.indexes = Cache(INDEX_BYTES)
         self._pins: set[object] = set()
         self._garbage: dict[str, set[object]] = {}  # the pins that may still need each unlisted file
         self._lock = threading.Lock()

@@ -17,6 +17,8 @@ from nodes.storage.segments.batch import Batch
 from nodes.storage.segments.catalog import Segment, Span, name_of
 from nodes.storage.segments.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, UNCHANGED, FilePart, Footer
 from nodes.storage.segments.fields import FieldArrays
+from nodes.storage.segments.index import building, layout
+from nodes.storage.segments.index.layout import BuiltPart
 
 GROUP_BYTES = 3_000_000  # limit on the texts and fields of a row group, which a read of one message decodes
 RARE = 200  # a field gets no column if fewer than one in so many messages of a part have it
@@ -103,15 +105,18 @@ class FileWriter:
             version=1,
         )
         self._parts: list[FilePart] = []
+        self._indexes: list[BuiltPart] = []
         self._spans: list[Span] = []
         self._keys: list[str] = []  # the lowest and the highest of each row group
         self._content_bytes = self._keyed = self._last_key_ms = 0
 
     def add_part(self, groups: Sequence[_Group]) -> None:
         """Write the result of `row_groups` for the next records. Every part of every file passes here."""
+        written = []
         for group in groups:
             self._rest()
-            self._add_group(group)
+            written.append(self._add_group(group))
+        self._indexes.append(building.build(written, self._footer.fields, self._rest))
         numbers = pa.concat_batches([group.records.select(["origin", "sequence", "arrival"]) for group in groups])
         spans, sequences = list(_spans(numbers)), dict[int, tuple[int, int]]()
         for origin, after, upto in spans:
@@ -123,8 +128,7 @@ class FileWriter:
     def finish(self) -> Encoded:
         """The file, after at least one part."""
         footer = self._footer
-        data = self._close()
-        # `data` is final from here on: its name, size and checksum follow.
+        data = layout.attach(self._close(), self._indexes)
         first_arrival = min(part.arrivals[0] for part in self._parts)
         last_arrival = max(part.arrivals[1] for part in self._parts)
         segment = Segment(
@@ -147,7 +151,7 @@ class FileWriter:
         )
         return Encoded(data, segment, _joined(self._spans))
 
-    def _add_group(self, group: _Group) -> None:
+    def _add_group(self, group: _Group) -> pa.RecordBatch:
         footer, records = self._footer, group.records
         batch = group.encode(footer.fields, self._outline.hashes.slice(footer.starts[-1], len(group)))
         self._rest()
@@ -163,6 +167,7 @@ class FileWriter:
             self._keyed += keyed
             self._keys += pc.min_max(records["key"]).as_py().values()
             self._last_key_ms = max(self._last_key_ms, _last_key_ms(group))
+        return batch
 
     def _open(self, schema: pa.Schema) -> pq.ParquetWriter:
         distinct = (FIELD + name for name in self._outline.fields if name not in self._outline.repetitive)

@@ -54,16 +54,20 @@ def slices(values: pa.Array, most_bytes: int) -> Iterator[pa.Array]:
         start = end
 
 
+def content(values: pa.Array) -> pa.Buffer:
+    """The bytes of some values, at least one, without separators. One test of them is faster than one of each."""
+    _, offsets, data = values.buffers()
+    start, end = (struct.unpack_from("i", offsets, 4 * (values.offset + row))[0] for row in (0, len(values)))
+    return data.slice(start, end - start)
+
+
 def _is_ascii(values: pa.Array) -> bool:
-    return bool(_joined(values)[0].as_buffer().to_pybytes().isascii())
+    return bool(content(values).to_pybytes().isascii())
 
 
 def _joined(values: pa.Array) -> pa.Array:
-    """A view of some values, at least one, as a single string. Testing that is many times faster than testing each."""
-    _, offsets, data = values.buffers()
-    start, end = (struct.unpack_from("i", offsets, 4 * (values.offset + row))[0] for row in (0, len(values)))
-    # Some kernels assume that the first offset is 0.
-    return pa.StringArray.from_buffers(1, pa.py_buffer(struct.pack("2i", 0, end - start)), data.slice(start))
+    data = content(values)  # some kernels assume that the first offset is 0
+    return pa.StringArray.from_buffers(1, pa.py_buffer(struct.pack("2i", 0, data.size)), data)
 
 
 def _fold_special(lowered: pa.Array) -> pa.Array:

@@ -1,0 +1,104 @@
+"""Counts the matches of a part from one of its cubes, without reading a row.
+
+A cube has some hundred combinations, for which a call to Arrow costs more than the work. So a set of them is an integer
+with one byte for each, and a term is evaluated by `bytes.translate`.
+"""
+
+import functools
+import itertools
+import operator
+from collections import Counter
+from collections.abc import Callable
+from typing import NamedTuple
+
+from common.protocol.messages import Count
+from common.protocol.search import condition_of
+from common.query import tree
+from common.query.summaries import VALUE_CHARACTERS
+from common.query.tree import Builtin
+from nodes.storage.read import pruning
+from nodes.storage.segments.index.layout import Cube
+from nodes.storage.segments.index.parts import PartIndex
+
+
+class StepPart(NamedTuple):
+    """The matches that a part has in one step of time, and how many of them are in each group."""
+
+    messages: int
+    groups: dict[str, int]
+
+
+class CubeCounter:
+    """Answers one request from cubes; `step_at` returns the start and the end of the step that contains a time."""
+
+    def __init__(self, request: Count, step_at: Callable[[int], tuple[int, int]]) -> None:
+        self._request, self._step_at = request, step_at
+        self._condition = condition_of(request.search)
+        terms = [term for term, _ in tree.terms(self._condition)]
+        self._fields = {term.subject for term in terms if isinstance(term.subject, str)}.union(request.by)
+        self._is_possible = (
+            not request.of
+            and pruning.uses_indexes(request.search)
+            and all(term.subject not in (Builtin.TEXT, Builtin.ANY_TEXT) and pruning.is_cheap(term) for term in terms)
+            and all(map(str.isascii, self._fields))
+        )
+        self._counted: dict[PartIndex, list[tuple[int, StepPart]] | None] = {}
+
+    def steps(self, part: PartIndex) -> list[tuple[int, StepPart]] | None:
+        """The steps with matches by their starts, if all rows of a part are meant; None if no cube can tell."""
+        if self._is_possible and part not in self._counted:
+            found = part.cube([name for name in self._fields if not part.lacks(name)])
+            self._counted[part] = found and self._count(*found)
+        return self._counted.get(part)
+
+    def _count(self, names: list[str], cube: Cube) -> list[tuple[int, StepPart]] | None:
+        stops, end_ms = dict[int, int](), 0  # the index at which the combinations of each step end
+        for first_ms, last_ms, stop in cube.cells:
+            if first_ms >= end_ms:
+                begin_ms, end_ms = self._step_at(first_ms)
+            if last_ms >= end_ms:
+                return None
+            stops[begin_ms] = stop
+        axes: list[tree.Subject] = [Builtin.LEVEL, *names]
+        by: list[tree.Subject] = [Builtin.LEVEL] if self._request.by_level else [*self._request.by]
+        by_axes = [axes.index(subject) for subject in dict.fromkeys(by) if subject in axes]
+        matches = _select(self._condition, axes, cube).to_bytes(len(cube.counts))
+        steps, start = [], 0
+        for begin_ms, stop in stops.items():
+            chosen = list(itertools.compress(range(start, stop), matches[start:stop]))
+            if chosen:
+                messages = sum(map(cube.counts.__getitem__, chosen))
+                steps.append((begin_ms, StepPart(messages, _groups(cube, chosen, by_axes))))
+            start = stop
+        return steps
+
+
+def _select(condition: tree.Condition, axes: list[tree.Subject], cube: Cube) -> int:
+    """The combinations that meet a condition. A subject that is not among the axes is absent."""
+    match condition:
+        case tree.And(operands):
+            everything = int.from_bytes(b"\1" * len(cube.counts))
+            return functools.reduce(operator.and_, (_select(operand, axes, cube) for operand in operands), everything)
+        case tree.Or(operands):
+            return functools.reduce(operator.or_, (_select(operand, axes, cube) for operand in operands), 0)
+        case tree.Not(operand):
+            return _select(tree.EVERYTHING, axes, cube) ^ _select(operand, axes, cube)
+    if condition.subject not in axes:
+        return 0
+    axis = axes.index(condition.subject)
+    accepted = bytes(value is not None and condition.accepts(value) for value in cube.values[axis])
+    return int.from_bytes(cube.codes[axis].translate(accepted.ljust(256)))
+
+
+def _groups(cube: Cube, chosen: list[int], axes: list[int]) -> dict[str, int]:
+    """The messages of some combinations by their first value on some axes, as `aggregates.groups` would count them."""
+    groups = Counter[str]()
+    for axis in axes:
+        values, codes, counts = cube.values[axis], cube.codes[axis], [0] * len(cube.values[axis])
+        for index in chosen:
+            counts[codes[index]] += cube.counts[index]
+        for value, count in zip(values, counts, strict=True):
+            if value and count:
+                groups[value[:VALUE_CHARACTERS]] += count
+        chosen = [index for index in chosen if values[codes[index]] is None] if axis != axes[-1] else []
+    return groups

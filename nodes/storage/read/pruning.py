@@ -1,0 +1,107 @@
+"""Decides from the index of a part where a term cannot match. In doubt it may, or messages would be missed."""
+
+import functools
+from collections.abc import Callable
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.protocol.search import Search, condition_of
+from common.query import tree, words
+from common.query.cost import term_cost
+from common.query.tree import Builtin
+from common.query.words import Words
+from nodes.storage.segments.columns import FIELD
+from nodes.storage.segments.index import id_filter, shapes
+from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN
+from nodes.storage.segments.index.parts import PartIndex
+
+# Work on an index has no time budget, so it is bounded instead.
+MOST_WORDS = 200  # of a search that uses indexes; a term counts as at least one
+PYTHON_COST = 32  # limit on the cost of a term that is tested on each value of a field
+
+_forms = functools.lru_cache(maxsize=4 * MOST_WORDS)(shapes.forms_of)
+_word_keys = functools.lru_cache(maxsize=4 * MOST_WORDS)(id_filter.keys_of_word)
+
+
+@functools.lru_cache(maxsize=256)
+def uses_indexes(search: Search) -> bool:
+    """False for a search that is too long for them."""
+    terms = [term for term, _ in tree.terms(condition_of(search))]
+    return sum(max(1, len(list(words.required_by(term)))) for term in terms) <= MOST_WORDS
+
+
+def may_match(condition: tree.Condition, part: PartIndex) -> bool:
+    """False if no message of a part meets a condition."""
+    match condition:
+        case tree.And(operands):
+            return all(may_match(operand, part) for operand in operands)
+        case tree.Or(operands):
+            return any(may_match(operand, part) for operand in operands)
+        case tree.Not():
+            return True
+    if isinstance(subject := condition.subject, str):
+        return may_pass_field(condition, subject, part)
+    if subject is Builtin.LEVEL:
+        return not is_cheap(condition) or any(map(condition.accepts, part.entry.levels))
+    columns = part.entry.text_columns if subject is Builtin.ANY_TEXT else [TEXT_COLUMN]
+    return any(may_pass_column(condition, column, part) for column in columns)
+
+
+def is_cheap(term: tree.Term) -> bool:
+    """True if `term.accepts` may be called for each value in an index."""
+    return term_cost(term) <= PYTHON_COST
+
+
+def may_pass_field(term: tree.Term, name: str, part: PartIndex) -> bool:
+    """False if no value of a field passes a term."""
+    if not name.isascii():  # it may be stored in another composition
+        return True
+    if name not in part.entry.fields:
+        return not part.lacks(name) and may_pass_column(term, OVERFLOW_COLUMN, part)
+    if (known := part.values(name)).is_complete and is_cheap(term):
+        return any(map(term.accepts, known.values))
+    return may_pass_column(term, FIELD + name, part)
+
+
+def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
+    """False if the shapes or the ids of a column show that none of its values passes a term."""
+
+    def may_contain(word: str) -> bool:
+        return _may_have(_word_keys(word), column, part) and (
+            (joined := part.shapes(column)) is None or _forms(word).may_be_in(joined)
+        )
+
+    is_hashed = isinstance(term, tree.Equals) and column in part.entry.hashed_columns
+    if is_hashed and not _may_have(id_filter.keys_of_value(term.text), column, part):  # type: ignore[attr-defined]
+        return False
+    return _holds(words.required_by(term), may_contain)
+
+
+def by_shape(term: tree.Term, distinct: pa.Array, joined: bytes) -> tuple[pa.Array, pa.Array]:
+    """For each of some shapes, also given joined: whether all texts with it pass a term, and whether some may."""
+    none = pa.repeat(pa.scalar(value=False), len(distinct))
+
+    @functools.cache
+    def having(variant: bytes) -> pa.Array:
+        return pc.match_substring(distinct, variant) if variant in joined else none
+
+    def may_have(required: Words | str) -> pa.Array:
+        if isinstance(required, str):
+            return functools.reduce(pc.or_, map(having, _forms(required).variants))
+        combine, start = (pc.and_, pc.invert(none)) if required.needs_all else (pc.or_, none)
+        return functools.reduce(combine, map(may_have, required.items), start)
+
+    is_exact = isinstance(term, tree.Contains) and _forms(term.text).is_literal
+    passes = having(term.text.encode()) if is_exact else none  # type: ignore[attr-defined]
+    return passes, pc.and_not(may_have(words.required_by(term)), passes)
+
+
+def _may_have(keys: list[id_filter.Alternatives], column: str, part: PartIndex) -> bool:
+    return not keys or (bits := part.ids(column)) is None or id_filter.may_have(bits, keys)
+
+
+def _holds(required: Words | str, has: Callable[[str], bool]) -> bool:
+    if isinstance(required, str):
+        return has(required)
+    return (all if required.needs_all else any)(_holds(item, has) for item in required.items)

@@ -1,0 +1,120 @@
+"""Builds the index of a part from the columns that are written to its file."""
+
+from collections.abc import Callable, Iterator, Sequence
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.protocol.summaries import SENT_VALUES
+from common.query.summaries import VALUE_CHARACTERS
+from nodes.storage.segments import strings
+from nodes.storage.segments.columns import FIELD
+from nodes.storage.segments.index import cubes, id_filter, layout, shapes
+from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN, BuiltPart, PartEntry, Values
+
+# A column keeps its shapes if they have at most a share of its bytes, or are few anyway. Random text has no shapes.
+SHAPE_SHARE, FEW_SHAPE_BYTES = 1 / 6, 16_000
+MOST_SHAPES = 2**15  # their codes have 16 bits
+SAMPLE, SAMPLE_SHARE = 2_000, 0.8  # it also has none if that share of a sample of its values has distinct ones
+HASHED_FIELDS = 4  # limit on the fields whose whole values are hashed, which takes 2 bytes for each
+TOP_VALUES = 100  # that are kept of a field with more than SENT_VALUES
+OVERFLOW_NAMES = 64
+
+
+def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable[[], None]) -> BuiltPart:
+    """The index of some row groups; `names` are the fields with a column, and `rest` is called between steps."""
+    table = pa.Table.from_batches(groups)
+    fields = {}
+    for name in names:
+        if table[FIELD + name].null_count < len(table):
+            fields[name] = table[FIELD + name].dictionary_encode().combine_chunks()
+            rest()
+    codes = set(b"".join(table["layout"].unique().to_pylist()))
+    texts = {FIELD + name for number, name in enumerate(names) if 2 * number + 1 in codes}
+    overflow_names, overflow_values, _ = pc.list_flatten(table[OVERFLOW_COLUMN]).combine_chunks().flatten()
+    overflow_names = overflow_names.unique()
+
+    sections = {layout.VALUES + name: msgspec.msgpack.encode(_values(column)) for name, column in fields.items()}
+    # Reading a field is slow if it has many values. Ids are looked up most often.
+    distinct = [name for name, column in fields.items() if len(column.dictionary) > SENT_VALUES]
+    hashed = [FIELD + name for name in sorted(distinct, key=lambda name: not name.lower().endswith("id"))]
+    hashed = hashed[:HASHED_FIELDS]
+    columns = {TEXT_COLUMN: table[TEXT_COLUMN].chunks} | {FIELD + name: [fields[name].dictionary] for name in fields}
+    if len(overflow_values):
+        columns[OVERFLOW_COLUMN] = [overflow_values.unique()]
+    texts |= columns.keys() & {TEXT_COLUMN, OVERFLOW_COLUMN}
+    all_shapes = {}
+    for name, chunks in columns.items():
+        if name not in texts and name not in hashed:
+            continue
+        found, ids = _index_words(chunks, rest, is_hashed=name in hashed)
+        if ids:
+            sections[layout.IDS + name] = ids
+        if found is not None:
+            all_shapes[name] = shapes.joined(found.dictionary)
+            if name == TEXT_COLUMN:
+                sections[layout.SHAPE_CODES] = found.indices.cast(pa.int16()).buffers()[1].to_pybytes()
+    sections[layout.SHAPES] = msgspec.msgpack.encode(all_shapes)
+
+    levels = table["level"].dictionary_encode().combine_chunks()
+    built = cubes.build(table["time"].combine_chunks().view(pa.int64()), levels, fields, rest)
+    sections |= {f"{layout.CUBE}{number}": msgspec.msgpack.encode(cube) for number, (_, cube) in enumerate(built)}
+    entry = PartEntry(
+        length=len(table),
+        first_id=table["id"][0].as_py(),
+        last_id=table["id"][-1].as_py(),
+        levels=levels.dictionary.to_pylist(),
+        fields=list(fields),
+        overflow_names=overflow_names.to_pylist() if len(overflow_names) <= OVERFLOW_NAMES else None,
+        text_columns=sorted(texts),
+        hashed_columns=hashed,
+        cubes=[dimensions for dimensions, _ in built],
+    )
+    return layout.pack(entry, sections)
+
+
+def _index_words(
+    chunks: Sequence[pa.Array], rest: Callable[[], None], *, is_hashed: bool
+) -> tuple[pa.Array | None, bytes]:
+    """The shape of each value as a dictionary array, or None if they are too diverse; and the filter of their ids."""
+    keys, found, has_shapes = [], [], _has_shapes(chunks[0])
+    for folded in _folded(chunks):
+        keys += [id_filter.grams_in(folded), *([id_filter.hashes_in(folded)] if is_hashed else [])]
+        if has_shapes:
+            found.append(shapes.shapes_of(folded))
+        rest()
+    joined = pa.concat_arrays(found) if found else None
+    limit_bytes = max(FEW_SHAPE_BYTES, SHAPE_SHARE * sum(chunk.nbytes for chunk in chunks))
+    is_worth = joined is not None and len(joined.dictionary) <= MOST_SHAPES and joined.dictionary.nbytes <= limit_bytes
+    return joined if is_worth else None, id_filter.build(keys)
+
+
+def _folded(chunks: Sequence[pa.Array]) -> Iterator[pa.Array]:
+    """In slices, because some steps hold the interpreter lock."""
+    return (strings.folded(values) for chunk in chunks for values in strings.slices(chunk, 1_000_000))
+
+
+def _has_shapes(values: pa.Array) -> bool:
+    if len(values) < 2 * SAMPLE:
+        return True
+    sample = values.take(pa.arange(0, len(values), len(values) // SAMPLE))
+    return bool(len(shapes.shapes_of(strings.folded(sample)).dictionary) <= SAMPLE_SHARE * len(sample))
+
+
+def _values(column: pa.Array) -> Values:
+    is_short = pc.max(pc.binary_length(column.dictionary)).as_py() <= VALUE_CHARACTERS
+    if not is_short:
+        column = (
+            pc.utf8_slice_codeunits(column.dictionary, 0, VALUE_CHARACTERS).dictionary_encode().take(column.indices)
+        )
+    counted = column.indices.drop_null().value_counts()
+    if has_more := len(counted) > SENT_VALUES:
+        counted = counted.take(pc.top_k_unstable(counted.field("counts"), TOP_VALUES))
+    return Values(
+        messages=len(column) - column.null_count,
+        values=column.dictionary.take(counted.field("values")).to_pylist(),
+        counts=counted.field("counts").to_pylist(),
+        has_more=has_more,
+        is_complete=is_short and not has_more,
+    )

@@ -1,0 +1,92 @@
+"""A Bloom filter of the ids in a column, which shapes leave out.
+
+A word may begin anywhere in an id. So each run of hexadecimal digits is cut into *grams* of 8 from its start, and a
+search tries each of the 8 ways in which its own run can lie across them. That finds runs of 15 digits and more, and
+runs of 8 that follow another character of the word, as in a UUID. Other ids are found only as the whole value of a
+field, by their hash.
+"""
+
+import re
+import zlib
+from collections.abc import Iterable
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from nodes.storage.segments import strings
+
+GRAM = 8
+BITS_PER_KEY = 7  # with 5 hash functions, 1 in 29 absent keys seems present
+LEAST_BYTES = 64
+
+_MULTIPLIERS = (0x9E3779B97F4A7C15, 0xC2B2AE3D27D4EB4F, 0xFF51AFD7ED558CCD, 0xD6E8FEB86659FD93, 0xBF58476D1CE4E5B9)
+_IS_HEX = bytes(byte in b"0123456789abcdef" for byte in range(256))
+_TWO_GRAMS = f"[0-9a-f]{{{3 * GRAM - 1}}}"  # a value with such a run needs no hash
+
+Keys = tuple[int, ...]  # 64 bits each
+Alternatives = tuple[Keys, ...]  # a filter must have all keys of one of them
+
+
+def grams_in(folded: pa.Array) -> pa.Array:
+    """The keys of the grams in some folded texts. A run may go on into the next text, which only shifts its grams."""
+    data = strings.content(folded)
+    marks = data.to_pybytes().translate(_IS_HEX).replace(b"\1" * GRAM, b"\2" + b"\1" * (GRAM - 1))
+    is_start = pc.equal(pa.Array.from_buffers(pa.uint8(), len(marks), [None, pa.py_buffer(marks)]), _uint(2, 8))
+    if not is_start.true_count:
+        return pa.array([], pa.uint64())
+    offsets = pa.concat_arrays([pc.indices_nonzero(is_start).cast(pa.int32()), pa.array([data.size], pa.int32())])
+    stretches = pa.Array.from_buffers(pa.binary(), len(offsets) - 1, [None, offsets.buffers()[1], data])
+    return pa.Array.from_buffers(pa.uint64(), len(stretches), [None, pc.binary_slice(stretches, 0, GRAM).buffers()[2]])
+
+
+def hashes_in(folded: pa.Array) -> pa.Array:
+    """The keys of some whole folded values; two for each, so that few absent values seem present."""
+    values = folded.filter(pc.invert(pc.match_substring_regex(folded, _TWO_GRAMS))).cast(pa.binary())
+    hashes = pa.array(list(map(zlib.crc32, values.to_pylist())), pa.uint64())
+    return pa.concat_arrays([hashes, pc.shift_left(hashes, _uint(24))])
+
+
+def build(keys: Iterable[pa.Array]) -> bytes:
+    """The filter for some keys; empty if there are none."""
+    distinct = pa.concat_arrays(keys).unique()
+    if not len(distinct):
+        return b""
+    size = max(LEAST_BYTES, len(distinct) * BITS_PER_KEY // 8)
+    hashes = pa.concat_arrays([pc.multiply(distinct, _uint(multiplier)) for multiplier in _MULTIPLIERS])
+    bits = pc.shift_right(pc.multiply(pc.shift_right(hashes, _uint(32)), _uint(8 * size)), _uint(32))
+    is_set = pc.scatter(pa.repeat(_uint(0, 8), len(bits)), bits.view(pa.int64()), max_index=8 * size - 1).is_valid()
+    return bytes(is_set.buffers()[1][:size])
+
+
+def keys_of_word(word: str) -> list[Alternatives]:
+    """What the filter has, for each long run in a folded word, if a text contains that word."""
+    required = []
+    for run in re.finditer(b"[0-9a-f]{%d,}" % GRAM, word.encode()):
+        digits, shifts = run[0][: 6 * GRAM], range(1 if run.start() else GRAM)
+        starts = [range(shift, len(digits) - GRAM + 1, GRAM) for shift in shifts]
+        if all(starts):
+            required.append(tuple(tuple(int.from_bytes(digits[i : i + GRAM], "little") for i in at) for at in starts))
+    return required
+
+
+def keys_of_value(value: str) -> list[Alternatives]:
+    """What a filter with `hashes_in` has for a whole folded value."""
+    crc = zlib.crc32(value.encode())
+    return [] if re.search(_TWO_GRAMS, value) else [((crc, crc << 24),)]
+
+
+def may_have(bits: bytes, required: Iterable[Alternatives]) -> bool:
+    """False if a filter lacks some of what is required."""
+
+    def has(key: int) -> bool:
+        for multiplier in _MULTIPLIERS:
+            bit = (key * multiplier >> 32 & 0xFFFFFFFF) * 8 * len(bits) >> 32
+            if not bits[bit >> 3] >> (bit & 7) & 1:
+                return False
+        return True
+
+    return all(bits and any(all(map(has, keys)) for keys in alternatives) for alternatives in required)
+
+
+def _uint(number: int, bits: int = 64) -> pa.Scalar:
+    return pa.scalar(number, f"uint{bits}")

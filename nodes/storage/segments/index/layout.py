@@ -1,0 +1,127 @@
+"""How an index is stored; docs/storage.md describes it.
+
+It lies between the last row group and the Parquet footer, where other programs do not look: sections, a directory of
+them, and a trailer. So it is copied, archived, checked and rewritten with its file.
+"""
+
+import struct
+import zlib
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import msgspec
+import pyarrow as pa
+from msgspec import Struct
+
+MAGIC = b"TFINDEX1"  # a file with another one is read as if it had no index
+TRAILER = struct.Struct("<II8s")  # the size and the CRC-32 of the directory, and MAGIC
+
+TEXT_COLUMN, OVERFLOW_COLUMN = "msg", "overflow"
+# The names of sections. The last three are followed by the name of a column, or by the number of a cube.
+SHAPES, SHAPE_CODES, IDS, VALUES, CUBE = "shapes", "shape codes", "ids ", "values ", "cube "
+
+ZSTD_LEVEL = 3
+LEAST_COMPRESSED = 1_000  # bytes
+
+
+class Section(Struct, frozen=True, array_like=True, gc=False):
+    """Where a section is. `offset` counts back from the directory; it is compressed if `size` is below `full_size`."""
+
+    offset: int
+    size: int
+    full_size: int
+    crc: int
+
+
+class PartEntry(Struct, frozen=True, array_like=True):
+    """What the directory says about a part: consecutive row groups, with as many rows as a small segment at most.
+
+    Attributes:
+        length, first_id, last_id: the number of its rows and their bounds.
+        levels: the normalised levels in it.
+        fields: the fields that have a column and a value in it.
+        overflow_names: the other fields; None if they are too many.
+        text_columns: the columns with strings. Those with ids have the section IDS.
+        hashed_columns: the columns whose IDS also has their whole values.
+        cubes: the fields of each cube, the smallest cube first.
+    """
+
+    length: int
+    first_id: str
+    last_id: str
+    levels: list[str]
+    fields: list[str]
+    overflow_names: list[str] | None
+    text_columns: list[str]
+    hashed_columns: list[str]
+    cubes: list[list[str]]
+    sections: dict[str, Section] = {}
+
+
+class Values(Struct, frozen=True, array_like=True):
+    """The most frequent values of a field in a part, truncated as in common.query.summaries.
+
+    Attributes:
+        messages: how many have the field.
+        has_more: there are other values.
+        is_complete: these are all values, and none is truncated.
+    """
+
+    messages: int
+    values: list[str]
+    counts: list[int]
+    has_more: bool
+    is_complete: bool
+
+
+class Cube(Struct, frozen=True, array_like=True):
+    """The number of messages for each combination of a time, a level and the values of some fields.
+
+    Attributes:
+        cells: the first and last time of each interval that has messages, and the index at which its combinations end.
+        values: the levels, then the values of each field; None stands for an absent one.
+        codes: for the levels and each field, one byte per combination: an index into `values`.
+        counts: the messages of each combination.
+    """
+
+    cells: list[tuple[int, int, int]]
+    values: list[list[str | None]]
+    codes: list[bytes]
+    counts: list[int]
+
+
+class BuiltPart(NamedTuple):
+    """The index of a part before it is stored: its sections have their offsets from the start of `data`."""
+
+    entry: PartEntry
+    data: bytes
+
+
+def pack(entry: PartEntry, sections: dict[str, bytes]) -> BuiltPart:
+    """Compress and join the sections of a part."""
+    data, placed, codec = bytearray(), {}, pa.Codec("zstd", ZSTD_LEVEL)
+    for name, content in sections.items():
+        is_compressible = len(content) >= LEAST_COMPRESSED and not name.startswith(IDS)
+        stored = min(content, codec.compress(content, asbytes=True), key=len) if is_compressible else content
+        placed[name] = Section(len(data), len(stored), len(content), zlib.crc32(stored))
+        data += stored
+    return BuiltPart(msgspec.structs.replace(entry, sections=placed), bytes(data))
+
+
+def serialised(parts: Sequence[BuiltPart]) -> bytes:
+    """The whole index of a file."""
+    entries, rest = [], sum(len(part.data) for part in parts)
+    for entry, data in parts:
+        sections = {name: msgspec.structs.replace(at, offset=rest - at.offset) for name, at in entry.sections.items()}
+        entries.append(msgspec.structs.replace(entry, sections=sections))
+        rest -= len(data)
+    directory = msgspec.msgpack.encode(entries)
+    return b"".join(
+        [*(part.data for part in parts), directory, TRAILER.pack(len(directory), zlib.crc32(directory), MAGIC)]
+    )
+
+
+def attach(file: bytes, parts: Sequence[BuiltPart]) -> bytes:
+    """A Parquet file with the index of all of its parts. The footer has no offset that this would move."""
+    footer_start = len(file) - 8 - int.from_bytes(file[-8:-4], "little")
+    return b"".join([memoryview(file)[:footer_start], serialised(parts), file[footer_start:]])

@@ -1,0 +1,126 @@
+"""Reads the index of a file. It needs no Parquet metadata, whose parsing takes longer than most look-ups."""
+
+import zlib
+from collections.abc import Callable, Collection
+from typing import Any, NamedTuple, TypeVar
+
+import msgspec
+import pyarrow as pa
+
+from nodes.storage.segments.catalog import Segment
+from nodes.storage.segments.index import layout, shapes
+from nodes.storage.segments.index.layout import MAGIC, TRAILER, Cube, PartEntry, Values
+from nodes.storage.segments.store import Segments
+
+OBJECT_GROWTH = 8  # by which lists of short values grow in memory
+ENTRY_BYTES = 300  # memory for an entry of the cache, besides its content
+
+T = TypeVar("T")
+ReadAt = Callable[[int, int], bytes]  # returns the bytes of a file in [start, end)
+
+_ZSTD = pa.Codec("zstd")
+_DIRECTORY, _SHAPES = msgspec.msgpack.Decoder(list[PartEntry]).decode, msgspec.msgpack.Decoder(dict[str, bytes]).decode
+_VALUES, _CUBE = msgspec.msgpack.Decoder(Values).decode, msgspec.msgpack.Decoder(Cube).decode
+
+
+class _Directory(NamedTuple):
+    start: int  # in the file
+    entries: list[PartEntry]
+
+
+class PartIndex:
+    """The index of a part. It describes hidden rows, too. Its methods raise what a `Reader` does.
+
+    Attributes:
+        entry: what is known without reading a section.
+        rows: those of the part in its file.
+    """
+
+    def __init__(self, source: "_Source", entry: PartEntry, rows: range) -> None:
+        self._source, self.entry, self.rows = source, entry, rows
+
+    def lacks(self, field: str) -> bool:
+        """True if no message has a field."""
+        others = self.entry.overflow_names
+        return field not in self.entry.fields and others is not None and field not in others
+
+    def is_between(self, after: str, before: str) -> bool:
+        """True if all rows lie between two exclusive ids."""
+        return after < self.entry.first_id and self.entry.last_id < before
+
+    def overlaps(self, after: str, before: str) -> bool:
+        """True if some rows may lie between two exclusive ids."""
+        return after < self.entry.last_id and self.entry.first_id < before
+
+    def shapes(self, column: str) -> bytes | None:
+        """The joined shapes of a column; None if they are unknown."""
+        return self._section(layout.SHAPES, _SHAPES).get(column)
+
+    def text_shapes(self) -> pa.Array | None:
+        """The shape of each text, as a dictionary array; None if they are unknown."""
+        if (joined := self.shapes(layout.TEXT_COLUMN)) is None:
+            return None
+        codes = [None, self._section(layout.SHAPE_CODES, pa.py_buffer)]
+        indices = pa.Array.from_buffers(pa.int16(), len(self.rows), codes)
+        return pa.DictionaryArray.from_arrays(indices, shapes.split(joined), safe=False)
+
+    def ids(self, column: str) -> bytes | None:
+        """The filter of the ids in a column; None if they are unknown."""
+        if layout.IDS + column in self.entry.sections:
+            return self._section(layout.IDS + column, bytes)
+        return b"" if column in self.entry.text_columns or column in self.entry.hashed_columns else None
+
+    def values(self, field: str) -> Values:
+        """The values of one of `entry.fields`."""
+        return self._section(layout.VALUES + field, _VALUES, OBJECT_GROWTH)
+
+    def cube(self, fields: Collection[str]) -> tuple[list[str], Cube] | None:
+        """The smallest cube that has some fields, after all of its fields; None if there is none."""
+        for number, names in enumerate(self.entry.cubes):
+            if all(field in names for field in fields):
+                return names, self._section(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
+        return None
+
+    def _section(self, name: str, decode: Callable[[Any], T], growth: int = 1) -> T:
+        (segments, file, read_at, end), section = self._source, self.entry.sections[name]
+
+        def load() -> tuple[T, int]:
+            data = read_at(end - section.offset, end - section.offset + section.size)
+            if zlib.crc32(data) != section.crc:
+                raise segments.report(file, "the checksum of its index is wrong")
+            if section.size < section.full_size:
+                data = _ZSTD.decompress(data, section.full_size, asbytes=True)
+            return decode(data), growth * section.full_size + ENTRY_BYTES
+
+        return segments.indexes.get((file, self.rows.start, name), load)
+
+
+class _Source(NamedTuple):
+    segments: Segments
+    name: str
+    read_at: ReadAt
+    directory_start: int
+
+
+def parts_of(segments: Segments, segment: Segment, read_at: ReadAt) -> list[PartIndex]:
+    """The indexes of all parts of a file, in the order of their rows; none if it has no index."""
+
+    def load() -> tuple[_Directory, int]:
+        size = segment.size_bytes
+        end = size - 8 - int.from_bytes(read_at(size - 8, size - 4), "little") - TRAILER.size
+        trailer = read_at(end, end + TRAILER.size) if end > 0 else b""
+        if not trailer.endswith(MAGIC):
+            return _Directory(0, []), ENTRY_BYTES
+        length, crc, _ = TRAILER.unpack(trailer)
+        data = read_at(end - length, end) if 0 < length <= end else b""
+        entries = _DIRECTORY(data) if data and zlib.crc32(data) == crc else []
+        if not entries or (entries[0].first_id, entries[-1].last_id) != (segment.first_id, segment.last_id):
+            raise segments.report(segment.name, "the directory of its index is damaged")
+        return _Directory(end - length, entries), OBJECT_GROWTH * length
+
+    start, entries = segments.indexes.get(segment.name, load)
+    source, parts, row = _Source(segments, segment.name, read_at, start), [], 0
+    for entry in entries:
+        parts.append(PartIndex(source, entry, range(row, row + entry.length)))
+        row += entry.length
+    return parts

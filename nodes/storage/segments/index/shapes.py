@@ -1,0 +1,67 @@
+"""Shapes: folded texts in which each number and each hexadecimal id is replaced by "0".
+
+Logs have few distinct shapes, so a word is searched in those instead of in every text. What is replaced is a *run*, a
+longest sequence of the characters 0-9 and a-f, if it has a digit. "Retry 12 of blk_7f3a" becomes "retry 0 of blk_0".
+"""
+
+import re
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+SEPARATOR = b"\xff"  # between the shapes of a list; UTF-8 does not have this byte
+
+_RUN = "[a-f]*[0-9][0-9a-f]*"
+_LETTERS = "abcdef"
+_TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
+
+
+class WordForms(NamedTuple):
+    """How a word appears in shapes.
+
+    Attributes:
+        variants: the shape of each text that contains the word contains one of these.
+        core: what all variants contain.
+        is_literal: the word has no digit, so a shape that contains it belongs only to texts that do.
+    """
+
+    variants: tuple[bytes, ...]
+    core: bytes
+    is_literal: bool
+
+    def may_be_in(self, shapes: bytes) -> bool:
+        """False if no text with one of some joined shapes contains the word."""
+        return self.core in shapes and any(variant in shapes for variant in self.variants)
+
+
+def forms_of(word: str) -> WordForms:
+    """The forms of a folded word. Letters from a to f at its ends may belong to a run that goes on in the text."""
+    shape = re.sub(f"(?<![a-f]){_RUN}", "0", word)
+    core = shape.strip(_LETTERS)
+    if shape and not core:
+        variants = [shape, "0"]
+    else:
+        head, tail = shape[: len(shape) - len(shape.lstrip(_LETTERS))], shape[len(shape.rstrip(_LETTERS)) :]
+        variants = [start + core + end for start in (head, head and "0") for end in (tail, tail and "0")]
+    return WordForms(tuple(dict.fromkeys(map(str.encode, variants))), core.encode(), is_literal="0" not in shape)
+
+
+def shapes_of(folded: pa.Array) -> pa.Array:
+    """The shapes of some folded texts without nulls, as a dictionary array."""
+    _, offsets, data = folded.buffers()
+    # Equal digits make most texts equal, which leaves few to the slow regular expression.
+    zeros = pa.py_buffer(data.to_pybytes().translate(_TO_ZERO))
+    coarse = pa.StringArray.from_buffers(len(folded), offsets, zeros, offset=folded.offset).dictionary_encode()
+    return pc.replace_substring_regex(coarse.dictionary, _RUN, "0").dictionary_encode().take(coarse.indices)
+
+
+def joined(shapes: pa.Array) -> bytes:
+    """Some shapes as they are stored."""
+    one_list = pa.ListArray.from_arrays([0, len(shapes)], shapes.cast(pa.binary()))
+    return bytes(pc.binary_join(one_list, SEPARATOR)[0].as_py())
+
+
+def split(shapes: bytes) -> pa.Array:
+    """The inverse of `joined`, for at least one shape."""
+    return pc.split_pattern(pa.array([shapes], pa.binary()), SEPARATOR).values.view(pa.string())
