@@ -1,0 +1,298 @@
+"""The index of a segment changes no answer, and spares scans their rows."""
+
+import asyncio
+import itertools
+import json
+import math
+import random
+import re
+from collections import defaultdict
+from contextlib import closing, contextmanager
+
+import duckdb
+import pytest
+from msgspec.structs import replace
+
+from common import ids
+from common.errors import StoreError
+from common.protocol.content import Message, canonical
+from common.protocol.messages import Count, Survey
+from common.protocol.search import NO_SEARCH, Search, condition_of
+from common.query import tree, words
+from common.query.message import DecodedMessage
+from common.query.parser import parse
+from common.query.steps import ALL_MS
+from common.query.summaries import Summary
+from common.query.text import composed, folded
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.segments.index import building, layout
+from nodes.storage.values import HOUR_MS, SegmentLimits
+from tests.support.nodes.journals import commit_own, range_of
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
+
+START_MS = 497_000 * HOUR_MS
+PIECES = [
+    *("connection", "Deadlock", "dead", "face", "ERROR", "warn", "cafe1", "1added", "blk_", "x", "e", "0", "500", "007"),
+    *("Straße", "İi", "é", "e\u0301", "\u212a", "J\u030c", "\u037e", "😀", "\0", "\n", '"', "\\", " ", " ", " ", "-", "."),
+]
+FEW = ["web", "Web", "db-1", "", "é", "x" * 120, 200, 500, 503.5, "500", True]
+NAMES = ["service", "status", "level", "trace_id", "user", "took", "é", "e\u0301", "rare", "never"]
+
+
+def hex_id(rng):
+    digits = f"{rng.getrandbits(160):040x}"
+    uuid = "-".join(digits[start:stop] for start, stop in itertools.pairwise([0, 8, 12, 16, 20, 32]))
+    return rng.choice([digits[: rng.choice([7, 8, 15, 16, 23, 32, 40])], uuid, digits[:32].upper()])
+
+
+def odd_text(rng):
+    return "".join(hex_id(rng) if rng.random() < 0.1 else rng.choice(PIECES) for _ in range(rng.randrange(7)))
+
+
+def odd_message(rng, time_ms):
+    fields = {
+        "service": rng.choice(FEW[:6]),
+        "status": rng.choice(FEW[6:]),
+        "level": rng.choice(["info", "ERROR", 40]),
+        "trace_id": hex_id(rng),
+        "user": rng.choice([odd_text(rng), rng.getrandbits(40)]),
+        "took": rng.choice([0, -1.5, 12, "7", "slow"]),
+        rng.choice(["é", "e\u0301"]): rng.choice(FEW),
+    }
+    fields = {name: value for name, value in fields.items() if rng.random() < 0.8}
+    if rng.random() < 0.02:
+        fields[rng.choice(["rare", "Service"])] = odd_text(rng)
+    return Message(ids.id_at(time_ms * 10**6, rng.getrandbits(60)), odd_text(rng), canonical(fields) if fields else "")
+
+
+def random_pattern(rng, text):
+    """A regular expression near a text."""
+    forms = ["{}"] * 12 + ["{}?", "{}*", "({})", "(?:{}|zz)", "({})?", "[{}]", "{}{{0}}", ".", "{}|", "{}(?i)*", r"\b{}"]
+    return "".join(rng.choice(forms).format(re.escape(letter) if letter.isascii() else letter) for letter in text)
+
+
+def random_condition(rng, messages, depth=0):
+    """Its terms are mostly made from a part of a stored value, which may begin and end anywhere."""
+    if depth < 2 and rng.random() < 0.35:
+        operands = tuple(random_condition(rng, messages, depth + 1) for _ in range(2))
+        return rng.choice([tree.And(operands), tree.Or(operands), tree.Not(operands[0])])
+    message = rng.choice(messages)
+    values = {tree.Builtin.TEXT: message.msg, **json.loads(message.fields or "{}")}
+    subject = rng.choice([tree.Builtin.TEXT, rng.choice([*values]), rng.choice([*values]), rng.choice(NAMES)])
+    value, subject = values.get(subject, "web"), composed(subject) if isinstance(subject, str) else subject
+    value = value if isinstance(value, str) else json.dumps(value)
+    part = value[rng.randrange(len(value) // 3 + 1) : len(value) - rng.randrange(len(value) // 3 + 1)]
+    try:
+        regex = tree.Regex(subject, random_pattern(rng, part[:12]))
+    except ValueError:
+        regex = tree.Regex(subject, "dead|lock")
+    return rng.choice(
+        [
+            *[tree.Contains(tree.Builtin.ANY_TEXT, folded(part))] * 3,
+            tree.Contains(subject, folded(part)),
+            tree.Equals(subject, folded(value)),
+            tree.Wildcard(subject, (folded(value[:3]), folded(part[4:]), "")),
+            tree.Compare(rng.choice(["status", "took"]), rng.choice(["<", ">="]), rng.choice(["0", "500"])),
+            tree.Equals(tree.Builtin.LEVEL, rng.choice(["error", "warn", "fatal"])),
+            regex,
+        ]
+    )
+
+
+async def searched(journal, search, after="", before="", *, newest_first=False):
+    page = await journal.read(after, 1_000, before=before, newest_first=newest_first, wanted=search)
+    return [message.id for message in page.entries]
+
+
+async def counted(journal, request):
+    steps = defaultdict(Summary)
+    while True:
+        reply = await journal.count(request)
+        for step, summary in zip(reply.steps, reply.summaries, strict=True):
+            summary.add_to(steps[step.begin_ms])
+        if reply.next is None:
+            return {begin_ms: (step.messages, step.values.counts) for begin_ms, step in steps.items()}
+        request = replace(request, after=reply.next)
+
+
+async def surveyed(journal, request):
+    reply = await journal.survey(request)
+    return reply.messages, {name: (summary.messages, dict(summary.values)) for name, summary in reply.fields}
+
+
+@contextmanager
+def patched(owner, name, value):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(owner, name, value)
+        yield
+
+
+@pytest.mark.parametrize("seed", range(2))
+async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
+    """With odd text, erasures, pending retention, segments of 4a33425, and large and overlapping ones."""
+    rng, messages, time_ms = random.Random(seed), [], START_MS
+    if seed % 2:  # as in a part of the usual size: fields with many values are hashed, and random text has no shapes
+        monkeypatch.setattr(building, "FEW_SHAPE_BYTES", 500)
+        monkeypatch.setattr(building, "SENT_VALUES", 20)
+    sizes = SegmentLimits(segment_rows=60, group_rows=16)
+    journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes, clock=lambda: START_MS / 1_000)
+    journal.sealing, journal.scan_s = True, math.inf
+    for number in range(7):
+        times = sorted(time_ms + rng.randrange(-20_000, 400_000) for _ in range(60))
+        batch, time_ms = [odd_message(rng, at) for at in times], times[-1]
+        await journal.commit([range_of(batch, after=len(messages))], None)
+        messages += batch
+        with patched(layout, "attach", (lambda file, _parts: file) if number == 4 else layout.attach):
+            await journal.sealer.seal_all()
+        while number == 3 and await journal.compactor.merge(eager=True):
+            pass
+    messages.sort()
+    removed = [*messages[:20], *rng.sample(messages[20:], 2)]
+    await commit_own(journal, await journal.plan_cutoffs(messages[19].id))
+    for message in removed[20:]:
+        await commit_own(journal, await journal.plan_erasure(message.id))
+    stored = {message.id: DecodedMessage(message.msg, message.fields) for message in messages if message not in removed}
+
+    for _ in range(60):
+        search = Search.of(random_condition(rng, messages))
+        after, before = sorted(message.id for message in rng.sample(messages, 2)) if rng.random() < 0.3 else ("", "")
+        newest_first, bounds = rng.random() < 0.5, {"after": after, "before": before}
+        expected = [
+            message_id
+            for message_id, message in stored.items()
+            if after < message_id < (before or "~") and message.satisfies(condition_of(search))
+        ]
+        found = await searched(journal, search, after, before, newest_first=newest_first)
+        assert expected == (found[::-1] if newest_first else found), search
+
+        search = rng.choice([search, search, NO_SEARCH])
+        by = rng.choice([(), ("service",), ("status", "service"), ("never", "level"), ("rare",)])
+        step_ms, by_level = rng.choice([7_000, 60_000, 300_000, ALL_MS]), not by and rng.random() < 0.7
+        count = Count(step_ms=step_ms, search=search, by=by, by_level=by_level, top=1_000, **bounds)
+        survey = Survey(search=search, name=rng.choice(["", *NAMES]), **bounds)
+        indexed = await counted(journal, count), await surveyed(journal, survey)
+        with patched(FileReader, "indexes", ()):
+            assert (await counted(journal, count), await surveyed(journal, survey)) == indexed, (count, survey)
+
+
+def test_a_value_that_matches_a_pattern_has_the_words_that_the_pattern_requires():
+    """For any syntax, also one that is not understood."""
+    rng, with_words = random.Random(1), 0
+    syntax = [*"aabbcK  |()?*+.^${}[]-", "(?:", "(?i)", "(?-i)", "(?P<n>", "{2}", "{0,1}", "[a-c]", "[]a]", "[^]b]"]
+    syntax += [r"\.", r"\d", r"\b", r"\x61", r"\Qa\E", r"\pL", "[[:alpha:]]", r"[\]b]", r"\(", "abc", "cab", "é"]
+
+    def has(required, text):
+        if isinstance(required, str):
+            return required in text
+        return (all if required.needs_all else any)(has(item, text) for item in required.items)
+
+    texts = ["".join(rng.choices([*"abc ].({}\u212a", "abc", "cab", "1"], k=rng.randrange(9))) for _ in range(150)]
+    for _ in range(4_000):
+        try:
+            term = tree.Regex("a", "".join(rng.choices(syntax, k=rng.randrange(1, 8))))
+        except ValueError:
+            continue
+        if not has(required := words.required_by(term), ""):
+            with_words += 1
+            assert [] == [text for text in texts if not has(required, folded(text)) and term.accepts(text)], term
+    assert with_words > 300
+
+
+TRACE_ID, UUID = "4bf92f3577b34da6a3ce929d0e0e4736", "38101a0b-2096-447d-96ea-a692162415ae"
+
+
+@pytest.fixture
+def journal(tmp_path):
+    """A journal with three segments like those of a service. Only the second has a secret, and the ids above."""
+    rng, sizes = random.Random(1), SegmentLimits(segment_rows=2_400, group_rows=300)
+    messages = [
+        Message(
+            ids.id_at((START_MS + 250 * number) * 10**6, number),
+            f"{rng.choice(['Connection to', 'ERROR in'])} blk_{rng.getrandbits(60)} after {number} ms",
+            canonical(
+                {
+                    "service": rng.choice(["web", "db"]),
+                    "status": rng.choice([200, 500]),
+                    "trace_id": f"{rng.getrandbits(128):032x}",
+                    "session": rng.randbytes(9).hex().replace("1", "Z"),
+                }
+            ),
+        )
+        for number in range(7_200)
+    ]
+    fields = canonical({"service": "classified", "trace_id": TRACE_ID, "session": "tOkEn"})
+    messages[3_000] = messages[3_000]._replace(msg=f"the secret of req-{UUID}", fields=fields)
+    with closing(SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1", sizes=sizes)) as journal:
+        journal.sealing, journal.scan_s, journal.secret_id = True, math.inf, messages[3_000].id
+        asyncio.run(journal.commit([range_of(messages)], None))
+        asyncio.run(journal.sealer.seal_all())
+        yield journal
+
+
+@contextmanager
+def columns_read():
+    """Collects the names of the segments of which columns are read."""
+    names, read = set(), FileReader.column
+
+    def column(reader, *arguments):
+        names.add(reader.segment.name)
+        return read(reader, *arguments)
+
+    with patched(FileReader, "column", column):
+        yield names
+
+
+async def test_questions_read_only_the_segments_that_their_indexes_leave(journal):
+    """A rare word or an id needs one segment, and usual counts and the field list need none."""
+    rare = ["secret", "ECRE", 'msg~"s(e|x)cret of"', "msg=*secret*", UUID, TRACE_ID, TRACE_ID[3:], "service=classified"]
+    for query in [*rare, f"trace_id={TRACE_ID}", "session=token", "secret OR deadlock"]:
+        with columns_read() as names:
+            assert [journal.secret_id] == await searched(journal, Search.of(parse(query)))
+        assert len(names) <= 1, query
+
+    with columns_read() as names:
+        assert [] == await searched(journal, Search.of(parse("deadlock OR other=1 OR level=fatal")))
+        bars = await counted(journal, Count(step_ms=300_000, by_level=True))
+        failures = await counted(journal, Count(step_ms=ALL_MS, search=Search.of(parse("status>=500")), by=("service",)))
+        connections = await counted(journal, Count(step_ms=ALL_MS, search=Search.of(parse("connection"))))
+        messages, fields = await surveyed(journal, Survey())
+    assert not names
+    assert [1_200] * 6 == [messages for messages, _ in bars.values()]
+    assert {"web", "db"} == failures[0][1].keys()
+    assert 7_199 == connections[0][0] + sum(levels["error"] for _, levels in bars.values())
+    assert (7_200, 1) == (messages, fields["service"][1]["classified"])
+
+
+async def test_an_erased_value_leaves_the_index(journal, tmp_path):
+    """No answer has it from the commit on, and no section once the file is rewritten."""
+
+    def is_kept(log):
+        parts = [part for segment in log.overlapping("", "~") for part in log.stored_reader(segment).indexes]
+        return any(b"secret" in part.shapes("msg") or "classified" in part.values("service").values for part in parts)
+
+    await commit_own(journal, await journal.plan_erasure(journal.secret_id))
+
+    assert await journal.in_background(is_kept)
+    assert "classified" not in (await surveyed(journal, Survey()))[1]["service"][1]
+    assert "classified" not in (await counted(journal, Count(step_ms=ALL_MS, by=("service",))))[0][1]
+    await journal.compactor.compact()
+    assert not await journal.in_background(is_kept)
+    assert not any(b"classified" in file.read_bytes() for file in tmp_path.rglob("*.parquet"))
+    assert [(7_199,)] == duckdb.sql(f"SELECT count(msg) FROM '{journal.segments.folder.path}/*.parquet'").fetchall()
+
+
+@pytest.mark.parametrize("damaged", ["directory", "section"])
+async def test_a_damaged_index_fails_the_search(journal, damaged):
+    """It must not rule out what the segment has."""
+    file = sorted(journal.segments.folder.path.glob("*.parquet"))[1]
+    data = bytearray(file.read_bytes())
+    end = data.rindex(layout.MAGIC) - 8
+    start = end - layout.TRAILER.unpack_from(data, end)[0]
+    for position in [start + 20] if damaged == "directory" else range(start - 30_000, start, 20):
+        data[position] ^= 1
+    file.write_bytes(data)
+
+    with pytest.raises(StoreError, match="index"):
+        await searched(journal, Search.of(parse("secret")))
+    assert [file.name] == list(journal.segments.damaged)
