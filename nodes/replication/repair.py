@@ -12,6 +12,7 @@ from common.protocol.transfer import FetchedRecords, FetchRecords
 from common.rpc.client import AsyncTransport, expected
 from nodes.replication.core.machine import Core
 from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance.repair import CompressedRecords
 from nodes.storage.values import ABOVE_ALL, IdRange, Range
 
 log = structlog.get_logger()
@@ -88,7 +89,7 @@ class SegmentRepair:
             try:
                 reply = await self._ask(peer, request)
                 if reply.upto > request.after:
-                    return Range(request.origin, request.after, reply.upto, reply.records)
+                    return Range(request.origin, request.after, reply.upto, CompressedRecords(reply.records))
             except PeerError as error:
                 reason = str(error)
             peers.append(peers.pop(0))

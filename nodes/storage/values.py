@@ -131,6 +131,10 @@ class SegmentLimits(NamedTuple):
         group_rows: limit on a row group, which is decoded to read one message.
         step_rows: limit on the rows that one transaction moves into a segment; commits wait for it.
         block_rows: the fewest records that are stored as a block. A scan pays for each block, however short it is.
+        large_parts, large_bytes: limits on the full segments that are merged into a large one, and on their files. A
+            merge holds its result in memory.
+        unmerged: the number of the newest full segments that only `compact` merges into large ones. Erasures, catch-ups
+            and readers by position mostly concern those.
     """
 
     segment_rows: int = 65_536
@@ -138,6 +142,9 @@ class SegmentLimits(NamedTuple):
     group_rows: int = 8_192
     step_rows: int = 512
     block_rows: int = 200
+    large_parts: int = 16
+    large_bytes: int = 32_000_000
+    unmerged: int = 256
 
 
 DEFAULT_LIMITS = SegmentLimits()

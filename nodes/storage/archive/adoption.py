@@ -4,7 +4,7 @@ Nodes seal independently, so a node joins each new object with its own files by 
 object are visible follows from what the node has now. It never needs an object that was replaced.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -21,7 +21,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.sums import Sums, negated, total
-from nodes.storage.values import Stored
+from nodes.storage.values import IdRange, Stored
 from nodes.storage.write import aliases, erasures
 
 
@@ -44,6 +44,21 @@ class _Match(NamedTuple):
     last_arrival: int
 
 
+class _Joined(NamedTuple):
+    """What a node has of one part of an object.
+
+    Attributes:
+        matches: with its files.
+        hidden: the rows of the object that it does not show.
+        has_erased, has_unmatched: whether one of those is erased, and whether the node has a row in no file.
+    """
+
+    matches: list[_Match]
+    hidden: set[int]
+    has_erased: bool
+    has_unmatched: bool
+
+
 class Adoption:
     """Prepares and applies the switch for one group of slots. The caller holds the compactor's lock throughout."""
 
@@ -57,48 +72,36 @@ class Adoption:
     def add(self, log: Log, slot: Slot, segment: Segment) -> bool:
         """Work out which rows of a new object are visible; False if some of its messages are not sealed here yet."""
         reader = log.file_reader(segment)
-        theirs, bounds = reader.identities(range(segment.length)), (segment.first_id, segment.last_id)
-        unresolved = set(log.pending.unresolved_between(*bounds))  # the compactor decides about those later
-
-        def rows_of(message_ids: Collection[str]) -> set[int]:
-            wanted = pa.array([message_id for message_id in message_ids if message_id not in unresolved], pa.string())
-            return set(pc.indices_nonzero(pc.is_in(theirs["id"], wanted)).to_pylist())
-
-        if rows_of(unsealed.ids_between(log, *bounds)):
-            return False
         near = list(catalog.overlapping(log.sql, segment.first_id[:-1], f"{segment.last_id}~"))
-        files = [self._files.get(other.name, other) for other in near if not (other.is_block or other.is_archived)]
-        matches = [
-            match for file in files if file.messages and (match := _match(log.file_reader(file), reader, theirs))
-        ]
-        matched = {row for match in matches for row in (*match.their_rows, *match.different)}
-        erased = rows_of(erasures.between(log.sql, *bounds)) - matched
-        hidden = erased | (rows_of(aliases.merged_between(log, *bounds)) - matched)
-        hidden.update(row for match in matches for row in match.different)
+        files = {one.name: self._files.get(one.name, one) for one in near if not (one.is_block or one.is_archived)}
         others = [other for other in near if other.is_archived and other.name not in self._dropped]
         others += [other for _, other, _ in self._added]
-        unmatched = sorted(set(range(segment.length)) - matched - hidden)
-        if unmatched and others:  # the archive has a message twice if it changed after its upload
-            unmatched_ids = theirs["id"].take(pa.array(unmatched)).to_pylist()
-            overlapping = (other for other in others if other.messages and within(other, unmatched_ids))
-            hidden |= rows_of([pair[0] for pair in log.find(overlapping, "id", unmatched_ids, log.stored_reader)])
+        matches, hidden, has_erased, has_unmatched = list[_Match](), set[int](), False, False
+        for groups in reader.parts:  # one at a time, which bounds the memory
+            if not (part := _join(log, reader, reader.rows_of(groups), files.values(), others)):
+                return False
+            matches += part.matches
+            hidden |= part.hidden
+            has_erased, has_unmatched = has_erased or part.has_erased, has_unmatched or part.has_unmatched
+            files |= {match.file.name: match.file.hiding(match.own_rows) for match in part.matches}
 
         sources = [*self._dropped.values(), *(match.file for match in matches)]
         arrivals = [*(match.last_arrival for match in matches), *(old.newest_arrival for old in self._dropped.values())]
-        is_claimed = all(source.has_claims for source in sources) and bool(self._dropped or not unmatched)
+        is_claimed = all(source.has_claims for source in sources) and bool(self._dropped or not has_unmatched)
         entry = segment.hiding(hidden)._replace(
-            urgent=bool(erased), newest_arrival=max(arrivals, default=0), has_claims=is_claimed or not segment.keyed
+            urgent=has_erased, newest_arrival=max(arrivals, default=0), has_claims=is_claimed or not segment.keyed
         )
         sums = total([*slot.hours, *negated(reader.sums(sorted(hidden)))])
         taken = [
             (match, [] if len(match.own_rows) == match.file.messages else reader.sums(match.their_rows))
             for match in matches
         ]
-        reader.hashes("id_hashes")  # commits compare retries with the cached ones
+        if len(reader.parts) == 1:
+            reader.hashes("id_hashes")  # commits compare retries with the cached ones
         # No fetch can repeat this method from here on.
         self._added.append((slot, entry, sums))
         self._matches += taken
-        self._files |= {match.file.name: match.file.hiding(match.own_rows) for match in matches}
+        self._files |= {match.file.name: files[match.file.name] for match in matches}
         return True
 
     def apply(self, log: LogWriter) -> None:
@@ -121,9 +124,38 @@ class Adoption:
             slots.mark_followed(log.sql, change.slot)
 
 
+def _join(
+    log: Log, reader: FileReader, rows: range, files: Iterable[Segment], others: Iterable[Segment]
+) -> _Joined | None:
+    """Join rows of a new object with files and other objects; None if some of their messages are not sealed here."""
+    theirs = reader.identities(rows)
+    bounds = theirs["id"][0].as_py(), theirs["id"][-1].as_py()
+    unresolved = set(log.pending.unresolved_between(*bounds))  # the compactor decides about those later
+
+    def rows_of(message_ids: Collection[str]) -> set[int]:
+        wanted = pa.array([message_id for message_id in message_ids if message_id not in unresolved], pa.string())
+        return set(theirs["row"].filter(pc.is_in(theirs["id"], wanted)).to_pylist())
+
+    if rows_of(unsealed.ids_between(log, *bounds)):
+        return None
+    files = (file for file in files if file.messages and IdRange(*bounds).overlaps(file.first_id, file.last_id))
+    matches = [match for file in files if (match := _match(log.file_reader(file), reader, theirs))]
+    matched = {row for match in matches for row in (*match.their_rows, *match.different)}
+    erased = rows_of(erasures.between(log.sql, *bounds)) - matched
+    hidden = erased | (rows_of(aliases.merged_between(log, *bounds)) - matched)
+    hidden.update(row for match in matches for row in match.different)
+    unmatched = sorted(set(rows) - matched - hidden)
+    others = [other for other in others if other.messages and IdRange(*bounds).overlaps(other.first_id, other.last_id)]
+    if unmatched and others:  # the archive has a message twice if it changed after its upload
+        unmatched_ids = theirs["id"].take(pc.subtract(pa.array(unmatched), rows.start)).to_pylist()
+        overlapping = (other for other in others if within(other, unmatched_ids))
+        hidden |= rows_of([pair[0] for pair in log.find(overlapping, "id", unmatched_ids, log.stored_reader)])
+    return _Joined(matches, hidden, bool(erased), bool(unmatched))
+
+
 def _match(file: FileReader, archived: FileReader, theirs: pa.RecordBatch) -> _Match | None:
-    """Join a file with the `identities` of all rows of an object; None if they share no id."""
-    if not (rows := file.rows_between(archived.segment.first_id[:-1], f"{archived.segment.last_id}~")):
+    """Join a file with the `identities` of consecutive rows of an object; None if they share no id."""
+    if not (rows := file.rows_between(theirs["id"][0].as_py()[:-1], f"{theirs['id'][-1].as_py()}~")):
         return None
     own = file.identities(rows)
     their_rows = pc.index_in(own["id"], theirs["id"])

@@ -12,6 +12,7 @@ from typing import NamedTuple
 import structlog
 
 from common import ids
+from common.batches import batched
 from common.errors import StoreError
 from common.protocol.admin import ArchiveReport
 from common.protocol.messages import REASON_CHARACTERS
@@ -38,6 +39,7 @@ BEHIND_S = (
     30.0  # for which the archive and this node may lack records or erasures of each other, before that is a problem
 )
 LATE_S = 300.0  # by which an upload may be overdue, before that is a problem
+WAVE_BYTES = 48_000_000  # limit on the objects that an adoption downloads at a time
 SMALL_BYTES = 100_000  # a smaller `local_bytes` does not make uploads more frequent
 SAMPLES = 2_400  # version vectors that are remembered, one each round: two hours
 
@@ -357,8 +359,8 @@ class Archiver:
         added.sort(key=lambda pair: pair[1].last_arrival, reverse=True)
         old = [change.listed for change in group if change.listed]
         keeps_copies = not old or not all(map(journal.segments.is_remote, old))
-        waves = [added[start : start + FAN_IN] for start in range(0, len(added), FAN_IN)]
-        fetched = await copies.read(journal, self._bucket, [segment for _, segment in added[:FAN_IN]])
+        waves = list(batched(added, lambda pair: pair[1].size_bytes, max_bytes=WAVE_BYTES, max_items=FAN_IN))
+        fetched = await copies.read(journal, self._bucket, [segment for wave in waves[:1] for _, segment in wave])
 
         async def switch() -> bool:
             adoption = Adoption(group)

@@ -11,6 +11,7 @@ from pathlib import Path
 from common.batches import batched
 from common.cluster.ids import ClusterId
 from common.errors import StoreError
+from common.ids import previous
 from common.protocol.content import content_bytes
 from common.protocol.identity import Certainty
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
@@ -99,8 +100,12 @@ def _repeated(log: Log, segment: Segment) -> tuple[str, list[int], list[Sums]]:
     reader = log.file_reader(segment)
     after, before = min(one.first_id for one in later)[:-1], f"{max(one.last_id for one in later)}~"
     reader.require(["id"], reader.groups_of(reader.rows_between(after, before)))
-    row_of = dict(reader.by_id(after, before, newest_first=False))
-    rows = sorted({row_of[message_id] for message_id, _ in log.find(later, "id", row_of, log.stored_reader)})
+    rows = list[int]()
+    for groups in reader.parts:  # one at a time, which bounds the memory
+        first, last = reader.footer.first_ids[groups[0]], reader.footer.last_ids[groups[-1]]
+        if others := [one for one in later if one.first_id <= last and first <= one.last_id]:
+            row_of = dict(reader.by_id(max(after, previous(first)), min(before, f"{last}~"), newest_first=False))
+            rows += sorted({row_of[message_id] for message_id, _ in log.find(others, "id", row_of, log.stored_reader)})
     return segment.name, rows, reader.sums(rows)
 
 

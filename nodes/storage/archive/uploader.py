@@ -18,12 +18,13 @@ from msgspec.structs import replace
 from nodes.storage.archive import copies, manifest, slots, uploads
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import FORMAT, MERGE_FORMAT, ArchiveManifest, Head, NewObject, Slot
-from nodes.storage.db.tables import RECENT_AFTER, meta_number
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.snapshot import Log
 from nodes.storage.maintenance import merge_policy
 from nodes.storage.maintenance.compactor import EXPIRED_S, WASTE
-from nodes.storage.maintenance.pace import Pace
+from nodes.storage.maintenance.merge_planner import MergePlanner
+from nodes.storage.maintenance.merge_policy import Merge
+from nodes.storage.maintenance.pace import LargeMergePace, Pace
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment, Tier
 
@@ -53,7 +54,8 @@ class Uploader:
         self._garbage: dict[str, float] = {}  # since when each object is known to be in no manifest
         self._listed_s, self._purged_s = -math.inf, clock()
         self._examined: dict[str, tuple[int, int]] = {}  # segments in which `rewrite` has found nothing to remove
-        self._merged_all: object = None  # the state in which `merge` has last found nothing to do
+        self._planner = MergePlanner(journal, Tier.OBJECT)
+        self._large_pace = LargeMergePace(journal.last_arrival, clock)
         self._unlisted: set[str] = set()  # objects of jobs that failed; they make a listing due
         self._sent_twins: dict[str, str] = {}
         self.head, self.lock = Head(), asyncio.Lock()
@@ -125,25 +127,19 @@ class Uploader:
         }
         for segment in due:
             if self._examined.get(segment.name) != (segment.messages, erased):
-                if await self._replace([segment]):
+                if await self._replace(merge_policy.rewrite_of(segment, self._journal.sizes)):
                     return True
                 self._examined[segment.name] = segment.messages, erased
         self._purged_s = self._clock() if is_purge else self._purged_s
         return False
 
     async def merge(self, *, eager: bool) -> bool:
-        """Merge objects that overlap or are small; False if no merge is worth it."""
-
-        def choose(log: Log) -> Sequence[Segment]:
-            recent_after = meta_number(log.sql, RECENT_AFTER)
-            if (state := (self.head.number, recent_after, eager)) == self._merged_all:
-                return ()
-            objects = catalog.in_tier(log.sql, Tier.OBJECT)
-            sources = merge_policy.choose(objects, self._journal.sizes, recent_after, eager=eager)
-            self._merged_all = None if sources else state
-            return sources
-
-        return bool(sources := await self._journal.in_background(choose)) and await self._replace(sources)
+        """Merge objects that overlap or are small, or make a large one; False if no merge is worth it now."""
+        if not (merge := await self._planner.next(eager=eager)):
+            return False
+        if merge.is_large and not eager and not self._large_pace.allows(len(merge.sources)):
+            return False
+        return await self._replace(merge)
 
     async def sweep(self) -> bool:
         """Delete the objects that no manifest lists or can still list; True if that needed a new manifest."""
@@ -165,20 +161,23 @@ class Uploader:
                 del self._garbage[name]
         return False
 
-    async def _replace(self, old: Sequence[Segment]) -> bool:
+    async def _replace(self, merge: Merge) -> bool:
         """Replace objects by new ones without their removed messages; False if a single one has none."""
-        journal = self._journal
+        journal, old = self._journal, merge.sources
         fetched = await copies.read(journal, self._bucket, old)
         readers = await journal.in_background(lambda log: [uploads.without_removed(log, one) for one in old], fetched)
         if len(old) == 1 and not readers[0].segment.mask:
             return False
         readers = [reader for reader in readers if reader.segment.messages]
-        added = await self._put(uploads.encode_merge(readers, self.head.number + 1, journal.sizes, self._rest))
+        number = self.head.number + 1
+        added = await self._put(
+            uploads.encode_merge(readers, number, journal.sizes, self._rest, is_large=merge.is_large)
+        )
         numbers = await journal.in_background(lambda log: [slots.number_of(log.sql, segment.name) for segment in old])
         await self._commit([*added, *(Slot(number, None) for number in numbers)], is_merge=bool(added))
         return True
 
-    async def _put(self, objects: Iterator[NewObject]) -> list[Slot]:
+    async def _put(self, objects: Iterator[NewObject | None]) -> list[Slot]:
         """Encode objects, store them, and read them back."""
 
         def put(new: NewObject) -> Slot:
@@ -187,7 +186,8 @@ class Uploader:
             return new.slot
 
         added = list[Slot]()
-        while some := await self._journal.in_thread(lambda: list(itertools.islice(objects, AT_ONCE))):
+        while steps := await self._journal.in_thread(lambda: list(itertools.islice(objects, AT_ONCE))):
+            some = list(filter(None, steps))
             self._unlisted.update(new.slot.name for new in some)
             added += await copies.all_of(self._journal, [partial(put, new) for new in some])
         return added

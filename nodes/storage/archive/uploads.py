@@ -20,6 +20,7 @@ from nodes.storage.maintenance import rewriting
 from nodes.storage.maintenance.merge_policy import FAN_IN
 from nodes.storage.segments import catalog, ordering
 from nodes.storage.segments.catalog import Segment, Span, Tier
+from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.reader import Probe, Reader
 from nodes.storage.values import ABOVE_ALL, Cutoff, SegmentLimits
 from nodes.storage.write import erasures, retention
@@ -100,18 +101,22 @@ def encode_upload(
             renumbered = records.set_column(records.schema.get_field_index("arrival"), "arrival", arrivals)
             yield from (renumbered[start:stop] for start, stop in itertools.pairwise(ordering.straggler_cuts(records)))
 
-    for slot, data in _objects(parts(), number, limits, rest):
+    for slot, data in _objects(rewriting.encode(parts(), limits, rest), number):
         yield NewObject(replace(slot, kept=zlib.compress(b"\1" * cast("Segment", slot.segment).length)), data)
 
 
 def encode_merge(
-    readers: Sequence[Reader], number: int, limits: SegmentLimits, rest: Callable[[], None]
-) -> Iterator[NewObject]:
-    """The objects that replace some others in the manifest with this number."""
-    return _objects(ordering.in_segments(readers, limits) if readers else (), number, limits, rest)
+    readers: Sequence[FileReader], number: int, limits: SegmentLimits, rest: Callable[[], None], *, is_large: bool
+) -> Iterator[NewObject | None]:
+    """The objects that replace some others in the manifest with this number, and None for each part of a large one."""
+    if readers and is_large:
+        for new in rewriting.encode_large(readers, limits, rest):
+            yield from _objects([new], number) if new else [None]
+    elif readers:
+        yield from _objects(rewriting.encode(ordering.in_segments(readers, limits), limits, rest), number)
 
 
-def without_removed(log: Log, segment: Segment) -> Reader:
+def without_removed(log: Log, segment: Segment) -> FileReader:
     """A reader of all rows of an object but the erased and the expired ones.
 
     A row that is hidden for another reason stays, because other nodes may have no other copy of its message.
@@ -155,10 +160,8 @@ def _between(after: Mapping[int, int], upto: Mapping[int, int]) -> Iterator[tupl
     return ((origin, after.get(origin, 0), last) for origin, last in upto.items() if last > after.get(origin, 0))
 
 
-def _objects(
-    parts: Iterable[pa.RecordBatch], number: int, limits: SegmentLimits, rest: Callable[[], None]
-) -> Iterator[NewObject]:
-    for index, (data, segment, spans, sums) in enumerate(rewriting.encode(parts, limits, rest)):
+def _objects(segments: Iterable[rewriting.NewSegment], number: int) -> Iterator[NewObject]:
+    for index, (data, segment, spans, sums) in enumerate(segments):
         yield NewObject(
             Slot(number * SLOTS + index, segment._replace(name=object_name(number, index, data)), spans, sums), data
         )

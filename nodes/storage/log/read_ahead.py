@@ -3,6 +3,7 @@
 import itertools
 from collections.abc import Collection
 from functools import partial
+from operator import methodcaller
 
 from nodes.storage.log.snapshot import Course, Log
 from nodes.storage.segments import catalog
@@ -24,6 +25,14 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
     )
     count = MOST_SEGMENTS if course.is_scan else min(GROWTH ** len({*missed} - {first.name}), MOST_SEGMENTS)
     names = None if course.reads_texts else tuple(miss.columns)
+    if course.is_scan and miss.group is not None and (reader := log.file_reader(first)).footer.parts:
+        parts = _parts(course, reader)
+        return [
+            Fetch(
+                (first.name, names, part), partial(fetch_for, log.segments, first, methodcaller("require", names, part))
+            )
+            for part in itertools.dropwhile(lambda part: miss.group not in part, parts)
+        ][:MOST_SEGMENTS]
     fetches, size = [], 0
     for segment in filter(log.segments.is_remote, itertools.islice(following, 2 * MOST_SEGMENTS)):
         key = (segment.name, names, None if course.is_scan else course)
@@ -35,10 +44,18 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
 
 
 def _require(course: Course, names: tuple[str, ...] | None, reader: FileReader) -> None:
-    """A scan needs some columns or all of them. A page needs the row group in which it begins."""
+    """A scan needs some columns or all of them, in its first part. A page needs the row group in which it begins."""
     if course.is_scan:
-        reader.require(names)
+        for part in _parts(course, reader)[:1] if reader.footer.parts else [None]:
+            reader.require(names, part)
         return
     bounds = enumerate(zip(reader.footer.first_ids, reader.footer.last_ids, strict=True))
     groups = [group for group, (first_id, last_id) in bounds if last_id > course.after and first_id < course.before]
     reader.require(None, groups[-1:] if course.newest_first else groups[:1])
+
+
+def _parts(course: Course, reader: FileReader) -> list[range]:
+    """The parts of a file within a course, in its direction."""
+    first_ids, last_ids = reader.footer.first_ids, reader.footer.last_ids
+    parts = [part for part in reader.parts if last_ids[part[-1]] > course.after and first_ids[part[0]] < course.before]
+    return parts[::-1] if course.newest_first else parts

@@ -302,13 +302,21 @@ class Log:
             return
         reader = self.reader(segment, with_duplicates=origin is not None)
         places = ((number, Place(reader, row)) for number, row in reader.by_number(origin, after, upto))
-        # A page needs only the first number of most overlapping objects, so the whole object is fetched after that.
+        # A page needs only the first number of most overlapping objects, so a whole part is fetched only after that.
         if not (first := next(places, None)):
             return
         yield first
-        if segment.is_archived:
-            self.file_reader(segment).require(None)  # records in this order lie in all row groups
-        yield from places
+        if not self.segments.is_remote(segment):
+            yield from places
+            return
+        file = self.file_reader(segment)
+        required = set[range]()
+        for pair in places:
+            row = pair[1].row
+            if (part := file.part_of(file.group_of(row))) not in required:
+                file.require_parts(range(row, row + 1))  # records in this order lie in all of its row groups
+                required.add(part)
+            yield pair
 
 
 def within(segment: Segment, ordered_ids: Sequence[str]) -> Sequence[str]:

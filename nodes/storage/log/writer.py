@@ -163,7 +163,7 @@ class LogWriter(Log):
 
     def add(self, segment: Segment, spans: Iterable[Span], sums: Sequence[Sums]) -> None:
         """List a block or a durable file; `sums` are those of its visible rows."""
-        catalog.add(self.sql, segment, spans)
+        catalog.add(self.sql, self._noted(segment), spans)
         self.segments.last_id = max(self.segments.last_id, segment.last_id)
         self._add_hours(sums, segment.name)
         if segment.stale:
@@ -171,18 +171,20 @@ class LogWriter(Log):
 
     def drop(self, name: str) -> None:
         """Remove a block or a segment with all of its messages."""
+        if not name.startswith(catalog.BLOCK) and (segment := catalog.find(self.sql, name)):
+            self._noted(segment)
         self._add_hours(negated(catalog.hours(self.sql, name)))
         catalog.drop(self.sql, name)
 
     def hide(self, name: str, rows: Iterable[int], sums: Sequence[Sums]) -> None:
         """Hide visible rows of a block or a segment; `sums` are theirs."""
-        catalog.set_mask(self.sql, self._entry(name).hiding(rows))
+        catalog.set_mask(self.sql, self._noted(self._entry(name)).hiding(rows))
         self._add_hours(negated(sums), name)
 
     def hide_all(self, name: str) -> None:
         """Hide every row of a segment, without reading it."""
         segment = self._entry(name)
-        catalog.set_mask(self.sql, segment.showing(bytes(segment.length)))
+        catalog.set_mask(self.sql, self._noted(segment).showing(bytes(segment.length)))
         self._add_hours(negated(catalog.hours(self.sql, name)), name)
 
     def show(self, name: str, rows: Iterable[int], sums: Sequence[Sums]) -> None:
@@ -191,7 +193,7 @@ class LogWriter(Log):
         visible = bytearray(segment.visible())
         for row in rows:
             visible[row] = 1
-        catalog.set_mask(self.sql, segment.showing(visible))
+        catalog.set_mask(self.sql, self._noted(segment).showing(visible))
         self._add_hours(sums, name)
         if self.pending.cutoffs:
             self.add_stale(name, 1)
@@ -261,6 +263,12 @@ class LogWriter(Log):
         if segment := catalog.find(self.sql, name):
             return segment
         raise ChangedError(f"the segment {name} was removed during a job")
+
+    def _noted(self, segment: Segment) -> Segment:
+        """Note that the entry of a segment changes, for the search for merges."""
+        if not segment.is_block:
+            self.segments.changed[Tier.OBJECT if segment.is_archived else Tier.FILE].note(segment)
+        return segment
 
     def _add_hours(self, sums: Sequence[Sums], segment_name: str = "") -> None:
         self.sql.executemany(_ADD_HOUR, sums)

@@ -3,19 +3,20 @@
 import asyncio
 import contextlib
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import structlog
 
 from common.errors import StoreError
-from nodes.storage.db.tables import RECENT_AFTER, meta_number
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.writer import ChangedError, LogWriter
 from nodes.storage.maintenance import merge_policy, settling
 from nodes.storage.maintenance.jobs import JobHost
-from nodes.storage.maintenance.pace import Pace
+from nodes.storage.maintenance.merge_planner import MergePlanner
+from nodes.storage.maintenance.merge_policy import Merge
+from nodes.storage.maintenance.pace import LargeMergePace, Pace
 from nodes.storage.maintenance.sealer import Sealer
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Tier
@@ -31,7 +32,16 @@ BLOCKED_S = 1.0  # that pause while a segment cannot be read
 LISTED = 2_000  # sweeps and merges read the whole list, so they skip one tidy pass per this many segments
 WASTE = 1 / 8  # share of expired rows at which a segment is rewritten,
 EXPIRED_S = 3_600.0  # and the interval in which all others with expired rows are
+HELD_BACK_S = 0.25  # pause after which a large merge looks again whether ingestion is still heavy
+RETRY_LARGE_S = 60.0  # pause before the next large merge after one has failed, as on a full disk
 RELEASE_S = 30.0  # time for which `compact` waits for reads that keep space in use
+
+
+class _LargeMerge(NamedTuple):
+    """A merge that is under way. Its result is only in memory."""
+
+    sources: Sequence[Segment]
+    steps: "Iterator[NewSegment | None]"
 
 
 class Compactor:
@@ -49,6 +59,10 @@ class Compactor:
         self._skips = 0  # tidy passes left before the next sweep and merge
         self._blocked_by = ""
         self.lock, self.error = asyncio.Lock(), ""
+        self._planner = MergePlanner(journal, Tier.FILE, self._is_replaceable)
+        self._large_pace = LargeMergePace(journal.last_arrival, lambda: asyncio.get_running_loop().time())
+        self._large: _LargeMerge | None = None
+        self._large_due_s = -math.inf
 
     def wake(self) -> None:
         """Note that a commit has deferred something."""
@@ -126,19 +140,29 @@ class Compactor:
             await self.sweep()
 
     async def merge(self, *, eager: bool = False) -> bool:
-        """Do one merge; False if none is worth it. See nodes.storage.maintenance.merge_policy."""
+        """Do one merge, or one part of a large one; False if none is worth it. See `merge_policy`.
 
-        def choose(log: Log) -> Sequence[Segment]:
-            files = filter(self._is_replaceable, catalog.in_tier(log.sql, Tier.FILE))
-            return merge_policy.choose(files, self._journal.sizes, meta_number(log.sql, RECENT_AFTER), eager=eager)
-
+        Other jobs run between the parts. If one of them changes a source, the large merge is given up.
+        """
+        if self._large and not eager and not self._large_pace.allows(1):
+            await asyncio.sleep(HELD_BACK_S)
+            return True
         async with self.lock:
-            if sources := await self._journal.in_background(choose):
-                with contextlib.suppress(ChangedError):  # the sealer has just finished one of them
-                    await self._replace(sources)
-        if sources:
-            await self.sweep()
-        return bool(sources)
+            with contextlib.suppress(ChangedError):  # the sealer has just finished one of the sources
+                if self._large:
+                    if not await self._continue_large(self._large):
+                        return True
+                elif not (merge := await self._planner.next(eager=eager)):
+                    return False
+                elif merge.is_large:
+                    if not eager and asyncio.get_running_loop().time() < self._large_due_s:
+                        return False
+                    self._large = _LargeMerge(merge.sources, await self._steps(merge))
+                    return True
+                else:
+                    await self._replace(merge.sources, await self._steps(merge))
+        await self.sweep()
+        return True
 
     async def sweep(self) -> bool:
         """Delete the files that are not listed; False if some have to wait for a read."""
@@ -190,22 +214,47 @@ class Compactor:
                 segment for segment in entries if segment and segment.mask and self._is_replaceable(segment)
             ]:
                 with contextlib.suppress(ChangedError):  # the sealer has just finished one of them
-                    await self._replace(sources)
+                    merge = merge_policy.rewrite_of(sources[0], self._journal.sizes)._replace(sources=sources)
+                    await self._replace(sources, await self._steps(merge))
 
-    async def _replace(self, old: Sequence[Segment]) -> None:
-        """Replace files by new ones with their visible rows. It needs no snapshot, and holds one new file at a time."""
-        journal, segments, written = self._journal, self._segments, list["NewSegment"]()
-        if sources := [segment for segment in old if segment.messages]:
-            await self._sealer.load_pyarrow()
-            from nodes.storage.maintenance import rewriting  # noqa: PLC0415
-            from nodes.storage.segments import ordering  # noqa: PLC0415
+    async def _steps(self, merge: Merge) -> "Iterator[NewSegment | None]":
+        """The steps that encode the visible rows of some files, for a thread. They need no snapshot."""
+        journal = self._journal
+        if not (sources := [segment for segment in merge.sources if segment.messages]):
+            return iter(())
+        await self._sealer.load_pyarrow()
+        from nodes.storage.maintenance import rewriting  # noqa: PLC0415
+        from nodes.storage.segments import ordering  # noqa: PLC0415
 
-            for segment in sources:  # damage must not be copied under a new checksum
-                await journal.in_thread(partial(segments.verify, segment.name))
-            readers = await journal.in_background(lambda log: list(map(log.file_reader, sources)))
-            encoded = rewriting.encode(ordering.in_segments(readers, journal.sizes), journal.sizes, self._rest)
-            while new := await journal.in_thread(lambda: next(encoded, None)):
-                await journal.in_thread(partial(segments.write, new.segment.name, new.data))
+        for segment in sources:  # damage must not be copied under a new checksum
+            await journal.in_thread(partial(self._segments.verify, segment.name))
+        readers = await journal.in_background(lambda log: list(map(log.file_reader, sources)))
+        if merge.is_large:
+            return rewriting.encode_large(readers, journal.sizes, self._rest)
+        return rewriting.encode(ordering.in_segments(readers, journal.sizes), journal.sizes, self._rest)
+
+    async def _continue_large(self, large: "_LargeMerge") -> bool:
+        """Do the next step of the large merge; True if that has replaced its sources. Any error ends the merge."""
+        (sources, steps), self._large = large, None
+        entries = await self._journal.in_background(lambda log: [catalog.find(log.sql, old.name) for old in sources])
+        if any(not now or now.mask != old.mask for now, old in zip(entries, sources, strict=True)):
+            return False
+        try:
+            if new := await self._journal.in_thread(partial(next, steps)):
+                await self._replace(sources, iter([new]))
+            else:
+                self._large = large
+        except StoreError:
+            self._large_due_s = asyncio.get_running_loop().time() + RETRY_LARGE_S
+            raise
+        return bool(new)
+
+    async def _replace(self, old: Sequence[Segment], steps: "Iterator[NewSegment | None]") -> None:
+        """Replace files by the results of some steps. It holds one new file at a time."""
+        journal, written = self._journal, list["NewSegment"]()
+        while (new := await journal.in_thread(lambda: next(steps, False))) is not False:
+            if isinstance(new, tuple):
+                await journal.in_thread(partial(self._segments.write, new.segment.name, new.data))
                 written.append(new._replace(data=b""))
         await journal.in_transaction(partial(_swap, old=old, written=written))
 

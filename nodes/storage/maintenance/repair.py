@@ -2,17 +2,24 @@
 
 import asyncio
 import heapq
+import itertools
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+import cramjam
+import msgspec
+
+from common.batches import batched
 from common.errors import StoreError
+from common.protocol.content import content_bytes
 from common.protocol.replication import Record
 from nodes.storage.log import pending, unsealed
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.compactor import Compactor, verify_listed
 from nodes.storage.maintenance.jobs import JobHost
+from nodes.storage.maintenance.merge_policy import is_large
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Span
 from nodes.storage.values import ALL_IDS, RECORD_COLUMNS, IdRange, Range, SegmentLimits
@@ -20,6 +27,22 @@ from nodes.storage.write import aliases, erasures, retention
 
 if TYPE_CHECKING:
     from nodes.storage.maintenance.rewriting import NewSegment
+
+
+class CompressedRecords(Sequence[Record]):
+    """Records that wait for a repair. As objects, those of a large segment would take 700 MB."""
+
+    def __init__(self, records: Sequence[Record]) -> None:
+        self._length, self._data = len(records), bytes(cramjam.zstd.compress(msgspec.msgpack.encode(records), level=1))
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __iter__(self) -> Iterator[Record]:
+        return map(Record._make, msgspec.msgpack.decode(cramjam.zstd.decompress(self._data)))
+
+    def __getitem__(self, index: Any) -> Any:
+        return list(self)[index]
 
 
 class Repairs:
@@ -61,24 +84,43 @@ class Repairs:
 
 def _write(log: Log, old: Segment, ranges: Sequence[Range], limits: SegmentLimits) -> "list[NewSegment]":
     """Write a damaged segment again, if any of its messages is left; raises StoreError if the ranges lack a span."""
-    from nodes.storage.maintenance import rewriting  # noqa: PLC0415 (imports pyarrow)
+    import pyarrow as pa  # noqa: PLC0415 (takes 0.3 s and 50 MB)
+
+    from nodes.storage.maintenance import rewriting  # noqa: PLC0415
     from nodes.storage.segments.columns import records_of  # noqa: PLC0415
 
-    by_origin: dict[int, list[tuple[Record, int]]] = {}
-    for span in sorted(catalog.spans(log.sql, old.name)):
-        for records in _covering(span, ranges):
-            lost = _lost(log, old, span.origin, records)
-            by_origin.setdefault(span.origin, []).extend((record, span.origin) for record in lost)
-    merged = heapq.merge(*by_origin.values(), key=lambda pair: pair[0].id)  # keeps the order within each origin
-    if not (unique := list({record.id: (record, origin) for record, origin in merged}.values())):
+    count = 0
+
+    def numbered(pairs: Iterable[tuple[Record, int]]) -> Iterator[pa.RecordBatch]:
+        """The records in id order, unless there are none. Their arrival numbers go on counting from 0."""
+        nonlocal count
+        if unique := list({record.id: (record, origin) for record, origin in pairs}.values()):
+            lists = dict(zip(RECORD_COLUMNS, zip(*(record for record, _ in unique), strict=True), strict=True))
+            arrivals, count = range(count, count + len(unique)), count + len(unique)
+            yield records_of({**lists, "origin": [origin for _, origin in unique], "arrival": arrivals}).sort_by("id")
+
+    def renumbered(records: pa.RecordBatch) -> pa.RecordBatch:
+        """The arrival numbers were only in the file. New ones would make followers read the messages again."""
+        shifted = pa.compute.add(records["arrival"], old.last_arrival - count + 1)
+        arrivals = pa.compute.max_element_wise(shifted, old.first_arrival)
+        return records.set_column(records.schema.get_field_index("arrival"), "arrival", arrivals)
+
+    merged = _all_lost(log, old, ranges)
+    new: NewSegment | None = None
+    if is_large(old, limits):  # sorted in normal segments, which are never listed, and merged from those
+        pieces = batched(
+            merged, lambda pair: content_bytes(pair[0]), max_bytes=limits.segment_bytes, max_items=limits.segment_rows
+        )
+        readers = []
+        for piece in rewriting.encode(itertools.chain.from_iterable(map(numbered, pieces)), limits, lambda: None):
+            log.segments.write(piece.segment.name, piece.data)
+            readers.append(log.file_reader(piece.segment))
+        if readers:
+            *_, new = rewriting.encode_large(readers, limits, lambda: None, renumbered)
+    else:
+        new = next(rewriting.encode(map(renumbered, numbered(merged)), limits, lambda: None), None)
+    if not new:
         return []
-    # The arrival numbers were only in the file. New ones would make followers read the messages again.
-    arrivals = [
-        max(arrival, old.first_arrival) for arrival in range(old.last_arrival - len(unique) + 1, old.last_arrival + 1)
-    ]
-    lists = dict(zip(RECORD_COLUMNS, zip(*(record for record, _ in unique), strict=True), strict=True))
-    batch = records_of({**lists, "origin": [origin for _, origin in unique], "arrival": arrivals})
-    (new,) = rewriting.encode([batch.sort_by("id")], limits, rest=lambda: None)
     log.segments.folder.write(new.segment.name, new.data)
     return [new]
 
@@ -89,6 +131,18 @@ def _swap(log: LogWriter, old: Segment, written: "Sequence[NewSegment]") -> None
     log.drop(old.name)
     for _, segment, spans, sums in written:
         log.add(segment._replace(stale=now.stale, has_claims=now.has_claims), spans, sums)
+
+
+def _all_lost(log: Log, old: Segment, ranges: Sequence[Range]) -> Iterator[tuple[Record, int]]:
+    """The records of a damaged segment with their origins: roughly by id, and in the order of each origin."""
+
+    def of_origin(spans: Iterable[Span]) -> Iterator[tuple[Record, int]]:
+        for span in spans:
+            for records in _covering(span, ranges):
+                yield from ((record, span.origin) for record in _lost(log, old, span.origin, records))
+
+    by_origin = itertools.groupby(sorted(catalog.spans(log.sql, old.name)), lambda span: span.origin)
+    return heapq.merge(*(of_origin(list(spans)) for _, spans in by_origin), key=lambda pair: pair[0].id)
 
 
 def _covering(span: Span, ranges: Iterable[Range]) -> Iterator[list[Record]]:

@@ -1,12 +1,15 @@
-"""Encodes the visible rows of some segments as new ones that do not overlap."""
+"""Encodes the visible rows of some segments as new ones that do not overlap, or as one large one."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import pyarrow as pa
 
-from nodes.storage.segments import columns, writer
+from nodes.storage.segments import columns, ordering, writer
 from nodes.storage.segments.catalog import Segment, Span
+from nodes.storage.segments.columns import FIELD
+from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.sums import Sums, sums_of, total
 from nodes.storage.values import SegmentLimits
 
@@ -23,9 +26,51 @@ class NewSegment(NamedTuple):
 def encode(parts: Iterable[pa.RecordBatch], limits: SegmentLimits, rest: Callable[[], None]) -> Iterator[NewSegment]:
     """Encode each part, whose records are in id order, as a segment."""
     for records in parts:
-        sums = list[Sums]()
-        for start in range(0, len(records), limits.group_rows):
-            sums += sums_of(columns.checksums(records.slice(start, limits.group_rows)))
-            rest()
+        sums = _sums(records, limits, rest)
         yield NewSegment(*writer.encode(records, limits.group_rows, rest), total(sums))
     pa.default_memory_pool().release_unused()
+
+
+def encode_large(
+    readers: Sequence[FileReader],
+    limits: SegmentLimits,
+    rest: Callable[[], None],
+    change: Callable[[pa.RecordBatch], pa.RecordBatch] = lambda records: records,
+) -> Iterator[NewSegment | None]:
+    """Encode the visible rows of some segments, at least one row, as one segment.
+
+    It yields None after each part, where the caller may pause or give up, and finally the segment. It holds one part,
+    the compressed file, and 8 bytes for each record. `change` may replace columns other than ids, keys and fields.
+    """
+    file, sums = writer.FileWriter(_outline(readers, limits, rest), rest), list[Sums]()
+    yield None
+    for records in map(change, ordering.in_segments(readers, limits)):
+        sums += _sums(records, limits, rest)
+        file.add_part(writer.row_groups(records, limits.group_rows, rest))
+        del records
+        yield None
+    new = NewSegment(*file.finish(), total(sums))
+    del file
+    pa.default_memory_pool().release_unused()
+    yield new
+
+
+def _outline(readers: Sequence[FileReader], limits: SegmentLimits, rest: Callable[[], None]) -> writer.Outline:
+    """A field keeps its column if enough visible rows have it, and its dictionary if most of those have one."""
+    counts, repetitive = Counter[str](), Counter[str]()
+    for reader in readers:
+        rest()
+        for name, count in reader.field_counts().items():
+            counts[name] += count
+            repetitive[name] += count * (FIELD + name in reader.footer.dictionaries)
+    hashes = writer.sorted_hashes(ordering.ascending(readers, FileReader.ids_and_keys), rest)
+    names = writer.frequent_fields(counts, min(len(hashes), limits.segment_rows))
+    return writer.Outline(names, [name for name in names if 2 * repetitive[name] >= counts[name]], hashes)
+
+
+def _sums(records: pa.RecordBatch, limits: SegmentLimits, rest: Callable[[], None]) -> list[Sums]:
+    sums = list[Sums]()
+    for start in range(0, len(records), limits.group_rows):
+        sums += sums_of(columns.checksums(records.slice(start, limits.group_rows)))
+        rest()
+    return sums

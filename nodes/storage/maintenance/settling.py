@@ -139,7 +139,7 @@ def _find_expired(log: Log, segment: Segment) -> _Expiry:
     reader = log.stored_reader(segment)
     expired, kept = map(sorted, log.pending.covered_rows(reader))
     if segment.is_archived and len(expired) > RESOLVED:
-        log.file_reader(segment).require(None)
+        log.file_reader(segment).require_parts(range(expired[0], expired[-1] + 1))
     copies = [
         SealedCopy(stored, segment, row) for row, stored in zip(kept, reader.stored(kept) if kept else (), strict=True)
     ]

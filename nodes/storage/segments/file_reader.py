@@ -1,10 +1,17 @@
-"""Reads one segment file, from the disk or from fetched parts of its object."""
+"""Reads one segment file, from the disk or from fetched byte ranges of its object.
+
+A large file is read part by part: metadata and orders are those of a part. So a read costs about what it
+does in a normal file, which is one part.
+"""
 
 import bisect
 import contextlib
+import heapq
 import itertools
+import mmap
 import zlib
-from collections.abc import Callable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property, partial
 from typing import Any, NamedTuple
 
@@ -14,9 +21,9 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from common.errors import StoreError
-from nodes.storage.segments import columns
+from nodes.storage.segments import columns, footers
 from nodes.storage.segments.catalog import Segment
-from nodes.storage.segments.columns import FIELD, FOOTER_KEY, HASHES, RECORDS, UNCHANGED, Footer, tuples
+from nodes.storage.segments.columns import FIELD, HASHES, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.reader import Probe, Reader
 from nodes.storage.segments.remote import FAILED, Fetch, Fetched, NotFetchedError, Part
 from nodes.storage.segments.store import Segments
@@ -28,14 +35,15 @@ CHUNK_METADATA_BYTES = 1_000  # memory for the metadata of one column in one row
 VOCABULARY_BYTES = 65_536  # limit on the distinct values of a column that stay cached
 OBJECT_BYTES = 600  # memory for a decoded record or a cached array, besides its content
 FEW_ROWS = 200  # the checksums of more rows are computed and cached by row group
-TAIL_BYTES = 32_768  # fetched from the end of an archived file, in the hope that this is its whole footer
+FEW_GROUPS = 8  # the ids of so many row groups of a large file are read as quickly as its hashes
+TAIL_BYTES, TAIL_SHARE = 32_768, 1 / 50  # the larger is fetched from the end of an object, to get its whole footer
 
 _KEY_COLUMNS = ("key", "term", "arrived_ms")  # have their defaults in a record without a key
 _FOOTER = msgspec.json.Decoder(Footer)
 
 
 class _Metadata(NamedTuple):
-    parquet: pq.FileMetaData
+    parquet: pq.FileMetaData | bytes  # of a large file it is not parsed
     footer: Footer
     leaves: dict[str, list[int]]  # the numbers of the physical columns of each column
 
@@ -53,6 +61,7 @@ class FileReader(Reader):
         segments.require_intact(segment.name)
         super().__init__(segment)
         self._segments, self._fetched = segments, fetched
+        self._mask: tuple[Segment, pa.Array] | None = None
 
     # Finding rows
 
@@ -72,43 +81,44 @@ class FileReader(Reader):
                     yield from list(itertools.compress(zip(ids, itertools.count(start)), visible))[::direction]
 
     def by_number(self, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, int]]:
-        """Sorts the numbers of the whole file once, and caches that order."""
-
-        def sort() -> pa.RecordBatch:
-            self.require(["arrival"] if origin is None else ["origin", "sequence"])
-            numbers = self.column("arrival" if origin is None else "sequence")
-            index = pa.record_batch({"number": numbers, "row": pa.arange(0, len(numbers))})
-            if origin is not None:
-                index = index.filter(pc.equal(self.column("origin"), origin))
-            return index.take(pc.sort_indices(index["number"]))
-
-        index = self._cached(("order", origin), sort)
-        start, stop = pc.search_sorted(index["number"], pa.array([after, upto], pa.int64()), side="right").to_pylist()
-        index = index[start:stop]
-        if self.segment.mask:
-            index = index.filter(self.mask().take(index["row"]))
-        for start in range(0, len(index), STEP):
-            yield from tuples(index.slice(start, STEP))
+        """Sorts the numbers of a part when it reaches that part, and caches that order."""
+        if not self.footer.parts:
+            return self._by_number(self.parts[0], origin, after, upto)
+        sources = []
+        for groups, part in zip(self.parts, self.footer.parts, strict=True):
+            bounds = part.arrivals if origin is None else part.sequences.get(origin)
+            if bounds and after < bounds[1] and bounds[0] <= upto and self._shows_any(groups):
+                # The merge takes a source's next pair only after this placeholder has had its turn.
+                sources.append(itertools.chain([(bounds[0], -1)], self._by_number(groups, origin, after, upto)))
+        return (pair for pair in heapq.merge(*sources) if pair[1] >= 0)
 
     def covered(self, cutoff: Cutoff) -> list[int]:
         """Reads the columns `origin` and `sequence`."""
-        if not (stop := self._first_row_from(f"{cutoff.bound}~")):
-            return []
-        numbers = self._numbers()[:stop]
-        is_covered = pc.and_(
-            pc.equal(numbers["origin"], cutoff.origin), pc.less_equal(numbers["sequence"], cutoff.upto)
-        )
-        return list(pc.indices_nonzero(pc.and_(is_covered, self.mask()[:stop])).to_pylist())
+        rows = list[int]()
+        for start, numbers in self._numbers_before(f"{cutoff.bound}~"):
+            is_covered = pc.and_(
+                pc.equal(numbers["origin"], cutoff.origin), pc.less_equal(numbers["sequence"], cutoff.upto)
+            )
+            within = pc.indices_nonzero(pc.and_(is_covered, self.mask().slice(start, len(numbers))))
+            rows += pc.add(within.cast(pa.int64()), start).to_pylist()
+        return rows
 
     def last_sequences(self, before: str) -> dict[int, int]:
         """Reads the columns `origin` and `sequence`."""
-        stop = self._first_row_from(before)
-        numbers = pa.table(self._numbers()[:stop].filter(self.mask()[:stop]))
-        return dict(tuples(numbers.group_by("origin", use_threads=False).aggregate([("sequence", "max")])))
+        pairs = list[tuple[int, int]]()
+        for start, numbers in self._numbers_before(before):
+            visible = pa.table(numbers.filter(self.mask().slice(start, len(numbers))))
+            pairs += tuples(visible.group_by("origin", use_threads=False).aggregate([("sequence", "max")]))
+        return dict(sorted(pairs))
 
     def candidates(self, column: str, wanted: Probe) -> list[str]:
-        """The wanted ids or keys whose hashes the file has. It reads only its index."""
-        (values, hashes), known = wanted.for_files, self.hashes(f"{column}_hashes")
+        """The wanted ids or keys whose hashes the file has. In a large file, all ids if those are cheaper to read."""
+        name = f"{column}_hashes"
+        if column == "id" and self.footer.parts and self._segments.hashes.peek((self.segment.name, name)) is None:
+            by_group = self._ids_by_group(wanted.values)
+            if len(by_group) <= FEW_GROUPS or self._segments.is_remote(self.segment):
+                return list(itertools.chain.from_iterable(by_group.values()))
+        (values, hashes), known = wanted.for_files, self.hashes(name)
         if not len(known):
             return []
         return list(values.filter(pc.equal(known.take(pc.search_sorted(known[:-1], hashes)), hashes)).to_pylist())
@@ -118,16 +128,22 @@ class FileReader(Reader):
         if not (likely := self.candidates(column, wanted)):
             return []
         if column == "id":
-            groups = sorted({bisect.bisect_left(self.footer.last_ids[:-1], message_id) for message_id in likely})
-            self.require(["id"], [group for group in groups if not self._is_cached(("id", group))])
-            parts = [(self.footer.starts[group], self._ids(group)) for group in groups]
+            by_group = self._ids_by_group(likely)
+            self.require(["id"], [group for group in by_group if not self._is_cached(("id", group))])
+            sources = ((group, self._ids(group), some) for group, some in by_group.items())
         else:
-            parts = [(0, self._cached(column, lambda: self.column(column)))]
+            self.require(
+                [column], [group for part in self.parts if not self._is_cached((column, part)) for group in part]
+            )
+            sources = (
+                (part.start, self._cached((column, part), partial(self.column, column, part)), likely)
+                for part in self.parts
+            )
         pairs = list[tuple[str, int]]()
-        for base, values in parts:
-            rows = pc.indices_nonzero(pc.is_in(values, pa.array(likely)))
+        for group, values, some in sources:
+            base, rows = self.footer.starts[group], pc.indices_nonzero(pc.is_in(values, pa.array(some)))
             pairs += zip(values.take(rows).to_pylist(), (base + row for row in rows.to_pylist()), strict=True)
-        return [(value, row) for value, row in pairs if self.visible[row]]
+        return [(value, row) for value, row in pairs if not self.segment.mask or self.visible[row]]
 
     def may_have(self, field: str, value: str) -> bool:
         """Uses the hashes of a field whose values are mostly distinct."""
@@ -177,6 +193,25 @@ class FileReader(Reader):
                     rows.filter(self.mask()[start:stop]) if self.segment.mask else rows, self.footer.fields
                 )
 
+    def ids_and_keys(self) -> Iterator[pa.RecordBatch]:
+        """Like `records`, but only the columns `id`, `key` and `arrival`."""
+        for rows in itertools.starmap(range, itertools.pairwise(self.footer.starts)):
+            if 1 in self.visible[rows.start : rows.stop]:
+                yield self.identities(rows).select(["id", "key", "arrival"])
+
+    def field_counts(self) -> Counter[str]:
+        """How many visible rows have each of the fields that have a column."""
+        counts, names = Counter[str](), self.footer.fields
+        for groups in filter(self._shows_any, self.parts):
+            rows = self.rows_of(groups)
+            layouts = self.column("layout", groups).filter(self.mask()[rows.start : rows.stop])
+            data = b"".join(layouts.cast(pa.binary()).to_pylist())
+            codes = pa.Array.from_buffers(pa.uint8(), len(data), [None, pa.py_buffer(data)]).value_counts()
+            for code, count in zip(codes.field("values").to_pylist(), codes.field("counts").to_pylist(), strict=True):
+                if code // 2 < len(names):
+                    counts[names[code // 2]] += count
+        return counts
+
     def column(self, name: str, groups: Sequence[int] | None = None) -> pa.Array:
         """A column of some row groups, by default of all, with hidden rows."""
         groups = range(len(self.footer.first_ids)) if groups is None else groups
@@ -194,7 +229,13 @@ class FileReader(Reader):
 
     def mask(self) -> pa.Array:
         """Whether each row is visible."""
-        return pa.Array.from_buffers(pa.uint8(), self.segment.length, [None, pa.py_buffer(self.visible)]).cast("bool")
+        if self._mask is None or self._mask[0] is not self.segment:  # `showing` copies a reader
+            if self.segment.mask:
+                mask = pa.Array.from_buffers(pa.uint8(), self.segment.length, [None, pa.py_buffer(self.visible)])
+            else:
+                mask = pa.repeat(pa.scalar(value=True), self.segment.length)
+            self._mask = self.segment, mask.cast("bool")
+        return self._mask[1]
 
     def hashes(self, name: str) -> pa.Array:
         """A column of sorted hashes. It stays in a cache of its own."""
@@ -214,9 +255,16 @@ class FileReader(Reader):
         if names is None and groups is None:
             self._contents([(0, self.segment.size_bytes)], ())
             return
-        leaves = self._metadata.leaves
+        leaves, groups = self._metadata.leaves, range(len(self.footer.first_ids)) if groups is None else groups
         names = [name for name in (leaves if names is None else names) if name in leaves]
-        self._contents(self._chunks(range(len(self.footer.first_ids)) if groups is None else groups, names), names)
+        self._contents(self._chunks(groups, names), names, min(groups, default=None))
+
+    def require_parts(self, rows: range) -> None:
+        """Like `require`, for all columns of the parts that have some consecutive rows."""
+        if self._segments.is_remote(self.segment):
+            groups = self.groups_of(rows)
+            parts = range(self.part_of(groups[0]).start, self.part_of(groups[-1]).stop)
+            self.require(None, parts if self.footer.parts else None)
 
     # The structure of the file
 
@@ -224,6 +272,20 @@ class FileReader(Reader):
     def footer(self) -> Footer:
         """The description of the file."""
         return self._metadata.footer
+
+    @cached_property
+    def parts(self) -> list[range]:
+        """The row groups of each part."""
+        counts = [part.groups for part in self.footer.parts] or [len(self.footer.first_ids)]
+        return list(itertools.starmap(range, itertools.pairwise(itertools.accumulate(counts, initial=0))))
+
+    def part_of(self, group: int) -> range:
+        """The one of the `parts` that has a row group."""
+        return self.parts[bisect.bisect_right(self.parts, group, key=lambda part: part.start) - 1]
+
+    def rows_of(self, groups: range) -> range:
+        """The rows of consecutive row groups."""
+        return range(self.footer.starts[groups.start], self.footer.starts[groups.stop])
 
     def row_bytes(self, row: int | None = None) -> int:
         """The footer has the average of each row group."""
@@ -248,15 +310,56 @@ class FileReader(Reader):
                 data = columns.footer_bytes(file)
             if zlib.crc32(data) != self.segment.footer_crc:
                 raise self._segments.report(self.segment.name, "the checksum of its footer is wrong")
-            parquet = pq.ParquetReader()
-            parquet.open(pa.BufferReader(b"PAR1" + data))
-            metadata, leaves = parquet.metadata, dict[str, list[int]]()
+            footer, leaves = _FOOTER.decode(footers.description(data)), dict[str, list[int]]()
+            parquet, size = _parse(footers.only(data, footer.offsets, range(0)) if footer.parts else data)
             for number, path in enumerate(parquet.column_paths):
                 leaves.setdefault(path[0], []).append(number)
-            size = CHUNK_METADATA_BYTES * metadata.num_columns * (metadata.num_row_groups + 1)
-            return _Metadata(metadata, _FOOTER.decode(metadata.metadata[FOOTER_KEY]), leaves), size
+            if footer.parts:
+                return _Metadata(data, footer, leaves), size + len(data) + OBJECT_BYTES * len(footer.starts)
+            return _Metadata(parquet.metadata, footer, leaves), size
 
         return self._segments.footers.get(self.segment.name, load)
+
+    def _parquet(self, part: range) -> pq.FileMetaData:
+        """The metadata of a part, in which its row groups are numbered from 0."""
+        data = self._metadata.parquet
+        if not isinstance(data, bytes):
+            return data
+
+        def load() -> tuple[pq.FileMetaData, int]:
+            parquet, size = _parse(footers.only(data, self.footer.offsets, part))
+            return parquet.metadata, size
+
+        return self._segments.footers.get((self.segment.name, part), load)
+
+    def _shows_any(self, groups: range) -> bool:
+        rows = self.rows_of(groups)
+        return not self.segment.mask or self.visible.find(1, rows.start, rows.stop) >= 0
+
+    def _by_number(self, part: range, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, int]]:
+        def sort() -> pa.RecordBatch:
+            self.require(["arrival"] if origin is None else ["origin", "sequence"], part)
+            numbers, rows = self.column("arrival" if origin is None else "sequence", part), self.rows_of(part)
+            index = pa.record_batch({"number": numbers, "row": pa.arange(rows.start, rows.stop)})
+            if origin is not None:
+                index = index.filter(pc.equal(self.column("origin", part), origin))
+            return index.take(pc.sort_indices(index["number"]))
+
+        index = self._cached(("order", origin, part), sort)
+        start, stop = pc.search_sorted(index["number"], pa.array([after, upto], pa.int64()), side="right").to_pylist()
+        index = index[start:stop]
+        if self.segment.mask:
+            index = index.filter(self.mask().take(index["row"]))
+        for start in range(0, len(index), STEP):
+            yield from tuples(index.slice(start, STEP))
+
+    def _ids_by_group(self, message_ids: Iterable[str]) -> dict[int, list[str]]:
+        """Those ids that lie within the bounds of a row group, by that group."""
+        first_ids, last_ids, by_group = self.footer.first_ids, self.footer.last_ids, dict[int, list[str]]()
+        for message_id in message_ids:
+            if (group := bisect.bisect_left(last_ids, message_id)) < len(last_ids) and first_ids[group] <= message_id:
+                by_group.setdefault(group, []).append(message_id)
+        return dict(sorted(by_group.items()))
 
     def _first_row_from(self, bound: str) -> int:
         group = bisect.bisect_left(self.footer.last_ids, bound)
@@ -272,15 +375,24 @@ class FileReader(Reader):
 
     def _by_group(self, rows: Sequence[int]) -> Iterator[tuple[int, pa.Array]]:
         """The row groups of ascending rows, each with the indices of those rows in it."""
-        for group, (start, stop) in enumerate(itertools.pairwise(self.footer.starts)):
+        for group in self.groups_of(range(rows[0], rows[-1] + 1)):
+            start, stop = self.footer.starts[group : group + 2]
             if within := rows[bisect.bisect_left(rows, start) : bisect.bisect_left(rows, stop)]:
                 yield group, pc.subtract(pa.array(within, pa.int64()), start)
 
-    def _numbers(self) -> pa.RecordBatch:
-        groups = range(len(self.footer.first_ids))
-        return self._cached(
-            "numbers", lambda: self._read(groups, ["origin", "sequence"]).combine_chunks().to_batches()[0]
-        )
+    def _numbers_before(self, bound: str) -> Iterator[tuple[int, pa.RecordBatch]]:
+        """For each part with visible rows, its first row, and the origins and sequences of its ids below a bound."""
+
+        def read(part: range) -> pa.RecordBatch:
+            return self._read(part, ["origin", "sequence"]).combine_chunks().to_batches()[0]
+
+        stop = self._first_row_from(bound)
+        parts = [part for part in self.parts if self.rows_of(part).start < stop and self._shows_any(part)]
+        missing = [group for part in parts if not self._is_cached(("numbers", part)) for group in part]
+        self.require(["origin", "sequence"], missing)
+        for part in parts:
+            start = self.rows_of(part).start
+            yield start, self._cached(("numbers", part), partial(read, part))[: stop - start]
 
     def _ids(self, group: int) -> pa.Array:
         return self._cached(("id", group), lambda: self.column("id", [group]))
@@ -312,26 +424,33 @@ class FileReader(Reader):
         return self._segments.decoded.get((self.segment.name, key), load)
 
     def _read(self, groups: Sequence[int], names: Sequence[str]) -> pa.Table:
-        metadata, footer, leaves = self._metadata
+        _, footer, leaves = self._metadata
         dictionaries = [leaves[name][0] for name in names if name in footer.dictionaries]
         numbers = [number for name in names for number in leaves[name]]
-        with self._open(lambda: self._chunks(groups, names), names) as file:
-            parquet = pq.ParquetReader()
-            parquet.open(file, metadata=metadata, read_dictionary=dictionaries, page_checksum_verification=True)
-            table = parquet.read_row_groups(groups, column_indices=numbers, use_threads=False)
+        tables = []
+        with self._open(lambda: self._chunks(groups, names), names, min(groups)) as file:
+            for part, some in itertools.groupby(groups, self.part_of):
+                parquet, within = pq.ParquetReader(), [group - part.start for group in some]
+                parquet.open(
+                    file, metadata=self._parquet(part), read_dictionary=dictionaries, page_checksum_verification=True
+                )
+                tables.append(parquet.read_row_groups(within, column_indices=numbers, use_threads=False))
+        table = tables[0] if len(tables) == 1 else pa.concat_tables(tables)
         if len(table) != sum(footer.starts[group + 1] - footer.starts[group] for group in groups):
             raise self._segments.report(self.segment.name, "a page header is damaged")  # it has no checksum
         return table
 
     @contextlib.contextmanager
-    def _open(self, needed: Callable[[], Sequence[Part]], names: Sequence[str]) -> Iterator[pa.NativeFile]:
+    def _open(
+        self, needed: Callable[[], Sequence[Part]], names: Sequence[str], group: int | None = None
+    ) -> Iterator[pa.NativeFile]:
         try:
-            with self._file(needed, names) as file:
+            with self._file(lambda: self._contents(needed(), names, group)) as file:
                 yield file
         except (OSError, pa.ArrowException) as error:
             raise self._segments.report(self.segment.name, error) from error
 
-    def _file(self, needed: Callable[[], Sequence[Part]], names: Sequence[str]) -> pa.NativeFile:
+    def _file(self, needed: Callable[[], dict[Part, bytes]]) -> pa.NativeFile:
         """The file on the disk, or else one in memory that has at least the needed parts of the bucket's object."""
         try:
             source = self._segments.folder.source(self.segment.name)
@@ -341,23 +460,27 @@ class FileReader(Reader):
                 raise
         if whole := self._part((0, self.segment.size_bytes)):
             return pa.BufferReader(whole)
-        sparse = bytearray(self.segment.size_bytes)
-        for (start, end), data in self._contents(needed(), names).items():
+        contents = needed()
+        sparse = mmap.mmap(-1, self.segment.size_bytes)  # only the pages that are written take memory
+        for (start, end), data in contents.items():
             sparse[start:end] = data
         return pa.BufferReader(pa.py_buffer(sparse))
 
     def _chunks(self, groups: Sequence[int], names: Sequence[str]) -> list[Part]:
-        metadata, _, leaves = self._metadata
-        return [_chunk_of(metadata, group, number) for group in groups for name in names for number in leaves[name]]
+        numbers, chunks = [number for name in names for number in self._metadata.leaves[name]], list[Part]()
+        for part, some in itertools.groupby(groups, self.part_of):
+            metadata = self._parquet(part)
+            chunks += (_chunk_of(metadata, group - part.start, number) for group in some for number in numbers)
+        return chunks
 
     def _footer_parts(self) -> list[Part]:
         size = self.segment.size_bytes
-        tail = (max(size - TAIL_BYTES, 0), size)
+        tail = (max(size - max(TAIL_BYTES, int(size * TAIL_SHARE)), 0), size)
         (data,) = self._contents([tail], ()).values()
         start = max(size - 8 - int.from_bytes(data[-8:-4], "little"), 0)
         return [tail] if start >= tail[0] else [(start, tail[0]), tail]
 
-    def _contents(self, parts: Sequence[Part], names: Sequence[str]) -> dict[Part, bytes]:
+    def _contents(self, parts: Sequence[Part], names: Sequence[str], group: int | None = None) -> dict[Part, bytes]:
         """Some parts of the object, or the whole of it; raises NotFetchedError if one is missing."""
         if whole := self._part((0, self.segment.size_bytes)):
             return {(0, len(whole)): whole}
@@ -367,7 +490,7 @@ class FileReader(Reader):
                 raise StoreError(reason.decode())
             self._segments.require_remote()
             fetch = Fetch((self.segment.name, missing), partial(self._segments.fetch, self.segment, missing))
-            raise NotFetchedError(self.segment.name, names, [fetch])
+            raise NotFetchedError(self.segment.name, names, [fetch], group)
         return present
 
     def _part(self, part: Part) -> bytes | None:
@@ -385,6 +508,13 @@ def fetch_for(segments: Segments, segment: Segment, read: Callable[[FileReader],
                 fetched.update(fetch.call())
         else:
             return fetched
+
+
+def _parse(footer: bytes) -> tuple[pq.ParquetReader, int]:
+    """A reader of a Parquet footer alone, and the memory that its metadata take."""
+    parquet = pq.ParquetReader()
+    parquet.open(pa.BufferReader(b"PAR1" + footer))
+    return parquet, CHUNK_METADATA_BYTES * parquet.metadata.num_columns * (parquet.metadata.num_row_groups + 1)
 
 
 def _chunk_of(metadata: pq.FileMetaData, group: int, column: int) -> Part:

@@ -2,7 +2,8 @@
 
 import itertools
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from typing import TypeVar
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -17,6 +18,8 @@ MARGIN = 6  # evenly spread records need 3
 LATE_MS = 10_000  # shippers buffer for some seconds
 DENSE_RECORDS = 32  # the densest quarter of fewer records is a matter of chance
 ROUNDS = 2  # stragglers are separated from each other once more, which makes at most seven parts
+
+R = TypeVar("R", bound=Reader)
 
 
 def straggler_cuts(records: pa.RecordBatch) -> list[int]:
@@ -47,7 +50,7 @@ def in_segments(readers: Sequence[Reader], limits: SegmentLimits) -> Iterator[pa
     size = sum(reader.segment.share(reader.segment.content_bytes) for reader in readers)
     target = math.ceil(rows / math.ceil(max(rows / limits.segment_rows, size / limits.segment_bytes, 1)))
     waiting, count, size = list[pa.RecordBatch](), 0, 0
-    for records in itertools.chain(_ascending(readers), [None]):
+    for records in itertools.chain(ascending(readers, lambda reader: reader.records()), [None]):
         if records is not None:
             waiting.append(records)
             count, size = count + len(records), size + pc.sum(content_sizes(records)).as_py()
@@ -59,8 +62,11 @@ def in_segments(readers: Sequence[Reader], limits: SegmentLimits) -> Iterator[pa
             yield joined[:length]
 
 
-def _ascending(readers: Sequence[Reader]) -> Iterator[pa.RecordBatch]:
-    """A merge of row groups. Each step yields the records up to the first id at which a source needs its next group."""
+def ascending(readers: Sequence[R], read: Callable[[R], Iterator[pa.RecordBatch]]) -> Iterator[pa.RecordBatch]:
+    """A merge of the row groups that `read` yields, with at least the columns `id` and `arrival`.
+
+    Each step yields the records up to the first id at which a source needs its next group.
+    """
     unopened = sorted(readers, key=lambda reader: reader.segment.first_id, reverse=True)
     sources: list[tuple[pa.RecordBatch, Iterator[pa.RecordBatch]]] = []
 
@@ -71,7 +77,7 @@ def _ascending(readers: Sequence[Reader]) -> Iterator[pa.RecordBatch]:
     while sources or unopened:
         bound = min((group["id"][-1].as_py() for group, _ in sources), default="")
         if unopened and (not sources or unopened[-1].segment.first_id <= bound):
-            advance(unopened.pop().records())
+            advance(read(unopened.pop()))
             continue
         taken, previous, sources = [], sources, []
         for group, groups in previous:
@@ -81,6 +87,9 @@ def _ascending(readers: Sequence[Reader]) -> Iterator[pa.RecordBatch]:
                 sources.append((group[length:], groups))
             else:
                 advance(groups)
+        if len(taken) == 1:
+            yield taken[0]
+            continue
         records = pa.concat_batches(taken).sort_by([("id", "ascending"), ("arrival", "ascending")])
         is_last = pa.concat_arrays([pc.not_equal(records["id"][:-1], records["id"][1:]), pa.array([True])])
         yield records.filter(is_last) if is_last.false_count else records

@@ -31,13 +31,14 @@ class NotFetchedError(Exception):
 
     Attributes:
         name, columns: the first segment that lacks parts, and the columns that were being read.
+        group: the first row group that was being read; None if it was the footer or the whole object.
         needed: fetches the missing parts.
         ahead: fetches what the read will probably need; the first of them may include the missing parts.
     """
 
-    def __init__(self, name: str, columns: Sequence[str], needed: list[Fetch]) -> None:
+    def __init__(self, name: str, columns: Sequence[str], needed: list[Fetch], group: int | None = None) -> None:
         super().__init__(f"a part of {name} has not been fetched")
-        self.name, self.columns, self.needed = name, columns, needed
+        self.name, self.columns, self.needed, self.group = name, columns, needed, group
         self.ahead: list[Fetch] = []
 
 

@@ -13,7 +13,8 @@ import structlog
 from common.errors import StoreError
 from nodes.storage.db.folder import Folder
 from nodes.storage.db.reserve import Reserve
-from nodes.storage.segments.catalog import HISTORY, Segment, is_intact
+from nodes.storage.segments.catalog import HISTORY, SEALED, Segment, is_intact
+from nodes.storage.segments.changed import ChangedRanges
 from nodes.storage.segments.claims import ClaimIndex
 from nodes.storage.segments.remote import Fetched, Part, Remote, fetch
 
@@ -78,6 +79,7 @@ class Segments:
         remote: the bucket, if there is one.
         reserve: the space with which `write` succeeds on a full disk.
         damaged: why each missing or damaged local segment cannot be read, by name. The dict is replaced, never changed.
+        changed: for files and for objects, where their catalog has changed.
         last_id: no id in a block or a segment is higher; "" if there are none. Reads use their snapshot's instead.
         unfinished: the names of the segments into which the sealer is moving messages.
         claims: the idempotency keys of sealed messages.
@@ -87,6 +89,7 @@ class Segments:
         self.folder, self.claims = folder, ClaimIndex()
         self.unfinished: frozenset[str] = frozenset()
         self.remote: Remote | None = None
+        self.changed = {tier: ChangedRanges() for tier in SEALED}
         self.reserve = Reserve(None)
         self._lost = "", "", 0.0  # the name of an unreadable object, the reason, and until when that is reported
         self.damaged: dict[str, str] = {}

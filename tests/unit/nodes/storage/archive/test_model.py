@@ -11,7 +11,7 @@ from tests.unit.nodes.storage.archive.nodes import archived_ids
 from tests.unit.nodes.storage.segments.journals import everything
 from tests.unit.nodes.storage.segments.test_model import NOW_MS, Model
 
-SIZES = SegmentLimits(segment_rows=40, group_rows=9, step_rows=7, block_rows=3)
+SIZES = SegmentLimits(segment_rows=40, group_rows=9, step_rows=7, block_rows=3, large_parts=3, unmerged=1)
 
 
 class ArchivedModel(Model):

@@ -12,7 +12,8 @@ from nodes.storage.values import SegmentLimits
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import commit_own
 
-TINY = SegmentLimits(segment_rows=20, group_rows=6, step_rows=4)
+TINY = SegmentLimits(segment_rows=20, group_rows=6, step_rows=4, large_parts=1)
+LARGE = TINY._replace(large_parts=4, unmerged=2)  # with large segments of 80 messages
 BEGIN_S = 1_790_000_000
 
 

@@ -12,7 +12,7 @@ from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import range_of
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, everything, messages, sealing
 
-LIMITS = SegmentLimits(segment_rows=100, group_rows=25, block_rows=50)
+LIMITS = SegmentLimits(segment_rows=100, group_rows=25, block_rows=50, large_parts=1)
 YEAR_S = 365 * 86_400
 
 

@@ -211,7 +211,9 @@ def checked(batch):
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 7))])
 async def test_every_read_equals_that_of_a_list(seed):
     """With odd texts, mixed field types, overlapping segments and repeated records."""
-    model = Model(seed, SegmentLimits(segment_rows=40, group_rows=9, step_rows=7, block_rows=3))
+    model = Model(
+        seed, SegmentLimits(segment_rows=40, group_rows=9, step_rows=7, block_rows=3, large_parts=3, unmerged=1)
+    )
     names = ["append", "back_date", "seal"] * 2 + ["repeat", "erase", "expire", "merge", "rewrite", "restart"]
     names += ["append_packed", "settle", "decide"]
     for _ in range(5):

@@ -1,0 +1,66 @@
+"""Objects of history are merged into large ones, of which reads fetch only small ranges."""
+
+import random
+
+from common.protocol.search import Search
+from common.query.parser import parse
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Tier
+from tests.support.nodes.entries import bare
+from tests.support.nodes.journals import ORIGIN, range_of
+from tests.unit.nodes.storage.archive.nodes import archived_ids, objects
+from tests.unit.nodes.storage.segments.journals import LARGE, erase, everything, files, messages
+
+ALL = messages(120)
+
+
+async def lengths(node):
+    listed = await node.journal.in_background(lambda log: list(catalog.in_tier(log.sql, Tier.OBJECT)))
+    return [segment.length for segment in sorted(listed, key=lambda segment: segment.first_id)]
+
+
+async def test_history_in_the_bucket_is_merged_and_stays_large(node, tmp_path):
+    """A node that was away switches from its own files to the large object."""
+    first, second = node("first", leads=True, sizes=LARGE), node("second", sizes=LARGE)
+    for one in (first, second):
+        await one.journal.commit([range_of(ALL)], None)
+        await one.journal.sealer.seal_all()
+    while await first.archiver.step():
+        pass
+    assert [80, 20, 20] == await lengths(first)
+    await second.archiver.flush()
+    assert ([80, 20, 20], ALL) == (await lengths(second), await everything(second.journal))
+    assert not [file for file in files(second.path) if file.is_file()]
+
+    await erase(first.journal, [ALL[50]])
+    await first.settle()
+    await second.catch_up(first)
+    await second.archiver.flush()
+    assert [one.id for one in ALL[:50] + ALL[51:]] == archived_ids(tmp_path)
+    for one in (first, second):
+        assert ([79, 40], ALL[:50] + ALL[51:]) == (await lengths(one), await everything(one.journal))
+        await one.journal.check()
+
+
+async def test_short_reads_fetch_little_of_a_large_object(node, tmp_path):
+    draw = random.Random(0).randbytes
+    entries = [one._replace(msg=f"{one.msg} {draw(8_000).hex()}") for one in ALL[:80]]
+    first = node("first", leads=True, sizes=LARGE)
+    await first.journal.commit([range_of(entries)], None)
+    await first.settle()
+    (file,) = objects(tmp_path)
+
+    def search(text):
+        first.journal.scan_s = 600
+        return first.journal.read("", 1, newest_first=True, wanted=Search.of(parse(f'"{text}"')))
+
+    for read, expected in (
+        (lambda: first.journal.get([entries[45].id]), entries[45].msg),
+        (lambda: first.journal.read(entries[41].id, 2), entries[43].msg),
+        (lambda: first.journal.load(ORIGIN, 50, 55), entries[54].msg),
+        (lambda: search("<79>"), entries[79].msg),
+    ):
+        first.open()
+        assert expected in repr(await read())
+        assert 0 < first.bucket.received_bytes < file.stat().st_size / 2
+    assert [entries[0]] == bare((await search("<0>")).entries)
