@@ -461,7 +461,7 @@ class FileReader(Reader):
         if whole := self._part((0, self.segment.size_bytes)):
             return pa.BufferReader(whole)
         contents = needed()
-        sparse = mmap.mmap(-1, self.segment.size_bytes)  # only the pages that are written take memory
+        sparse = mmap.mmap(-1, self.segment.size_bytes, mmap.MAP_PRIVATE)  # only written pages take memory
         for (start, end), data in contents.items():
             sparse[start:end] = data
         return pa.BufferReader(pa.py_buffer(sparse))

@@ -15,6 +15,7 @@ ALL = messages(120)
 
 
 async def lengths(node):
+    """The rows of each object, in the order of time."""
     listed = await node.journal.in_background(lambda log: list(catalog.in_tier(log.sql, Tier.OBJECT)))
     return [segment.length for segment in sorted(listed, key=lambda segment: segment.first_id)]
 
@@ -43,6 +44,7 @@ async def test_history_in_the_bucket_is_merged_and_stays_large(node, tmp_path):
 
 
 async def test_short_reads_fetch_little_of_a_large_object(node, tmp_path):
+    """Also with empty caches. A search that goes on fetches the other parts."""
     draw = random.Random(0).randbytes
     entries = [one._replace(msg=f"{one.msg} {draw(8_000).hex()}") for one in ALL[:80]]
     first = node("first", leads=True, sizes=LARGE)

@@ -36,15 +36,18 @@ journal.close()
 
 
 async def lengths(journal):
+    """The rows of each file, in the order of time."""
     return [segment.length for segment in await listed(journal)]
 
 
 async def fill(journal, entries=ALL[:80]):
+    """Commit some messages, and merge them all."""
     await seal_each(journal, [entries])
     await journal.compactor.compact()
 
 
 async def merge_all(journal):
+    """Do the merges of the background."""
     while await journal.compactor.merge():
         pass
 
@@ -87,6 +90,7 @@ async def test_the_search_for_merges_reads_only_around_changes(path, monkeypatch
 
 @pytest.mark.parametrize("off_s", [-3_600 * 5, 3_600 * 5])
 async def test_stragglers_widen_no_large_segment(path, off_s):
+    """Reads of their time would have to open it."""
     strays = [Message(ids.id_at((BEGIN_S + off_s) * 10**9, n), "stray") for n in range(2)]
     with sealing(path, LARGE) as journal:
         await seal_each(journal, [ALL[:60], strays])
@@ -113,6 +117,7 @@ async def test_a_large_file_is_plain_parquet(path, tmp_path):
 
 
 async def test_short_reads_decode_one_part(path, monkeypatch):
+    """By id, by time and by sequence."""
     with sealing(path, LARGE) as journal:
         await fill(journal)
     groups, read = set(), FileReader._read
@@ -165,6 +170,7 @@ async def test_retention_divides_the_oldest_large_segment_once(path):
 
 
 async def test_a_large_segment_is_rebuilt_from_a_peer(path, tmp_path):
+    """It is large again, and keeps its range of arrival numbers."""
     with sealing(path, LARGE) as journal, sealing(tmp_path / "peer") as peer:
         for one in (journal, peer):
             await fill(one, random.Random(0).sample(ALL[:80], 80))
@@ -183,6 +189,8 @@ async def test_a_large_segment_is_rebuilt_from_a_peer(path, tmp_path):
 
 
 async def test_a_large_merge_that_fails_is_not_repeated_at_once(path):
+    """Each attempt takes seconds of CPU time."""
+
     def full(*_arguments):
         raise StoreError("the disk is full")
 
