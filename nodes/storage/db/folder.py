@@ -35,6 +35,14 @@ class Folder:
         """The content of a file."""
         return (self.path / name).read_bytes()
 
+    def read_at(self, name: str, start: int, end: int) -> bytes:
+        """The bytes of a file in [start, end)."""
+        descriptor = os.open(f"{self.path}/{name}", os.O_RDONLY)
+        try:
+            return os.pread(descriptor, end - start, start)
+        finally:
+            os.close(descriptor)
+
     def write(self, name: str, data: bytes) -> None:
         """Create or replace a file atomically and durably."""
         self.path.mkdir(mode=0o700, exist_ok=True)

@@ -7,7 +7,7 @@ from operator import methodcaller
 
 from nodes.storage.log.snapshot import Course, Log
 from nodes.storage.segments import catalog
-from nodes.storage.segments.file_reader import FileReader, fetch_for
+from nodes.storage.segments.file_reader import INDEX_SHARE, FileReader, fetch_for
 from nodes.storage.segments.remote import Fetch, NotFetchedError
 
 MOST_SEGMENTS = 16
@@ -25,6 +25,8 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
     )
     count = MOST_SEGMENTS if course.is_scan else min(GROWTH ** len({*missed} - {first.name}), MOST_SEGMENTS)
     names = None if course.reads_texts else tuple(miss.columns)
+    if course.is_scan and set(miss.columns) <= {"time"}:  # indexes may spare it the texts
+        names = tuple(miss.columns)
     if course.is_scan and miss.group is not None and (reader := log.file_reader(first)).footer.parts:
         parts = _parts(course, reader)
         return [
@@ -33,21 +35,21 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
             )
             for part in itertools.dropwhile(lambda part: miss.group not in part, parts)
         ][:MOST_SEGMENTS]
-    fetches, size = [], 0
+    fetches, size = [], 0.0
     for segment in filter(log.segments.is_remote, itertools.islice(following, 2 * MOST_SEGMENTS)):
         key = (segment.name, names, None if course.is_scan else course)
         fetches.append(Fetch(key, partial(fetch_for, log.segments, segment, partial(_require, course, names))))
-        size += segment.size_bytes if course.is_scan and course.reads_texts else 0
+        size += segment.size_bytes * (1 if names is None else INDEX_SHARE) if course.is_scan else 0
         if len(fetches) == count or size >= MOST_BYTES:
             break
     return fetches
 
 
 def _require(course: Course, names: tuple[str, ...] | None, reader: FileReader) -> None:
-    """A scan needs some columns or all of them, in its first part. A page needs the row group in which it begins."""
+    """A scan needs the index, and some or all columns of its first part. A page needs its first row group."""
     if course.is_scan:
-        for part in _parts(course, reader)[:1] if reader.footer.parts else [None]:
-            reader.require(names, part)
+        if (parts := _parts(course, reader)) and names != ():
+            reader.require(names, parts[0] if reader.footer.parts else None)
         return
     bounds = enumerate(zip(reader.footer.first_ids, reader.footer.last_ids, strict=True))
     groups = [group for group, (first_id, last_id) in bounds if last_id > course.after and first_id < course.before]
@@ -55,7 +57,10 @@ def _require(course: Course, names: tuple[str, ...] | None, reader: FileReader) 
 
 
 def _parts(course: Course, reader: FileReader) -> list[range]:
-    """The parts of a file within a course, in its direction."""
-    first_ids, last_ids = reader.footer.first_ids, reader.footer.last_ids
-    parts = [part for part in reader.parts if last_ids[part[-1]] > course.after and first_ids[part[0]] < course.before]
+    """The parts of a file whose rows a scan needs, in its direction."""
+    is_needed = [course.needs_rows(reader, index) for index in reader.indexes]
+    if not is_needed:
+        first_ids, last_ids = reader.footer.first_ids, reader.footer.last_ids
+        is_needed = [last_ids[part[-1]] > course.after and first_ids[part[0]] < course.before for part in reader.parts]
+    parts = list(itertools.compress(reader.parts, is_needed)) if any(is_needed) else []
     return parts[::-1] if course.newest_first else parts

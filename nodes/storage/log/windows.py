@@ -34,7 +34,7 @@ ROW_BYTES = 3_000_000  # limit on their texts and fields
 BLOCK_BYTES = 3_000_000  # limit on the texts and fields of the blocks in one batch
 MOST_GROUPS = 16  # row groups that end in a window, unless more segments than that overlap
 MOST_OVERLAP = 128  # limit on those in that case; each overlapping segment costs a row group in any window
-MOST_INDEXES = 512  # parts in a window of which only the index is read
+MOST_INDEXES, MOST_FETCHED = 512, 64  # parts in a window of which only the index is read: on the disk, in the bucket
 GROWTH = 4
 
 _EXTENT = """SELECT count(*), total(size), min(id), max(id) FROM (
@@ -168,6 +168,7 @@ def _end_of_groups(
         nonlocal unfinished
         unfinished += 1
         reader = log.reader(segment)
+        index_work = limit * cost / (MOST_FETCHED if log.segments.is_remote(segment) else MOST_INDEXES)
         if not reader.indexes:
             yield from ends_within(reader, after, before)
         for part in reader.indexes[:: -1 if newest_first else 1]:
@@ -175,7 +176,7 @@ def _end_of_groups(
             if _needs_rows(shortcuts, bounds, reader, part):
                 yield from ends_within(reader, max(after, first_id[:-1]), min(before, f"{last_id}~"))
             elif part.overlaps(*bounds):
-                yield first_id if newest_first else last_id, _End(limit * cost / MOST_INDEXES, ends_part=False)
+                yield first_id if newest_first else last_id, _End(index_work, ends_part=False)
         unfinished -= limit >= 1
 
     segments = log.overlapping(after, before, newest_first=newest_first)

@@ -36,7 +36,9 @@ CHUNK_METADATA_BYTES = 1_000  # memory for the metadata of one column in one row
 OBJECT_BYTES = 600  # memory for a decoded record or a cached array, besides its content
 FEW_ROWS = 200  # the checksums of more rows are computed and cached by row group
 FEW_GROUPS = 8  # the ids of so many row groups of a large file are read as quickly as its hashes
-TAIL_BYTES, TAIL_SHARE = 32_768, 1 / 50  # the larger is fetched from the end of an object, to get its whole footer
+# The end of an object is fetched in one request, as the least of these shares that is expected to have what is needed.
+TAIL_SHARES = FOOTER_SHARE, INDEX_SHARE, _, _ = 1 / 50, 1 / 6, 1 / 2, 1
+TAIL_BYTES = 32_768  # at least
 
 _KEY_COLUMNS = ("key", "term", "arrived_ms")  # have their defaults in a record without a key
 _FOOTER = msgspec.json.Decoder(Footer)
@@ -148,12 +150,7 @@ class FileReader(Reader):
     @cached_property
     def indexes(self) -> Sequence[PartIndex]:
         """Reads only the directory of the index."""
-        return parts_of(self._segments, self.segment, self._read_end)
-
-    def _read_end(self, start: int, end: int) -> bytes:
-        """Some bytes of the index or the footer."""
-        with self._open(lambda: [(start, end)], ()) as file:
-            return bytes(file.read_at(end - start, start))
+        return parts_of(self._segments, self.segment, self._read_index)
 
     # Reading rows
 
@@ -468,12 +465,28 @@ class FileReader(Reader):
             chunks += (_chunk_of(metadata, group - part.start, number) for group in some for number in numbers)
         return chunks
 
+    def _read_index(self, start: int, end: int) -> bytes:
+        """Some bytes of the index or the footer. It is called for each segment of a search, so it avoids Arrow."""
+        try:
+            return self._segments.folder.read_at(self.segment.name, start, end)
+        except OSError as error:
+            if not (isinstance(error, FileNotFoundError) and self.segment.is_archived):
+                raise self._segments.report(self.segment.name, error) from error
+        (((first, _), data),) = self._contents([self._tail(start, INDEX_SHARE)], ()).items()
+        return data[start - first : end - first]
+
+    def _tail(self, start: int, least_share: float) -> Part:
+        """An end of the object that includes a position: one that is at hand, or else one of at least some share."""
+        size = self.segment.size_bytes
+        tails = {share: (max(size - max(TAIL_BYTES, int(size * share)), 0), size) for share in TAIL_SHARES}
+        tails = {share: tail for share, tail in tails.items() if tail[0] <= max(start, 0)}
+        wanted = (tail for share, tail in tails.items() if share >= least_share)
+        return next(itertools.chain(filter(self._part, tails.values()), wanted))
+
     def _footer_parts(self) -> list[Part]:
         size = self.segment.size_bytes
-        tail = (max(size - max(TAIL_BYTES, int(size * TAIL_SHARE)), 0), size)
-        (data,) = self._contents([tail], ()).values()
-        start = max(size - 8 - int.from_bytes(data[-8:-4], "little"), 0)
-        return [tail] if start >= tail[0] else [(start, tail[0]), tail]
+        (data,) = self._contents([self._tail(size - 8, FOOTER_SHARE)], ()).values()
+        return [self._tail(size - 8 - int.from_bytes(data[-8:-4], "little"), FOOTER_SHARE)]
 
     def _contents(self, parts: Sequence[Part], names: Sequence[str], group: int | None = None) -> dict[Part, bytes]:
         """Some parts of the object, or the whole of it; raises NotFetchedError if one is missing."""

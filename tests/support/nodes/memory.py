@@ -55,6 +55,9 @@ class MemoryFolder:
 
     source = read
 
+    def read_at(self, name, start, end):
+        return self.read(name)[start:end]
+
     def write(self, name, data):
         if self._connection.full:
             raise OSError(errno.ENOSPC, "the disk is full")

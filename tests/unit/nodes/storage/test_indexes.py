@@ -33,24 +33,60 @@ from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 START_MS = 497_000 * HOUR_MS
 PIECES = [
-    *("connection", "Deadlock", "dead", "face", "ERROR", "warn", "cafe1", "1added", "blk_", "x", "e", "0", "500", "007"),
-    *("Straße", "İi", "é", "e\u0301", "\u212a", "J\u030c", "\u037e", "😀", "\0", "\n", '"', "\\", " ", " ", " ", "-", "."),
+    *(
+        "connection",
+        "Deadlock",
+        "dead",
+        "face",
+        "ERROR",
+        "warn",
+        "cafe1",
+        "1added",
+        "blk_",
+        "x",
+        "e",
+        "0",
+        "500",
+        "007",
+    ),
+    *(
+        "Straße",
+        "İi",
+        "é",
+        "e\u0301",
+        "\u212a",
+        "J\u030c",
+        "\u037e",
+        "😀",
+        "\0",
+        "\n",
+        '"',
+        "\\",
+        " ",
+        " ",
+        " ",
+        "-",
+        ".",
+    ),
 ]
 FEW = ["web", "Web", "db-1", "", "é", "x" * 120, 200, 500, 503.5, "500", True]
 NAMES = ["service", "status", "level", "trace_id", "user", "took", "é", "e\u0301", "rare", "never"]
 
 
 def hex_id(rng):
+    """A hexadecimal id of a length at which the filter of ids changes its behaviour, or a UUID."""
     digits = f"{rng.getrandbits(160):040x}"
     uuid = "-".join(digits[start:stop] for start, stop in itertools.pairwise([0, 8, 12, 16, 20, 32]))
     return rng.choice([digits[: rng.choice([7, 8, 15, 16, 23, 32, 40])], uuid, digits[:32].upper()])
 
 
 def odd_text(rng):
+    """Pieces without separators, so that words run into numbers and ids."""
     return "".join(hex_id(rng) if rng.random() < 0.1 else rng.choice(PIECES) for _ in range(rng.randrange(7)))
 
 
 def odd_message(rng, time_ms):
+    """A message with few-valued, distinct, rare and absent fields."""
     fields = {
         "service": rng.choice(FEW[:6]),
         "status": rng.choice(FEW[6:]),
@@ -68,7 +104,19 @@ def odd_message(rng, time_ms):
 
 def random_pattern(rng, text):
     """A regular expression near a text."""
-    forms = ["{}"] * 12 + ["{}?", "{}*", "({})", "(?:{}|zz)", "({})?", "[{}]", "{}{{0}}", ".", "{}|", "{}(?i)*", r"\b{}"]
+    forms = ["{}"] * 12 + [
+        "{}?",
+        "{}*",
+        "({})",
+        "(?:{}|zz)",
+        "({})?",
+        "[{}]",
+        "{}{{0}}",
+        ".",
+        "{}|",
+        "{}(?i)*",
+        r"\b{}",
+    ]
     return "".join(rng.choice(forms).format(re.escape(letter) if letter.isascii() else letter) for letter in text)
 
 
@@ -101,11 +149,13 @@ def random_condition(rng, messages, depth=0):
 
 
 async def searched(journal, search, after="", before="", *, newest_first=False):
+    """The ids that a search finds."""
     page = await journal.read(after, 1_000, before=before, newest_first=newest_first, wanted=search)
     return [message.id for message in page.entries]
 
 
 async def counted(journal, request):
+    """The messages and the groups of each step."""
     steps = defaultdict(Summary)
     while True:
         reply = await journal.count(request)
@@ -117,12 +167,14 @@ async def counted(journal, request):
 
 
 async def surveyed(journal, request):
+    """The number of messages, and the messages and values of each field."""
     reply = await journal.survey(request)
     return reply.messages, {name: (summary.messages, dict(summary.values)) for name, summary in reply.fields}
 
 
 @contextmanager
 def patched(owner, name, value):
+    """Replace an attribute within a block."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(owner, name, value)
         yield
@@ -254,7 +306,9 @@ async def test_questions_read_only_the_segments_that_their_indexes_leave(journal
     with columns_read() as names:
         assert [] == await searched(journal, Search.of(parse("deadlock OR other=1 OR level=fatal")))
         bars = await counted(journal, Count(step_ms=300_000, by_level=True))
-        failures = await counted(journal, Count(step_ms=ALL_MS, search=Search.of(parse("status>=500")), by=("service",)))
+        failures = await counted(
+            journal, Count(step_ms=ALL_MS, search=Search.of(parse("status>=500")), by=("service",))
+        )
         connections = await counted(journal, Count(step_ms=ALL_MS, search=Search.of(parse("connection"))))
         messages, fields = await surveyed(journal, Survey())
     assert not names
@@ -279,7 +333,7 @@ async def test_an_erased_value_leaves_the_index(journal, tmp_path):
     await journal.compactor.compact()
     assert not await journal.in_background(is_kept)
     assert not any(b"classified" in file.read_bytes() for file in tmp_path.rglob("*.parquet"))
-    assert [(7_199,)] == duckdb.sql(f"SELECT count(msg) FROM '{journal.segments.folder.path}/*.parquet'").fetchall()
+    assert [(7_199,)] == duckdb.read_parquet(f"{journal.segments.folder.path}/*.parquet").count("msg").fetchall()
 
 
 @pytest.mark.parametrize("damaged", ["directory", "section"])
