@@ -135,6 +135,8 @@ class SegmentLimits(NamedTuple):
             merge holds its result in memory.
         unmerged: the number of the newest full segments that only `compact` merges into large ones. Erasures, catch-ups
             and readers by position mostly concern those.
+        indexed_rows: the fewest records of a file that gets a search index. Fewer are scanned as quickly.
+        has_id_hashes: files get the column `id_hashes`. It takes a tenth of their size, and only 0.2.0 needs it.
     """
 
     segment_rows: int = 65_536
@@ -145,6 +147,8 @@ class SegmentLimits(NamedTuple):
     large_parts: int = 16
     large_bytes: int = 32_000_000
     unmerged: int = 256
+    indexed_rows: int = 200
+    has_id_hashes: bool = True
 
 
 DEFAULT_LIMITS = SegmentLimits()

@@ -97,7 +97,7 @@ class Adoption:
             for match in matches
         ]
         if len(reader.parts) == 1:
-            reader.hashes("id_hashes")  # commits compare retries with the cached ones
+            reader.hashes("id")  # commits compare retries with the cached ones
         # No fetch can repeat this method from here on.
         self._added.append((slot, entry, sums))
         self._matches += taken

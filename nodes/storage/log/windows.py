@@ -145,9 +145,9 @@ def _group_ends(
 ) -> Iterator[tuple[str, _End]]:
     """The ends of the row groups between two ids; for a `limit` below 1, only the end of that fraction of the first."""
     if limit < 1:
-        rows = int(limit * ROW_BYTES / reader.row_bytes())
-        places = itertools.islice(reader.by_id(after, before, newest_first=newest_first), rows, rows + 1)
-        yield from ((end, _End(1, ends_part=False)) for end, _ in places)
+        rows, count = reader.rows_between(after, before), int(limit * ROW_BYTES / reader.row_bytes())
+        if count < len(rows):
+            yield reader.id_at(rows[~count if newest_first else count]), _End(1, ends_part=False)
     else:
         ends = [end for end in reader.group_ends(newest_first=newest_first) if after < end < before]
         yield from ((end, _End(1, ends_part=end == ends[-1])) for end in ends)

@@ -27,7 +27,7 @@ def encode(parts: Iterable[pa.RecordBatch], limits: SegmentLimits, rest: Callabl
     """Encode each part, whose records are in id order, as a segment."""
     for records in parts:
         sums = _sums(records, limits, rest)
-        yield NewSegment(*writer.encode(records, limits.group_rows, rest), total(sums))
+        yield NewSegment(*writer.encode(records, limits, rest), total(sums))
     pa.default_memory_pool().release_unused()
 
 
@@ -42,7 +42,7 @@ def encode_large(
     It yields None after each part, where the caller may pause or give up, and finally the segment. It holds one part,
     the compressed file, and 8 bytes for each record. `change` may replace columns other than ids, keys and fields.
     """
-    file, sums = writer.FileWriter(_outline(readers, limits, rest), rest), list[Sums]()
+    file, sums = writer.FileWriter(_outline(readers, limits, rest), limits, rest), list[Sums]()
     yield None
     for records in map(change, ordering.in_segments(readers, limits)):
         sums += _sums(records, limits, rest)
@@ -64,7 +64,7 @@ def _outline(readers: Sequence[FileReader], limits: SegmentLimits, rest: Callabl
         for name, count in reader.field_counts().items():
             counts[name] += count
             repetitive[name] += count * (FIELD + name in reader.footer.dictionaries)
-    hashes = writer.sorted_hashes(ordering.ascending(readers, FileReader.ids_and_keys), rest)
+    hashes = writer.sorted_hashes(ordering.ascending(readers, FileReader.ids_and_keys), limits, rest)
     names = writer.frequent_fields(counts, min(len(hashes), limits.segment_rows))
     return writer.Outline(names, [name for name in names if 2 * repetitive[name] >= counts[name]], hashes)
 

@@ -103,7 +103,7 @@ def write(segments: Segments, sources: list[SealInput], limits: SegmentLimits, r
     records, written = records.take(order), []
     cuts = ordering.straggler_cuts(records)
     for start, stop in itertools.pairwise(cuts):
-        encoded = writer.encode(records[start:stop], limits.group_rows, rest)
+        encoded = writer.encode(records[start:stop], limits, rest)
         segments.write(encoded.segment.name, encoded.data)
         written.append((encoded.segment, encoded.spans))
 

@@ -140,6 +140,10 @@ class BlockReader(Reader):
         rows = self.visible_between(after, before)
         return ((self.id_of(row), row) for row in (reversed(rows) if newest_first else rows))
 
+    def id_at(self, row: int) -> str:
+        """Decodes the block."""
+        return str(self.values("id", [row])[0])
+
     def by_number(self, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, int]]:
         """All records of a block have one origin."""
         content = self._content

@@ -110,9 +110,20 @@ def footer_bytes(file: pa.NativeFile) -> bytes:
 
 
 def hashes(texts: pa.Array) -> pa.Array:
-    """The hashes of those ids, keys or folded values that are not null, for the columns that index them."""
+    """The CRC-32 of those ids or keys that are not null, for the columns that index them."""
     crcs = array.array("I", map(zlib.crc32, texts.drop_null().view(pa.binary()).to_pylist()))
     return pa.Array.from_buffers(pa.uint32(), len(crcs), [None, pa.py_buffer(crcs)])
+
+
+def id_hashes(message_ids: pa.Array) -> pa.Array:
+    """Hashes of some ids, for memory alone: of the digits that differ most, the last ones of the time and of the id."""
+    padded, total = pc.ascii_rpad(message_ids, 36).view(pa.binary()), pa.scalar(0, pa.uint64())
+    for start, multiplier in ((10, 0x9E3779B97F4A7C15), (28, 0xC2B2AE3D27D4EB4F)):
+        digits = pa.Array.from_buffers(
+            pa.uint64(), len(padded), pc.binary_slice(padded, start, start + 8).buffers()[::2]
+        )
+        total = pc.add(total, pc.multiply(digits, pa.scalar(multiplier, pa.uint64())))
+    return pc.shift_right(total, pa.scalar(32, pa.uint64())).cast(pa.uint32())
 
 
 def encode_fields(

@@ -35,7 +35,7 @@ STEP = 128  # values that an iterator converts to Python objects at once
 CHUNK_METADATA_BYTES = 1_000  # memory for the metadata of one column in one row group
 OBJECT_BYTES = 600  # memory for a decoded record or a cached array, besides its content
 FEW_ROWS = 200  # the checksums of more rows are computed and cached by row group
-FEW_GROUPS = 8  # the ids of so many row groups of a large file are read as quickly as its hashes
+FEW_GROUPS = 8  # ids in so many row groups are looked up there, because hashing all ids of a file takes longer
 # The end of an object is fetched in one request, as the least of these shares that is expected to have what is needed.
 TAIL_SHARES = FOOTER_SHARE, INDEX_SHARE, _, _ = 1 / 50, 1 / 6, 1 / 2, 1
 TAIL_BYTES = 32_768  # at least
@@ -82,6 +82,11 @@ class FileReader(Reader):
                     ids = self._ids(group)[start - base : stop - base].to_pylist()
                     yield from list(itertools.compress(zip(ids, itertools.count(start)), visible))[::direction]
 
+    def id_at(self, row: int) -> str:
+        """Reads the ids of one row group."""
+        group = self.group_of(row)
+        return str(self._ids(group)[row - self.footer.starts[group]].as_py())
+
     def by_number(self, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, int]]:
         """Sorts the numbers of a part when it reaches that part, and caches that order."""
         if not self.footer.parts:
@@ -114,13 +119,13 @@ class FileReader(Reader):
         return dict(sorted(pairs))
 
     def candidates(self, column: str, wanted: Probe) -> list[str]:
-        """The wanted ids or keys whose hashes the file has. In a large file, all ids if those are cheaper to read."""
-        name = f"{column}_hashes"
-        if column == "id" and self.footer.parts and self._segments.hashes.peek((self.segment.name, name)) is None:
+        """The wanted ids or keys whose hashes the file has; all ids in its row groups if those are cheaper to read."""
+        if column == "id" and self._segments.hashes.peek((self.segment.name, column)) is None:
             by_group = self._ids_by_group(wanted.values)
-            if len(by_group) <= FEW_GROUPS or self._segments.is_remote(self.segment):
+            is_few = len(by_group) <= FEW_GROUPS and (len(self.parts) > 1 or len(wanted.values) <= FEW_ROWS)
+            if is_few or self._segments.is_remote(self.segment):
                 return list(itertools.chain.from_iterable(by_group.values()))
-        (values, hashes), known = wanted.for_files, self.hashes(name)
+        (values, hashes), known = wanted.for_files(column), self.hashes(column)
         if not len(known):
             return []
         return list(values.filter(pc.equal(known.take(pc.search_sorted(known[:-1], hashes)), hashes)).to_pylist())
@@ -229,14 +234,17 @@ class FileReader(Reader):
             self._mask = self.segment, mask.cast("bool")
         return self._mask[1]
 
-    def hashes(self, name: str) -> pa.Array:
-        """A column of sorted hashes. It stays in a cache of its own."""
+    def hashes(self, column: str) -> pa.Array:
+        """The sorted hashes of the column "id" or "key". They stay in a cache of their own."""
 
         def load() -> tuple[pa.Array, int]:
-            hashes = self.column(name).drop_null()
+            if column == "id":
+                hashes = pa.concat_arrays([columns.id_hashes(self.column("id", part)) for part in self.parts]).sort()
+            else:
+                hashes = self.column("key_hashes").drop_null()
             return hashes, hashes.nbytes + OBJECT_BYTES
 
-        return self._segments.hashes.get((self.segment.name, name), load)
+        return self._segments.hashes.get((self.segment.name, column), load)
 
     # Fetching
 
@@ -485,8 +493,10 @@ class FileReader(Reader):
 
     def _footer_parts(self) -> list[Part]:
         size = self.segment.size_bytes
-        (data,) = self._contents([self._tail(size - 8, FOOTER_SHARE)], ()).values()
-        return [self._tail(size - 8 - int.from_bytes(data[-8:-4], "little"), FOOTER_SHARE)]
+        tail = self._tail(size, FOOTER_SHARE)
+        (data,) = self._contents([tail], ()).values()
+        start = max(size - 8 - int.from_bytes(data[-8:-4], "little"), 0)
+        return [tail] if start >= tail[0] else [(start, tail[0]), tail]
 
     def _contents(self, parts: Sequence[Part], names: Sequence[str], group: int | None = None) -> dict[Part, bytes]:
         """Some parts of the object, or the whole of it; raises NotFetchedError if one is missing."""

@@ -2,7 +2,6 @@
 
 import copy
 import itertools
-import zlib
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
@@ -23,20 +22,25 @@ class Probe:
 
     def __init__(self, values: Collection[str]) -> None:
         self.values = values
+        self._for_files: dict[str, tuple[pa.Array, pa.Array]] = {}
 
     @cached_property
     def for_blocks(self) -> tuple[set[str], set[int]]:
         """The values, and their `hash`."""
         return set(self.values), set(map(hash, self.values))
 
-    @cached_property
-    def for_files(self) -> tuple["pa.Array", "pa.Array"]:
-        """The values and their CRC-32, ordered by the latter: ascending binary searches hit the processor's cache."""
+    def for_files(self, column: str) -> tuple["pa.Array", "pa.Array"]:
+        """The values and their hashes, ordered by the latter: ascending binary searches hit the processor's cache."""
         import pyarrow as pa  # noqa: PLC0415 (takes 0.3 s and 50 MB)
 
-        hashes = pa.array(list(map(zlib.crc32, map(str.encode, self.values))), pa.uint32())
-        order = pa.compute.sort_indices(hashes)
-        return pa.array(list(self.values), pa.string()).take(order), hashes.take(order)
+        from nodes.storage.segments import columns  # noqa: PLC0415
+
+        if column not in self._for_files:
+            values = pa.array(list(self.values), pa.string())
+            hashes = columns.id_hashes(values) if column == "id" else columns.hashes(values)
+            order = pa.compute.sort_indices(hashes)
+            self._for_files[column] = values.take(order), hashes.take(order)
+        return self._for_files[column]
 
 
 class Reader(ABC):
@@ -80,6 +84,10 @@ class Reader(ABC):
     @abstractmethod
     def by_id(self, after: str, before: str, *, newest_first: bool) -> Iterator[tuple[str, int]]:
         """The visible ids between two exclusive bounds, each with its row."""
+
+    @abstractmethod
+    def id_at(self, row: int) -> str:
+        """The id of a row, also of a hidden one."""
 
     @abstractmethod
     def by_number(self, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, int]]:

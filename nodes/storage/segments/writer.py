@@ -19,6 +19,7 @@ from nodes.storage.segments.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, UNC
 from nodes.storage.segments.fields import FieldArrays
 from nodes.storage.segments.index import building, layout
 from nodes.storage.segments.index.layout import BuiltPart
+from nodes.storage.values import SegmentLimits
 
 GROUP_BYTES = 3_000_000  # limit on the texts and fields of a row group, which a read of one message decodes
 RARE = 200  # a field gets no column if fewer than one in so many messages of a part have it
@@ -90,8 +91,9 @@ class _Group(Batch):
 class FileWriter:
     """Writes a file into memory, part by part. `rest` is called between steps."""
 
-    def __init__(self, outline: Outline, rest: Callable[[], None]) -> None:
+    def __init__(self, outline: Outline, limits: SegmentLimits, rest: Callable[[], None]) -> None:
         self._outline, self._rest = outline, rest
+        self._is_indexed = len(outline.hashes) >= limits.indexed_rows
         self._sink = pa.BufferOutputStream()
         self._parquet: pq.ParquetWriter = None
         self._footer = Footer(
@@ -116,7 +118,8 @@ class FileWriter:
         for group in groups:
             self._rest()
             written.append(self._add_group(group))
-        self._indexes.append(building.build(written, self._footer.fields, self._rest))
+        if self._is_indexed:
+            self._indexes.append(building.build(written, self._footer.fields, self._rest))
         numbers = pa.concat_batches([group.records.select(["origin", "sequence", "arrival"]) for group in groups])
         spans, sequences = list(_spans(numbers)), dict[int, tuple[int, int]]()
         for origin, after, upto in spans:
@@ -128,7 +131,7 @@ class FileWriter:
     def finish(self) -> Encoded:
         """The file, after at least one part."""
         footer = self._footer
-        data = layout.attach(self._close(), self._indexes)
+        data = layout.attach(self._close(), self._indexes) if self._is_indexed else self._close()
         first_arrival = min(part.arrivals[0] for part in self._parts)
         last_arrival = max(part.arrivals[1] for part in self._parts)
         segment = Segment(
@@ -197,12 +200,13 @@ class FileWriter:
         return b"".join([data[: len(data) - len(end)], footers.with_description(end, msgspec.json.encode(footer))])
 
 
-def encode(records: pa.RecordBatch, group_rows: int, rest: Callable[[], None]) -> Encoded:
+def encode(records: pa.RecordBatch, limits: SegmentLimits, rest: Callable[[], None]) -> Encoded:
     """Encode RECORDS, at least one, with distinct and ascending ids, as one part; `rest` is called between steps."""
-    groups = row_groups(records, group_rows, rest)
+    groups = row_groups(records, limits.group_rows, rest)
     names = frequent_fields(_field_counts(groups), len(records))
     repetitive = [name for name in names if _is_repetitive(groups, name)]
-    file = FileWriter(Outline(names, repetitive, sorted_hashes((group.records for group in groups), rest)), rest)
+    hashes = sorted_hashes((group.records for group in groups), limits, rest)
+    file = FileWriter(Outline(names, repetitive, hashes), limits, rest)
     file.add_part(groups)
     return file.finish()
 
@@ -225,10 +229,11 @@ def frequent_fields(counts: Mapping[str, int], part_rows: int) -> list[str]:
     return list(chosen.values())
 
 
-def sorted_hashes(batches: Iterable[pa.RecordBatch], rest: Callable[[], None]) -> pa.RecordBatch:
+def sorted_hashes(batches: Iterable[pa.RecordBatch], limits: SegmentLimits, rest: Callable[[], None]) -> pa.RecordBatch:
     """The columns `id_hashes` and `key_hashes` of a file, given its ids and keys: ascending, padded with nulls."""
     hashes = defaultdict[str, list[pa.Array]](list)
-    for batch, name in ((batch, name) for batch in batches for name in ("id", "key")):
+    names = ("id", "key") if limits.has_id_hashes else ("key",)
+    for batch, name in ((batch, name) for batch in batches for name in names):
         rest()
         hashes[f"{name}_hashes"] += columns.hashes(batch[name]), pa.nulls(batch[name].null_count, pa.uint32())
     return pa.record_batch({name: pa.concat_arrays(arrays).sort() for name, arrays in hashes.items()})

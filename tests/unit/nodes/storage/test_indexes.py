@@ -187,7 +187,7 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
     if seed % 2:  # as in a part of the usual size: fields with many values are hashed, and random text has no shapes
         monkeypatch.setattr(building, "FEW_SHAPE_BYTES", 500)
         monkeypatch.setattr(building, "SENT_VALUES", 20)
-    sizes = SegmentLimits(segment_rows=60, group_rows=16)
+    sizes = SegmentLimits(segment_rows=60, group_rows=16, indexed_rows=0, has_id_hashes=False)
     journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes, clock=lambda: START_MS / 1_000)
     journal.sealing, journal.scan_s = True, math.inf
     for number in range(7):
@@ -195,8 +195,8 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         batch, time_ms = [odd_message(rng, at) for at in times], times[-1]
         await journal.commit([range_of(batch, after=len(messages))], None)
         messages += batch
-        with patched(layout, "attach", (lambda file, _parts: file) if number == 4 else layout.attach):
-            await journal.sealer.seal_all()
+        journal.sizes = sizes._replace(indexed_rows=1_000, has_id_hashes=True) if number == 4 else sizes
+        await journal.sealer.seal_all()
         while number == 3 and await journal.compactor.merge(eager=True):
             pass
     messages.sort()

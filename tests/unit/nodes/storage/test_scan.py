@@ -50,7 +50,7 @@ def test_every_value_of_an_indexed_field_is_found(tmp_path):
         assert [message.id for message in messages] == await found(r"trace_id!=other msg~\pL")
 
     with closing(
-        SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1", sizes=SegmentLimits(group_rows=4))
+        SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1", sizes=SegmentLimits(group_rows=4, indexed_rows=0))
     ) as journal:
         journal.sealing, journal.scan_s = True, float("inf")
         asyncio.run(check())
