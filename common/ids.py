@@ -121,6 +121,12 @@ def previous(message_id: str) -> str:
     return str(uuid.UUID(int=number - 1)) if number else ""
 
 
+def following(message_id: str) -> str:
+    """The id directly above `message_id`; "" if that is the highest one."""
+    number = uuid.UUID(message_id).int + 1
+    return "" if number >> 128 else str(uuid.UUID(int=number))
+
+
 def last_id(until_ms: int) -> str:
     """The highest possible id of the millisecond `until_ms`."""
     stamp = f"{until_ms:012x}"

@@ -415,14 +415,14 @@ class LoggingNode:
 
     async def _read(self, request: Read) -> Page:
         began_s = time.perf_counter()
+        if request.search:
+            page, vector = await self._consistent(request, lambda: self._journal.search(request))
+            self.reads["disk"] += len(page.entries)
+            return structs.replace(page, node=self._address, took_ms=ms_since(began_s), vector=vector)
         (entries, following), vector = await self._consistent(
             request,
             lambda: self._journal.read(
-                request.after,
-                request.limit,
-                before=request.before,
-                newest_first=request.newest_first,
-                wanted=request.search,
+                request.after, request.limit, before=request.before, newest_first=request.newest_first
             ),
         )
         return Page(
@@ -436,11 +436,7 @@ class LoggingNode:
     async def _from_map(self, request: Read, page: Sequence[Message]) -> tuple[Message, ...]:
         """Take the newest texts of a page from the map if the whole log is being read, as by `GET /facade`."""
         mapped = 0
-        if (
-            self._map
-            and request.limit == PAGE_MESSAGES
-            and not (request.search or request.before or request.newest_first)
-        ):
+        if self._map and request.limit == PAGE_MESSAGES and not (request.before or request.newest_first):
             page, mapped = await self._map.read(page)
         self.reads["map"] += mapped
         self.reads["disk"] += len(page) - mapped

@@ -41,6 +41,8 @@ BATCH_S = 7.5  # time limit of a node for a batch; just below the time that a fa
 PENDING_S = 0.6  # a node answers PENDING after this wait for a read with a ticket; well within a facade's attempt
 TAIL_S = 1.0  # duration of the long poll of a Tail when there are no new messages
 COUNTED_VALUES = 20  # limit on the values that are counted for each step; levels have ten
+SCANNERS = 8  # limit on the nodes for which one scan is cut
+CUT_ROUNDS = 4  # limit on the cuts in a reply, for each of these nodes
 PAGE_BYTES = 1_048_576  # limit on the texts and fields of one page; a page ends after the message that reaches it
 REQUEST_BYTES = 1_048_576  # limit on one frame to a server; fits a batch of PAGE_MESSAGES
 LIST_BYTES = 524_288  # of texts and fields in a list of messages; with ids and keys it stays below REQUEST_BYTES
@@ -53,6 +55,8 @@ Milliseconds = Annotated[float, Meta(ge=0)]  # the time that a node took for a r
 Timestamp = Annotated[int, Meta(ge=0, lt=2**48)]  # milliseconds since 1970, as in an id
 # A random number that all attempts of one request share, so that a node can answer PENDING and resume; 0 for none.
 Ticket = Annotated[int, Meta(ge=0, le=2**63 - 1)]
+Scanners = Annotated[int, Meta(ge=0, le=SCANNERS)]
+Cuts = Annotated[tuple[MessageId, ...], Meta(max_length=CUT_ROUNDS * SCANNERS)]
 ClusterIdText = Annotated[str, Meta(pattern=r"^[0-9a-z.]{0,64}\Z")]  # empty: the process has none yet
 REASON_CHARACTERS = 1_000  # two sentences with a path and an address; `failure` cuts longer ones
 Reason = Annotated[str, Meta(max_length=REASON_CHARACTERS)]
@@ -182,9 +186,12 @@ class Read(WireMessage, frozen=True, kw_only=True):
         search: only messages that match; then a page may be short, even empty, although `next` continues it.
         session: the session vector of the client; a logging node that lacks any of it answers BEHIND.
         ticket: lets a node answer PENDING to a slow read; the same request then waits for the same read again.
+        scanners: the number of nodes among which the client would divide a search. If it is not 0, a scan that ends at
+            its deadline suggests `cuts`.
+        brief: the scan has an early deadline, so that the client gets its cuts soon.
     """
 
-    ADDED = ("ticket",)
+    ADDED = ("ticket", "scanners", "brief")
 
     after: Cursor
     limit: Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)]
@@ -193,6 +200,13 @@ class Read(WireMessage, frozen=True, kw_only=True):
     search: Search = NO_SEARCH
     session: Vector = ()
     ticket: Ticket = 0
+    scanners: Scanners = 0
+    brief: bool = False
+
+    @property
+    def needs_scan(self) -> bool:
+        """False if there is no search."""
+        return bool(self.search)
 
 
 class ReadSince(WireMessage, frozen=True, kw_only=True):
@@ -245,14 +259,15 @@ class Count(WireMessage, frozen=True, kw_only=True):
         after, before: exclusive bounds of the ids; "" for no bound.
         by: names of fields; the values of the first one that a message has are counted, too.
         search: only messages that match.
-        session, ticket: as in Read.
+        session, ticket, scanners, brief: as in Read.
         by_level: group by the normalised level instead of `by`.
         top: the number of values that the client wants for each step.
         of: the name of a field whose numbers are summarised, or "".
         tz: the time zone whose clocks the steps follow; "" for UTC.
     """
 
-    ADDED = ("session", "by_level", "top", "of", "tz", "ticket")
+    ADDED = ("session", "by_level", "top", "of", "tz", "ticket", "scanners", "brief")
+    newest_first: ClassVar[bool] = False
 
     step_ms: Annotated[int, Meta(ge=1_000)]
     after: Cursor = ""
@@ -266,6 +281,8 @@ class Count(WireMessage, frozen=True, kw_only=True):
     of: Annotated[str, Meta(max_length=NAME_CHARACTERS)] = ""
     tz: Annotated[str, Meta(max_length=64)] = ""
     ticket: Ticket = 0
+    scanners: Scanners = 0
+    brief: bool = False
 
     @property
     def needs_scan(self) -> bool:
@@ -277,11 +294,13 @@ class Survey(WireMessage, frozen=True, kw_only=True):
     """Asks a logging node for the fields of messages and their values, newest first. Answered by Surveyed.
 
     Attributes:
-        after, before, search, session, ticket: as in Read.
+        after, before, search, session, ticket, scanners, brief: as in Read.
         name: only this field; "" for all.
     """
 
-    ADDED = ("ticket",)
+    ADDED = ("ticket", "scanners", "brief")
+    newest_first: ClassVar[bool] = True
+    needs_scan: ClassVar[bool] = True
 
     after: Cursor = ""
     before: Cursor = ""
@@ -289,6 +308,11 @@ class Survey(WireMessage, frozen=True, kw_only=True):
     session: Vector = ()
     name: Annotated[str, Meta(max_length=NAME_CHARACTERS)] = ""
     ticket: Ticket = 0
+    scanners: Scanners = 0
+    brief: bool = False
+
+
+ScanRequest = Read | Count | Survey
 
 
 class Describe(WireMessage, frozen=True, kw_only=True):
@@ -356,13 +380,18 @@ class Page(WireReply, frozen=True, kw_only=True):
         node: host:port of the node that answers.
         took_ms: milliseconds that the node took.
         vector: the version vector of the node at the time of the read; only entries that changed since it started.
+        cuts: ids that divide the rest of the range into parts of similar work; each is the last one of its part. If
+            there are CUT_ROUNDS for each of the request's `scanners`, the last part may be much longer.
     """
+
+    ADDED = ("cuts",)
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     next: Cursor | None
     node: Name
     took_ms: Milliseconds = 0.0
     vector: Vector = ()
+    cuts: Cuts = ()
 
 
 class Arrived(WireReply, frozen=True, kw_only=True):
@@ -428,17 +457,18 @@ class Counted(WireReply, frozen=True, kw_only=True):
     """The steps that have messages, in the order of time; `next` as in Page. A step may go on in the next answer.
 
     Attributes:
-        vector: as in Page.
+        vector, cuts: as in Page.
         summaries: for each step, all that a scan has found; `steps` has only what version 5 understands.
     """
 
-    ADDED = ("vector", "summaries")
+    ADDED = ("vector", "summaries", "cuts")
 
     steps: Annotated[tuple[StepCount, ...], Meta(max_length=PAGE_MESSAGES)]
     next: Cursor | None
     node: Name
     vector: Vector = ()
     summaries: Annotated[tuple[SentSummary, ...], Meta(max_length=PAGE_MESSAGES)] = ()
+    cuts: Cuts = ()
 
 
 class Surveyed(WireReply, frozen=True, kw_only=True):
@@ -449,8 +479,10 @@ class Surveyed(WireReply, frozen=True, kw_only=True):
         fields: the most frequent names, each with a summary of its values.
         has_more: less frequent names were left out.
         next: the `before` with which to continue; None if everything was scanned.
-        vector, node: as in Page; version 6 does not name its node.
+        vector, node, cuts: as in Page; version 6 does not name its node.
     """
+
+    ADDED = ("cuts",)
 
     messages: Annotated[int, Meta(ge=0)]
     fields: Annotated[tuple[tuple[Wanted, SentSummary], ...], Meta(max_length=FIELD_NAMES)]
@@ -458,6 +490,7 @@ class Surveyed(WireReply, frozen=True, kw_only=True):
     next: Cursor | None
     vector: Vector = ()
     node: Annotated[str, Meta(max_length=64)] = ""
+    cuts: Cuts = ()
 
 
 class Description(WireReply, frozen=True, kw_only=True):

@@ -19,7 +19,7 @@ from common.protocol.replication import CUTOFF, Replicate
 
 # Fields that a sender can do without: an older peer then gives the guarantees of its own version. A field that selects
 # messages must never be listed here.
-VERSION_7_FIELDS = ("fresh", "ticket")
+VERSION_7_FIELDS = ("fresh", "ticket", "scanners", "brief")
 DISPENSABLE = ("wire", "session", "prefetch", "arrived_ms", *VERSION_7_FIELDS)
 
 UNKNOWN_CLUSTER_ID = "unknown field `cluster_id`"  # in the refusal of a version without cluster ids
@@ -104,6 +104,6 @@ def for_version_5(request: Replicate) -> Replicate:
 
 def for_sender(request: Request, reply: Reply) -> Reply:
     """The reply without its added fields, unless the sender of the request tolerates them."""
-    if not reply.ADDED or getattr(request, "wire", None):
+    if not reply.ADDED or getattr(request, "wire", None) or getattr(request, "scanners", 0):
         return reply
     return structs.replace(reply, **ADDED_DEFAULTS[type(reply)])

@@ -4,13 +4,12 @@ import re
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
 from urllib.parse import urlencode
 
 from common import ids, times
 from common.errors import CostlyQueryError, OverrunError, RequestError
 from common.protocol.content import UUID
-from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.messages import PAGE_MESSAGES, Read
 from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NAME_CHARACTERS, NO_SEARCH, TREE_CHARACTERS, Search
 from common.query import parser
 from common.query.cost import TimeBudget
@@ -51,10 +50,11 @@ class Query:
     given: Parameters = field(default_factory=dict)
     extras: frozenset[str] = frozenset()
 
-    def bounds(self, cursor: str) -> dict[str, Any]:
-        """The arguments of `Client.page` for the messages that follow a cursor."""
-        after, before = (self.after, cursor) if self.newest_first else (cursor, self.before)
-        return {"after": after, "before": before, "newest_first": self.newest_first, "search": self.search}
+    def request(self, limit: int = PAGE_MESSAGES) -> Read:
+        """The request to a node for the first of these messages."""
+        return Read(
+            after=self.after, before=self.before, limit=limit, newest_first=self.newest_first, search=self.search
+        )
 
     def following(self, cursor: str) -> str:
         """The query string of the next page."""

@@ -19,9 +19,9 @@ from common.protocol.search import Search
 from common.query.message import DecodedMessage
 from common.query.text import fields_of
 from facade.api.highlights import Highlighter
-from facade.api.query import Query
 from facade.api.schema import MessageBody
 from facade.client.client import Client
+from facade.client.scans import DividedScan
 from facade.scheduler import Scheduler, connection_closed
 
 log = structlog.get_logger()
@@ -30,6 +30,7 @@ NO_DESCRIPTION = "messages-service is not available"  # replaces its text, so th
 KEEP_ALIVE_S = 10.0  # without a message until a comment is sent: proxies close connections that are idle for a minute
 CHECK_INTERVAL_S = 0.5  # between two checks of the client's token
 CHUNK_BYTES = 262_144  # of a streamed body; a page of control characters is 6 MiB of JSON
+EMPTY_LINE_S = 0.25  # between the empty lines of a search without matches, which show whether its client has left
 SEARCH_S = 3.0  # for a page of a search: then it has what was found until then, and a cursor to go on
 
 
@@ -126,15 +127,12 @@ class Stream:
             on_close()
 
 
-def pages(client: Client, first: Page, query: Query) -> Iterator[Page]:
-    """The first page and all pages that follow it, from one node while it answers; see `aborting` if none answers."""
-    page = first
-    while True:
-        yield page
-        if (cursor := page.next) is None:
-            return
-        with aborting():
-            page = client.page(**query.bounds(cursor), first=page.node)
+def pages(scan: DividedScan[Page], first: Page | None = None) -> Iterator[Page]:
+    """The page `first`, and the remaining pages of a scan; see `aborting` if no node answers."""
+    if first:
+        yield first
+    with aborting():
+        yield from scan
 
 
 @contextmanager
@@ -150,28 +148,36 @@ def aborting() -> Iterator[None]:
         raise ConnectionAbortedError(str(error)) from error
 
 
-def searched(
-    client: Client,
-    first: Page,
-    query: Query,
+def fill_page(
+    scan: DividedScan[Page],
+    limit: int,
     must_end: Callable[[], bool] = lambda: False,
     *,
     clock: Callable[[], float] = time.monotonic,
 ) -> Page:
-    """The first page of a search, filled up by further scans until it is full, everything is read, or SEARCH_S is over.
+    """A page of a search, which is filled until it is full, everything is read, or SEARCH_S is over.
 
-    It also ends when no node answers or the client has left (`must_end`), with what was found until then.
+    It also ends when the client has left (`must_end`) or a later request fails, with what was found until then.
+
+    Raises:
+        UnavailableError: no node answers the first request.
     """
-    ends_s, found, cursor, node = clock() + SEARCH_S, list(first.entries), first.next, first.node
-    while cursor is not None and not is_full(found, query.limit) and clock() < ends_s and not must_end():
-        try:
-            page = client.page(**query.bounds(cursor), limit=query.limit - len(found), first=node)
-        except ServiceError as error:
-            log.warning("search cut short", cursor=cursor, reason=error)
+    ends_s, found, used_bytes = clock() + SEARCH_S, list[Message](), 0
+    first = page = next(scan)
+    while True:
+        for entry in page.entries:
+            found.append(entry)
+            used_bytes += content_bytes(entry)
+            if len(found) == limit or used_bytes >= PAGE_BYTES:
+                return replace(first, entries=tuple(found), next=entry.id)
+        if page.next is None or must_end() or (clock() >= ends_s and not scan.wind_down()):
             break
-        found += page.entries
-        cursor, node = page.next, page.node
-    return replace(first, entries=tuple(found), next=cursor)
+        try:
+            page = next(scan)
+        except ServiceError as error:
+            log.warning("search cut short", cursor=page.next, reason=error)
+            break
+    return replace(first, entries=tuple(found), next=page.next)
 
 
 def is_full(found: Sequence[Message], limit: int) -> bool:
@@ -179,9 +185,9 @@ def is_full(found: Sequence[Message], limit: int) -> bool:
     return len(found) >= limit or sum(map(content_bytes, found)) >= PAGE_BYTES
 
 
-def logs(client: Client, first: Page) -> Generator[bytes, None, None]:
+def logs(client: Client, scan: DividedScan[Page], first: Page) -> Generator[bytes, None, None]:
     """The body of `GET /facade`: one JSON object with all texts and the text of the messages service."""
-    entries = (entry for page in pages(client, first, Query()) for entry in page.entries)
+    entries = (entry for page in pages(scan, first) for entry in page.entries)
     yield b'{"logs":['
     yield from joined((b"," if number else b"") + msgspec.json.encode(one.msg) for number, one in enumerate(entries))
     yield b'],"message":' + msgspec.json.encode(_description(client)) + b"}"
@@ -209,10 +215,16 @@ def _description(client: Client) -> str:
         return NO_DESCRIPTION
 
 
-def ndjson(client: Client, first: Page, query: Query) -> Generator[bytes, None, None]:
-    """All messages as NDJSON: one JSON object per line."""
-    presenter = Presenter(client.scheduler, query.extras, query.search)
-    for page in pages(client, first, query):
-        if not page.entries and page.next:
-            yield b"\n"  # while a search finds nothing: the client gets the headers, and it is noticed if it leaves
-        yield from joined(msgspec.json.encode(body) + b"\n" for body in presenter.bodies(page.entries))
+def ndjson(
+    scan: DividedScan[Page], first: Page, presenter: Presenter, *, clock: Callable[[], float] = time.monotonic
+) -> Generator[bytes, None, None]:
+    """The messages of a scan from its first page on, as NDJSON: one JSON object per line."""
+    with scan:
+        due_s = clock() + EMPTY_LINE_S
+        while not first.entries and first.next and clock() < due_s:  # until the first chunk, an error sets the status
+            first = next(scan)
+        for page in pages(scan, first):
+            if not page.entries and page.next and clock() >= due_s:
+                yield b"\n"
+                due_s = clock() + EMPTY_LINE_S
+            yield from joined(msgspec.json.encode(body) + b"\n" for body in presenter.bodies(page.entries))

@@ -5,6 +5,7 @@ this facade has seen before (`Session`).
 """
 
 import contextlib
+import itertools
 import random
 import secrets
 import time
@@ -39,7 +40,6 @@ from common.protocol.messages import (
     Arrived,
     Code,
     Count,
-    Counted,
     Describe,
     Description,
     Erase,
@@ -50,6 +50,7 @@ from common.protocol.messages import (
     Ping,
     Read,
     ReadSince,
+    ScanRequest,
     State,
     Status,
     Survey,
@@ -63,7 +64,7 @@ from common.registry_client import ANSWER_S, LookupOutcome, RegistryLookup
 from common.roster import Roster
 from common.rpc.client import Transport, ask
 from common.telemetry.metrics import Timing
-from facade.client.health import FailureDetector, NodeStatistics
+from facade.client.health import FailureDetector, NodeStatistics, ScanLoad
 from facade.client.posts import BATCH_BYTES, REFUSAL_S, AheadError, OldLimitError, PackingRefusedError, Posts
 from facade.client.throttle import Throttle
 from facade.scheduler import Scheduler, Semaphore, SingleFlight, is_abandoned
@@ -220,6 +221,7 @@ class Client:
     Attributes:
         detector: the failure detector, which is updated after each attempt.
         statistics: the counts of attempts.
+        scan_load: what the scans of this facade occupy.
         session: the session vector of this facade.
         posts: stores messages.
         append, append_all: see `Posts`.
@@ -243,6 +245,7 @@ class Client:
         self.registries = tuple(registries)
         self.detector = FailureDetector()
         self.statistics = NodeStatistics()
+        self.scan_load = ScanLoad()
         self.session = Session(reset_after_s=reset_after_s, clock=clock)
         self._policy = policy
         self._waiting_s: dict[object, float] = {}  # since when each attempt waits for its answer, the oldest first
@@ -298,7 +301,7 @@ class Client:
     ) -> Page:
         """A page of messages between two ids, both exclusive, from any logging node; raises UnavailableError.
 
-        With a `search`, a page may be short, even empty, although `next` continues it: a node scans for a limited time.
+        With a `search`, a page may be short, even empty, although `next` continues it; see `facade.client.scans`.
         Pass the node of the previous page as `first`, because it may have read ahead.
         """
         request = Read(
@@ -355,16 +358,16 @@ class Client:
                 if state == State.READY and until_ready:
                     return
 
-    def count(self, request: Count, timing: Timing | None = None, *, first: str = "") -> Counted:
-        """The messages in each step of time; raises UnavailableError.
+    def scan(self, request: ScanRequest, expect: type[ReplyType], timing: Timing, *, first: str = "") -> ReplyType:
+        """One reply to a search, a count or a survey, preferably from the node `first`; raises UnavailableError.
 
-        Scans bypass the messages service, whose short timeout would make a second node repeat the work. So does
-        a count that continues at the node `first`.
+        Only a precomputed count begins at the messages service, whose short timeout would make a second node repeat
+        the work of a scan.
         """
-        if not request.needs_scan and not first:
+        if isinstance(request, Count) and not request.needs_scan and not first:
             with contextlib.suppress(UnavailableError):
-                return self.ask("messages-service", request, Counted, policy=ONE_ROUND, timing=timing)
-        return self.ask("logging-service", request, Counted, timing=timing, first=first)
+                return self.ask("messages-service", request, expect, policy=ONE_ROUND, timing=timing)
+        return self.ask("logging-service", request, expect, timing=timing, first=first)
 
     def description(self) -> str:
         """What the messages service says about the log. Tries each node once; raises UnavailableError."""
@@ -409,7 +412,7 @@ class Client:
             clock=self._clock,
             ordered=lambda addresses: self._ordered(addresses, first, is_append=isinstance(request, Append)),
         )
-        for step in steps:
+        for step in itertools.takewhile(lambda _: not (failures and _is_unwanted(request)), steps):
             match step:
                 case Pause(seconds=seconds):
                     if _all_refuse(last_round := failures[round_begins:], Code.AHEAD):
@@ -450,6 +453,11 @@ class Client:
                     self.scheduler, partial(self._look_up, service), clock=lambda: self.scheduler.turn or 0
                 )
             return self._shared_lookups[service].get(max_age=0)
+
+    def listed_nodes(self) -> list[str]:
+        """The logging nodes of the last lookup that are not suspected, in random order."""
+        listed = self._listed.get("logging-service")
+        return [address for address in self._shuffled(listed) if address not in self.detector] if listed else []
 
     def _look_up(self, service: str) -> tuple[str, ...]:
         """Ask the registries, the suspected ones only if no earlier answer can be used."""
@@ -567,8 +575,7 @@ class Client:
                     raise CostlyQueryError(TOO_COSTLY) from error
                 if error.code != Code.PENDING:
                     raise
-                is_unwanted = hasattr(request, "search") and is_abandoned()  # a node cancels what nobody resumes
-                if (left_s := ends_s - self._clock()) < RESUME_S or is_unwanted:
+                if (left_s := ends_s - self._clock()) < RESUME_S or _is_unwanted(request):
                     raise UnavailableError("logging-service", error.reason) from error
                 timeout_s = min(timeout_s, left_s)
 
@@ -600,6 +607,11 @@ def with_ticket(request: Request, draw: Callable[[], int] = lambda: secrets.rand
     if getattr(request, "fresh", False) or not hasattr(request, "ticket"):
         return request
     return structs.replace(request, ticket=draw())
+
+
+def _is_unwanted(request: Request) -> bool:
+    """True for a read whose result nobody waits for any more. A node cancels what nobody resumes."""
+    return hasattr(request, "search") and is_abandoned()
 
 
 def _fullness(request: Append) -> float:

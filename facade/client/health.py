@@ -50,6 +50,19 @@ class FailureDetector:
 
 
 @dataclass(slots=True)
+class ScanLoad:
+    """What the scans of a facade occupy; see `facade.client.scans`.
+
+    Attributes:
+        running: the number of unanswered requests by the address of their node.
+        ahead: the number of parts that run ahead, or whose replies wait for their turn.
+    """
+
+    running: Counter[str] = field(default_factory=Counter)
+    ahead: int = 0
+
+
+@dataclass(slots=True)
 class NodeCounts:
     """The counts of one node.
 

@@ -19,7 +19,7 @@ from common import ids
 from common.cluster.ids import ClusterId
 from common.errors import FatalError, StoreError
 from common.protocol.content import Message
-from common.protocol.messages import Count, Counted, Read, ReadSince, Survey, Surveyed
+from common.protocol.messages import Count, Counted, Page, Read, ReadSince, Survey, Surveyed
 from common.protocol.position import draw_incarnation
 from common.protocol.replication import HourDigest, InSyncSet, PackedRecords, Record
 from common.protocol.search import NO_SEARCH, Search
@@ -423,7 +423,12 @@ class SqliteJournal:
         if not wanted:
             return await self._read(self._readers, lambda log: lookups.page(log, *bounds, newest_first=newest_first))
         request = Read(after=after, before=before, limit=limit, newest_first=newest_first, search=wanted)
-        return await self._scan(scans.search, request)
+        page = await self.search(request)
+        return Matches(list(page.entries), page.next)
+
+    async def search(self, wanted: Read) -> Page:
+        """The first matches, as far as they are found within `scan_s`."""
+        return await self._scan(scans.search, wanted)
 
     async def get(self, message_ids: Collection[str]) -> list[Message]:
         """The messages in the log that have one of up to PAGE_MESSAGES ids, in id order."""
@@ -576,7 +581,9 @@ class SqliteJournal:
     async def _scan(self, scan: Callable[[Log, R, ScanLimits], T], request: R) -> T:
         """Run a scan within its limits; raises InvalidMessageError if its search is too costly."""
         return await self._scans.run(
-            lambda limits: self._read(self._scanners, lambda log: scan(log, request, limits)), self.scan_s
+            lambda limits: self._read(self._scanners, lambda log: scan(log, request, limits)),
+            self.scan_s,
+            is_brief=getattr(request, "brief", False),
         )
 
     async def _read(

@@ -1,9 +1,12 @@
 """Load on history (backfills, late retries, imports, erasures, readers), and the verdict on each of its answers."""
 
+import asyncio
 import itertools
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from common import ids
 from common.errors import UnavailableError, UnreachableError
@@ -11,6 +14,7 @@ from common.protocol.content import Message
 from common.protocol.messages import Append, Appended, Count, Counted, Erase, Erased, Page, Read
 from common.protocol.packed import Packed
 from common.protocol.search import Search
+from facade.client.scans import rest_of
 from nodes.storage.values import HOUR_MS
 from tests.chaos.checker import WriteOutcome
 from tests.simulation.cluster import EPOCH_MS, SHORT_LIVED
@@ -216,12 +220,10 @@ class OldData:
         return first_ms, first_ms + self.world.random.randrange(1, 2 * HOUR_MS)
 
     async def _page(self, facade, first_ms, end_ms, word, limit, *, newest_first):
-        began_s, entries = self.world.now_s, []
+        began_s = self.world.now_s
         bounds = {"after": ids.last_id(first_ms - 1), "before": ids.first_id(end_ms)}
-        while None not in bounds.values():
-            page = await facade.ask(Read(limit=limit, newest_first=newest_first, search=Search(word), **bounds), Page)
-            entries += page.entries
-            bounds["before" if newest_first else "after"] = page.next
+        request = Read(limit=limit, newest_first=newest_first, search=Search(word), **bounds)
+        entries = [entry for page in await _scan(facade, request, Page) for entry in page.entries]
         ordered = [entry.id for entry in entries]
         if ordered != sorted(set(ordered), reverse=newest_first):
             self._broken.append(f"pages from {began_s:.3f} had an id twice, or were out of order")
@@ -232,11 +234,9 @@ class OldData:
 
     async def _count(self, facade, first_ms, end_ms, step_ms, word):
         began_s, counts, after = self.world.now_s, Counter(), ids.last_id(first_ms - 1)
-        while after is not None:
-            request = Count(step_ms=step_ms, after=after, before=ids.first_id(end_ms), search=Search(word))
-            reply = await facade.ask(request, Counted)
+        request = Count(step_ms=step_ms, after=after, before=ids.first_id(end_ms), search=Search(word))
+        for reply in await _scan(facade, request, Counted):
             counts.update({begin_ms: messages for begin_ms, messages, _ in reply.steps})
-            after = reply.next
         kind = "a scan" if request.needs_scan else "a count"
         self._answers.append(Answer(kind, began_s, self.world.now_s, first_ms, end_ms, counts, word, step_ms))
 
@@ -326,6 +326,19 @@ class OldData:
             hours = Counter(self.lines[text].time_ms // HOUR_MS * HOUR_MS for text in old.elements())
             if pages.counts != old or any(answer.counts != hours for answer in counts):
                 yield "pages, counts and disks disagree at rest"
+
+
+async def _scan(facade, request, expect):
+    """All replies to a read, in order. It is divided where the nodes suggest it, and the parts run at the same time."""
+    replies, rest = [], [request]
+    while len(rest) == 1:
+        replies.append(await facade.ask(replace(rest[0], scanners=2 * request.needs_scan), expect))
+        rest = rest_of(rest[0], replies[-1])
+    for outcome in await asyncio.gather(*(_scan(facade, part, expect) for part in rest), return_exceptions=True):
+        if isinstance(outcome, BaseException):
+            raise outcome
+        replies += outcome
+    return replies
 
 
 def _misfits(answer, lines, bounds):

@@ -139,15 +139,12 @@ class MemoryNode:
 
     async def read(self, request):
         """A page of messages."""
-        vector = dict(self.tables.vector)
+        seen = tuple(VectorEntry(*entry) for entry in dict(self.tables.vector).items())
+        if request.search:
+            return replace(await self.journal.search(request), node=self.address, vector=seen)
         entries, following = await self.journal.read(
-            request.after,
-            request.limit,
-            before=request.before,
-            newest_first=request.newest_first,
-            wanted=request.search,
+            request.after, request.limit, before=request.before, newest_first=request.newest_first
         )
-        seen = tuple(VectorEntry(*entry) for entry in vector.items())
         return messages.Page(entries=tuple(entries), next=following, node=self.address, vector=seen)
 
     async def readsince(self, request):

@@ -3,11 +3,10 @@
 import re
 import time
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec import UNSET
-from msgspec.structs import replace
 
 from common import ids
 from common.errors import RequestError
@@ -22,6 +21,7 @@ from facade.api import query
 from facade.api.responses import SEARCH_S
 from facade.api.schema import CountedStep, Counts
 from facade.client.client import Client
+from facade.client.scans import DividedScan
 
 OWN_PARAMETERS = ("step", "by", "top", "tz", "of", "percentiles")
 PARAMETERS = (*OWN_PARAMETERS, "after", "from", "to", *query.SEARCH)
@@ -29,8 +29,13 @@ FIELDS = 4  # limit on the names in `by`
 LEVEL_GROUP = "@level"  # in `by`, the normalised level; plain `level` is the field as it is stored
 PERCENTILES = r"(100|[0-9]{1,2}(\.[0-9]{1,4})?)(,(100|[0-9]{1,2}(\.[0-9]{1,4})?)){0,9}"
 STATISTICS_S = 50.0  # limit on the scan of one step with statistics; proxies close a connection that is silent for 60 s
+UNDIVIDED_S = 0.25  # a node answers a scan of up to this time in one reply
 
 _UNITS_MS = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+
+
+class _LossyDivisionError(Exception):
+    """Raised if a step has too many values to add up its parts exactly, and one reply may hold the whole step."""
 
 
 class Question(NamedTuple):
@@ -86,7 +91,7 @@ def count(
     *,
     clock: Callable[[], float] = time.monotonic,
 ) -> Counts:
-    """The steps that are complete after about SEARCH_S, and the cursor from which to continue.
+    """Up to PAGE_MESSAGES steps that are complete after about SEARCH_S, and the cursor from which to continue.
 
     If not even one step is complete by then, the answer has a part of it. Clients cannot add up percentiles, so a step
     with statistics is scanned to its end instead.
@@ -95,27 +100,63 @@ def count(
         UnavailableError: no node answers.
         RequestError: one step with statistics takes longer than STATISTICS_S.
     """
-    request, began_s, node = question.request, clock(), ""
-    complete: list[CountedStep] = []
+    try:
+        return _count(client, question, timing, must_end, clock, starts_brief=True)
+    except _LossyDivisionError:
+        return _count(client, question, timing, must_end, clock, starts_brief=False)
+
+
+def _count(
+    client: Client,
+    question: Question,
+    timing: Timing,
+    must_end: Callable[[], bool],
+    clock: Callable[[], float],
+    *,
+    starts_brief: bool,
+) -> Counts:
+    request, began_s = question.request, clock()
+    complete: dict[int, CountedStep] = {}
     unfinished: dict[int, Summary] = defaultdict(Summary)  # at most one step
-    cursor: str | None = request.after
-    while cursor is not None:
-        reply = client.count(replace(request, after=cursor), timing, first=node)
-        cursor, node = reply.next, reply.node
-        for begin_ms, summary in _summaries(reply):
-            summary.add_to(unfinished[begin_ms])
-        ended = sorted(unfinished.keys() - {_step_split_by(cursor, request)})
-        complete += [_step(question, begin_ms, unfinished.pop(begin_ms)) for begin_ms in client.scheduler.paced(ended)]
-        if unfinished and request.of and not complete:
-            if clock() - began_s > STATISTICS_S or must_end():
-                raise RequestError(f"one step takes over {STATISTICS_S:.0f} s; use a shorter one, such as step=1h")
-        elif clock() - began_s >= SEARCH_S or len(complete) >= PAGE_MESSAGES or must_end():
-            break
-    if unfinished and complete:
-        cursor = ids.last_id(min(unfinished) - 1)
+    most_steps = PAGE_MESSAGES + request.needs_scan  # the start of one more step is the cursor
+    with DividedScan(client, request, Counted, timing, wanted=most_steps, starts_brief=starts_brief) as scan:
+        for reply in scan:
+            cursor, summaries = reply.next, _summaries(reply)
+            split_ms = _step_split_by(cursor, request)
+            is_lossy = starts_brief and scan.was_brief and _loses_values(summaries, unfinished, split_ms)
+            if is_lossy and clock() - began_s < UNDIVIDED_S:
+                raise _LossyDivisionError
+            for begin_ms, summary in summaries:
+                summary.add_to(unfinished[begin_ms])
+            for begin_ms in client.scheduler.paced(sorted(unfinished.keys() - {split_ms})):
+                complete[begin_ms] = _step(question, begin_ms, unfinished.pop(begin_ms))
+            if cursor is None or len(complete) + len(unfinished) >= most_steps:
+                break
+            if unfinished and request.of and not complete:
+                if clock() - began_s > STATISTICS_S or must_end():
+                    raise RequestError(f"one step takes over {STATISTICS_S:.0f} s; use a shorter one, such as step=1h")
+            elif must_end() or (clock() - began_s >= SEARCH_S and not scan.wind_down()):
+                break
+    return _answer(question, complete, unfinished, cursor)
+
+
+def _answer(
+    question: Question, complete: dict[int, CountedStep], unfinished: dict[int, Summary], cursor: str | None
+) -> Counts:
+    """The first complete steps, or a part of a step if there are none."""
+    steps = list(complete.values())[:PAGE_MESSAGES]
+    if steps and (omitted := [*complete, *unfinished][len(steps) :]):
+        cursor = ids.last_id(omitted[0] - 1)
     elif unfinished:
-        complete.append(_step(question, *unfinished.popitem(), is_part=True))
-    return Counts(question.step, complete, cursor)
+        steps.append(_step(question, *unfinished.popitem(), is_part=True))
+    return Counts(question.step, steps, cursor)
+
+
+def _loses_values(
+    summaries: list[tuple[int, SentSummary]], earlier: Mapping[int, Summary], split_ms: int | None
+) -> bool:
+    """True if a reply lacks values of a step that it shares with the previous reply, or with the next one."""
+    return any(summary.has_more and (begin_ms in earlier or begin_ms == split_ms) for begin_ms, summary in summaries)
 
 
 def _summaries(reply: Counted) -> list[tuple[int, SentSummary]]:

@@ -12,6 +12,7 @@ from common.protocol.messages import Page
 from facade.api.query import Query
 from facade.api.read.feed import Feed, encoded
 from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, Presenter, joined, pages
+from facade.client.scans import DividedScan
 from facade.client.subscriptions import Delivery
 
 RETRY = b"retry: 1000\n\n"
@@ -76,15 +77,15 @@ def by_id(
         if after is not None:
             overlap_ms = ids.now_ms() - OVERLAP_MS
             begin = ids.last_id(max(ids.time_ms(after) - late_ms, 1)) if reconnected else after
-            history = Query(after=begin, search=feed.search)
-            for page in pages(feed.client, Page(entries=(), next=begin, node="-"), history):
-                if feed.must_end():
-                    return
-                sent |= {entry.id for entry in page.entries if ids.time_ms(entry.id) > overlap_ms}
-                if page.entries:
-                    yield from _identified(Delivery(page.entries, (), ""), feed.presenter, cursor, set())
-                elif page.next not in (None, begin):  # a search that finds nothing for long
-                    yield cursor.line(page.next) + b"\n"
+            with DividedScan(feed.client, Query(after=begin, search=feed.search).request(), Page) as scan:
+                for page in pages(scan):
+                    if feed.must_end():
+                        return
+                    sent |= {entry.id for entry in page.entries if ids.time_ms(entry.id) > overlap_ms}
+                    if page.entries:
+                        yield from _identified(Delivery(page.entries, (), ""), feed.presenter, cursor, set())
+                    elif page.next:  # a search that finds nothing for long
+                        yield cursor.line(page.next) + b"\n"
         sent_s = time.monotonic()
         for batch in batches:
             if batch.truncated:

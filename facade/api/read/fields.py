@@ -5,7 +5,6 @@ from collections import defaultdict
 from collections.abc import Callable
 
 from msgspec import UNSET
-from msgspec.structs import replace
 
 from common.protocol.messages import Survey, Surveyed
 from common.query.summaries import FIELD_NAMES, VALUE_CHARACTERS, Summary, most_common
@@ -14,6 +13,7 @@ from facade.api import query
 from facade.api.responses import SEARCH_S
 from facade.api.schema import FieldList, ListedField, ListedValue
 from facade.client.client import Client
+from facade.client.scans import DividedScan
 
 OWN_PARAMETERS = ("name", "top")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
@@ -40,20 +40,20 @@ def survey(
     clock: Callable[[], float] = time.monotonic,
 ) -> FieldList:
     """The fields of as many of the newest matches as the nodes scan in about SEARCH_S; raises UnavailableError."""
-    ends_s, messages, lacks_names, node = clock() + SEARCH_S, 0, False, ""
+    ends_s, messages, lacks_names = clock() + SEARCH_S, 0, False
     fields: dict[str, Summary] = defaultdict(Summary)
     listed_always: set[str] = set()  # in each reply that lacks names
-    while True:
-        reply = client.ask("logging-service", request, Surveyed, timing=timing, first=node)
-        messages += reply.messages
-        for name, summary in reply.fields:
-            summary.add_to(fields[name])
-        if reply.has_more:
-            listed_always = {name for name, _ in reply.fields if name in listed_always or not lacks_names}
-            lacks_names = True
-        if reply.next is None or clock() >= ends_s or must_end():
-            break
-        request, node = replace(request, before=reply.next), reply.node
+    # A reply has only the frequent values, so counts that are exact in one reply may be approximate in a sum.
+    with DividedScan(client, request, Surveyed, timing, starts_brief=False) as scan:
+        for reply in scan:
+            messages += reply.messages
+            for name, summary in reply.fields:
+                summary.add_to(fields[name])
+            if reply.has_more:
+                listed_always = {name for name, _ in reply.fields if name in listed_always or not lacks_names}
+                lacks_names = True
+            if reply.next is None or must_end() or (clock() >= ends_s and not scan.wind_down()):
+                break
     is_sample = reply.next is not None
     listed = [
         _field(name, summary, top, is_partial=is_sample or (lacks_names and name not in listed_always))

@@ -8,21 +8,23 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import MissingError, OverloadError, RequestError
-from common.protocol.messages import PAGE_MESSAGES, Page
+from common.protocol.messages import Page
 from common.protocol.position import BEGINNING, NOW, PREFIX
 from facade.api import coding, query, responses, schema
 from facade.api.read import counts, events, feed, fields, hints
 from facade.api.schema import EVENTS
 from facade.api.services import Services
+from facade.client.scans import DividedScan
 from facade.scheduler import CONNECTION_CLOSED
 
 
 def get_logs(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Stream all messages in the order of their ids; the first page is read before the status is sent."""
-    first = services.client.page(after="", timing=request.context.timing)
+    scan = DividedScan(services.client, query.Query().request(), Page, request.context.timing)
+    first = next(scan)
     response.content_type = falcon.MEDIA_JSON
     response.set_header("X-Logging-Node", first.node)
-    _stream(request, response, responses.logs(services.client, first), services.streams if first.next else None)
+    _stream(request, response, responses.logs(services.client, scan, first), services.streams if first.next else None)
 
 
 def list_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -137,9 +139,10 @@ def _feed(services: Services, request: falcon.Request, position: str, params: di
 
 
 def _page(services: Services, request: falcon.Request, response: falcon.Response, wanted: query.Query) -> None:
-    page = _read(services, request, response, wanted, wanted.limit)
-    if wanted.search:
-        page = responses.searched(services.client, page, wanted, request.context.must_end)
+    limit, context = wanted.limit, request.context
+    with DividedScan(services.client, wanted.request(limit), Page, context.timing, wanted=limit) as scan:
+        page = responses.fill_page(scan, limit, context.must_end) if wanted.search else next(scan)
+    response.set_header("X-Logging-Node", page.node)
     messages = list(responses.Presenter(services.client.scheduler, wanted.extras, wanted.search).bodies(page.entries))
     hint = msgspec.UNSET if messages or page.next else _hint(services, request, wanted)
     response.data = msgspec.json.encode(schema.MessagePage(messages, page.next, hint=hint))
@@ -148,9 +151,12 @@ def _page(services: Services, request: falcon.Request, response: falcon.Response
 
 
 def _everything(services: Services, request: falcon.Request, response: falcon.Response, wanted: query.Query) -> None:
-    first = _read(services, request, response, wanted, PAGE_MESSAGES)
+    scan = DividedScan(services.client, wanted.request(), Page, request.context.timing)
+    first = next(scan)  # no part runs ahead before the next page is requested
+    presenter = responses.Presenter(services.client.scheduler, wanted.extras, wanted.search)
+    response.set_header("X-Logging-Node", first.node)
     response.content_type = coding.NDJSON
-    _stream(request, response, responses.ndjson(services.client, first, wanted), services.streams)
+    _stream(request, response, responses.ndjson(scan, first, presenter), services.streams)
 
 
 def _follow(services: Services, request: falcon.Request, response: falcon.Response, last: str | None) -> None:
@@ -170,21 +176,6 @@ def _send_events(
     response.cache_control = ["no-store"]
     response.set_header("X-Accel-Buffering", "no")  # else nginx holds events back until 4 KiB have come
     _stream(request, response, events.with_refusal(chunks), services.streams)
-
-
-def _read(
-    services: Services, request: falcon.Request, response: falcon.Response, wanted: query.Query, limit: int
-) -> Page:
-    page = services.client.page(
-        wanted.after,
-        before=wanted.before,
-        limit=limit,
-        newest_first=wanted.newest_first,
-        search=wanted.search,
-        timing=request.context.timing,
-    )
-    response.set_header("X-Logging-Node", page.node)
-    return page
 
 
 def _stream(

@@ -4,14 +4,16 @@ import re
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import replace
 
 from common import ids
 from common.errors import ServiceError
-from common.protocol.messages import Survey, Surveyed
+from common.protocol.messages import Page, Survey, Surveyed
 from common.protocol.search import Search, condition_of
 from common.query.tree import Builtin, Contains, Equals, Term, terms
 from facade.api import query
 from facade.client.client import Client
+from facade.client.scans import DividedScan
 
 CHECK_S = 2.0  # limit on looking for the fields; without a definite answer there is no hint
 
@@ -74,14 +76,15 @@ def _missing_field(client: Client, whole: query.Query, names: Iterable[str], mus
     ends_s = time.monotonic() + CHECK_S
     with suppress(ServiceError):  # the result stands without a hint
         for name in dict.fromkeys(names):
-            before, exists, node = whole.before, Search.of(Contains(name, "")), ""
-            while time.monotonic() < ends_s and not must_end():
-                page = client.page(whole.after, before=before, limit=1, newest_first=True, search=exists, first=node)
-                if page.entries:
-                    break
-                if page.next is None:
-                    return name
-                before, node = page.next, page.node
+            if time.monotonic() >= ends_s or must_end():
+                break
+            exists = replace(whole, newest_first=True, search=Search.of(Contains(name, ""))).request(1)
+            with DividedScan(client, exists, Page, wanted=1) as scan:
+                for page in scan:
+                    if not page.entries and page.next is None:
+                        return name
+                    if page.entries or time.monotonic() >= ends_s or must_end():
+                        break
     return ""
 
 

@@ -18,6 +18,8 @@ from common.query.cost import TimeBudget
 BATCH_S = 1.0  # limit on the processor time for testing the messages of one batch
 UNLIMITED_COST = 16  # up to this cost, a window has whole row groups, whose size is known, so it needs no limit
 QUEUED_COST = 1_000  # from this cost on, one long message may take half a second
+BRIEF_SHARE = 0.2  # of its usual time is given to a brief scan
+PART_SHARE = 0.5  # of that time should be enough for a part of a divided scan, also on a node that is slower
 NARROWINGS = [1, 32, 10**9]  # by which the cost is multiplied; the last one leaves one message in each window
 
 T = TypeVar("T")
@@ -34,15 +36,18 @@ class ScanLimits:
         scan_s: seconds after which the scan returns what it has, with a cursor.
         is_queued: no other costly scan runs.
         narrowing: one of NARROWINGS.
+        is_brief: the scan returns after a share of `scan_s`.
 
     Attributes:
         budget: for the tests of the current batch.
         messages: the length of that batch.
+        part_s: the seconds that a part of a divided scan should take.
     """
 
-    def __init__(self, scan_s: float, *, is_queued: bool = True, narrowing: int = 1) -> None:
+    def __init__(self, scan_s: float, *, is_queued: bool = True, narrowing: int = 1, is_brief: bool = False) -> None:
         self.budget, self.messages = TimeBudget(math.inf), 0
-        self._ends_s = time.monotonic() + scan_s
+        self.part_s = PART_SHARE * scan_s
+        self._ends_s = time.monotonic() + scan_s * (BRIEF_SHARE if is_brief else 1)
         self._is_queued = is_queued
         self._narrowing = narrowing
 
@@ -69,13 +74,13 @@ class ScanQueue:
     def __init__(self) -> None:
         self._costly = asyncio.Lock()
 
-    async def run(self, scan: Callable[[ScanLimits], Awaitable[T]], scan_s: float) -> T:
+    async def run(self, scan: Callable[[ScanLimits], Awaitable[T]], scan_s: float, *, is_brief: bool = False) -> T:
         """The result of a scan. If the caller is cancelled, the scan's thread stops after its current step.
 
         Raises:
             InvalidMessageError: the search takes longer than BATCH_S for one message.
         """
-        limits, narrowings = ScanLimits(scan_s, is_queued=False), NARROWINGS
+        limits, narrowings = ScanLimits(scan_s, is_queued=False, is_brief=is_brief), NARROWINGS
         try:
             return await _attempt(scan, limits)
         except _MustQueueError:
@@ -85,7 +90,9 @@ class ScanQueue:
         async with self._costly:
             for narrowing in narrowings:
                 # A repetition may take as long as the attempt that was wasted.
-                limits = ScanLimits(scan_s + BATCH_S * (narrowing > 1), narrowing=narrowing)
+                limits = ScanLimits(
+                    scan_s + BATCH_S * (narrowing > 1), narrowing=narrowing, is_brief=is_brief and narrowing == 1
+                )
                 try:
                     return await _attempt(scan, limits)
                 except OverrunError:

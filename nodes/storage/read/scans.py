@@ -1,28 +1,47 @@
 """Answers searches, counts and surveys. All are scans, but unfiltered counts of whole hours, which are precomputed."""
 
+import time
 from collections import Counter
 
+from msgspec.structs import replace
+
 from common import ids
-from common.protocol.messages import COUNTED_VALUES, PAGE_MESSAGES, Count, Counted, Read, StepCount, Survey, Surveyed
+from common.protocol.messages import (
+    COUNTED_VALUES,
+    PAGE_MESSAGES,
+    Count,
+    Counted,
+    Page,
+    Read,
+    ScanRequest,
+    StepCount,
+    Survey,
+    Surveyed,
+)
 from common.protocol.summaries import SentSummary
 from nodes.storage.log import totals
 from nodes.storage.log.snapshot import Log
+from nodes.storage.read import cuts
 from nodes.storage.read.limits import ScanLimits
-from nodes.storage.values import ABOVE_ALL, HOUR_MS, Matches
+from nodes.storage.values import ABOVE_ALL, HOUR_MS
 
 
-def search(log: Log, request: Read, limits: ScanLimits) -> Matches:
-    """The first messages that match a search."""
+def search(log: Log, request: Read, limits: ScanLimits) -> Page:
+    """The first messages that match a search; the service fills in `node`."""
     from nodes.storage.read import pages  # noqa: PLC0415 (imports pyarrow)
 
-    return pages.scan(log, request, limits)
+    began_s = time.perf_counter()
+    entries, cursor = pages.scan(log, request, limits)
+    return Page(entries=tuple(entries), next=cursor, node="", cuts=_cuts(log, request, limits, cursor, began_s))
 
 
 def survey(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
     """The fields of the newest messages that match a search."""
     from nodes.storage.read import fields  # noqa: PLC0415 (imports pyarrow)
 
-    return fields.scan(log, request, limits)
+    began_s = time.perf_counter()
+    reply = fields.scan(log, request, limits)
+    return replace(reply, cuts=_cuts(log, request, limits, reply.next, began_s))
 
 
 def count(log: Log, request: Count, limits: ScanLimits) -> Counted:
@@ -30,12 +49,21 @@ def count(log: Log, request: Count, limits: ScanLimits) -> Counted:
     if request.needs_scan:
         from nodes.storage.read import counts  # noqa: PLC0415 (imports pyarrow)
 
+        began_s = time.perf_counter()
         summaries, cursor = counts.scan(log, request, limits)
+        suggested = _cuts(log, request, limits, cursor, began_s)
     else:
-        by_step, cursor = _precomputed(log, request)
+        (by_step, cursor), suggested = _precomputed(log, request), ()
         summaries = {begin_ms: SentSummary(messages) for begin_ms, messages in by_step.items() if messages}
     steps = (StepCount(begin_ms, step.messages, step.values[:COUNTED_VALUES]) for begin_ms, step in summaries.items())
-    return Counted(steps=tuple(steps), summaries=tuple(summaries.values()), next=cursor, node="")
+    return Counted(steps=tuple(steps), summaries=tuple(summaries.values()), next=cursor, node="", cuts=suggested)
+
+
+def _cuts(log: Log, request: ScanRequest, limits: ScanLimits, cursor: str | None, began_s: float) -> tuple[str, ...]:
+    """The cuts for a scan that has run from `began_s` to its deadline; none if it has ended for another reason."""
+    if not (request.scanners and cursor and limits.is_late()) or limits.budget.is_cancelled:
+        return ()
+    return cuts.suggest(log, request, cursor, limits.part_s / (time.perf_counter() - began_s))
 
 
 def _precomputed(log: Log, request: Count) -> tuple[Counter[int], str | None]:

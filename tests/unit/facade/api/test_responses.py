@@ -1,5 +1,6 @@
 """Tests of facade.api.responses, and of event streams with message ids, over the in-memory system."""
 
+import itertools
 import json
 from functools import partial
 from itertools import islice
@@ -18,8 +19,8 @@ from facade.api.query import Query
 from facade.api.read import events
 from facade.api.read.feed import Feed
 from facade.api.responses import Stream, StreamSemaphore
-from nodes.storage.values import Matches
-from tests.support.facade import NODES, MemorySystem
+from facade.client.scans import DividedScan
+from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
 
 
@@ -166,15 +167,21 @@ def test_events_can_be_searched(system, subscriptions):
 
 def test_a_page_of_a_search_is_filled_until_its_deadline(system):
     """A node scans for a limited time, so one page may need several scans, and ends with a cursor if it is not full."""
-    entries = [system.store_message(f"disk {number}") for number in range(6)]
-    wanted = Query(limit=4, search=Search("disk"))
-    times = iter([0.0, 1.0, 2.0, 3.0])
-    first = Page(entries=(), next=entries[0].id, node="n:1")
-    found = responses.searched(system.client, first, wanted, clock=times.__next__)
-    late = responses.searched(system.client, first, wanted, clock=iter([0.0, 3.0]).__next__)
+    entries = [Message(ids.new_id(), f"disk {number}") for number in range(1_000)]
+    system.store(entries)
+    for node in system.nodes.values():
+        node.journal.scan_s = 0.0
+    found = responses.fill_page(scan_of(system, "disk"), 900, clock=lambda: 0.0)
+    late = responses.fill_page(scan_of(system, "disk"), 900, clock=iter([0.0, 3.0]).__next__)
 
-    assert ([entry.msg for entry in entries[1:5]], entries[4].id) == ([one.msg for one in found.entries], found.next)
-    assert ((), entries[0].id, "n:1") == (late.entries, late.next, late.node)
+    assert ([entry.id for entry in entries[:900]], entries[899].id) == ([one.id for one in found.entries], found.next)
+    assert late.entries == found.entries[: len(late.entries)] != found.entries
+    assert late.entries[-1].id == late.next
+
+
+def scan_of(system, text):
+    """A search for a text."""
+    return DividedScan(system.client, Query(search=Search(text)).request(), Page)
 
 
 def test_an_event_with_an_old_time_has_no_id(system, subscriptions):
@@ -193,12 +200,14 @@ def test_an_event_with_an_old_time_has_no_id(system, subscriptions):
 
 
 def test_a_long_search_without_a_match_sends_its_progress(system, subscriptions):
-    """A client that reconnects goes on there; a stream of lines begins at once, and may be empty."""
+    """A client that reconnects goes on there; a stream of lines begins soon, and may be empty."""
     first, second = (system.store_message("cpu") for _ in range(2))
-    nothing = responses.ndjson(system.client, Page(entries=(), next=None, node="n:1"), Query(search=Search("disk")))
-    assert b"" == b"".join(Stream(nothing, lambda: None))
     for node in system.nodes.values():
-        node.journal.read = partial(ended_scan, second.id)  # type: ignore[method-assign]
+        node.journal.search = partial(ended_scan, second.id)  # type: ignore[method-assign]
+    for seconds, body in ((0.0, b""), (1.0, b"\n")):
+        scan, presenter = scan_of(system, "disk"), responses.Presenter(system.scheduler, frozenset(), Search())
+        nothing = responses.ndjson(scan, next(scan), presenter, clock=itertools.count(0, seconds).__next__)
+        assert body == b"".join(Stream(nothing, lambda: None))
     chunks = events_by_id(
         system.client,
         subscriptions,
@@ -212,21 +221,16 @@ def test_a_long_search_without_a_match_sends_its_progress(system, subscriptions)
     chunks.close()
 
 
-async def ended_scan(cursor, after, _limit, **_bounds):
+async def ended_scan(cursor, request):
     """A scan that ended at its deadline, at a cursor, without a match; the next one sees the end."""
-    return Matches([], None if after == cursor else cursor)
+    return Page(entries=(), next=None if request.after == cursor else cursor, node="")
 
 
 def test_a_page_of_a_search_is_limited_in_bytes(system):
-    """And ends with what was found when no node answers any more."""
+    """It ends with the message that reaches the limit."""
     entries = [system.store_message("x" * 60_000) for _ in range(40)]
-    first = Page(entries=(), next=ids.previous(entries[0].id), node="n:1")
-    page = responses.searched(system.client, first, Query(limit=1_000, search=Search("x")))
+    page = responses.fill_page(scan_of(system, "x"), 1_000)
     assert (18, entries[17].id) == (len(page.entries), page.next)
-    for node in NODES:
-        system.transport.kill(node)
-    short = responses.searched(system.client, page, Query(limit=1_000, search=Search("x")))
-    assert (18, entries[17].id) == (len(short.entries), short.next)
 
 
 @pytest.mark.parametrize("fields", ["{bad", "[]", "5"])

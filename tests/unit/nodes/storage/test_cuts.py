@@ -1,0 +1,70 @@
+"""The cuts that a node suggests follow the amount of data, not the clock."""
+
+import bisect
+import itertools
+from types import SimpleNamespace
+
+import pytest
+
+from common import ids
+from common.protocol.messages import CUT_ROUNDS, Read
+from nodes.storage.read import cuts
+
+LENGTH = 10_000  # messages of a segment
+
+
+def id_of(time_ms):
+    """An id with some time after 2001."""
+    return ids.first_id(10**12 + time_ms)
+
+
+def log_of(bounds_ms, *, is_remote=False):
+    """A catalog with a segment for each pair of times; `read` counts the entries that were read."""
+    segments = [SimpleNamespace(first_id=id_of(a), last_id=id_of(b), messages=LENGTH) for a, b in bounds_ms]
+
+    def overlapping(after, before, *, newest_first):
+        for segment in segments[:: -1 if newest_first else 1]:
+            if segment.last_id > after and segment.first_id < before:
+                log.read += 1
+                yield segment
+
+    log = SimpleNamespace(overlapping=overlapping, read=0, segments=SimpleNamespace(is_remote=lambda _: is_remote))
+    return log
+
+
+def suggested(log, cursor_ms, ratio, **options):
+    """The cuts for three nodes."""
+    return cuts.suggest(log, Read(after="", limit=1, scanners=3, **options), id_of(cursor_ms), ratio)
+
+
+@pytest.mark.parametrize("newest_first", [False, True])
+def test_parts_have_equal_numbers_of_whole_segments(newest_first):
+    """Although each segment takes twice the time of the one before it."""
+    bounds = [(2**number, 2 ** (number + 1) - 1) for number in range(1, 34)]
+    found = suggested(log_of(bounds), bounds[-3][0] if newest_first else bounds[2][1], 2, newest_first=newest_first)
+    ends = [id_of(last) for _, last in bounds]
+
+    assert ([25, 20, 15, 10, 5] if newest_first else [8, 13, 18, 23, 28]) == [bisect.bisect(ends, c) for c in found]
+
+
+def test_segments_that_overlap_are_cut_inside():
+    """As after a backfill host by host."""
+    found = suggested(log_of([(0, 1_000)] * 50), 100, 4)
+
+    assert pytest.approx([400, 700], abs=1) == [ids.time_ms(cut) - 10**12 for cut in found]
+
+
+def test_a_long_catalog_is_read_only_near_the_cursor():
+    """The last part then has the rest, and is cut later."""
+    log = log_of((start, end - 1) for start, end in itertools.pairwise(range(0, 200_000, 10)))
+
+    assert 3 * CUT_ROUNDS == len(suggested(log, 999, 3))
+    assert log.read <= 2 * cuts.MOST_SEGMENTS
+
+
+def test_a_small_rest_is_not_cut():
+    """A part of the archive must be much larger than a local one, because a node fetches many objects at once."""
+    bounds = [(start, start + 9) for start in range(0, 1_000, 10)]
+
+    assert suggested(log_of(bounds), 99, 2)
+    assert () == suggested(log_of(bounds), 899, 2) == suggested(log_of(bounds, is_remote=True), 99, 2)
