@@ -24,7 +24,8 @@ from facade.scheduler import connection_closed, set_from_call
 AHEAD_PER_NODE = 2  # limit on the parts of one scan that run ahead or whose replies wait, for each node
 MOST_AHEAD = 24  # the same for all scans of a facade; a reply has about PAGE_BYTES at most
 MOST_PARTS = 100  # a scan that has so many parts asks for no further cuts
-BRIEF_WORK = 0.4  # of a brief request, compared with a part
+FEW_PARTS = 3  # while more have not started, a part that slightly exceeds its time is continued, not cut
+BRIEF_WORK = 0.25  # of a brief request, compared with a part
 
 ScanReply = TypeVar("ScanReply", Page, Counted, Surveyed)
 
@@ -161,8 +162,14 @@ class DividedScan(Generic[ScanReply]):
                 expected += part.work * self._found / self._work
 
     def _claim(self, part: _ScanPart[ScanReply], node: str) -> "asyncio.Future[ScanReply]":
-        """Assign a part to a node, and complete its request. It asks for cuts only if another node could help."""
-        nodes = self._client.listed_nodes() if self._runs_ahead and len(self._parts) < MOST_PARTS else []
+        """Assign a part to a node, and complete its request.
+
+        It asks for cuts if another node could help, and if it may be long or the other nodes will soon have no part.
+        """
+        is_continued, unstarted = bool(part.node), sum(not other.reply for other in self._parts)
+        wants_cuts = self._runs_ahead and len(self._parts) < MOST_PARTS
+        wants_cuts &= part.request.brief or is_continued or unstarted <= FEW_PARTS
+        nodes = self._client.listed_nodes() if wants_cuts else []
         has_help = any(other != node and not self._load.running[other] for other in nodes) or bool(self._ahead)
         scanners = min(len(nodes), SCANNERS) if has_help else 0
         request = replace(part.request, scanners=scanners, brief=part.request.brief and bool(scanners))

@@ -20,12 +20,12 @@ from scripts.cluster import Cluster
 from tests.bench.load.prefill import cluster_with, data_option, prefilled, realistic, wait_until_checked
 from tests.bench.load.wrk import processes_of
 
-RARE, COMMON = r'msg~"[g-z]{14}\\d{3}[g-z]"', r'msg~"\\d\\d[g-z]"'  # regular expressions without a literal
+RARE, COMMON = 'msg~"[0-9][g-z]{9}[0-9]"', 'msg~"[0-9] [g-z][g-z] "'  # regular expressions without a literal
 QUESTIONS = {
     "a search": ("messages", {"q": RARE, "limit": "1000"}),
     "a search, newest first": ("messages", {"q": RARE, "limit": "1000", "order": "desc"}),
     "a count": ("counts", {"q": COMMON, "step": "30m", "by": "service"}),
-    "a count of numbers": ("counts", {"q": "took_ms>=100", "step": "all", "by": "kubernetes.pod"}),
+    "a shorter count": ("counts", {"q": "status>=200", "step": "all", "by": "kubernetes.pod", "of": "status"}),
 }
 
 

@@ -17,7 +17,7 @@ from nodes.storage.segments.catalog import Segment
 from nodes.storage.values import ABOVE_ALL
 
 MOST_SEGMENTS = 500  # limit on the entries of the catalog that are read on each side of the cursor
-SHORTEST = 0.12  # of the usual part; the request for a shorter one costs more than it saves
+SHORTEST = 0.1  # of the usual part; the request for a shorter one costs more than it saves
 FEWEST_MESSAGES = 8_192  # of a part, unless segments are shorter: a node decodes whole row groups
 ARCHIVED_MESSAGES = 1_000_000  # the same for the bucket, so that a part has as much as a node fetches at once
 SNAP = 0.2  # of a part; a cut moves this far to the bound of a segment, so that only one node opens that segment

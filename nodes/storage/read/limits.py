@@ -19,7 +19,7 @@ BATCH_S = 1.0  # limit on the processor time for testing the messages of one bat
 UNLIMITED_COST = 16  # up to this cost, a window has whole row groups, whose size is known, so it needs no limit
 QUEUED_COST = 1_000  # from this cost on, one long message may take half a second
 BRIEF_SHARE = 0.2  # of its usual time is given to a brief scan
-PART_SHARE = 0.5  # of that time should be enough for a part of a divided scan, also on a node that is slower
+PART_SHARE = 0.75  # of that time is planned for a part of a divided scan; each part costs some milliseconds more
 NARROWINGS = [1, 32, 10**9]  # by which the cost is multiplied; the last one leaves one message in each window
 
 T = TypeVar("T")
