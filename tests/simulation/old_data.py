@@ -25,6 +25,8 @@ DAY_BEGINS_MS = EPOCH_MS - 72 * HOUR_MS  # of the time that is backfilled
 HOURS = 4  # its duration
 OLD_MS = EPOCH_MS - 48 * HOUR_MS  # no other load dates its messages before this time, so counts up to it are known
 STRAGGLER_MS = 1_000_000_000_000  # in 2001
+# For scans that are too short for the nodes to suggest cuts.
+CUTS = tuple(ids.first_id(DAY_BEGINS_MS + minutes * 60_000) for minutes in (50, 120, 170))
 WORDS = ("alpha", "beta", "gamma")
 
 
@@ -329,11 +331,11 @@ class OldData:
 
 
 async def _scan(facade, request, expect):
-    """All replies to a read, in order. It is divided where the nodes suggest it, and the parts run at the same time."""
+    """All replies to a read, in order. A scan that ends early is divided, and its parts run at the same time."""
     replies, rest = [], [request]
     while len(rest) == 1:
-        replies.append(await facade.ask(replace(rest[0], scanners=2 * request.needs_scan), expect))
-        rest = rest_of(rest[0], replies[-1])
+        replies.append(reply := await facade.ask(replace(rest[0], scanners=2 * request.needs_scan), expect))
+        rest = rest_of(rest[0], replace(reply, cuts=reply.cuts or CUTS * request.needs_scan))
     for outcome in await asyncio.gather(*(_scan(facade, part, expect) for part in rest), return_exceptions=True):
         if isinstance(outcome, BaseException):
             raise outcome
