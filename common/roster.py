@@ -18,8 +18,7 @@ from common.config import Config
 from common.errors import FatalError
 from common.files import flush_folder, version_of, write_private
 from common.protocol.hosts import HOST_ENTRIES, HostAddress, HostAddresses, HostEntries, HostEntry
-from common.protocol.messages import ClusterIdText
-from common.protocol.replication import MEMBERS
+from common.protocol.messages import MEMBERS, ClusterIdText
 
 log = structlog.get_logger()
 

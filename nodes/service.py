@@ -128,9 +128,9 @@ def vector_of(finishes: Iterable[FinishAppend]) -> tuple[VectorEntry, ...]:
 
 def appended(node: str, entries: Sequence[Message], parts: Sequence[Part]) -> Appended:
     """The reply to a request whose messages were appended in these parts."""
-    stored_as = [entry.id for entry in entries] if any(places for places, _ in parts) else []
+    stored_as = list(ids_of(entries)) if any(finish.stored_as for _, finish in parts) else []
     for places, finish in parts:
-        for place, message_id in zip(places, finish.stored_as, strict=True):
+        for place, message_id in zip(places, finish.stored_as, strict=bool(finish.stored_as)):
             stored_as[place] = message_id
     return Appended(
         node=node,
@@ -315,7 +315,8 @@ class LoggingNode:
         places = [place for place, message_id in enumerate(ids_of(entries)) if message_id not in known]
         contexts = tuple(request.contexts[place] for place in places) if request.contexts else ()
         unknown = tuple(entries[place] for place in places)
-        reply = await self._store(structs.replace(request, entries=unknown, contexts=contexts, packed=None), began_s)
+        rest = structs.replace(request, entries=unknown, contexts=contexts, packed=None, keys=())
+        reply = await self._store(rest, began_s)
         return with_known(reply, entries, places, vector) if isinstance(reply, Appended) else reply
 
     async def _known_ids(self, request: Append) -> tuple[set[str], Vector]:
@@ -344,7 +345,9 @@ class LoggingNode:
             await self._journal.sealer.wait_if_behind()
         is_upgrading = 0 < self._replicator.wire < CUTOFF_WIRE  # older replicas cannot store a time of arrival
         arrived_ms = 0 if is_upgrading else min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS)
-        parts = await self._replicator.append_request(structs.replace(request, arrived_ms=arrived_ms))
+        if arrived_ms != request.arrived_ms:
+            request = structs.replace(request, arrived_ms=arrived_ms)
+        parts = await self._replicator.append_request(request)
         if refusal := not_stored(finish for _, finish in parts):
             return refusal
         reply = appended(self._address, entries, parts)

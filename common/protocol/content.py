@@ -13,6 +13,7 @@ VECTOR_ENTRIES = 10_000
 MESSAGE_BYTES = 65_536  # limit on one text in UTF-8; a log line with a long stack trace is below 10 kB
 FIELDS_BYTES = 65_536  # limit on the fields of one message as JSON in UTF-8; `[limits] fields_bytes` may be lower
 OLD_FIELDS_BYTES = 16_384  # the same up to wire version 5
+KEY_CHARACTERS = 255  # limit on an idempotency key
 
 Term = Annotated[int, Meta(ge=0)]
 Incarnation = Annotated[int, Meta(ge=0, le=2**63 - 1)]  # drawn at a start, and never 0; 63 bits fit SQLite's integers

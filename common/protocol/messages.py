@@ -36,6 +36,7 @@ WIRE = 7  # the highest one that it speaks
 RENEWAL_S = 1.0  # interval between two renewals
 LEASE_S = 3.0  # three renewals: one may be late, and a dead process is listed no longer than this
 
+MEMBERS = 100  # limit on the replicas in an in-sync set
 PAGE_MESSAGES = 1_000  # limit on the messages of one page; facades serve other requests after each page
 BATCH_S = 7.5  # time limit of a node for a batch; just below the time that a facade waits for it by default
 PENDING_S = 0.6  # a node answers PENDING after this wait for a read with a ticket; well within a facade's attempt
@@ -54,6 +55,7 @@ Timestamp = Annotated[int, Meta(ge=0, lt=2**48)]  # milliseconds since 1970, as 
 # A random number that all attempts of one request share, so that a node can answer PENDING and resume; 0 for none.
 Ticket = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 ClusterIdText = Annotated[str, Meta(pattern=r"^[0-9a-z.]{0,64}\Z")]  # empty: the process has none yet
+PackedKeys = Annotated[tuple[str, ...], Meta(max_length=PAGE_MESSAGES)]  # see `check_packed_keys`
 REASON_CHARACTERS = 1_000  # two sentences with a path and an address; `failure` cuts longer ones
 Reason = Annotated[str, Meta(max_length=REASON_CHARACTERS)]
 
@@ -127,12 +129,13 @@ class Append(WireMessage, frozen=True, kw_only=True):
         forwarded: another logging node forwards the request, because the receiver decides about its key.
         contexts: the request context of each message, if the batch has messages of several client requests.
         arrived_ms: the time from which the idempotency keys count; 0: the times in the ids.
-        packed: a batch without keys, instead of `entries`.
+        packed, keys: a batch instead of `entries`, and the key of each of its messages if they have keys.
+        owners: in a forwarded request, the listed replicas among which the sender has found the owner of the keys.
         fresh: the sender has made all ids itself, so only its own retry can repeat them. Other ids are looked up.
         ticket: as in Read, for that lookup.
     """
 
-    ADDED = ("arrived_ms", "packed", "fresh", "ticket")
+    ADDED = ("arrived_ms", "packed", "fresh", "ticket", "keys", "owners")
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     forwarded: bool = False
@@ -141,25 +144,36 @@ class Append(WireMessage, frozen=True, kw_only=True):
     packed: Packed | None = None
     fresh: bool = False
     ticket: Ticket = 0
+    keys: PackedKeys = ()
+    owners: Annotated[tuple[Name, ...], Meta(max_length=MEMBERS)] = ()
 
     @property
     def messages(self) -> Sequence[Message]:
         """The messages, packed or not."""
-        return self.packed or self.entries
+        return self.packed.with_keys(self.keys) if self.packed else self.entries
 
     @property
     def is_batch(self) -> bool:
         """True if a client sent these messages together; False for single posts, also if they share this request."""
-        return len(self.messages) > 1 and not self.contexts
+        return len(self.packed or self.entries) > 1 and not self.contexts
 
     def __post_init__(self) -> None:
         if self.packed and self.entries:
             raise InvalidMessageError("Append: give either entries or packed")
+        check_packed_keys(self.packed, self.keys)
         if self.contexts and len(self.contexts) != len(self.entries):
             raise InvalidMessageError(f"Append: {len(self.contexts)} contexts for {len(self.entries)} entries")
         for entry in self.entries:
             if not entry.msg.isascii() and text_bytes(entry.msg) > MESSAGE_BYTES:
                 raise InvalidMessageError(f"Append: msg is over {MESSAGE_BYTES} bytes of UTF-8")
+
+
+def check_packed_keys(packed: Packed | None, keys: Sequence[str]) -> None:
+    """Raise InvalidMessageError unless there are no keys, or valid ones for a packed batch."""
+    if keys:
+        if not packed:
+            raise InvalidMessageError("keys needs packed")
+        packed.check_keys(keys)
 
 
 class Erase(WireMessage, frozen=True, kw_only=True):
@@ -323,7 +337,8 @@ class Appended(WireReply, frozen=True, kw_only=True):
     Attributes:
         node: host:port of the node that the client asked.
         stored_as: the id under which each message is stored, in the order of the request; empty if no message has an
-            idempotency key, so that each is stored under its own id.
+            idempotency key, so that each is stored under its own id. It may also be empty if that is true of a packed
+            batch with keys.
         conflicts: the places, from 0, of messages whose idempotency key belongs to another content; they are not
             stored, and `stored_as` names the message that owns the key.
         expired: the places of messages that a node of version 5 or lower has refused as older than its retention.

@@ -1,8 +1,10 @@
-"""Packed batches: messages without keys as one compressed value, which travels from a facade to the disks unchanged.
+"""Packed batches: messages as one compressed value, which travels from a facade to the disks unchanged.
 
 Nodes check and store such a batch column by column. They make no object for each message unless somebody reads it.
+Idempotency keys travel beside the value, and a batch that has them is packed again for each owner of its keys.
 """
 
+import copy
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 from typing import NamedTuple, Self, overload
@@ -11,14 +13,17 @@ import cramjam
 import msgspec
 import re2
 
-from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES, Message, check_fields
+from common.errors import InvalidMessageError
+from common.protocol.content import FIELDS_BYTES, KEY_CHARACTERS, MESSAGE_BYTES, Message, check_fields
 
 PACKED_BYTES = 1_000_000  # limit on a batch before compression, so that it fits a frame even if it does not shrink
 PACKED_MESSAGES = 4_000  # limit on its messages
 PACKED_WIRE = 6  # the version that all processes must speak before nodes replicate a batch in this form
-WORTH_PACKING = 200  # minimum number of messages; shorter batches stay lists, so that nodes can commit them together
+PACKED_KEYS_WIRE = 7  # the same for a batch with keys
+WORTH_PACKING = 100  # minimum number of messages; shorter batches stay lists, so that nodes can commit them together
 
 _ID_SHAPE = b"00000000-0000-0000-0000-000000000000"
+_VISIBLE = bytes(range(0x21, 0x7F))
 _DIGITS_AS_ZERO = bytes.maketrans(b"123456789abcdef", b"0" * 15)
 # The fields of many messages, separated by a byte that UTF-8 does not use. Escapes are those that `canonical` writes.
 _STRING = rb'"(?:[^"\\\x00-\x1f\xff]|\\["\\bfnrt]|\\u00(?:0[0-7bef]|1[0-9a-f]))*"'
@@ -44,18 +49,21 @@ class Packed(Sequence[Message]):
     """At least one message. The constructor trusts its argument: use `checked` for what a peer has sent.
 
     Attributes:
-        data: the Columns as msgpack, in an LZ4 block that follows their size in 4 bytes.
+        keys: the idempotency key of each message; empty if they have none.
     """
+
+    keys: Sequence[str] = ()
 
     def __init__(self, data: bytes) -> None:
         self.data = data
 
     @classmethod
-    def of(cls, message_ids: Sequence[str], texts: Sequence[str], fields: Sequence[str]) -> Self:
-        """Pack three lists or tuples of equal length."""
-        columns = Columns(message_ids, texts, fields)
-        packed = cls(bytes(cramjam.lz4.compress_block(msgspec.msgpack.encode(columns))))
-        packed.columns = columns
+    def of(
+        cls, message_ids: Sequence[str], texts: Sequence[str], fields: Sequence[str], keys: Sequence[str] = ()
+    ) -> Self:
+        """The batch of some lists or tuples of equal length. It is compressed when its `data` is first needed."""
+        packed = cls.__new__(cls)
+        packed.columns, packed.keys = Columns(message_ids, texts, fields), keys
         return packed
 
     @classmethod
@@ -86,6 +94,32 @@ class Packed(Sequence[Message]):
             for fields in filter(None, self.columns.fields):
                 check_fields(fields)
 
+    def check_keys(self, keys: Sequence[str]) -> None:
+        """Raise InvalidMessageError unless each message gets a valid key, and the batch stays within PACKED_BYTES."""
+        joined = "".join(keys).encode(errors="surrogatepass")
+        if len(keys) != len(self) or self.unpacked_bytes + len(joined) > PACKED_BYTES:
+            raise InvalidMessageError(f"a packed batch needs a key for each message, within {PACKED_BYTES} bytes")
+        if not all(keys) or max(map(len, keys)) > KEY_CHARACTERS or joined.translate(None, _VISIBLE):
+            raise InvalidMessageError(f"a key must be 1 to {KEY_CHARACTERS} visible ASCII characters")
+
+    def with_keys(self, keys: Sequence[str]) -> Self:
+        """The same messages with these keys."""
+        if keys is self.keys or not (keys or self.keys):
+            return self
+        keyed = copy.copy(self)
+        keyed.keys = keys
+        return keyed
+
+    def at(self, places: Sequence[int]) -> Self:
+        """The batch of the messages at some indices."""
+        columns = filter(None, (*self.columns, self.keys))
+        return self.of(*([column[place] for place in places] for column in columns))
+
+    @cached_property
+    def data(self) -> bytes:
+        """The Columns as msgpack, in an LZ4 block that follows their size in 4 bytes."""
+        return bytes(cramjam.lz4.compress_block(msgspec.msgpack.encode(self.columns)))
+
     @cached_property
     def columns(self) -> Columns:
         """The messages, column by column."""
@@ -105,20 +139,20 @@ class Packed(Sequence[Message]):
         return len(self.columns.ids)
 
     def __iter__(self) -> Iterator[Message]:
-        return map(Message, *self.columns)
+        return map(Message, *self.columns, self.keys) if self.keys else map(Message, *self.columns)
 
     @overload
     def __getitem__(self, index: int) -> Message: ...
     @overload
     def __getitem__(self, index: slice) -> list[Message]: ...
     def __getitem__(self, index: int | slice) -> Message | list[Message]:
-        message_ids, texts, fields = self.columns
+        columns = (*self.columns, self.keys) if self.keys else self.columns
         if isinstance(index, slice):
-            return list(map(Message, message_ids[index], texts[index], fields[index]))
-        return Message(message_ids[index], texts[index], fields[index])
+            return list(map(Message, *[column[index] for column in columns]))
+        return Message(*[column[index] for column in columns])
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Packed) and self.data == other.data
+        return isinstance(other, Packed) and self.data == other.data and list(self.keys) == list(other.keys)
 
     def __hash__(self) -> int:
         return hash(self.data)
@@ -127,3 +161,8 @@ class Packed(Sequence[Message]):
 def ids_of(messages: Sequence[Message]) -> Sequence[str]:
     """The ids of some messages. For a packed batch, no Message objects are made."""
     return messages.columns.ids if type(messages) is Packed else [message.id for message in messages]
+
+
+def keys_of(messages: Sequence[Message]) -> Sequence[str]:
+    """The keys of some messages that all have one, as `ids_of`."""
+    return messages.keys if type(messages) is Packed else [message.key for message in messages]

@@ -9,6 +9,7 @@ from typing import Annotated, NamedTuple, overload
 from msgspec import UNSET, Meta
 
 from common.errors import InvalidMessageError
+from common.ids import first_id, time_ms
 from common.protocol.content import (
     Cursor,
     Fields,
@@ -21,10 +22,19 @@ from common.protocol.content import (
     Text,
     Vector,
 )
-from common.protocol.messages import PAGE_MESSAGES, Name, Timestamp, Wire, WireMessage, WireReply
+from common.protocol.messages import (
+    MEMBERS,
+    PAGE_MESSAGES,
+    Name,
+    PackedKeys,
+    Timestamp,
+    Wire,
+    WireMessage,
+    WireReply,
+    check_packed_keys,
+)
 from common.protocol.packed import Packed
 
-MEMBERS = 100  # limit on the replicas in an in-sync set
 # The term of a record which says that the message with its id is erased. Version 4 of the protocol refuses such a
 # record, so a replica that would keep the message never confirms it.
 ERASURE = -1
@@ -118,16 +128,37 @@ class Record(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PackedRecords(abc.Sequence[Record]):
-    """The messages of a packed batch as records with consecutive numbers, from `first` on."""
+    """The messages of a packed batch as records with consecutive numbers, from `first` on.
+
+    Attributes:
+        term, arrived_ms: if the batch has keys, the term in which they were decided, and when they arrived; a key
+            counts from the time in its id if that is later.
+    """
 
     first: int
     packed: Packed
+    term: int = 0
+    arrived_ms: int = 0
+
+    @property
+    def arrivals(self) -> list[int]:
+        """The `arrived_ms` of each record."""
+        if not self.arrived_ms:
+            return [0] * len(self)
+        bound = first_id(self.arrived_ms)
+        return [self.arrived_ms if message_id < bound else 0 for message_id in self.packed.columns.ids]
+
+    @property
+    def key_time_bounds(self) -> tuple[int, int]:
+        """The earliest and the latest time from which a key counts."""
+        message_ids = self.packed.columns.ids
+        return max(time_ms(min(message_ids)), self.arrived_ms), max(time_ms(max(message_ids)), self.arrived_ms)
 
     def __len__(self) -> int:
         return len(self.packed)
 
     def __iter__(self) -> abc.Iterator[Record]:
-        return map(Record.of, self.packed, itertools.count(self.first))
+        return map(self._record, self.packed, itertools.count(self.first))
 
     @overload
     def __getitem__(self, index: int) -> Record: ...
@@ -136,8 +167,12 @@ class PackedRecords(abc.Sequence[Record]):
     def __getitem__(self, index: int | slice) -> Record | tuple[Record, ...]:
         numbers = range(self.first, self.first + len(self))
         if isinstance(index, slice):
-            return tuple(map(Record.of, self.packed[index], numbers[index]))
-        return Record.of(self.packed[index], numbers[index])
+            return tuple(map(self._record, self.packed[index], numbers[index]))
+        return self._record(self.packed[index], numbers[index])
+
+    def _record(self, message: Message, sequence: int) -> Record:
+        is_late = self.arrived_ms and time_ms(message.id) < self.arrived_ms
+        return Record.of(message, sequence, self.term, self.arrived_ms if is_late else 0)
 
 
 class Join(WireMessage, frozen=True, kw_only=True):
@@ -214,10 +249,11 @@ class Replicate(WireMessage, frozen=True, kw_only=True):
         records: the records of the range, in ascending order.
         watermark: as in Heartbeat.
         arrivals: the `arrived_ms` of each record, if any has one; empty outside of a frame.
-        packed: instead of `records`, a message without a key for each number of the range.
+        packed: instead of `records`, a message for each number of the range.
+        keys, key_term, arrived_ms: the key of each packed message if they have keys; see PackedRecords.
     """
 
-    ADDED = ("arrivals", "packed")
+    ADDED = ("arrivals", "packed", "keys", "key_term", "arrived_ms")
 
     node: Name
     incarnation: Incarnation
@@ -229,15 +265,23 @@ class Replicate(WireMessage, frozen=True, kw_only=True):
     watermark: Sequence
     arrivals: Annotated[tuple[Timestamp, ...], Meta(max_length=PAGE_MESSAGES)] = ()
     packed: Packed | None = None
+    keys: PackedKeys = ()
+    key_term: Term = 0
+    arrived_ms: Timestamp = 0
 
     @property
     def all_records(self) -> abc.Sequence[Record]:
         """The records, packed or not."""
-        return PackedRecords(self.after + 1, self.packed) if self.packed else self.records
+        if not self.packed:
+            return self.records
+        return PackedRecords(self.after + 1, self.packed.with_keys(self.keys), self.key_term, self.arrived_ms)
 
     def __post_init__(self) -> None:
         if self.packed and (self.records or len(self.packed) != self.upto - self.after):
             raise InvalidMessageError("Replicate: packed must have a message for each number, and records none")
+        if not self.keys and (self.key_term or self.arrived_ms):
+            raise InvalidMessageError("Replicate: key_term and arrived_ms need keys")
+        check_packed_keys(self.packed, self.keys)
 
 
 class Replicated(WireReply, frozen=True, kw_only=True):

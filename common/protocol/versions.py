@@ -75,7 +75,12 @@ def for_version_6(request: Request) -> Request:
 def refuses_packed(request: Request, reason: str) -> bool:
     """True if an older node has refused a request for its packed batch. Versions 4 and 5 take no binary value."""
     is_packed = isinstance(request, Append | Replicate) and request.packed is not None
-    return is_packed and ("max_bin_len(0)" in reason or "unknown field `packed`" in reason)
+    return is_packed and ("max_bin_len(0)" in reason or "unknown field `packed`" in reason or refuses_keys(reason))
+
+
+def refuses_keys(reason: str) -> bool:
+    """True if a node of version 6 has refused a packed batch for its keys."""
+    return "unknown field `keys`" in reason
 
 
 def unpacked(request: Replicate) -> Replicate:
@@ -83,7 +88,9 @@ def unpacked(request: Replicate) -> Replicate:
     if not request.packed:
         return request
     records = next(batched(request.all_records, content_bytes, max_bytes=LIST_BYTES, max_items=PAGE_MESSAGES))
-    return structs.replace(request, records=tuple(records), upto=records[-1].sequence, packed=None)
+    return structs.replace(
+        request, records=tuple(records), upto=records[-1].sequence, packed=None, keys=(), key_term=0, arrived_ms=0
+    )
 
 
 def refuses_version_6(reason: str) -> bool:

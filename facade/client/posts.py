@@ -11,7 +11,7 @@ It looks for a `fresh` id only among recent arrivals. Only `append_all` takes id
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import repeat
+from itertools import islice, repeat
 from operator import attrgetter, ne
 
 import structlog
@@ -31,11 +31,12 @@ from common.errors import (
 )
 from common.protocol.content import Message, content_bytes, has_large_fields
 from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, Append, Appended
-from common.protocol.packed import Packed, ids_of
-from common.protocol.versions import OLD_FIELDS_LIMIT
+from common.protocol.packed import WORTH_PACKING, Packed, ids_of
+from common.protocol.versions import OLD_FIELDS_LIMIT, refuses_keys
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
 from common.telemetry.request_context import RequestContext
+from facade.client.gathering import Gathering
 from facade.scheduler import Scheduler
 
 log = structlog.get_logger()
@@ -156,7 +157,9 @@ class Posts:
         self._free = BATCHES_IN_FLIGHT
         self._scheduled = False
         self._refusal, self._refusal_ends_s = "", 0.0
-        self._single_s = self._packing_refused_s = float("-inf")
+        self._single_s = self._packing_refused_s = self._keys_refused_s = float("-inf")
+        # Batches with keys wait for the owners of these, which must not delay or fail the others.
+        self._plain, self._keyed = (Gathering(scheduler, self._store_group, clock) for _ in range(2))
 
     @property
     def refusal(self) -> str:
@@ -170,9 +173,9 @@ class Posts:
         """True if a client has recently posted a single message. Large batches then leave room for the next one."""
         return self._clock() - self._single_s < RECENT_S
 
-    def may_pack(self) -> bool:
-        """False if a node has recently refused a packed batch."""
-        return self._clock() - self._packing_refused_s >= UNPACKED_S
+    def may_pack(self, *, with_keys: bool = False) -> bool:
+        """False if a node has recently refused such a packed batch."""
+        return self._clock() - (self._keys_refused_s if with_keys else self._packing_refused_s) >= UNPACKED_S
 
     def append(self, entry: Message, timing: Timing | None = None) -> Acknowledgement:
         """Store a message at any logging node; its new id makes it safe to try the next node after a failure.
@@ -213,13 +216,43 @@ class Posts:
         `fresh` says that this process has just made all ids, whatever their times are.
         """
         if type(entries) is Packed:
-            return self._store(Append(entries=(), packed=entries, fresh=fresh), self._clock(), timing)
-        now_ms, oldest = self._now_ms(), min([entry.id for entry in filter(_key, entries)], default="")
-        is_late = oldest and now_ms - ids.time_ms(oldest) > CLOCKS_MS  # a key counts from its arrival
-        request = Append(entries=tuple(entries), arrived_ms=now_ms if is_late else 0, fresh=fresh)
+            arrived_ms = self._arrived_ms(entries.columns.ids if entries.keys else ())
+            request = Append(entries=(), packed=entries, keys=tuple(entries.keys), arrived_ms=arrived_ms, fresh=fresh)
+        else:
+            arrived_ms = self._arrived_ms([entry.id for entry in filter(_key, entries)])
+            request = Append(entries=tuple(entries), arrived_ms=arrived_ms, fresh=fresh)
         return self._store(request, self._clock(), timing)
 
-    # Batches
+    def outcomes_in_group(self, batch: Packed, size_bytes: int, timing: Timing) -> Iterable[Outcome]:
+        """Like `outcomes_of` for fresh messages that fit a list, but together with those of concurrent requests.
+
+        A batch that nodes may refuse for its times goes alone, because they refuse a request as a whole.
+        """
+        if self.refusal or ids.time_ms(max(batch.columns.ids)) - self._now_ms() > CLOCKS_MS:
+            return self._store_group(batch, (), timing)
+        outcomes, rows = (self._keyed if batch.keys else self._plain).store(batch, size_bytes, timing)
+        if isinstance(outcomes, Acknowledgements):
+            stored_as = outcomes.appended.stored_as[rows]
+            return Acknowledgements(batch, structs.replace(outcomes.appended, stored_as=stored_as))
+        return list(islice(outcomes, rows.start, rows.stop))
+
+    def _store_group(self, group: Packed, contexts: Sequence[RequestContext], timing: Timing) -> Iterable[Outcome]:
+        outcomes = self.outcomes_of(group if len(group) >= WORTH_PACKING else list(group), timing, fresh=True)
+        if len(contexts) > 1:  # the node knows only the first request
+            log.info(
+                "sent together",
+                messages=len(group),
+                request_ids=[context.request_id for context in contexts],
+                traceparents=[context.traceparent for context in contexts],
+            )
+        return outcomes
+
+    def _arrived_ms(self, keyed_ids: Sequence[str]) -> int:
+        """The time from which keys count, if that is not about the time in their ids; else 0."""
+        now_ms = self._now_ms()
+        return now_ms if keyed_ids and now_ms - ids.time_ms(min(keyed_ids)) > CLOCKS_MS else 0
+
+    # Batches of single posts
 
     def _in_batch(self, entry: Message, timing: Timing) -> Outcome:
         """Wait until a batch has taken the message, and for its outcome."""
@@ -290,8 +323,10 @@ class Posts:
             part, sent = self._part(request, left[:count])
             try:
                 appended = self._send(part, began_s + self._deadline_s - self._clock(), failures, timing)
-            except PackingRefusedError:
-                self._packing_refused_s = self._clock()
+            except PackingRefusedError as error:
+                self._keys_refused_s = self._clock()
+                if not refuses_keys(str(error)):
+                    self._packing_refused_s = self._clock()
                 continue
             except OldLimitError:
                 large = [place for place in left if has_large_fields(entries[place])]
@@ -327,7 +362,7 @@ class Posts:
     def _part(self, request: Append, places: Sequence[int]) -> tuple[Append, Sequence[int]]:
         """The next request for the messages at some indices, and the indices that fit into it."""
         entries = request.messages
-        if len(places) == len(entries) and (not request.packed or self.may_pack()):
+        if len(places) == len(entries) and (not request.packed or self.may_pack(with_keys=bool(request.keys))):
             return request, places
         if request.packed:
             lists = batched(
@@ -336,7 +371,7 @@ class Posts:
             places = next(lists)
         contexts = tuple(request.contexts[place] for place in places) if request.contexts else ()
         listed = tuple(entries[place] for place in places)
-        return structs.replace(request, entries=listed, contexts=contexts, packed=None), places
+        return structs.replace(request, entries=listed, contexts=contexts, packed=None, keys=()), places
 
     def _refused(self, entry: Message, failures: Sequence[PeerError], error: AheadError) -> RequestError | ServiceError:
         """The error of a message that is ahead of the clocks of all nodes.

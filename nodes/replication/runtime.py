@@ -17,7 +17,7 @@ from common.errors import DisconnectedError, PeerError, StoreError, TimedOutErro
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message
 from common.protocol.messages import BATCH_S, Append, Appended, Code, Failure, failure
-from common.protocol.packed import PACKED_WIRE
+from common.protocol.packed import PACKED_KEYS_WIRE, PACKED_WIRE, WORTH_PACKING, Packed
 from common.protocol.replication import Fence, InSyncSet, Record, Renew, Replicate, Standing
 from common.protocol.versions import (
     HISTORY_WIRE,
@@ -137,6 +137,8 @@ class Replicator:
 
     async def append_request(self, request: Append) -> list[Part]:
         """Append the messages of a client: those without keys here, and the others at the owners of their keys."""
+        if request.keys:
+            return await self._append_keyed(request, range(len(request.keys)), self.core.replica.own, request.owners)
         if request.packed:
             return [((), await self.append(request.packed if self.wire >= PACKED_WIRE else list(request.packed)))]
         entries = request.entries
@@ -144,30 +146,56 @@ class Replicator:
         if not keyed:
             return [((), await self.append(entries))] if entries else []
         if len(keyed) == len(entries):
-            return await self._append_keyed(request, keyed, self.core.replica.own)
+            return await self._append_keyed(request, keyed, self.core.replica.own, request.owners)
         parts, plain = await asyncio.gather(
-            self._append_keyed(request, keyed, self.core.replica.own),
+            self._append_keyed(request, keyed, self.core.replica.own, ()),
             self.append([entry for entry in entries if not entry.key]),
         )
         return [*parts, ((), plain)]
 
-    async def _append_keyed(self, request: Append, places: Sequence[int], owner: str) -> list[Part]:
-        """Append some messages of a request at a replica. This one splits them again unless it owns all their keys."""
-        entries = tuple([request.entries[place] for place in places])
+    async def _append_keyed(
+        self, request: Append, places: Sequence[int], owner: str, owners: tuple[str, ...]
+    ) -> list[Part]:
+        """Append some messages of a request at a replica. This one splits them again unless it owns all their keys.
+
+        `owners` are the replicas among which `owner` was found to own the keys; empty if that is not known yet.
+        """
+        entries = self._messages_at(request, places)
         if owner != self.core.replica.own:
-            forward = Append(entries=entries, forwarded=True, arrived_ms=request.arrived_ms)
+            if type(entries) is Packed:
+                forward = Append(
+                    entries=(),
+                    packed=entries,
+                    keys=tuple(entries.keys),
+                    owners=owners,
+                    forwarded=True,
+                    arrived_ms=request.arrived_ms,
+                )
+            else:
+                forward = Append(entries=tuple(entries), forwarded=True, arrived_ms=request.arrived_ms)
             reply = await (self._forward_batch if request.is_batch else self._forward)(owner, forward)
-            return [(places, forwarded(owner, reply, len(entries)))]
+            return [(places, forwarded(owner, reply, len(entries), is_packed=bool(forward.packed)))]
         token = self._next_token()
-        self.core.append_keyed(KeyedAppend(token, entries, request.forwarded, request.arrived_ms), self._loop.time())
+        append = KeyedAppend(token, entries, request.forwarded, request.arrived_ms, owners)
+        self.core.append_keyed(append, self._loop.time())
         outcome = await self._outcome(token)
         if isinstance(outcome, FinishAppend):
             return [(places, outcome)]
         appends = [
-            self._append_keyed(request, [places[index] for index in indexes], address)
+            self._append_keyed(request, [places[index] for index in indexes], address, outcome.owners)
             for address, indexes in outcome.places.items()
         ]
         return [part for parts in await asyncio.gather(*appends) for part in parts]
+
+    def _messages_at(self, request: Append, places: Sequence[int]) -> Sequence[Message]:
+        """Some keyed messages of a request. They stay packed if all peers accept that, unless only a few are left."""
+        messages = request.messages
+        if type(messages) is not Packed:
+            return tuple([messages[place] for place in places])
+        if len(places) == len(messages):
+            return messages if self.wire >= PACKED_KEYS_WIRE else tuple(messages)
+        part = messages.at(places)
+        return part if self.wire >= PACKED_KEYS_WIRE and len(part) >= WORTH_PACKING else tuple(part)
 
     async def _outcome(self, token: int) -> FinishAppend | Forward:
         self._finishes[token] = self._loop.create_future()
@@ -489,10 +517,12 @@ class Replicator:
             self.core.begin_incarnation(await self._journal.new_incarnation(), self._loop.time())
 
 
-def forwarded(owner: str, reply: Reply | PeerError, count: int) -> FinishAppend:
+def forwarded(owner: str, reply: Reply | PeerError, count: int, *, is_packed: bool = False) -> FinishAppend:
     """How the append of `count` forwarded messages ended, by the answer of their owner."""
     match reply:
-        case Appended(stored_as=stored_as, conflicts=conflicts, expired=expired) if len(stored_as) == count:
+        case Appended(stored_as=stored_as, conflicts=conflicts, expired=expired) if len(stored_as) == count or (
+            is_packed and reply.vector and not stored_as
+        ):
             origin, upto = reply.vector[0] if reply.vector else (0, 0)
             outcome = AppendOutcome.STORED if reply.vector else AppendOutcome.CONFLICT
             return FinishAppend(None, outcome, origin, upto, stored_as, conflicts, expired)

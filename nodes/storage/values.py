@@ -137,7 +137,7 @@ class SegmentLimits(NamedTuple):
     segment_bytes: int = 20_000_000
     group_rows: int = 8_192
     step_rows: int = 512
-    block_rows: int = 200
+    block_rows: int = 100
 
 
 DEFAULT_LIMITS = SegmentLimits()
@@ -190,8 +190,17 @@ def key_time_ms(record: Record) -> int:
     return record.arrived_ms or time_ms(record.id)
 
 
+def with_keys(records: Sequence[Record]) -> Sequence[Record]:
+    """Those records that have an idempotency key. A packed batch stays packed."""
+    if type(records) is PackedRecords:
+        return records if records.packed.keys else ()
+    return [record for record in records if record.key]
+
+
 def key_time_bounds(records: Sequence[Record]) -> tuple[int, int]:
     """The lowest and the highest `key_time_ms` of at least one record."""
+    if type(records) is PackedRecords:
+        return records.key_time_bounds
     times_ms = [record.arrived_ms for record in records if record.arrived_ms]
     if message_ids := [record.id for record in records if not record.arrived_ms]:
         times_ms += time_ms(min(message_ids)), time_ms(max(message_ids))
@@ -226,8 +235,15 @@ def digest(content: Content) -> str:
 
 def fingerprint(content: Content) -> str:
     """Like `digest`, but with 48 bits and several times as fast: every sealed key has one."""
-    members = sorted(content.fields[2:-1].split(',"'))  # in canonical JSON, this only separates members
-    return mmh3.mmh3_x64_128_digest("\0".join([*members, "", content.msg]).encode()).hex()[:FINGERPRINT_DIGITS]
+    return fingerprint_of(content.msg, content.fields)
+
+
+def fingerprint_of(text: str, fields: str) -> str:
+    """The `fingerprint` of a message that is given in parts."""
+    parts = fields[2:-1].split(',"')  # in canonical JSON, this only separates members
+    parts.sort()
+    parts += "", text
+    return mmh3.mmh3_x64_128_digest("\0".join(parts).encode()).hex()[:FINGERPRINT_DIGITS]
 
 
 def hour_of(message_id: str) -> int:

@@ -82,8 +82,8 @@ class FieldEncoder:
             encoded = [canonical(own | shared | own) for own in flat.rows]
         if (
             flat.width + len(shared) > limits.fields
-            or _exceeds(encoded, limits.fields_bytes)
-            or _exceeds(texts, limits.message_bytes)
+            or exceeds(encoded, limits.fields_bytes)
+            or exceeds(texts, limits.message_bytes)
         ):
             raise ValueError("too large")
         return encoded
@@ -98,7 +98,7 @@ def as_unicode(text: str) -> str:
     return text
 
 
-def _exceeds(texts: list[str], most_bytes: int) -> bool:
+def exceeds(texts: list[str], most_bytes: int) -> bool:
     """True if a text is too long; raises ValueError for a lone surrogate."""
     if (joined := "".join(texts)).isascii():
         return len(joined) > most_bytes and max(map(len, texts)) > most_bytes

@@ -21,7 +21,7 @@ from common.config import Limits
 from common.errors import RequestError
 from common.protocol.content import Message
 from facade.api.ingest.fields import FieldEncoder
-from facade.api.ingest.records import NO_FIELDS, ExactRecord, Item, LogRecord, RecordRun
+from facade.api.ingest.records import NO_FIELDS, ExactRecord, ExactRun, Item, LogRecord, RecordRun
 from facade.api.ingest.turns import checkpoint, slices
 
 DAY_MS = 86_400_000
@@ -111,10 +111,10 @@ class MessageMaker:
                 for start in range(0, len(group.texts), step):
                     yield from self._of_records(group.part(start, start + step), encoder, new_ids, client)
                     checkpoint()
-            elif isinstance(group[0], ExactRecord):
-                texts, fields = [record.text for record in group], [record.fields for record in group]
-                keys = _keys([record.key for record in group], client)
-                yield MessageRun([*islice(new_ids, len(group))], texts, fields, keys, is_exact=True)
+            elif isinstance(group, ExactRun):
+                made = [*islice(new_ids, len(group.texts))]
+                yield MessageRun(made, group.texts, group.fields, _keys(group.keys, client), is_exact=True)
+                checkpoint()
             else:
                 yield from group
 
@@ -144,11 +144,14 @@ class MessageMaker:
             yield MessageRun(made, *encoder.encode(run.texts, members), _keys(run.keys, client))
 
 
-def _groups(items: Iterable[Item]) -> Iterator[RecordRun | list[Any]]:
-    """The records of shippers in runs, and short lists of the other consecutive items that have the same type."""
+def _groups(items: Iterable[Item]) -> Iterator[RecordRun | ExactRun | list[Any]]:
+    """The records in runs, and short lists of the other consecutive items that have the same type."""
     for kind, same_kind in groupby(cast("Iterable[Any]", items), type):
-        if kind is RecordRun:
+        if kind is RecordRun or kind is ExactRun:
             yield from same_kind
+        elif kind is ExactRecord:
+            for exact in slices(same_kind):
+                yield ExactRun(*([*map(attrgetter(name), exact)] for name in ExactRecord.__struct_fields__))
         elif kind is LogRecord:
             for records in slices(same_kind):
                 if any(map(_shared, records)):

@@ -3,23 +3,30 @@
 import itertools
 import math
 from collections.abc import Iterator, Mapping
+from operator import itemgetter
 from typing import Any
+
+import msgspec
 
 from common.config import Limits
 from common.errors import InvalidMessageError, MediaTypeError, RequestError, TooLargeError
 from common.files import MARKS, why_no_text
-from common.protocol.content import canonical, text_bytes
+from common.protocol.content import canonical, is_plain_float, text_bytes
 from common.protocol.search import NAME_CHARACTERS
 from facade.api.coding import JSON, NDJSON, TEXT, text_of, type_and_charset
+from facade.api.ingest.fields import exceeds
+from facade.api.ingest.flattening import FEWEST_ROWS
 from facade.api.ingest.jsontext import LENIENT, STRICT, JsonDialect, as_utf8, kind
 from facade.api.ingest.records import (
     KEY,
     RECORDS,
     ExactRecord,
+    ExactRun,
     Item,
     LogRecord,
     RecordRun,
     RecordShape,
+    are_keys,
     json_type,
     records_of,
 )
@@ -31,6 +38,8 @@ _TYPES = {
     **dict.fromkeys(("application/ndjson", "application/jsonl", "application/x-jsonl"), NDJSON),
     **dict.fromkeys(("application/jsonlines", "application/x-jsonlines", "application/json-seq"), NDJSON),
 }
+_MEMBERS, _SCALARS = {"msg", "key", "fields"}, {str, int, bool, float}
+_encode_lines = msgspec.json.Encoder().encode_lines
 _CURL_FLAGS = {JSON: """--json '{"msg":"..."}'""", TEXT: f"-H 'Content-Type: {TEXT}'"}
 
 
@@ -73,7 +82,7 @@ def parse(
         return _items(dialect.lines(body, most), most, limits, shape)
     items = _items(dialect.values(body), most, limits, shape)
     first, *more = itertools.islice(items, 2)
-    if more or first is None or isinstance(first, RecordRun):
+    if more or first is None or isinstance(first, RecordRun | ExactRun):
         return itertools.chain([first], more, items)
     _within(body, limits.batch_bytes if shape else limits.body_bytes)
     if isinstance(first, RequestError):
@@ -113,11 +122,40 @@ def _items(lists: Iterator[list[Any]], most: int, limits: Limits, shape: RecordS
 
 
 def _messages(values: list[Any], limits: Limits) -> Iterator[Item]:
+    if len(values) >= FEWEST_ROWS and (run := _ordinary_messages(values, limits)):
+        yield run
+        return
     for value in values:
         try:
             yield _message(value, limits)
         except RequestError as error:
             yield error
+
+
+def _ordinary_messages(values: list[Any], limits: Limits) -> ExactRun | None:
+    """`_message` of each value, column by column; None if one is not valid or is unusual, or only some have keys."""
+    if set(map(type, values)) != {dict} or not (names := set[str]().union(*values)) <= _MEMBERS:
+        return None
+    try:
+        texts = list(map(itemgetter("msg"), values))
+        keys = list(map(itemgetter("key"), values)) if "key" in names else [""] * len(values)
+        objects = [value.get("fields", {}) for value in values]
+        members = list(itertools.chain.from_iterable(map(dict.values, objects)))
+        kinds, field_names = set(map(type, members)), set[str]().union(*objects)
+        fields = _encode_lines(objects).decode().split("\n")[:-1]
+        is_ordinary = (
+            all(texts)
+            and not exceeds(texts, limits.message_bytes)
+            and ("key" not in names or are_keys(keys, limits.key_characters))
+            and kinds <= _SCALARS
+            and (float not in kinds or all(map(is_plain_float, [one for one in members if type(one) is float])))
+            and all(1 <= len(name) <= NAME_CHARACTERS for name in field_names)
+            and max(map(len, objects)) <= limits.fields
+            and not exceeds(fields, limits.fields_bytes)
+        )
+    except (KeyError, TypeError, ValueError, RecursionError):  # a member is missing, or has another type
+        return None
+    return ExactRun(texts, ["" if text == "{}" else text for text in fields], keys) if is_ordinary else None
 
 
 def _is_array(body: bytes, dialect: JsonDialect) -> bool:

@@ -68,7 +68,7 @@ class PreparedBatch:
     @property
     def memory_bytes(self) -> int:
         """An upper bound on the memory of the items and their outcomes."""
-        return self._sizes[-1] + self.count * ITEM_BYTES
+        return self.size_bytes + self.count * ITEM_BYTES
 
     def add(self, run: MessageRun | RequestError | None) -> None:
         """Add messages, or an item that is not stored."""
@@ -84,6 +84,18 @@ class PreparedBatch:
                 run.__traceback__ = run.__cause__ = run.__context__ = None
             self.skipped[self.count] = run
 
+    @property
+    def size_bytes(self) -> int:
+        """An upper bound on the bytes of all texts, fields and keys."""
+        return self._sizes[-1]
+
+    def as_small(self) -> Packed | None:
+        """All messages, if they fit a list, and each has a key or none."""
+        message_ids, texts, fields, keys, _ = self.columns
+        if 0 < len(keys) <= PAGE_MESSAGES and self.size_bytes <= BATCH_BYTES and all(keys) == any(keys):
+            return Packed.of(message_ids, texts, fields, keys if keys[0] else ())
+        return None
+
     def part(self, start: int, share: float, *, may_pack: bool) -> Sequence[Message]:
         """The messages from index `start` on that fill this share of a request to a node; at least one."""
         message_ids, texts, fields, keys, _ = self.columns
@@ -91,7 +103,10 @@ class PreparedBatch:
             rows = slice(start, self._end(start, int(PACKED_PART_MESSAGES * share), int(PACKED_PART_BYTES * share)))
             if rows.stop - start >= WORTH_PACKING and not any(keys[rows]):
                 return Packed.of(message_ids[rows], texts[rows], fields[rows])
-        return self.columns.messages(start, self._end(start, int(PAGE_MESSAGES * share), int(BATCH_BYTES * share)))
+        rows = slice(start, self._end(start, int(PAGE_MESSAGES * share), int(BATCH_BYTES * share)))
+        if rows.stop - start >= WORTH_PACKING and all(keys[rows]):
+            return Packed.of(message_ids[rows], texts[rows], fields[rows], keys[rows])
+        return self.columns.messages(start, rows.stop)
 
     def _end(self, start: int, most: int, most_bytes: int) -> int:
         """The index after the last message that fits a part."""
@@ -255,6 +270,9 @@ class Upload:
 
     def _send(self, batch: PreparedBatch) -> list[Iterable[Outcome]]:
         """Send the messages in parts. Beside single posts, a large batch sends one small part at a time."""
+        posts, timing = self._client.posts, self._context.timing
+        if small := batch.as_small():
+            return [self._amended(small, posts.outcomes_in_group(small, batch.size_bytes, timing))]
         parts: list[Iterable[Outcome]] = []
         count, is_large = len(batch.columns.ids), batch.memory_bytes > MEDIUM_BYTES
         context, end = request_context.current(), 0
@@ -264,13 +282,13 @@ class Upload:
             share = POLITE_SHARE if is_polite else 1
             with request_context.use(context):
                 while end < count and not self._has_failed and is_polite == must_be_polite():
-                    index, part = len(parts), batch.part(end, share, may_pack=self._client.posts.may_pack())
+                    index, part = len(parts), batch.part(end, share, may_pack=posts.may_pack())
                     end += len(part)
                     parts.append(())  # keeps its place while others are sent
-                    parts[index] = self._append(part)
+                    parts[index] = self._amended(part, posts.outcomes_of(part, timing, fresh=True))
 
         def must_be_polite() -> bool:
-            return is_large and self._client.posts.has_single_posts()
+            return is_large and posts.has_single_posts()
 
         while end < count and not self._has_failed:
             if must_be_polite():
@@ -279,8 +297,7 @@ class Upload:
                 self._client.scheduler.all([partial(send_parts, is_polite=False)] * PARTS_AT_ONCE)
         return [*parts, [NOT_SENT] * (count - end)]
 
-    def _append(self, part: Sequence[Message]) -> Iterable[Outcome]:
-        outcomes = self._client.posts.outcomes_of(part, self._context.timing, fresh=True)
+    def _amended(self, part: Sequence[Message], outcomes: Iterable[Outcome]) -> Iterable[Outcome]:
         if isinstance(outcomes, Acknowledgements):
             return outcomes
         self._has_failed |= all(isinstance(outcome, ServiceError) for outcome in outcomes)

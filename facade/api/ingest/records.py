@@ -93,8 +93,16 @@ class ExactRecord(Struct, gc=False):
     key: str = ""
 
 
+class ExactRun(Struct, gc=False):
+    """Consecutive validated messages, as a column for each attribute of ExactRecord."""
+
+    texts: list[str]
+    fields: list[str]
+    keys: list[str]
+
+
 # An error rejects only its record; None is a blank line.
-Item = LogRecord | RecordRun | ExactRecord | RequestError | None
+Item = LogRecord | RecordRun | ExactRecord | ExactRun | RequestError | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,15 +132,35 @@ def records_of(values: list[Any], shape: RecordShape, key_characters: int) -> It
         all_have_text = False
     for is_ordinary, group in [(True, values)] if all_have_text else groupby(values, has_text):
         objects = list(group)
-        if not is_ordinary or "." in time_field or key_field:
+        keys = _keys_in(objects, shape, key_characters) if is_ordinary and "." not in time_field else None
+        if keys is None:
             yield from map(record_of, objects, repeat(shape), repeat(key_characters))
             continue
         count, texts = len(objects), lines_of([members.pop(msg_field) for members in objects])
         times = [members.pop(time_field, None) for members in objects] if time_field else [None] * count
+        if key_field:
+            for members in objects:
+                del members[key_field]
         if count < FEWEST_ROWS:  # they are converted together with the odd records around them
-            yield from map(LogRecord, texts, objects, times, repeat(time_field))
+            yield from map(LogRecord, texts, objects, times, repeat(time_field), keys)
         else:
-            yield RecordRun(texts, objects, times, [time_field] * count, [""] * count)
+            yield RecordRun(texts, objects, times, [time_field] * count, keys)
+
+
+def are_keys(values: list[Any], key_characters: int) -> bool:
+    """True if each of at least one value is a valid idempotency key."""
+    try:
+        return bool(KEY.fullmatch("".join(values))) and all(values) and max(map(len, values)) <= key_characters
+    except TypeError:
+        return False
+
+
+def _keys_in(objects: list[dict[str, Any]], shape: RecordShape, key_characters: int) -> list[str] | None:
+    """The key of each record, "" if the shape has none; None unless all are valid texts in a member of their own."""
+    if not (name := shape.key_field):
+        return [""] * len(objects)
+    keys: list[Any] = [members.get(name) for members in objects]
+    return keys if name not in (shape.msg_field, shape.time_field) and are_keys(keys, key_characters) else None
 
 
 def record_of(value: object, shape: RecordShape, key_characters: int = 255) -> LogRecord | RequestError | None:

@@ -3,11 +3,13 @@
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from hashlib import sha256
+from itertools import count, repeat
 from typing import NamedTuple
 
 from common.ids import time_ms
 from common.protocol.content import Message
-from common.protocol.replication import Record
+from common.protocol.packed import Packed, keys_of
+from common.protocol.replication import PackedRecords, Record
 from nodes.replication.core.effects import AppendOutcome, FindKeys, FinishAppend, Forward, Token
 from nodes.replication.core.records import Records
 from nodes.replication.core.state import Replica
@@ -25,12 +27,14 @@ class KeyedAppend(NamedTuple):
         entries: the messages, each with the id under which it is stored if its key is new.
         forwarded: another replica has forwarded them to this one, as the owner of their keys.
         arrived_ms: when they arrived at their facade; 0: at the times in their ids.
+        owners: the listed replicas among which this one was already found to own all keys, if it was.
     """
 
     token: Token
     entries: Sequence[Message]
     forwarded: bool = False
     arrived_ms: int = 0
+    owners: tuple[str, ...] = ()
 
 
 class Claims:
@@ -56,17 +60,19 @@ class Claims:
         self._waiting: list[KeyedAppend] = []  # for the next lookup
         self._finding: list[KeyedAppend] = []  # for the result of the running one
         self._is_looking_up = False
-        self._uncommitted: dict[str, Record] = {}  # by key; not on the disk when the last lookup began
+        # By key, the number of a record and its batch, if that was not on the disk when the last lookup began.
+        self._uncommitted: dict[str, tuple[int, Sequence[Record]]] = {}
         self._failed: dict[str, Claim] = {}  # keys whose commit failed; peers may have them
 
     def append(self, append: KeyedAppend) -> None:
         """Store keyed messages, each under the id of the first message with its key if there is one."""
-        places = self._places_by_owner(append.entries)
+        owners = tuple([member.address for member in self.replica.in_sync.listed])
+        places = {} if append.owners == owners else places_by_owner(keys_of(append.entries), owners)
         others = sorted(places.keys() - {self.replica.own})
         if others and append.forwarded:
             self._refuse([append], f"{others[0]} decides about this idempotency key")
         elif others:
-            self.replica.effects.append(Forward(append.token, places))
+            self.replica.effects.append(Forward(append.token, places, owners))
         elif sum(len(waiting.entries) for waiting in self._waiting) >= WAITING_KEYS:
             self._refuse([append], f"{WAITING_KEYS} messages wait for a lookup of their keys")
         else:
@@ -81,7 +87,7 @@ class Claims:
         if self._waiting and not self._is_looking_up and self.may_decide():
             self._forget_committed()
             self._finding, self._waiting, self._is_looking_up = self._waiting, [], True
-            self.replica.effects.append(FindKeys([entry.key for append in self._finding for entry in append.entries]))
+            self.replica.effects.append(FindKeys([key for append in self._finding for key in keys_of(append.entries)]))
 
     def found(self, claims: Mapping[str, Claim], failed: str = "") -> None:
         """Handle the result of the lookup: the last claim of each known key, or why it `failed`."""
@@ -104,7 +110,7 @@ class Claims:
     def commit_failed(self) -> None:
         """Remember the ids of uncommitted keys: a peer may have stored them, so a retry must get the same id."""
         self._forget_committed()
-        self._failed |= {key: _claim_of(record) for key, record in self._uncommitted.items()}
+        self._failed |= {key: self._uncommitted_claim(key) for key in self._uncommitted}
         self._failed = dict(list(self._failed.items())[-FAILED_KEYS:])
 
     def fail(self, reason: str) -> None:
@@ -114,9 +120,15 @@ class Claims:
 
     def _decide(self, append: KeyedAppend, stored: Mapping[str, Claim]) -> None:
         """Accept a record for each message, unless its key belongs to another content."""
+        entries, first = append.entries, self._records.next_sequence
+        if type(entries) is Packed and self._are_new(entries.keys, stored):
+            batch = PackedRecords(first, entries, self._term, append.arrived_ms)
+            self._uncommitted.update(zip(entries.keys, zip(count(first), repeat(batch)), strict=False))
+            self._records.accept(append.token, batch)
+            return
         records: list[Record] = []
-        stored_as, conflicts, first = [], [], self._records.next_sequence
-        for place, entry in enumerate(append.entries):
+        stored_as, conflicts = [], []
+        for place, entry in enumerate(entries):
             message_id, id_ms = entry.id, time_ms(entry.id)
             made_ms = max(append.arrived_ms, id_ms)
             if claim := self._unexpired_claim(entry.key, made_ms, stored):
@@ -127,32 +139,34 @@ class Claims:
                 continue
             sequence, arrived_ms = first + len(records), 0 if made_ms == id_ms else made_ms
             records.append(Record(sequence, message_id, entry.msg, entry.key, self._term, entry.fields, arrived_ms))
-            self._uncommitted[entry.key] = records[-1]
+            self._uncommitted[entry.key] = sequence, records
         if records:
             self._records.accept(append.token, records, stored_as, conflicts)
         else:
             finish = FinishAppend(append.token, AppendOutcome.CONFLICT, stored_as=stored_as, conflicts=conflicts)
             self.replica.effects.append(finish)
 
+    def _are_new(self, keys: Sequence[str], stored: Mapping[str, Claim]) -> bool:
+        """True if keys are distinct, and none has a claim."""
+        distinct = set(keys)
+        claimed = (stored, self._uncommitted, self._failed)
+        return len(distinct) == len(keys) and all(known.keys().isdisjoint(distinct) for known in claimed)
+
     def _unexpired_claim(self, key: str, made_ms: int, stored: Mapping[str, Claim]) -> Claim | None:
-        known = _claim_of(self._uncommitted[key]) if key in self._uncommitted else stored.get(key)
+        known = self._uncommitted_claim(key) if key in self._uncommitted else stored.get(key)
         for claim in (known, self._failed.get(key)):
             if claim and made_ms - claim.made_ms <= 1_000 * KEY_S:
                 return claim
         return None
 
-    def _places_by_owner(self, entries: Sequence[Message]) -> dict[str, list[int]]:
-        """The indexes of the entries, by the address of the replica that owns their keys."""
-        addresses = [member.address for member in self.replica.in_sync.listed]
-        weights = [[sha256(f"{address} {entry.key}".encode()).digest() for entry in entries] for address in addresses]
-        places = defaultdict(list)
-        for place, of_key in enumerate(zip(*weights, strict=True)):
-            places[addresses[of_key.index(max(of_key))]].append(place)
-        return places
+    def _uncommitted_claim(self, key: str) -> Claim:
+        sequence, batch = self._uncommitted[key]
+        record = batch[sequence - batch[0].sequence]
+        return Claim(record.id, digest(record), record.term, key_time_ms(record))
 
     def _forget_committed(self) -> None:
         upto = self.replica.vector.get(self.replica.incarnation, 0)
-        self._uncommitted = {key: record for key, record in self._uncommitted.items() if record.sequence > upto}
+        self._uncommitted = {key: entry for key, entry in self._uncommitted.items() if entry[0] > upto}
 
     def _take_all(self) -> list[KeyedAppend]:
         appends, self._finding, self._waiting = self._finding + self._waiting, [], []
@@ -162,5 +176,12 @@ class Claims:
         self.replica.effects += [FinishAppend(append.token, AppendOutcome.REFUSED, reason=reason) for append in appends]
 
 
-def _claim_of(record: Record) -> Claim:
-    return Claim(record.id, digest(record), record.term, key_time_ms(record))
+def places_by_owner(keys: Sequence[str], addresses: Sequence[str]) -> dict[str, list[int]]:
+    """The indexes of some keys, by the address of the replica that owns them."""
+    encoded = list(map(str.encode, keys))
+    prefixes = [f"{address} ".encode() for address in addresses]
+    weights = [[sha256(prefix + key).digest() for key in encoded] for prefix in prefixes]
+    places = defaultdict(list)
+    for place, of_key in enumerate(zip(*weights, strict=True)):
+        places[addresses[of_key.index(max(of_key))]].append(place)
+    return places

@@ -116,10 +116,14 @@ class FindKeys:
 
 @dataclass(frozen=True, slots=True)
 class Forward:
-    """Tell the caller to split a keyed append: `places` has the indexes of its messages by the owner of their keys."""
+    """Tell the caller to split a keyed append: `places` has the indexes of its messages by the owner of their keys.
+
+    `owners` are the listed replicas, among which these were chosen.
+    """
 
     token: Token
     places: Mapping[str, Sequence[int]]
+    owners: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -69,7 +69,7 @@ class Records:
         self, token: Token, records: Sequence[Record], stored_as: Sequence[str] = (), conflicts: Sequence[int] = ()
     ) -> None:
         """Commit and send records numbered from `next_sequence`; FinishAppend follows when all members have them."""
-        own, upto, size = self.replica.incarnation, records[-1].sequence, total_bytes(records)
+        own, upto, size = self.replica.incarnation, self.next_sequence + len(records) - 1, total_bytes(records)
         self._own_writes.append(Range(own, upto - len(records), upto, records))
         self.recent.append(self._own_writes[-1])
         self.replica.pending[own] = upto
@@ -302,7 +302,7 @@ class Records:
 
     def _replicate(self, peer: Peer, part: Range) -> None:
         replica = self.replica
-        packed = part.records.packed if type(part.records) is PackedRecords else None
+        batch = part.records if type(part.records) is PackedRecords else None
         peer.sent[part.origin] = part.upto
         peer.watermark_sent = replica.watermark
         member = replica.in_sync.find(peer.identity)
@@ -315,8 +315,11 @@ class Records:
                 origin=part.origin,
                 after=part.after,
                 upto=part.upto,
-                records=() if packed else tuple(part.records),
-                packed=packed,
+                records=() if batch else tuple(part.records),
+                packed=batch.packed if batch else None,
+                keys=tuple(batch.packed.keys) if batch else (),
+                key_term=batch.term if batch else 0,
+                arrived_ms=batch.arrived_ms if batch else 0,
                 watermark=replica.watermark,
             ),
         )

@@ -119,7 +119,7 @@ class Log:
         in_rows = [key for (key,) in select_among(self.sql, "SELECT key FROM messages WHERE key", keys)]
         messages = list(self._all_rows(f"key {IN_LIST}", as_list(in_rows))) if in_rows else []
         if keys and self.last_id:
-            blocks = with_keys_between(catalog.in_tier(self.sql, Tier.BLOCK), keys)
+            blocks = catalog.blocks_within(self.sql, "key", min(keys), max(keys))
             messages += decoded(place for _, place in self.find(blocks, "key", keys, self.stored_reader))
         return sorted(messages, key=lambda stored: stored.arrival)
 
@@ -129,7 +129,7 @@ class Log:
             return []
         ordered = sorted(message_ids)
         if len(tiers) == 1 and Tier.BLOCK in tiers:
-            near = catalog.in_tier(self.sql, Tier.BLOCK)
+            near = catalog.blocks_within(self.sql, "id", ordered[0], ordered[-1])
         else:
             near = catalog.overlapping(self.sql, ordered[0][:-1], f"{ordered[-1]}~", tiers=tiers)
         return [segment for segment in near if segment.messages and within(segment, ordered)]

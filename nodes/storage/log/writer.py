@@ -98,6 +98,7 @@ class LogWriter(Log):
         """Store records whose ids and keys are new and distinct as a block."""
         block, span = blocks.write(self.sql, packed, header, last_key_ms)
         self.add(block, [span], sums_of(zip(packed.columns.ids, checksums_of(*packed.columns), strict=True)))
+        blocks.cache_hashes(self.segments, block, packed, header)
         return block
 
     def remove(self, message_ids: Collection[str]) -> None:
@@ -157,6 +158,7 @@ class LogWriter(Log):
         """Delete a block that a new segment has; False, with nothing done, if it has changed since it was read."""
         if is_unchanged := catalog.find(self.sql, block.name) == block:
             self.drop(block.name)
+            blocks.uncache(self.segments, block.name)
         return is_unchanged
 
     # The catalog

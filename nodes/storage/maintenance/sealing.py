@@ -20,11 +20,12 @@ from nodes.storage.log.snapshot import Log
 from nodes.storage.log.unsealed import RowStep
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments import catalog, claims, columns, ordering, writer
+from nodes.storage.segments.batch import times_of
 from nodes.storage.segments.catalog import Segment, Span, Tier
 from nodes.storage.segments.claims import ClaimPage
 from nodes.storage.segments.store import Segments
 from nodes.storage.segments.sums import Sums, sums_of
-from nodes.storage.values import AFTER_ARRIVALS, BEFORE_ARRIVALS, SegmentLimits
+from nodes.storage.values import AFTER_ARRIVALS, BEFORE_ARRIVALS, SegmentLimits, fingerprint_of
 
 STEP_BYTES = 1_000_000  # limit on what one transaction deletes
 STEP_BLOCKS = 16  # limit on the blocks that one transaction deletes
@@ -166,7 +167,14 @@ def _claims(records: pa.RecordBatch, rest: Callable[[], None]) -> list[ClaimPage
     if records["key"].null_count == len(records):
         return []
     rest()
-    return claims.pages_of(columns.keyed_records(records))
+    keyed = records.filter(records["key"].is_valid()) if records["key"].null_count else records
+    keys, message_ids, texts, fields, terms, arrivals = (
+        keyed[name].to_pylist() for name in ("key", "id", "msg", "fields", "term", "arrived_ms")
+    )
+    times_ms = [
+        arrived_ms or id_ms for arrived_ms, id_ms in zip(arrivals, times_of(keyed["id"]).to_pylist(), strict=True)
+    ]
+    return claims.pages_of_columns(keys, message_ids, list(map(fingerprint_of, texts, fields)), terms, times_ms)
 
 
 def _step_bytes(move: Move) -> int:

@@ -10,7 +10,7 @@ import sqlite3
 import zlib
 from array import array
 from collections.abc import Iterator, Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -57,15 +57,20 @@ class Header(NamedTuple):
 def split(origin: int, records: Sequence[Record]) -> tuple[Packed, Header]:
     """The two parts of a block, for at least one record."""
     if isinstance(records, PackedRecords):
-        return records.packed, Header(origin, records.first, None, {})
+        keys = records.packed.keys
+        keyed = {"key": keys, "term": [records.term] * len(keys), "arrived_ms": records.arrivals} if keys else {}
+        return records.packed, Header(origin, records.first, None, _optional(keyed))
     columns = dict(zip(RECORD_COLUMNS, zip(*records, strict=True), strict=True))
-    optional = {
-        name: columns[name]
-        for name in OPTIONAL_COLUMNS
-        if columns[name].count(RECORD_COLUMNS[name].default) < len(records)
-    }
     packed = Packed.of(columns["id"], columns["msg"], columns["fields"])
-    return packed, Header(origin, records[0].sequence, columns["sequence"], optional)
+    return packed, Header(origin, records[0].sequence, columns["sequence"], _optional(columns))
+
+
+def _optional(columns: Mapping[str, Sequence[Any]]) -> dict[str, Sequence[Any]]:
+    return {
+        name: values
+        for name, values in columns.items()
+        if name in OPTIONAL_COLUMNS and values.count(RECORD_COLUMNS[name].default) < len(values)
+    }
 
 
 def write(connection: sqlite3.Connection, packed: Packed, header: Header, last_key_ms: int) -> tuple[Segment, Span]:
@@ -95,6 +100,25 @@ def write(connection: sqlite3.Connection, packed: Packed, header: Header, last_k
     connection.execute("INSERT INTO blocks VALUES (?, ?, ?)", (block.name, encoded, packed.data))
     sequences = header.sequences or (header.first, header.first + len(packed) - 1)
     return block, Span(header.origin, min(sequences) - 1, max(sequences))
+
+
+def cache_hashes(segments: Segments, block: Segment, packed: Packed, header: Header) -> None:
+    """Spare the next commits from decoding a new block: the batches of concurrent senders overlap in ids and keys."""
+    for name, values in (("id", packed.columns.ids), ("key", header.keys)):
+        if values:
+            segments.hashes.get((block.name, name), partial(_sorted_hashes, values))
+
+
+def uncache(segments: Segments, name: str) -> None:
+    """Free the memory of a block that is deleted."""
+    segments.decoded.discard(name)
+    for key in (name, (name, "id"), (name, "key")):
+        segments.hashes.discard(key)
+
+
+def _sorted_hashes(values: Sequence[Any]) -> tuple[Sequence[int], int]:
+    hashes = array("q", sorted(map(hash, values)))
+    return hashes, hashes.itemsize * len(hashes)
 
 
 def read(connection: sqlite3.Connection, block: Segment) -> tuple[Packed, Header]:
@@ -223,12 +247,7 @@ class BlockReader(Reader):
 
     def _hashes(self, name: str) -> Sequence[int]:
         """The hashes of a column, in ascending order."""
-
-        def load() -> tuple[Sequence[int], int]:
-            hashes = array("q", sorted(map(hash, self._content.columns[name])))
-            return hashes, hashes.itemsize * len(hashes)
-
-        return self._segments.hashes.get((self.segment.name, name), load)
+        return self._segments.hashes.get((self.segment.name, name), lambda: _sorted_hashes(self._content.columns[name]))
 
     @property
     def _content(self) -> _Content:

@@ -162,6 +162,12 @@ def in_tier(connection: sqlite3.Connection, tier: Tier) -> Iterator[Segment]:
     return _select(connection, f"{_BY_ENTRY} tier = ? ORDER BY last_arrival", tier)
 
 
+def blocks_within(connection: sqlite3.Connection, column: str, lowest: str, highest: str) -> Iterator[Segment]:
+    """The blocks whose range of the column "id" or "key" overlaps two inclusive bounds, in the order of arrival."""
+    condition = f"tier = ? AND +last_{column} >= ? AND +first_{column} <= ? ORDER BY last_arrival"
+    return _select(connection, f"{_BY_ENTRY} {condition}", Tier.BLOCK, lowest, highest)
+
+
 def overlapping(
     connection: sqlite3.Connection, after: str, before: str, *, newest_first: bool = False, tiers: Iterable[Tier] = Tier
 ) -> Iterator[Segment]:

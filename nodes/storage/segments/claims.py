@@ -45,6 +45,12 @@ def pages_of(records: Iterable[Record]) -> list[ClaimPage]:
     return [_encode(claims[start : start + PAGE_CLAIMS]) for start in range(0, len(claims), PAGE_CLAIMS)]
 
 
+def pages_of_columns(keys: Sequence[str], *claims: Sequence[Any]) -> list[ClaimPage]:
+    """Encode claims that are given as their keys, and a column for each attribute of Claim."""
+    starts = range(0, len(keys), PAGE_CLAIMS)
+    return [_page([column[start : start + PAGE_CLAIMS] for column in (keys, *claims)]) for start in starts]
+
+
 class ClaimIndex:
     """Stores and finds claims. It may name pages that a snapshot lacks, but never omits one; any thread may read it."""
 
@@ -142,10 +148,12 @@ def _numbers(shard: bytes, tag: bytes) -> Iterator[int]:
 
 
 def _encode(claims: Sequence[tuple[str, Claim]]) -> ClaimPage:
-    keys = [key for key, _ in claims]
-    columns = [keys, *zip(*(claim for _, claim in claims), strict=True)]
+    return _page([[key for key, _ in claims], *zip(*(claim for _, claim in claims), strict=True)])
+
+
+def _page(columns: Sequence[Sequence[Any]]) -> ClaimPage:
     data = bytes(cramjam.zstd.compress(msgspec.msgpack.encode(columns), level=3))
-    return ClaimPage(keys, max(claim.made_ms for _, claim in claims), data)
+    return ClaimPage(columns[0], max(columns[-1]), data)
 
 
 def _write(connection: sqlite3.Connection, number: int, page: ClaimPage) -> None:

@@ -65,6 +65,11 @@ class Cache:
             while self._free_bytes < 0:
                 self._free_bytes += self._values.popitem(last=False)[1][1]
 
+    def discard(self, key: Hashable) -> None:
+        """Remove the value of a key, if it has one."""
+        with self._lock:
+            self._free_bytes += self._values.pop(key, (None, 0))[1]
+
 
 class Segments:
     """The segment files of a journal.

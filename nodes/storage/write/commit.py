@@ -10,7 +10,15 @@ from nodes.storage.db.tables import Version, add_incarnation, advance, set_meta
 from nodes.storage.log import pending
 from nodes.storage.log.writer import LogWriter, Numbered
 from nodes.storage.segments import blocks
-from nodes.storage.values import Range, SegmentLimits, Unresolved, key_time_bounds, key_time_ms, records_after
+from nodes.storage.values import (
+    Range,
+    SegmentLimits,
+    Unresolved,
+    key_time_bounds,
+    key_time_ms,
+    records_after,
+    with_keys,
+)
 from nodes.storage.write import aliases, erasures, keys, retention
 from nodes.storage.write.screening import NO_SUSPECTS, Suspects
 
@@ -128,7 +136,7 @@ class _Commit:
             return False
         last_ms = 0
         if new_keys := header.keys:
-            first_ms, last_ms = key_time_bounds([record for record in records if record.key])
+            first_ms, last_ms = key_time_bounds(with_keys(records))
             is_unused = self._suspects.keys.isdisjoint(new_keys) and keys.are_unused(
                 log, new_keys, first_ms, self._now_s
             )

@@ -20,7 +20,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment
 from nodes.storage.segments.reader import Probe
 from nodes.storage.segments.remote import NotFetchedError
-from nodes.storage.values import Range, key_time_bounds
+from nodes.storage.values import Range, key_time_bounds, with_keys
 from nodes.storage.write import keys
 
 
@@ -44,26 +44,32 @@ NO_SUSPECTS = Suspects(frozenset(), frozenset())
 
 def screen(log: Log, ranges: Sequence[Range], listed: Collection[int]) -> Suspects:
     """The suspects among some records; `listed` are the origins that have looked up their imports."""
-    fresh, late, keyed = list[str](), list[str](), list[Record]()
+    fresh, late, new_keys, key_times_ms = list[str](), list[str](), list[str](), list[int]()
     for part in ranges:
-        is_fresh = part.origin in listed
+        is_fresh, keyed = part.origin in listed, with_keys(part.records)
         if type(part.records) is PackedRecords:
             (fresh if is_fresh else late).extend(part.records.packed.columns.ids)
+            new_keys += part.records.packed.keys
+            key_times_ms += key_time_bounds(keyed) if keyed else ()
             continue
+        if keyed := [record for record in keyed if record.term >= 0]:
+            new_keys += [str(record.key) for record in keyed]
+            key_times_ms += key_time_bounds(keyed)
         for record in part.records:
             if record.term >= 0:
                 is_repair = record.term and not record.key
                 (fresh if is_fresh and not is_repair else late).append(record.id)
-                keyed += [record] if record.key else []
     suspect_ids = _probe(log, log.containing(late, SEALED), "id", late)
     if fresh and min(fresh) <= log.last_id:
         fresh.sort()
         recent = catalog.recent(log.sql, meta_number(log.sql, RECENT_AFTER))
         suspect_ids |= _probe(log, (segment for segment in recent if within(segment, fresh)), "id", fresh)
     suspect_keys = set[str]()
-    if new_keys := [str(record.key) for record in keyed]:
+    if new_keys:
         suspect_keys = {key for key, _ in log.segments.claims.find(log.sql, new_keys)}
-        suspect_keys |= _probe(log, keys.unindexed(log, new_keys, *key_time_bounds(keyed)), "key", new_keys)
+        suspect_keys |= _probe(
+            log, keys.unindexed(log, new_keys, min(key_times_ms), max(key_times_ms)), "key", new_keys
+        )
     return Suspects(suspect_ids, suspect_keys)
 
 

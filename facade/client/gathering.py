@@ -1,0 +1,111 @@
+"""Group commit for small batches: those that clients post at the same time travel to the nodes as one batch.
+
+A request costs three nodes as much as several hundred of its messages, and only a long one is stored as a block. So a
+group fills while the previous one is under way, and leaves when the loop is idle. A lone batch does not wait.
+"""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import chain
+from typing import Generic, NamedTuple, TypeVar
+
+from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES
+from common.protocol.packed import Packed
+from common.telemetry import request_context
+from common.telemetry.metrics import Timing
+from common.telemetry.request_context import RequestContext
+from facade.scheduler import Event, Scheduler, set_from_call
+
+IDLE_S = 0.025  # limit on the wait for an idle loop: about the time in which a facade parses a full group
+HOLD_S = 0.1  # limit on the wait of a group, so that one at a slow or hung node does not hold up the next ones
+
+T = TypeVar("T")
+
+
+class Share(NamedTuple, Generic[T]):
+    """The result of a group, and the indices of one batch's messages in the group."""
+
+    result: T
+    rows: slice
+
+
+@dataclass(slots=True, eq=False)
+class _Group(Generic[T]):
+    """Batches that are sent together. The request of the first one sends them."""
+
+    is_due: Event
+    result: "asyncio.Future[T]"
+    batches: list[Packed] = field(default_factory=list)
+    contexts: list[RequestContext] = field(default_factory=list)
+    timing: Timing = field(default_factory=Timing)
+    count: int = 0
+    size_bytes: int = 0
+    sent_s: float = 0.0
+
+
+class Gathering(Generic[T]):
+    """Joins batches into groups that fit one list of messages. All of them have keys, or none.
+
+    Args:
+        scheduler: runs the requests.
+        store: stores a group within its own deadline. It also gets the contexts of the group's requests.
+        clock: seconds from any start.
+    """
+
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        store: Callable[[Packed, list[RequestContext], Timing], T],
+        clock: Callable[[], float],
+    ) -> None:
+        self._scheduler, self._store, self._clock = scheduler, store, clock
+        self._filling: _Group[T] | None = None
+        self._last_sent: asyncio.Future[T] | None = None
+
+    def store(self, batch: Packed, size_bytes: int, timing: Timing) -> Share[T]:
+        """Store a batch of at most PAGE_MESSAGES and LIST_BYTES with its group; raises what storing the group does."""
+        began_s, group = self._clock(), self._group_for(len(batch), size_bytes)
+        rows = slice(group.count, group.count + len(batch))
+        group.count, group.size_bytes = rows.stop, group.size_bytes + size_bytes
+        group.batches.append(batch)
+        group.contexts += filter(None, [request_context.current()])
+        if group.count == PAGE_MESSAGES:
+            group.is_due.set()
+        if not rows.start:
+            self._send_when_due(group)
+        result = self._scheduler.wait(group.result)
+        timing.add("queue", group.sent_s - began_s)
+        timing.include(group.timing)
+        return Share(result, rows)
+
+    def _group_for(self, count: int, size_bytes: int) -> _Group[T]:
+        """The group that is filling if it has room; else that one leaves, and a new one begins."""
+        if group := self._filling:
+            if group.count + count <= PAGE_MESSAGES and group.size_bytes + size_bytes <= LIST_BYTES:
+                return group
+            group.is_due.set()
+        self._filling = _Group(self._scheduler.event(), self._scheduler.create_future())
+        return self._filling
+
+    def _send_when_due(self, group: _Group[T]) -> None:
+        def when_idle(*_: object) -> None:
+            self._scheduler.when_idle(group.is_due.set, IDLE_S)
+
+        if self._last_sent and not self._last_sent.done():
+            self._last_sent.add_done_callback(when_idle)
+        else:
+            when_idle()
+        group.is_due.wait(HOLD_S)
+        if self._filling is group:
+            self._filling = None
+        self._last_sent, group.sent_s = group.result, self._clock()
+        set_from_call(group.result, partial(self._store, _joined(group.batches), group.contexts, group.timing))
+
+
+def _joined(batches: list[Packed]) -> Packed:
+    if len(batches) == 1:
+        return batches[0]
+    columns = zip(*((*batch.columns, batch.keys) for batch in batches), strict=True)
+    return Packed.of(*(list(chain.from_iterable(parts)) for parts in columns))
