@@ -7,6 +7,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
+from itertools import repeat
 from operator import add
 
 import uuid_utils
@@ -32,7 +33,12 @@ def consecutive(make_id: Callable[[], str] = new_id) -> Iterator[str]:
     """
     while True:
         yield (first := make_id())
-        yield from map(f"{first[:-3]}%03x".__mod__, range(int(first[-3:], 16) + 1, 16**3))
+        yield from map(add, repeat(first[:-3]), _last_digits()[int(first[-3:], 16) + 1 :])
+
+
+@functools.cache
+def _last_digits() -> list[str]:
+    return [f"{number:03x}" for number in range(16**3)]
 
 
 class RecordIds:

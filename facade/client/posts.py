@@ -325,8 +325,7 @@ class Posts:
                 appended = self._send(part, began_s + self._deadline_s - self._clock(), failures, timing)
             except PackingRefusedError as error:
                 self._keys_refused_s = self._clock()
-                if not refuses_keys(str(error)):
-                    self._packing_refused_s = self._clock()
+                self._packing_refused_s = self._packing_refused_s if refuses_keys(str(error)) else self._clock()
                 continue
             except OldLimitError:
                 large = [place for place in left if has_large_fields(entries[place])]

@@ -17,7 +17,7 @@ from common.errors import DisconnectedError, PeerError, StoreError, TimedOutErro
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message
 from common.protocol.messages import BATCH_S, Append, Appended, Code, Failure, failure
-from common.protocol.packed import PACKED_KEYS_WIRE, PACKED_WIRE, WORTH_PACKING, Packed
+from common.protocol.packed import PACKED_KEYS_WIRE, PACKED_WIRE, WORTH_PACKING, Packed, keys_of
 from common.protocol.replication import Fence, InSyncSet, Record, Renew, Replicate, Standing
 from common.protocol.versions import (
     HISTORY_WIRE,
@@ -47,6 +47,7 @@ from nodes.replication.core.effects import (
     Send,
 )
 from nodes.replication.core.machine import Core, PeerRequest
+from nodes.replication.core.owners import SERIES_WIRE, series_of
 from nodes.replication.core.state import Phase, Versions
 from nodes.storage.journal import SqliteJournal
 
@@ -161,6 +162,8 @@ class Replicator:
         `owners` are the replicas among which `owner` was found to own the keys; empty if that is not known yet.
         """
         entries = self._messages_at(request, places)
+        if not self.wire and any(series_of(key) != key for key in keys_of(entries)):  # their owner depends on it
+            await self.until(lambda: self.wire > 0 or self.core.phase is not Phase.READY)
         if owner != self.core.replica.own:
             if type(entries) is Packed:
                 forward = Append(
@@ -176,7 +179,7 @@ class Replicator:
             reply = await (self._forward_batch if request.is_batch else self._forward)(owner, forward)
             return [(places, forwarded(owner, reply, len(entries), is_packed=bool(forward.packed)))]
         token = self._next_token()
-        append = KeyedAppend(token, entries, request.forwarded, request.arrived_ms, owners)
+        append = KeyedAppend(token, entries, request.forwarded, request.arrived_ms, owners, self.wire >= SERIES_WIRE)
         self.core.append_keyed(append, self._loop.time())
         outcome = await self._outcome(token)
         if isinstance(outcome, FinishAppend):

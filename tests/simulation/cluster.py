@@ -514,8 +514,9 @@ class Facade(Host):
         began_s, message_id, failures = world.now_s, self.simulation.new_id(), []
         try:
             request = Append(entries=(Message(message_id, text, key=key),), fresh=True)
-            if not key and text.endswith(("0", "5")):
-                request = Append(entries=(), packed=Packed.of([message_id], [text], [""]), fresh=True)
+            if text.endswith(("0", "5")):
+                packed = Packed.of([message_id], [text], [""])
+                request = Append(entries=(), packed=packed, keys=(key,) if key else (), fresh=True)
             reply = await self.ask(request, Appended, failures)
             outcome = WriteOutcome.FAIL if reply.expired or reply.conflicts else WriteOutcome.OK
             message_id = next(iter(reply.stored_as), message_id)

@@ -163,17 +163,21 @@ class OldData:
         for line, entry in zip(lines, entries, strict=True):
             line.is_uncertain |= bool(line.sent) and not line.stored_as
             line.sent[entry.id] = self.world.now_s
-        if lines[0].key:
+        if lines[0].key and len(lines) % 2:
+            keys = tuple(line.key for line in lines)
+            request = Append(entries=(), packed=_packed(entries), keys=keys, arrived_ms=now_ms, fresh=True)
+        elif lines[0].key:
             request = Append(entries=entries, arrived_ms=now_ms, fresh=True)
         else:
             request = Append(entries=(), packed=_packed(entries), fresh=True)
         reply = await self._append(facade, request, lines)
-        for place, (line, entry) in enumerate(zip(lines, entries, strict=True)):
+        stored_as = reply.stored_as or [entry.id for entry in entries]
+        for place, line in enumerate(lines):
             if place in reply.conflicts:
                 self._broken += [f"{line.text} was refused"] * (line.erasing_s == NEVER)
             elif not line.stored_as:
-                line.stored_as, line.stored_s = reply.stored_as[place] if line.key else entry.id, self.world.now_s
-            elif reply.stored_as[place] != line.stored_as and not line.is_uncertain:
+                line.stored_as, line.stored_s = stored_as[place], self.world.now_s
+            elif stored_as[place] != line.stored_as and not line.is_uncertain:
                 # A node that catches up after retention has removed a message does not learn its key.
                 line.is_uncertain = self._expires_s(line) < NEVER
                 self._divided.append(line)

@@ -47,6 +47,7 @@ _ESCAPED_COLON = re.compile(rb"\\u003[aA]")
 _ZEROS = bytes.maketrans(b"123456789", b"0" * 9)
 _ERRORS = (msgspec.MsgspecError, ValueError, RecursionError)
 _decode_lines = msgspec.json.Decoder().decode_lines
+_encode_lines = msgspec.json.Encoder().encode_lines
 _decode_items = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
@@ -290,7 +291,8 @@ def _not_json(name: str) -> NoReturn:
 
 def _has_unique_names(data: bytes, values: list[Any]) -> bool:
     """A repeated name loses its colon in decoding, which only an escaped colon could make up for."""
-    return data.count(b":") == msgspec.json.encode(values).count(b":") and not _ESCAPED_COLON.search(data)
+    encoded = _encode_lines(values)
+    return encoded == data or (data.count(b":") == encoded.count(b":") and not _ESCAPED_COLON.search(data))
 
 
 def _lenient_text(data: bytes) -> str:

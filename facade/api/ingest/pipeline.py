@@ -259,7 +259,7 @@ class Upload:
         batch = PreparedBatch()
         for run in self._maker.runs(items, self._context.client, defaults):
             batch.add(run)
-            if isinstance(run, MessageRun) and run.is_exact and run.size() > OLD_FIELDS_BYTES:
+            if isinstance(run, MessageRun) and run.is_exact and max(map(len, run.fields)) > OLD_FIELDS_BYTES // 4:
                 self._exact.update(message.id for message in filter(has_large_fields, run.messages()))
             if batch.count > RECORDS:
                 raise TooLargeError(TOO_MANY_RECORDS)

@@ -1,8 +1,6 @@
-"""Idempotency keys: which replica owns a key, and how the owner decides about a batch of keyed messages."""
+"""Idempotency keys: how the owner of a key decides about a batch of keyed messages."""
 
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from hashlib import sha256
 from itertools import count, repeat
 from typing import NamedTuple
 
@@ -11,6 +9,7 @@ from common.protocol.content import Message
 from common.protocol.packed import Packed, keys_of
 from common.protocol.replication import PackedRecords, Record
 from nodes.replication.core.effects import AppendOutcome, FindKeys, FinishAppend, Forward, Token
+from nodes.replication.core.owners import places_by_owner
 from nodes.replication.core.records import Records
 from nodes.replication.core.state import Replica
 from nodes.storage.values import KEY_S, Claim, covers, digest, key_time_ms
@@ -28,6 +27,7 @@ class KeyedAppend(NamedTuple):
         forwarded: another replica has forwarded them to this one, as the owner of their keys.
         arrived_ms: when they arrived at their facade; 0: at the times in their ids.
         owners: the listed replicas among which this one was already found to own all keys, if it was.
+        by_series: the keys of a series have one owner.
     """
 
     token: Token
@@ -35,13 +35,14 @@ class KeyedAppend(NamedTuple):
     forwarded: bool = False
     arrived_ms: int = 0
     owners: tuple[str, ...] = ()
+    by_series: bool = False
 
 
 class Claims:
     """Appends the keyed messages whose keys this replica owns, and has the others forwarded.
 
-    One replica, the owner, decides about each key, so that each key has one message. Rendezvous hashing among the
-    listed replicas chooses it. A key is stored in the record of its message, and so is replicated with it. When the
+    One replica, the owner, decides about each key, so that each key has one message. The module `owners`
+    chooses it. A key is stored in the record of its message, and so is replicated with it. When the
     in-sync set changes, a new owner may lack records that the previous one accepted. It decides only when it has
     everything that the other members had when they adopted the new set.
 
@@ -67,7 +68,8 @@ class Claims:
     def append(self, append: KeyedAppend) -> None:
         """Store keyed messages, each under the id of the first message with its key if there is one."""
         owners = tuple([member.address for member in self.replica.in_sync.listed])
-        places = {} if append.owners == owners else places_by_owner(keys_of(append.entries), owners)
+        keys = () if append.owners == owners else keys_of(append.entries)
+        places = places_by_owner(keys, owners, by_series=append.by_series)
         others = sorted(places.keys() - {self.replica.own})
         if others and append.forwarded:
             self._refuse([append], f"{others[0]} decides about this idempotency key")
@@ -174,14 +176,3 @@ class Claims:
 
     def _refuse(self, appends: Sequence[KeyedAppend], reason: str) -> None:
         self.replica.effects += [FinishAppend(append.token, AppendOutcome.REFUSED, reason=reason) for append in appends]
-
-
-def places_by_owner(keys: Sequence[str], addresses: Sequence[str]) -> dict[str, list[int]]:
-    """The indexes of some keys, by the address of the replica that owns them."""
-    encoded = list(map(str.encode, keys))
-    prefixes = [f"{address} ".encode() for address in addresses]
-    weights = [[sha256(prefix + key).digest() for key in encoded] for prefix in prefixes]
-    places = defaultdict(list)
-    for place, of_key in enumerate(zip(*weights, strict=True)):
-        places[addresses[of_key.index(max(of_key))]].append(place)
-    return places

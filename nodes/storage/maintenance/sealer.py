@@ -141,9 +141,11 @@ class Sealer:
         if not (sources := await journal.in_background(read)):
             return False
         had_hidden_rows = any(isinstance(source.place, Segment) and source.place.mask for source in sources)
+        arrival = journal.last_arrival()
         try:
             sealed = await journal.in_thread(partial(sealing.write, segments, sources, journal.sizes, self._rest))
-            await journal.in_thread(pa.default_memory_pool().release_unused)
+            if journal.last_arrival() - arrival < MANY:  # else the next segment would soon take the memory again
+                await journal.in_thread(pa.default_memory_pool().release_unused)
             segments.unfinished = frozenset(segment.name for segment, _ in sealed.segments)
             await journal.in_transaction(partial(sealing.list_hidden, sealed=sealed))
             for moves in sealed.transactions:

@@ -97,12 +97,14 @@ def read_blocks(log: Log, blocks: Iterable[Segment], rest: Callable[[], None]) -
 
 def write(segments: Segments, sources: list[SealInput], limits: SegmentLimits, rest: Callable[[], None]) -> Sealed:
     """Store the records of some sources durably, with stragglers in files of their own. `sources` is emptied."""
+    sources.sort(key=lambda source: source.records["id"][0].as_py())
     places = [(source.place, len(source.records), source.sums, _claims(source.records, rest)) for source in sources]
     records = pa.concat_batches([source.records for source in sources])
     sources.clear()
     order = pc.sort_indices(records["id"]).cast(pa.int64())
-    records, written = records.take(order), []
-    cuts = ordering.straggler_cuts(records)
+    if not order.equals(pa.arange(0, len(order))):
+        records = records.take(order)
+    written, cuts = [], ordering.straggler_cuts(records)
     for start, stop in itertools.pairwise(cuts):
         encoded = writer.encode(records[start:stop], limits.group_rows, rest)
         segments.write(encoded.segment.name, encoded.data)

@@ -9,8 +9,8 @@ import itertools
 import sqlite3
 import zlib
 from array import array
-from collections.abc import Iterator, Mapping, Sequence
-from functools import cached_property, partial
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -106,18 +106,21 @@ def cache_hashes(segments: Segments, block: Segment, packed: Packed, header: Hea
     """Spare the next commits from decoding a new block: the batches of concurrent senders overlap in ids and keys."""
     for name, values in (("id", packed.columns.ids), ("key", header.keys)):
         if values:
-            segments.hashes.get((block.name, name), partial(_sorted_hashes, values))
+            segments.hashes.put((block.name, name), *_cached(map(hash, values)))
 
 
 def uncache(segments: Segments, name: str) -> None:
     """Free the memory of a block that is deleted."""
     segments.decoded.discard(name)
-    for key in (name, (name, "id"), (name, "key")):
-        segments.hashes.discard(key)
+    segments.hashes.discard(name)
+    for column in ("id", "key"):
+        segments.hashes.discard((name, column))
+        segments.hashes.discard((name, column, "sorted"))
 
 
-def _sorted_hashes(values: Sequence[Any]) -> tuple[Sequence[int], int]:
-    hashes = array("q", sorted(map(hash, values)))
+def _cached(numbers: Iterable[int]) -> tuple[Sequence[int], int]:
+    """Some hashes in a compact form, and its size."""
+    hashes = array("q", list(numbers))
     return hashes, hashes.itemsize * len(hashes)
 
 
@@ -175,10 +178,12 @@ class BlockReader(Reader):
 
     def find(self, column: str, wanted: Probe) -> list[tuple[str, int]]:
         """Decodes the block only if its cached hashes have a wanted one."""
-        (values, hashes), known = wanted.for_blocks, self._hashes(column)
+        values, hashes = wanted.for_blocks
         if len(hashes) > FEW:
-            is_absent = hashes.isdisjoint(known)
+            is_absent = hashes.isdisjoint(self._hashes(column))
         else:
+            key = (self.segment.name, column, "sorted")
+            known = self._segments.hashes.get(key, lambda: _cached(sorted(self._hashes(column))))
             is_absent = all(known[bisect.bisect(known, number) - 1] != number for number in hashes)
         if is_absent:
             return []
@@ -246,8 +251,10 @@ class BlockReader(Reader):
         return self._segments.hashes.get(self.segment.name, lambda: ("".join(self.values("id", rows)), size))
 
     def _hashes(self, name: str) -> Sequence[int]:
-        """The hashes of a column, in ascending order."""
-        return self._segments.hashes.get((self.segment.name, name), lambda: _sorted_hashes(self._content.columns[name]))
+        """The hashes of a column."""
+        return self._segments.hashes.get(
+            (self.segment.name, name), lambda: _cached(map(hash, self._content.columns[name]))
+        )
 
     @property
     def _content(self) -> _Content:

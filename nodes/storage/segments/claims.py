@@ -57,6 +57,7 @@ class ClaimIndex:
     def __init__(self) -> None:
         self._shards: dict[int, bytearray] = defaultdict(bytearray)
         self._first = self._last = 0  # the numbers of the pages that it covers
+        self._highest = ""  # of its keys; those of our clients ascend, so new ones need no look-up
 
     def load(self, connection: sqlite3.Connection) -> None:
         """Index the stored pages, which takes 1 to 2 s for a million keys."""
@@ -94,15 +95,15 @@ class ClaimIndex:
             count = bisect.bisect_left(starts, lowest, key=lambda start: shard[start : start + NUMBER_BYTES])
             del shard[: count * _ENTRY_BYTES]
 
-    def _index(self, number: int, keys: Iterable[str]) -> None:
-        self._last, shards = number, self._shards
+    def _index(self, number: int, keys: Sequence[str]) -> None:
+        self._last, self._highest, shards = number, max(self._highest, *keys), self._shards
         for code in map(hash, keys):
             entry = (code >> SHARD_BITS & _TAG_MASK) << 8 * NUMBER_BYTES | number
             shards[code & _SHARD_MASK] += entry.to_bytes(_ENTRY_BYTES)
 
     def _pages_with(self, keys: Iterable[str]) -> list[int]:
         numbers: set[int] = set()
-        for code in map(hash, keys) if self._shards else ():
+        for code in map(hash, filter(self._highest.__ge__, keys)):
             tag = (code >> SHARD_BITS & _TAG_MASK).to_bytes(TAG_BYTES)
             if (shard := self._shards.get(code & _SHARD_MASK)) and tag in shard:
                 numbers.update(_numbers(bytes(shard), tag))  # a copy, because other threads change the shard

@@ -97,6 +97,11 @@ def _consistent(fields):
     """Make fields agree that belong together: one context for each entry, and fields of messages in compact JSON."""
     for entry in fields["entries"] if isinstance(fields.get("entries"), list) else ():
         entry[2] = content.canonical({"a": entry[2]}) if entry[2] else ""
+    if fields.get("keys") and fields.get("packed"):
+        fields["keys"] = [f"key-{len(fields['keys'][0]) * index}" for index in range(len(Packed(fields["packed"])))]
+    elif "entries" in fields or "records" in fields:
+        for name in ("keys", "key_term", *["arrived_ms"] * ("records" in fields)):
+            fields.pop(name, None)
     if batch := fields.get("packed"):  # it stands alone, and fills the range of a Replicate
         fields |= {name: [] for name in ("entries", "records", "arrivals") if name in fields}
         if "upto" in fields:

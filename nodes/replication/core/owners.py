@@ -1,0 +1,34 @@
+"""Which replica owns an idempotency key: rendezvous hashing among the listed ones.
+
+The Python client numbers its keys in series, each with a random name. A series has one owner, so that its batches are
+not split. Earlier versions hash every key whole, so this holds only while all processes speak SERIES_WIRE.
+"""
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from hashlib import sha256
+
+SERIES_WIRE = 7
+SERIES_CHARACTERS = 32  # the name of a series, which a counter of 8 digits follows
+SERIES_KEY_CHARACTERS = 40
+COUNTER_START = "00"  # tells the counter from the end of most hashes of this length
+
+
+def places_by_owner(keys: Sequence[str], addresses: Sequence[str], *, by_series: bool) -> Mapping[str, Sequence[int]]:
+    """The indexes of some keys, by the address of the replica that owns them."""
+    names = list(map(series_of, keys)) if by_series else keys
+    distinct = list(dict.fromkeys(names))
+    weights = [[sha256(f"{address} {name}".encode()).digest() for name in distinct] for address in addresses]
+    owners = [addresses[of_name.index(max(of_name))] for of_name in zip(*weights, strict=True)]
+    if len(set(owners)) <= 1:
+        return dict.fromkeys(owners, range(len(keys)))
+    owner_of, places = dict(zip(distinct, owners, strict=True)), defaultdict(list)
+    for place, name in enumerate(names):
+        places[owner_of[name]].append(place)
+    return places
+
+
+def series_of(key: str) -> str:
+    """The name of a key's series; the key itself if it has another form."""
+    is_numbered = len(key) == SERIES_KEY_CHARACTERS and key.startswith(COUNTER_START, SERIES_CHARACTERS)
+    return key[:SERIES_CHARACTERS] if is_numbered else key
