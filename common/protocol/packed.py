@@ -20,7 +20,7 @@ PACKED_BYTES = 1_000_000  # limit on a batch before compression, so that it fits
 PACKED_MESSAGES = 4_000  # limit on its messages
 PACKED_WIRE = 6  # the version that all processes must speak before nodes replicate a batch in this form
 PACKED_KEYS_WIRE = 7  # the same for a batch with keys
-WORTH_PACKING = 100  # minimum number of messages; shorter batches stay lists, so that nodes can commit them together
+WORTH_PACKING = 200  # minimum number of messages; shorter batches stay lists, so that nodes can commit them together
 
 _ID_SHAPE = b"00000000-0000-0000-0000-000000000000"
 _VISIBLE = bytes(range(0x21, 0x7F))

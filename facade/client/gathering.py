@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
-from typing import Generic, NamedTuple, TypeVar
+from typing import Generic, TypeVar
 
 from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES
 from common.protocol.packed import Packed
@@ -24,15 +24,8 @@ HOLD_S = 0.1  # limit on the wait of a group, so that one at a slow or hung node
 T = TypeVar("T")
 
 
-class Share(NamedTuple, Generic[T]):
-    """The result of a group, and the indices of one batch's messages in the group."""
-
-    result: T
-    rows: slice
-
-
 @dataclass(slots=True, eq=False)
-class _Group(Generic[T]):
+class _BatchGroup(Generic[T]):
     """Batches that are sent together. The request of the first one sends them."""
 
     is_due: Event
@@ -61,11 +54,14 @@ class Gathering(Generic[T]):
         clock: Callable[[], float],
     ) -> None:
         self._scheduler, self._store, self._clock = scheduler, store, clock
-        self._filling: _Group[T] | None = None
+        self._filling: _BatchGroup[T] | None = None
         self._last_sent: asyncio.Future[T] | None = None
 
-    def store(self, batch: Packed, size_bytes: int, timing: Timing) -> Share[T]:
-        """Store a batch of at most PAGE_MESSAGES and LIST_BYTES with its group; raises what storing the group does."""
+    def store(self, batch: Packed, size_bytes: int, timing: Timing) -> tuple[T, slice]:
+        """Store a batch of at most PAGE_MESSAGES and LIST_BYTES with its group.
+
+        Returns: the result of the whole group, and the indices of the batch in it. Raises what `store` raises.
+        """
         began_s, group = self._clock(), self._group_for(len(batch), size_bytes)
         rows = slice(group.count, group.count + len(batch))
         group.count, group.size_bytes = rows.stop, group.size_bytes + size_bytes
@@ -78,18 +74,18 @@ class Gathering(Generic[T]):
         result = self._scheduler.wait(group.result)
         timing.add("queue", group.sent_s - began_s)
         timing.include(group.timing)
-        return Share(result, rows)
+        return result, rows
 
-    def _group_for(self, count: int, size_bytes: int) -> _Group[T]:
+    def _group_for(self, count: int, size_bytes: int) -> _BatchGroup[T]:
         """The group that is filling if it has room; else that one leaves, and a new one begins."""
         if group := self._filling:
             if group.count + count <= PAGE_MESSAGES and group.size_bytes + size_bytes <= LIST_BYTES:
                 return group
             group.is_due.set()
-        self._filling = _Group(self._scheduler.event(), self._scheduler.create_future())
+        self._filling = _BatchGroup(self._scheduler.event(), self._scheduler.create_future())
         return self._filling
 
-    def _send_when_due(self, group: _Group[T]) -> None:
+    def _send_when_due(self, group: _BatchGroup[T]) -> None:
         def when_idle(*_: object) -> None:
             self._scheduler.when_idle(group.is_due.set, IDLE_S)
 
@@ -97,7 +93,9 @@ class Gathering(Generic[T]):
             self._last_sent.add_done_callback(when_idle)
         else:
             when_idle()
-        group.is_due.wait(HOLD_S)
+        ends_s = self._clock() + HOLD_S
+        while not group.is_due.is_set() and (left_s := ends_s - self._clock()) > 0:
+            group.is_due.wait(left_s)
         if self._filling is group:
             self._filling = None
         self._last_sent, group.sent_s = group.result, self._clock()

@@ -137,7 +137,7 @@ class SegmentLimits(NamedTuple):
     segment_bytes: int = 20_000_000
     group_rows: int = 8_192
     step_rows: int = 512
-    block_rows: int = 100
+    block_rows: int = 200
 
 
 DEFAULT_LIMITS = SegmentLimits()

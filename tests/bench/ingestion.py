@@ -19,20 +19,23 @@ from tests.support.versions import checkout_of
 
 OTLP = ("/v1/logs", "application/x-protobuf")
 LARGEST_BYTES = 20_000_000
+SMALL_BATCH = 100
 
 
 @click.command()
 @click.argument("commit")
 @click.option("--records", type=Path, help="A file of JSON lines with `log` and `time`, instead of generated ones.")
-@click.option("--count", default=300_000, show_default=True, help="Records of an NDJSON run; the others send a fifth.")
+@click.option("--count", default=300_000, show_default=True, help="Records of an NDJSON run; the others send fewer.")
 @click.option("--rounds", default=3, show_default=True, help="Runs of each side for each format.")
-def main(*, commit, records, count, rounds):
+@click.option("--only", multiple=True, help="Run only the workloads whose names contain this. Repeatable.")
+def main(*, commit, records, count, rounds, only):
     """Print medians as `this checkout / baseline = ratio`."""
     lines = list(lines_of(records, count))
     with tempfile.TemporaryDirectory(prefix="threefold-ingestion-") as folder:
         checkouts = [ROOT, checkout_of(commit, Path(folder))]
         for name, run in workloads(lines).items():
-            alternate(name, checkouts, rounds, partial(_on_empty_cluster, run))
+            if not only or any(part in name for part in only):
+                alternate(name, checkouts, rounds, partial(_on_empty_cluster, run))
 
 
 def _on_empty_cluster(run, checkout):
@@ -49,8 +52,12 @@ def workloads(lines):
     """The measurements by name; each is a function of a side."""
     messages = [_flat(json.loads(line)) for line in lines[: len(lines) // 5]]
     ndjson, otlp = [b"".join(batch) for batch in batches(lines)], [_otlp(batch) for batch in batches(messages)]
+    small = [b"".join(batch) for batch in batches(lines[: len(lines) // 2], SMALL_BATCH)]
+    lone = small[: len(small) // 5]
     return {
         "NDJSON": partial(_rate, len(lines), lambda address: post_all(address, ndjson, *NDJSON)),
+        "NDJSON, 20 senders of 100": partial(_rate, SMALL_BATCH * len(small), partial(_post_small, small, 20)),
+        "one sender of 100": partial(_rate, SMALL_BATCH * len(lone), partial(_post_small, lone, 1)),
         "OTLP protobuf": partial(_rate, len(messages), lambda address: post_all(address, otlp, *OTLP)),
         "send_many with keys": partial(_rate, len(messages), partial(_send_many, messages)),
         # Concatenated protobuf messages are one message.
@@ -71,6 +78,10 @@ def _otlp(messages):
         attributes = [{"key": name, "value": {"string_value": str(value)}} for name, value in fields.items()]
         records.add(time_unix_nano=time.time_ns(), body={"string_value": text}, attributes=attributes)
     return request.SerializeToString()
+
+
+def _post_small(bodies, senders, address):
+    return post_all(address, bodies, *NDJSON, senders=senders)
 
 
 def _send_many(messages, address):

@@ -148,9 +148,7 @@ class OldData:
         for time_ms in times:
             number, is_straggler = len(self.lines), chance.randrange(40) == 0
             text = f"{PREFIX}{number} {chance.choice(WORDS)}"
-            self.lines[text] = Line(
-                text, f"line-{number}" * is_keyed, STRAGGLER_MS + number if is_straggler else time_ms
-            )
+            self.lines[text] = Line(text, _key(number) * is_keyed, STRAGGLER_MS + number if is_straggler else time_ms)
             lines.append(self.lines[text])
         self._keyed_batches += [lines] * is_keyed
         return lines
@@ -347,6 +345,11 @@ def _misfits(answer, lines, bounds):
                 f"{answer.kind} from {answer.began_s:.3f} to {answer.ended_s:.3f} had {answer.counts[group]} "
                 f"of {group}, not {fewest[group]} to {most[group]}"
             )
+
+
+def _key(number):
+    """Alternating runs of keys that are in a series, as those of the Python client, and of other ones."""
+    return f"{number // 16:032x}{number:08x}" if number // 32 % 2 else f"line-{number}"
 
 
 def _packed(entries):

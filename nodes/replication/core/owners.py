@@ -5,7 +5,7 @@ not split. Earlier versions hash every key whole, so this holds only while all p
 """
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from hashlib import sha256
 
 SERIES_WIRE = 7
@@ -14,14 +14,12 @@ SERIES_KEY_CHARACTERS = 40
 COUNTER_START = "00"  # tells the counter from the end of most hashes of this length
 
 
-def places_by_owner(keys: Sequence[str], addresses: Sequence[str], *, by_series: bool) -> Mapping[str, Sequence[int]]:
+def places_by_owner(keys: Sequence[str], addresses: Sequence[str], *, by_series: bool) -> dict[str, list[int]]:
     """The indexes of some keys, by the address of the replica that owns them."""
     names = list(map(series_of, keys)) if by_series else keys
     distinct = list(dict.fromkeys(names))
     weights = [[sha256(f"{address} {name}".encode()).digest() for name in distinct] for address in addresses]
     owners = [addresses[of_name.index(max(of_name))] for of_name in zip(*weights, strict=True)]
-    if len(set(owners)) <= 1:
-        return dict.fromkeys(owners, range(len(keys)))
     owner_of, places = dict(zip(distinct, owners, strict=True)), defaultdict(list)
     for place, name in enumerate(names):
         places[owner_of[name]].append(place)

@@ -57,15 +57,15 @@ def lines_of(path, count):
             yield from itertools.islice(file, count)
 
 
-def batches(items):
-    """Yield lists of BATCH items."""
+def batches(items, size=BATCH):
+    """Yield lists of `size` items."""
     items = iter(items)
-    while batch := list(itertools.islice(items, BATCH)):
+    while batch := list(itertools.islice(items, size)):
         yield batch
 
 
-def post_all(address, bodies, path, content_type, *, ca_file=None):
-    """Post bodies over SENDERS connections, with HTTPS if there is a `ca_file`; returns how many were refused."""
+def post_all(address, bodies, path, content_type, *, ca_file=None, senders=SENDERS):
+    """Post bodies over several connections, with HTTPS if there is a `ca_file`; returns how many were refused."""
     url = f"{'https' if ca_file else 'http'}://{address}{path}"
     bodies, lock = iter(bodies), threading.Lock()
 
@@ -78,8 +78,8 @@ def post_all(address, bodies, path, content_type, *, ca_file=None):
             answers = (pool.request("POST", url, body=body) for body in iter(next_body, None))
             return sum(answer.status >= 300 for answer in answers)
 
-    with ThreadPoolExecutor(SENDERS) as senders:
-        return sum(senders.map(send, range(SENDERS)))
+    with ThreadPoolExecutor(senders) as threads:
+        return sum(threads.map(send, range(senders)))
 
 
 def post_latencies_ms(address, work):

@@ -74,7 +74,8 @@ class Entry:
 
     @property
     def key(self):
-        return f"key-{self.number}" if self.is_keyed else None
+        in_series = f"{self.number // 1_000:032x}{self.number:08x}"  # as the Python client makes them
+        return (in_series if self.number // 500 % 2 else f"key-{self.number}") if self.is_keyed else None
 
     def __str__(self):
         return f"message {self.number} of {self.host} ({self.id or 'no id'})"

@@ -12,6 +12,8 @@ from common.protocol.admin import Compact
 from common.protocol.messages import Append, Appended, Ping
 from nodes.storage.maintenance.migrations import must_be_converted
 from scripts.client import Client
+from scripts.client.keys import new_keys
+from scripts.client.messages import message_line
 from scripts.cluster import Cluster, Part
 from scripts.launcher import processes
 from scripts.launcher.ports import free_addresses, write_config
@@ -167,7 +169,10 @@ def test_facades_and_imports_work_with_nodes_of_wire_versions_6_and_7(tmp_path):
             for facade in mixed.parts[-2:]:
                 with client(facade.address) as http, Client(facade.address) as api:
                     status, texts = post_batch(http, f"batch-{len(sent)}", 300)
-                    sent += texts
+                    keyed = [f"keyed-{len(sent)}-{number}" for number in range(300)]
+                    lines = list(map(message_line, new_keys(), keyed))
+                    assert [one["id"] for one in api.store(lines)] == [one["id"] for one in api.store(lines)]
+                    sent += texts + keyed
                     secret = api.send("secret")
                     exported = run_on_cluster(mixed, "scripts.export").stdout
                     api.erase(secret)

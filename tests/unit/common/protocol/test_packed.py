@@ -5,15 +5,17 @@ import random
 import cramjam
 import msgpack
 import pytest
+from msgspec.structs import replace
 
 from common.errors import InvalidMessageError
-from common.ids import new_id
+from common.ids import new_id, time_ms
 from common.protocol import codec
 from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES, Message, canonical, check_fields
 from common.protocol.messages import Append
 from common.protocol.packed import PACKED_BYTES, PACKED_MESSAGES, Packed
 from common.protocol.replication import Record, Replicate
 from common.protocol.versions import unpacked
+from nodes.storage.values import key_time_bounds
 from tests.support.nodes.journals import packed_of
 
 ID = "01900000-0000-7000-8000-00000000000a"
@@ -112,3 +114,22 @@ def test_an_older_replica_gets_as_much_as_fits_a_list(count, characters, first):
 
     assert (7 + first, None) == (request.upto, request.packed)
     assert tuple(map(Record.of, messages, range(8, 8 + first))) == request.records
+
+
+def test_keys_arrive_with_their_term_and_time_also_as_a_list():
+    """A key counts from its arrival only if its id is older."""
+    messages, keys, now_ms = [Message(ID, "old"), Message(new_id(), "new")], ("a", "b"), time_ms(ID) + 1
+    sent = replace(replicate(packed_of(messages), 9), keys=keys, key_term=3, arrived_ms=now_ms)
+    expected = [Record(8, ID, "old", "a", 3, "", now_ms), Record(9, messages[1].id, "new", "b", 3)]
+    records, listed = (codec.decode_request(codec.encode(form))[0].all_records for form in (sent, unpacked(sent)))
+
+    assert expected == list(records) == list(listed)
+    assert ([now_ms, 0], key_time_bounds(expected)) == (records.arrivals, key_time_bounds(records))
+
+
+@pytest.mark.parametrize("keys", [["a", "b"], [""], ["a b"], ["é"], ["x" * 256], [1]])
+def test_invalid_keys_are_refused(keys):
+    """So are keys without a packed batch."""
+    for fields in ({"packed": block([ID], ["a"], [""]), "keys": keys}, {"keys": ["a"]}):
+        with pytest.raises(InvalidMessageError):
+            decoded(**fields)

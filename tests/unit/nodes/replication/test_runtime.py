@@ -11,6 +11,7 @@ from common import ids
 from common.errors import DisconnectedError, StoreError, TimedOutError, UnreachableError
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import Append, Appended, Code, Failure, State, Status
+from common.protocol.packed import Packed
 from nodes.replication.core.effects import AnswerPeer, AppendOutcome
 from nodes.replication.core.machine import Core
 from nodes.replication.runtime import forwarded
@@ -305,3 +306,23 @@ async def test_a_keyed_batch_is_one_append_at_each_owner(logged):
         assert tuple(range(111, 131)) == reply.conflicts
         assert 3 == len([line for line in logged if line["event"] == "stored"])
         await all_have(replicas, [entry.msg for entry in (plain, *new)])
+
+
+@pytest.mark.parametrize("key_form", ["key-{}", "a" * 32 + "{:08x}"])
+async def test_a_packed_batch_with_keys_is_stored_once_wherever_it_is_sent(key_form):
+    """Also by all replicas at the same time. A later batch has its own outcome for each key: known, taken or new."""
+
+    async def send(replica, texts):
+        message_ids, keys = [ids.new_id() for _ in texts], tuple(map(key_form.format, range(len(texts))))
+        packed = Packed.of(message_ids, texts, [""] * len(texts))
+        reply = await replica.node.handle(Append(entries=(), packed=packed, keys=keys, fresh=True))
+        return list(reply.stored_as or message_ids), reply.conflicts
+
+    texts = list(map(str, range(900)))
+    async with three() as replicas:
+        first, *others = await asyncio.gather(*(send(replica, texts) for replica in replicas))
+        assert [first, first] == others
+        stored_as, conflicts = await send(replicas[1], ["other", *texts[1:], "new"])
+
+        assert (first[0], (0,)) == (stored_as[:-1], conflicts)
+        await all_have(replicas, [*texts, "new"])

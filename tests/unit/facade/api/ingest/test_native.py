@@ -278,3 +278,23 @@ def test_a_record_of_a_run_is_read_as_it_is_alone(shape):
 
     assert [read(NDJSON, line, shape)[0] for line in lines[:-2]] == read(NDJSON, b"\n".join(lines), shape)[:-2]
     assert ["a record must be a JSON object, not an array", None] == read(NDJSON, b"\n".join(lines), shape)[-2:]
+
+
+ODD_VALUES = ["", "é\n", "a b", "\ud800", "x" * 70_000, None, 0, 1e30, 1e-7, 1.5, True, 10**30, [], [1], {}, {"": 1}]
+
+
+@pytest.mark.parametrize("shape", [None, RecordShape("msg", key_field="key")])
+@pytest.mark.parametrize("member", ["msg", "key", "fields", "other", "fields.a"])
+def test_a_message_among_many_ordinary_ones_is_read_as_it_is_alone(member, shape):
+    """Ordinary messages are converted column by column."""
+
+    def items(values):
+        parsed = native.parse(NDJSON, "\n".join(map(json.dumps, values)).encode(), Limits(), shape)
+        return [item[1:4] if isinstance(item, Message) else str(item) for item in converted(parsed)]
+
+    ordinary = {"msg": "text", "key": "k", "fields": {"a": 1.5, "b": "é"}}
+    changes = [{"fields": {"a": value}} if member == "fields.a" else {member: value} for value in ODD_VALUES]
+    without = {name: value for name, value in ordinary.items() if name != member}
+    for odd in [without, *(ordinary | change for change in changes)]:
+        assert items([ordinary]) * 30 + items([odd]) == items([ordinary] * 30 + [odd])
+        assert items([odd]) * 30 == items([odd] * 30)

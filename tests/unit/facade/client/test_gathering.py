@@ -1,0 +1,153 @@
+"""Tests of facade.client.gathering, through Posts: which batches travel together, and what each client learns."""
+
+from functools import partial
+
+import pytest
+
+from common import ids
+from common.errors import AttemptUnknownError, OutcomeUnknownError, UnavailableError
+from common.protocol.messages import LIST_BYTES, Appended
+from common.protocol.packed import Packed
+from common.telemetry.metrics import Timing
+from facade.client.gathering import HOLD_S
+from facade.client.posts import Acknowledgement, AheadError, KeyTakenError, PackingRefusedError, Posts
+from tests.support.facade import ManualScheduler
+
+OWNER_ID = "01900000-0000-7000-8000-00000000000a"
+
+
+def batch(count=100, *, key="", ahead_s=0):
+    """Messages with new ids; with a `key`, each has one that begins with it."""
+    message_ids = ids.RecordIds().ids_at([(ids.now_ms() + 1_000 * ahead_s) * 10**6] * count, ids.now_ms())
+    return Packed.of(message_ids, message_ids, [""] * count, [f"{key}{number}" for number in range(count) if key])
+
+
+def stored(messages):
+    """The outcomes of messages that are stored under their own ids."""
+    return [Acknowledgement(message.id, "n:1") for message in messages]
+
+
+class Node:
+    """Posts of a facade in front of one node, which answers with `reply` when `answered` is set."""
+
+    def __init__(self, reply=lambda _request, _failures: Appended(node="n:1")):
+        self.scheduler, self.requests, self._reply = ManualScheduler(), [], reply
+        self.answered = self.scheduler.event()
+        self.posts = Posts(self.scheduler, self._send, 10.0, self.scheduler.time, ids.now_ms)
+
+    @property
+    def sizes(self):
+        """The number of messages in each request so far."""
+        return [len(request.messages) for request in self.requests]
+
+    def post(self, *batches, size_bytes=1):
+        """Post batches in one turn of the loop; returns futures of their outcomes."""
+        calls = [partial(self.posts.outcomes_in_group, messages, size_bytes, Timing()) for messages in batches]
+        futures = list(map(self.scheduler.started, calls))
+        self.turn()
+        return futures
+
+    def turn(self):
+        """Turn the loop until nothing more happens, while the clock stands still."""
+        for _ in range(20):
+            self.scheduler.sleep(0.0)
+
+    def outcomes(self, futures):
+        """Answer all requests, and return the outcomes of some batches."""
+        self.answered.set()
+        self.turn()
+        return [list(future.result()) for future in futures]
+
+    def _send(self, request, _left_s, failures, _timing):
+        self.requests.append(request)
+        self.answered.wait()
+        return self._reply(request, failures)
+
+
+def test_a_lone_batch_leaves_at_once_and_the_next_ones_together():
+    """These are packed, and each client gets the ids of its own messages."""
+    node, batches = Node(), [batch(), batch(30), batch(1), batch(200)]
+    futures = [future for messages in batches for future in node.post(messages)]
+    assert [100] == node.sizes
+
+    assert list(map(stored, batches)) == node.outcomes(futures)
+    assert [100, 231] == node.sizes
+    assert [message for messages in batches[1:] for message in messages] == list(node.requests[1].packed)
+
+
+def test_a_group_leaves_when_it_is_full_or_has_waited_for_a_hung_node():
+    """It fits a list, by messages and by bytes."""
+    node = Node()
+    node.post(batch(1))
+    node.post(batch(600), batch(400), batch(700), batch(301))
+    assert [1, 1_000, 700] == node.sizes
+    node.post(batch(2), size_bytes=LIST_BYTES)
+    assert [1, 1_000, 700, 301] == node.sizes
+    node.scheduler.now_s += 1.1 * HOLD_S
+    node.scheduler.sleep(1.1 * HOLD_S)
+    node.turn()
+    assert [1, 1_000, 700, 301, 2] == node.sizes
+
+
+def test_a_conflict_and_a_replay_reach_only_their_own_clients():
+    """Batches without keys travel apart."""
+
+    def reply(request, _failures):
+        stored_as = tuple(OWNER_ID if message.key in ("b7", "c0") else message.id for message in request.messages)
+        return Appended(node="n:1", stored_as=stored_as, conflicts=(107,) if request.keys else ())
+
+    node, batches = Node(reply), [batch(key="a"), batch(), batch(key="b"), batch(key="c")]
+    outcomes, expected = node.outcomes(node.post(*batches)), list(map(stored, batches))
+
+    assert [300, 100] == node.sizes
+    assert (KeyTakenError, OWNER_ID) == (type(outcomes[2][7]), outcomes[2][7].message_id)
+    expected[2][7], expected[3][0] = outcomes[2][7], Acknowledgement(OWNER_ID, "n:1", replayed=True)
+    assert expected == outcomes
+
+
+@pytest.mark.parametrize(("ahead_s", "first_sizes"), [(20, [100, 200]), (2, [300, 150])])
+def test_a_batch_that_is_too_early_for_the_nodes_fails_alone(ahead_s, first_sizes):
+    """If the facade's own clock shows the risk, the others do not even travel with it."""
+    batches = [batch(), batch(ahead_s=ahead_s), batch()]
+
+    def reply(request, _failures):
+        if any(message.id >= batches[1][0].id for message in request.messages):
+            raise AheadError("logging-service", ["n:1"])
+        return Appended(node="n:1")
+
+    node = Node(reply)
+    first, early, last = node.outcomes(node.post(*batches))
+
+    assert first_sizes == node.sizes[:2]
+    assert (stored(batches[0]), {UnavailableError}, stored(batches[2])) == (first, set(map(type, early)), last)
+
+
+@pytest.mark.parametrize(("was_sent", "expected"), [(True, OutcomeUnknownError), (False, UnavailableError)])
+def test_each_client_of_a_failed_group_learns_whether_it_may_be_stored(was_sent, expected):
+    """The next group is not affected."""
+
+    def reply(request, failures):
+        if len(request.messages) == 1:
+            return Appended(node="n:1")
+        failures += [AttemptUnknownError("n:1", "no answer")] * was_sent
+        raise UnavailableError("logging-service", "no answer")
+
+    node, later = Node(reply), batch(1)
+    first, second, third = node.outcomes(node.post(batch(), batch()) + node.post(later))
+
+    assert ([expected] * 200, stored(later)) == (list(map(type, first + second)), third)
+
+
+def test_a_node_that_refuses_packed_keys_gets_lists_but_packed_batches_without_keys():
+    """That is a node of wire version 6."""
+
+    def reply(request, _failures):
+        if request.keys:
+            raise PackingRefusedError("Append: Object contains unknown field `keys`")
+        return Appended(node="n:1")
+
+    node, batches = Node(reply), [batch(200, key="a"), batch(200, key="b"), batch(200)]
+    for messages in batches:
+        assert [stored(messages)] == node.outcomes(node.post(messages))
+
+    assert [(), *map(tuple, batches[:2]), ()] == [request.entries for request in node.requests]
