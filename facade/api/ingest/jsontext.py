@@ -219,9 +219,12 @@ def _short_lists(values: list[Any]) -> Iterator[list[Any]]:
 
 
 def _chunks(data: bytes, boundary: re.Pattern[bytes], least_bytes: int) -> Iterator[bytes]:
-    """The data in at least one piece; each ends with the first boundary after `least_bytes`."""
+    """The data in at least one piece; each ends with the first boundary after `least_bytes`.
+
+    A short rest stays with the last piece, because each piece has a fixed cost.
+    """
     start, position = 0, least_bytes
-    while position < len(data):
+    while position + least_bytes // 2 < len(data):
         if (found := boundary.search(data, position, position + 2 * CHUNK_BYTES)) and found.end() < len(data):
             yield data[start : found.end()]
             start, position = found.end(), found.end() + least_bytes

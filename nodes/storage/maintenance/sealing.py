@@ -21,6 +21,7 @@ from nodes.storage.log.unsealed import RowStep
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments import catalog, claims, columns, ordering, writer
 from nodes.storage.segments.batch import times_of
+from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment, Span, Tier
 from nodes.storage.segments.claims import ClaimPage
 from nodes.storage.segments.store import Segments
@@ -87,10 +88,9 @@ def read_blocks(log: Log, blocks: Iterable[Segment], rest: Callable[[], None]) -
     """The visible rows of some blocks; raises UnusableError if one is damaged."""
     sources = []
     for block in filter(None, (catalog.find(log.sql, earlier.name) for earlier in blocks)):  # as they are now
-        sources += [
-            SealInput(block, records, catalog.hours(log.sql, block.name))
-            for records in log.stored_reader(block).records()
-        ]
+        if block.messages:
+            records = BlockReader(log.sql, log.segments, block).unordered_records()
+            sources.append(SealInput(block, records, catalog.hours(log.sql, block.name)))
         rest()
     return sources
 

@@ -209,14 +209,19 @@ class BlockReader(Reader):
         return list(map(Stored, records, itertools.repeat(origin), map(self._arrivals.__getitem__, indices)))
 
     def records(self) -> "Iterator[pa.RecordBatch]":
-        """Does not cache the block, which is about to be sealed."""
+        """Does not cache the block."""
+        if self.segment.messages:
+            yield self.unordered_records().sort_by("id")
+
+    def unordered_records(self) -> "pa.RecordBatch":
+        """The visible rows as `columns.RECORDS`, in any order."""
         from nodes.storage.segments.columns import records_of  # noqa: PLC0415 (imports pyarrow)
 
-        origin, columns, order = self._decode()
-        records = records_of(columns | {"origin": [origin] * len(order), "arrival": self._arrivals})
-        is_unchanged = not self.segment.mask and order == list(range(len(order)))
-        if self.segment.messages:
-            yield records if is_unchanged else records.take(list(itertools.compress(order, self.visible)))
+        origin, columns = self._columns()
+        records = records_of(columns | {"origin": [origin] * self.segment.length, "arrival": self._arrivals})
+        if not self.segment.mask:
+            return records
+        return records.take(list(itertools.compress(_id_order(columns["id"]), self.visible)))
 
     def values(self, name: str, rows: Sequence[int]) -> Iterator[Any]:
         """One attribute of the records in some rows."""
@@ -262,6 +267,11 @@ class BlockReader(Reader):
         return self._segments.decoded.get(self.segment.name, lambda: (self._decode(), size))
 
     def _decode(self) -> _Content:
+        origin, columns = self._columns()
+        return _Content(origin, columns, _id_order(columns["id"]))
+
+    def _columns(self) -> tuple[int, dict[str, Sequence[Any]]]:
+        """The origin, and the RECORD_COLUMNS in the order of arrival."""
         packed, header = read(self._connection, self.segment)
         (message_ids, texts, fields), count = packed.columns, self.segment.length
         columns: dict[str, Sequence[Any]] = {
@@ -271,4 +281,8 @@ class BlockReader(Reader):
             "fields": fields,
             **{name: header.optional.get(name) or [RECORD_COLUMNS[name].default] * count for name in OPTIONAL_COLUMNS},
         }
-        return _Content(header.origin, columns, sorted(range(count), key=message_ids.__getitem__))
+        return header.origin, columns
+
+
+def _id_order(message_ids: Sequence[str]) -> list[int]:
+    return sorted(range(len(message_ids)), key=message_ids.__getitem__)
