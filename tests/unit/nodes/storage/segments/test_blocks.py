@@ -8,12 +8,13 @@ from contextlib import closing
 import pytest
 
 from common.errors import FatalError, StoreError
-from common.protocol.replication import Record
+from common.ids import time_ms
+from common.protocol.replication import PackedRecords, Record
 from nodes.storage.db import checksums
 from nodes.storage.maintenance import backup, sealer
 from nodes.storage.segments import blocks
-from nodes.storage.values import ABOVE_ALL, Range, SegmentLimits
-from tests.support.nodes.journals import ORIGIN, execute, expire, packed_range, range_of
+from nodes.storage.values import ABOVE_ALL, Claim, Range, SegmentLimits
+from tests.support.nodes.journals import ORIGIN, execute, expire, packed_of, packed_range, range_of
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.journals import erase, everything, files, messages, sealed_ids, sealing
 from tests.unit.nodes.storage.segments.test_sealer import meta, running, with_keys
@@ -40,6 +41,20 @@ async def test_a_batch_is_one_block_until_it_is_sealed(path, make):
             assert tuple(batch.records) == (await journal.load(ORIGIN, 0, 10)).records
             await journal.sealer.seal()
     assert ((0, 0), 1) == (rows_and_blocks(path), len(files(path)))
+
+
+async def test_packed_keys_have_the_same_claims_before_and_after_sealing(path):
+    """They count from their arrival if their ids are older, and the ids of a batch need not ascend."""
+    batch, keys = ALL[:10][::-1], [f"key-{number}" for number in range(10)]
+    records = PackedRecords(1, packed_of(batch).with_keys(keys), 3, time_ms(ALL[5].id))
+    expected = {record.key: Claim.implied_by(record) for record in records}
+    with sealing(path, SIZES, clock=lambda: time_ms(ALL[5].id) / 1_000) as journal:
+        await journal.commit([Range(ORIGIN, 0, 10, records)], None)
+        assert (0, 1) == rows_and_blocks(path)
+        for _ in range(2):
+            assert tuple(records) == (await journal.load(ORIGIN, 0, 10)).records
+            assert expected == await journal.find_keys([*keys, "other"])
+            await journal.sealer.seal()
 
 
 async def test_a_journal_that_does_not_seal_has_rows(path):
