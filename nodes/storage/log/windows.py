@@ -147,7 +147,7 @@ def _group_ends(
     if limit < 1:
         rows, count = reader.rows_between(after, before), int(limit * ROW_BYTES / reader.row_bytes())
         if count < len(rows):
-            yield reader.id_at(rows[~count if newest_first else count]), _End(1, ends_part=False)
+            yield reader.id_of(rows[~count if newest_first else count]), _End(1, ends_part=False)
     else:
         ends = [end for end in reader.group_ends(newest_first=newest_first) if after < end < before]
         yield from ((end, _End(1, ends_part=end == ends[-1])) for end in ends)

@@ -20,11 +20,13 @@ from nodes.storage.log.snapshot import Log
 from nodes.storage.log.unsealed import RowStep
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments import catalog, claims, columns, ordering, writer
+from nodes.storage.segments.batch import times_of
+from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment, Span, Tier
 from nodes.storage.segments.claims import ClaimPage
 from nodes.storage.segments.store import Segments
 from nodes.storage.segments.sums import Sums, sums_of
-from nodes.storage.values import AFTER_ARRIVALS, BEFORE_ARRIVALS, SegmentLimits
+from nodes.storage.values import AFTER_ARRIVALS, BEFORE_ARRIVALS, SegmentLimits, fingerprint_of
 
 STEP_BYTES = 1_000_000  # limit on what one transaction deletes
 STEP_BLOCKS = 16  # limit on the blocks that one transaction deletes
@@ -86,22 +88,23 @@ def read_blocks(log: Log, blocks: Iterable[Segment], rest: Callable[[], None]) -
     """The visible rows of some blocks; raises UnusableError if one is damaged."""
     sources = []
     for block in filter(None, (catalog.find(log.sql, earlier.name) for earlier in blocks)):  # as they are now
-        sources += [
-            SealInput(block, records, catalog.hours(log.sql, block.name))
-            for records in log.stored_reader(block).records()
-        ]
+        if block.messages:
+            records = BlockReader(log.sql, log.segments, block).unordered_records()
+            sources.append(SealInput(block, records, catalog.hours(log.sql, block.name)))
         rest()
     return sources
 
 
 def write(segments: Segments, sources: list[SealInput], limits: SegmentLimits, rest: Callable[[], None]) -> Sealed:
     """Store the records of some sources durably, with stragglers in files of their own. `sources` is emptied."""
+    sources.sort(key=lambda source: source.records["id"][0].as_py())
     places = [(source.place, len(source.records), source.sums, _claims(source.records, rest)) for source in sources]
     records = pa.concat_batches([source.records for source in sources])
     sources.clear()
     order = pc.sort_indices(records["id"]).cast(pa.int64())
-    records, written = records.take(order), []
-    cuts = ordering.straggler_cuts(records)
+    if not order.equals(pa.arange(0, len(order))):
+        records = records.take(order)
+    written, cuts = [], ordering.straggler_cuts(records)
     for start, stop in itertools.pairwise(cuts):
         encoded = writer.encode(records[start:stop], limits, rest)
         segments.write(encoded.segment.name, encoded.data)
@@ -166,7 +169,14 @@ def _claims(records: pa.RecordBatch, rest: Callable[[], None]) -> list[ClaimPage
     if records["key"].null_count == len(records):
         return []
     rest()
-    return claims.pages_of(columns.keyed_records(records))
+    keyed = records.filter(records["key"].is_valid()) if records["key"].null_count else records
+    keys, message_ids, texts, fields, terms, arrivals = (
+        keyed[name].to_pylist() for name in ("key", "id", "msg", "fields", "term", "arrived_ms")
+    )
+    times_ms = [
+        arrived_ms or id_ms for arrived_ms, id_ms in zip(arrivals, times_of(keyed["id"]).to_pylist(), strict=True)
+    ]
+    return claims.pages_of_columns(keys, message_ids, list(map(fingerprint_of, texts, fields)), terms, times_ms)
 
 
 def _step_bytes(move: Move) -> int:

@@ -9,7 +9,7 @@ import itertools
 import sqlite3
 import zlib
 from array import array
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -57,15 +57,20 @@ class Header(NamedTuple):
 def split(origin: int, records: Sequence[Record]) -> tuple[Packed, Header]:
     """The two parts of a block, for at least one record."""
     if isinstance(records, PackedRecords):
-        return records.packed, Header(origin, records.first, None, {})
+        keys = records.packed.keys
+        keyed = {"key": keys, "term": [records.term] * len(keys), "arrived_ms": records.arrivals} if keys else {}
+        return records.packed, Header(origin, records.first, None, _optional(keyed))
     columns = dict(zip(RECORD_COLUMNS, zip(*records, strict=True), strict=True))
-    optional = {
-        name: columns[name]
-        for name in OPTIONAL_COLUMNS
-        if columns[name].count(RECORD_COLUMNS[name].default) < len(records)
-    }
     packed = Packed.of(columns["id"], columns["msg"], columns["fields"])
-    return packed, Header(origin, records[0].sequence, columns["sequence"], optional)
+    return packed, Header(origin, records[0].sequence, columns["sequence"], _optional(columns))
+
+
+def _optional(columns: Mapping[str, Sequence[Any]]) -> dict[str, Sequence[Any]]:
+    return {
+        name: values
+        for name, values in columns.items()
+        if name in OPTIONAL_COLUMNS and values.count(RECORD_COLUMNS[name].default) < len(values)
+    }
 
 
 def write(connection: sqlite3.Connection, packed: Packed, header: Header, last_key_ms: int) -> tuple[Segment, Span]:
@@ -95,6 +100,28 @@ def write(connection: sqlite3.Connection, packed: Packed, header: Header, last_k
     connection.execute("INSERT INTO blocks VALUES (?, ?, ?)", (block.name, encoded, packed.data))
     sequences = header.sequences or (header.first, header.first + len(packed) - 1)
     return block, Span(header.origin, min(sequences) - 1, max(sequences))
+
+
+def cache_hashes(segments: Segments, block: Segment, packed: Packed, header: Header) -> None:
+    """Spare the next commits from decoding a new block: the batches of concurrent senders overlap in ids and keys."""
+    for name, values in (("id", packed.columns.ids), ("key", header.keys)):
+        if values:
+            segments.hashes.put((block.name, name), *_cached(map(hash, values)))
+
+
+def uncache(segments: Segments, name: str) -> None:
+    """Free the memory of a block that is deleted."""
+    segments.decoded.discard(name)
+    segments.hashes.discard(name)
+    for column in ("id", "key"):
+        segments.hashes.discard((name, column))
+        segments.hashes.discard((name, column, "sorted"))
+
+
+def _cached(numbers: Iterable[int]) -> tuple[Sequence[int], int]:
+    """Some hashes in a compact form, and its size."""
+    hashes = array("q", list(numbers))
+    return hashes, hashes.itemsize * len(hashes)
 
 
 def read(connection: sqlite3.Connection, block: Segment) -> tuple[Packed, Header]:
@@ -140,10 +167,6 @@ class BlockReader(Reader):
         rows = self.visible_between(after, before)
         return ((self.id_of(row), row) for row in (reversed(rows) if newest_first else rows))
 
-    def id_at(self, row: int) -> str:
-        """Decodes the block."""
-        return str(self.values("id", [row])[0])
-
     def by_number(self, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, int]]:
         """All records of a block have one origin."""
         content = self._content
@@ -155,10 +178,12 @@ class BlockReader(Reader):
 
     def find(self, column: str, wanted: Probe) -> list[tuple[str, int]]:
         """Decodes the block only if its cached hashes have a wanted one."""
-        (values, hashes), known = wanted.for_blocks, self._hashes(column)
+        values, hashes = wanted.for_blocks
         if len(hashes) > FEW:
-            is_absent = hashes.isdisjoint(known)
+            is_absent = hashes.isdisjoint(self._hashes(column))
         else:
+            key = (self.segment.name, column, "sorted")
+            known = self._segments.hashes.get(key, lambda: _cached(sorted(self._hashes(column))))
             is_absent = all(known[bisect.bisect(known, number) - 1] != number for number in hashes)
         if is_absent:
             return []
@@ -184,14 +209,19 @@ class BlockReader(Reader):
         return list(map(Stored, records, itertools.repeat(origin), map(self._arrivals.__getitem__, indices)))
 
     def records(self) -> "Iterator[pa.RecordBatch]":
-        """Does not cache the block, which is about to be sealed."""
+        """Does not cache the block."""
+        if self.segment.messages:
+            yield self.unordered_records().sort_by("id")
+
+    def unordered_records(self) -> "pa.RecordBatch":
+        """The visible rows as `columns.RECORDS`, in any order."""
         from nodes.storage.segments.columns import records_of  # noqa: PLC0415 (imports pyarrow)
 
-        origin, columns, order = self._decode()
-        records = records_of(columns | {"origin": [origin] * len(order), "arrival": self._arrivals})
-        is_unchanged = not self.segment.mask and order == list(range(len(order)))
-        if self.segment.messages:
-            yield records if is_unchanged else records.take(list(itertools.compress(order, self.visible)))
+        origin, columns = self._columns()
+        records = records_of(columns | {"origin": [origin] * self.segment.length, "arrival": self._arrivals})
+        if not self.segment.mask:
+            return records
+        return records.take(list(itertools.compress(_id_order(columns["id"]), self.visible)))
 
     def values(self, name: str, rows: Sequence[int]) -> Iterator[Any]:
         """One attribute of the records in some rows."""
@@ -226,13 +256,10 @@ class BlockReader(Reader):
         return self._segments.hashes.get(self.segment.name, lambda: ("".join(self.values("id", rows)), size))
 
     def _hashes(self, name: str) -> Sequence[int]:
-        """The hashes of a column, in ascending order."""
-
-        def load() -> tuple[Sequence[int], int]:
-            hashes = array("q", sorted(map(hash, self._content.columns[name])))
-            return hashes, hashes.itemsize * len(hashes)
-
-        return self._segments.hashes.get((self.segment.name, name), load)
+        """The hashes of a column."""
+        return self._segments.hashes.get(
+            (self.segment.name, name), lambda: _cached(map(hash, self._content.columns[name]))
+        )
 
     @property
     def _content(self) -> _Content:
@@ -240,6 +267,11 @@ class BlockReader(Reader):
         return self._segments.decoded.get(self.segment.name, lambda: (self._decode(), size))
 
     def _decode(self) -> _Content:
+        origin, columns = self._columns()
+        return _Content(origin, columns, _id_order(columns["id"]))
+
+    def _columns(self) -> tuple[int, dict[str, Sequence[Any]]]:
+        """The origin, and the RECORD_COLUMNS in the order of arrival."""
         packed, header = read(self._connection, self.segment)
         (message_ids, texts, fields), count = packed.columns, self.segment.length
         columns: dict[str, Sequence[Any]] = {
@@ -249,4 +281,8 @@ class BlockReader(Reader):
             "fields": fields,
             **{name: header.optional.get(name) or [RECORD_COLUMNS[name].default] * count for name in OPTIONAL_COLUMNS},
         }
-        return _Content(header.origin, columns, sorted(range(count), key=message_ids.__getitem__))
+        return header.origin, columns
+
+
+def _id_order(message_ids: Sequence[str]) -> list[int]:
+    return sorted(range(len(message_ids)), key=message_ids.__getitem__)

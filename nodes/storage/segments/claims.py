@@ -45,12 +45,19 @@ def pages_of(records: Iterable[Record]) -> list[ClaimPage]:
     return [_encode(claims[start : start + PAGE_CLAIMS]) for start in range(0, len(claims), PAGE_CLAIMS)]
 
 
+def pages_of_columns(keys: Sequence[str], *claims: Sequence[Any]) -> list[ClaimPage]:
+    """Encode claims that are given as their keys, and a column for each attribute of Claim."""
+    starts = range(0, len(keys), PAGE_CLAIMS)
+    return [_page([column[start : start + PAGE_CLAIMS] for column in (keys, *claims)]) for start in starts]
+
+
 class ClaimIndex:
     """Stores and finds claims. It may name pages that a snapshot lacks, but never omits one; any thread may read it."""
 
     def __init__(self) -> None:
         self._shards: dict[int, bytearray] = defaultdict(bytearray)
         self._first = self._last = 0  # the numbers of the pages that it covers
+        self._highest = ""  # of its keys; those of our clients ascend, so new ones need no look-up
 
     def load(self, connection: sqlite3.Connection) -> None:
         """Index the stored pages, which takes 1 to 2 s for a million keys."""
@@ -88,15 +95,15 @@ class ClaimIndex:
             count = bisect.bisect_left(starts, lowest, key=lambda start: shard[start : start + NUMBER_BYTES])
             del shard[: count * _ENTRY_BYTES]
 
-    def _index(self, number: int, keys: Iterable[str]) -> None:
-        self._last, shards = number, self._shards
+    def _index(self, number: int, keys: Sequence[str]) -> None:
+        self._last, self._highest, shards = number, max(self._highest, *keys), self._shards
         for code in map(hash, keys):
             entry = (code >> SHARD_BITS & _TAG_MASK) << 8 * NUMBER_BYTES | number
             shards[code & _SHARD_MASK] += entry.to_bytes(_ENTRY_BYTES)
 
     def _pages_with(self, keys: Iterable[str]) -> list[int]:
         numbers: set[int] = set()
-        for code in map(hash, keys) if self._shards else ():
+        for code in map(hash, filter(self._highest.__ge__, keys)):
             tag = (code >> SHARD_BITS & _TAG_MASK).to_bytes(TAG_BYTES)
             if (shard := self._shards.get(code & _SHARD_MASK)) and tag in shard:
                 numbers.update(_numbers(bytes(shard), tag))  # a copy, because other threads change the shard
@@ -142,10 +149,12 @@ def _numbers(shard: bytes, tag: bytes) -> Iterator[int]:
 
 
 def _encode(claims: Sequence[tuple[str, Claim]]) -> ClaimPage:
-    keys = [key for key, _ in claims]
-    columns = [keys, *zip(*(claim for _, claim in claims), strict=True)]
+    return _page([[key for key, _ in claims], *zip(*(claim for _, claim in claims), strict=True)])
+
+
+def _page(columns: Sequence[Sequence[Any]]) -> ClaimPage:
     data = bytes(cramjam.zstd.compress(msgspec.msgpack.encode(columns), level=3))
-    return ClaimPage(keys, max(claim.made_ms for _, claim in claims), data)
+    return ClaimPage(columns[0], max(columns[-1]), data)
 
 
 def _write(connection: sqlite3.Connection, number: int, page: ClaimPage) -> None:

@@ -82,7 +82,7 @@ class FileReader(Reader):
                     ids = self._ids(group)[start - base : stop - base].to_pylist()
                     yield from list(itertools.compress(zip(ids, itertools.count(start)), visible))[::direction]
 
-    def id_at(self, row: int) -> str:
+    def id_of(self, row: int) -> str:
         """Reads the ids of one row group."""
         group = self.group_of(row)
         return str(self._ids(group)[row - self.footer.starts[group]].as_py())

@@ -86,7 +86,7 @@ class Reader(ABC):
         """The visible ids between two exclusive bounds, each with its row."""
 
     @abstractmethod
-    def id_at(self, row: int) -> str:
+    def id_of(self, row: int) -> str:
         """The id of a row, also of a hidden one."""
 
     @abstractmethod
