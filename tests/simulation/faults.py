@@ -258,7 +258,8 @@ def _end(times, at_s):
 def run(seed, *, light=False):
     """Run the simulator once, with the faults that the seed chooses; `light`: three nodes, little plain load.
 
-    A third of the seeds run with tiny segments, and another third also with an archive and a load of old data.
+    A third of the seeds run with tiny segments, and another third also with an archive and a load of old data. A
+    quarter of both have segments so small that they are merged into large ones.
     """
     result, chance = Result(seed), World(seed).random
     limits = None
@@ -275,6 +276,8 @@ def run(seed, *, light=False):
     )
     run.world.drift = chance.choice((0.0, 0.0, DRIFT))
     simulation = run.simulation
+    if seed % 4 == 0:
+        simulation.sizes = simulation.sizes._replace(segment_rows=10, group_rows=6, step_rows=10)
     if limits:
         with archive.judging_retention(simulation, result.problems):
             _run_with_archive(run, result, chance, light=light)

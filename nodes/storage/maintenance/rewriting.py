@@ -66,7 +66,8 @@ def _outline(readers: Sequence[FileReader], limits: SegmentLimits, rest: Callabl
             repetitive[name] += count * (FIELD + name in reader.footer.dictionaries)
     hashes = writer.sorted_hashes(ordering.ascending(readers, FileReader.ids_and_keys), rest)
     names = writer.frequent_fields(counts, min(len(hashes), limits.segment_rows))
-    return writer.Outline(names, [name for name in names if 2 * repetitive[name] >= counts[name]], hashes)
+    dictionaries = [name for name in names if 2 * repetitive[name] >= counts[name]]
+    return writer.Outline(names, dictionaries, hashes, writer.LARGE_TEXT_LEVEL)
 
 
 def _sums(records: pa.RecordBatch, limits: SegmentLimits, rest: Callable[[], None]) -> list[Sums]:

@@ -23,7 +23,8 @@ from nodes.storage.segments.index.layout import BuiltPart
 GROUP_BYTES = 3_000_000  # limit on the texts and fields of a row group, which a read of one message decodes
 RARE = 200  # a field gets no column if fewer than one in so many messages of a part have it
 SPAN_GAP = 10_000  # sequence numbers further apart begin a new span, so that a repair fetches little in vain
-ZSTD_LEVEL = 1  # on log lines it is smaller than the levels 2 to 5, which take more short matches
+# Levels of zstd. On log lines, 3 to 5 are larger than 2. The other columns have level 1, which is smallest for ids.
+TEXT_LEVEL, LARGE_TEXT_LEVEL = 2, 8  # the second saves 4 % of the texts, for a tenth of the time of a merge
 
 _ENCODINGS = {
     **dict.fromkeys(("id", "key"), "DELTA_BYTE_ARRAY"),
@@ -46,11 +47,13 @@ class Outline(NamedTuple):
         fields: the fields that get a column.
         repetitive: those of them that get a dictionary.
         hashes: the result of `sorted_hashes`.
+        text_level: of zstd for the column `msg`.
     """
 
     fields: list[str]
     repetitive: list[str]
     hashes: pa.RecordBatch
+    text_level: int = TEXT_LEVEL
 
 
 class _Group(Batch):
@@ -175,7 +178,7 @@ class FileWriter:
             self._sink,
             schema,
             compression="zstd",
-            compression_level=ZSTD_LEVEL,
+            compression_level=dict.fromkeys(schema.names, 1) | {"msg": self._outline.text_level},
             use_dictionary=[*self._footer.dictionaries, "origin", "term", "overflow.list.element.name"],
             column_encoding=_ENCODINGS | dict.fromkeys(distinct, "DELTA_LENGTH_BYTE_ARRAY"),
             write_statistics=["time", "id", "level", "origin", "sequence"],  # no text or field is copied to the footer

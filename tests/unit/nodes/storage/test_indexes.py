@@ -33,8 +33,41 @@ from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 START_MS = 497_000 * HOUR_MS
 PIECES = [
-    *("connection", "Deadlock", "dead", "face", "ERROR", "warn", "cafe1", "1added", "blk_", "x", "e", "0", "500", "007"),
-    *("Straße", "İi", "é", "e\u0301", "\u212a", "J\u030c", "\u037e", "😀", "\0", "\n", '"', "\\", " ", " ", " ", "-", "."),
+    *(
+        "connection",
+        "Deadlock",
+        "dead",
+        "face",
+        "ERROR",
+        "warn",
+        "cafe1",
+        "1added",
+        "blk_",
+        "x",
+        "e",
+        "0",
+        "500",
+        "007",
+    ),
+    *(
+        "Straße",
+        "İi",
+        "é",
+        "e\u0301",
+        "\u212a",
+        "J\u030c",
+        "\u037e",
+        "😀",
+        "\0",
+        "\n",
+        '"',
+        "\\",
+        " ",
+        " ",
+        " ",
+        "-",
+        ".",
+    ),
 ]
 FEW = ["web", "Web", "db-1", "", "é", "x" * 120, 200, 500, 503.5, "500", True]
 NAMES = ["service", "status", "level", "trace_id", "user", "took", "é", "e\u0301", "rare", "never"]
@@ -68,7 +101,19 @@ def odd_message(rng, time_ms):
 
 def random_pattern(rng, text):
     """A regular expression near a text."""
-    forms = ["{}"] * 12 + ["{}?", "{}*", "({})", "(?:{}|zz)", "({})?", "[{}]", "{}{{0}}", ".", "{}|", "{}(?i)*", r"\b{}"]
+    forms = ["{}"] * 12 + [
+        "{}?",
+        "{}*",
+        "({})",
+        "(?:{}|zz)",
+        "({})?",
+        "[{}]",
+        "{}{{0}}",
+        ".",
+        "{}|",
+        "{}(?i)*",
+        r"\b{}",
+    ]
     return "".join(rng.choice(forms).format(re.escape(letter) if letter.isascii() else letter) for letter in text)
 
 
@@ -254,7 +299,9 @@ async def test_questions_read_only_the_segments_that_their_indexes_leave(journal
     with columns_read() as names:
         assert [] == await searched(journal, Search.of(parse("deadlock OR other=1 OR level=fatal")))
         bars = await counted(journal, Count(step_ms=300_000, by_level=True))
-        failures = await counted(journal, Count(step_ms=ALL_MS, search=Search.of(parse("status>=500")), by=("service",)))
+        failures = await counted(
+            journal, Count(step_ms=ALL_MS, search=Search.of(parse("status>=500")), by=("service",))
+        )
         connections = await counted(journal, Count(step_ms=ALL_MS, search=Search.of(parse("connection"))))
         messages, fields = await surveyed(journal, Survey())
     assert not names
