@@ -5,6 +5,7 @@ changes have the same roster, without a leader or a majority. See nodes/replicat
 """
 
 import asyncio
+import signal
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -25,6 +26,7 @@ log = structlog.get_logger()
 
 FILE = "hosts.json"  # in the data folder
 FIRST_PORT = 5_000  # the default
+UNSTORED_SIGNAL = signal.SIGURG  # from a registry that cannot write the file to its parent; ignored by default
 FOLLOW_S = 0.25  # interval at which a process checks the file for changes
 
 

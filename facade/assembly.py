@@ -88,10 +88,10 @@ class Assembly:
             maker=MessageMaker(settings.limits, retention_days=settings.storage.retention_days),
         )
         metrics.add(partial(_open_streams, streams))
-        scheduler.repeat(PROBE_INTERVAL_S, client.probe_suspects, stop)
+        scheduler.repeat(PROBE_INTERVAL_S, client.probe_suspects, stop, needed=client.has_suspects)
         scheduler.repeat(PROBE_INTERVAL_S, client.probe_session, stop)
-        scheduler.repeat(LATE_S, client.look_again, stop)
-        scheduler.repeat(INTERVAL_S, collector.status, stop)
+        scheduler.repeat(LATE_S, client.look_again, stop, needed=client.is_waiting)
+        scheduler.repeat(INTERVAL_S, collector.watch, stop)
         registration = None
         if own and hostport.split(name)[0] not in hostport.EVERYWHERE:  # else it has no address to register
             registration = Registration(

@@ -179,11 +179,18 @@ class Scheduler:
         self.spawn(set_from_call, ended, call)
         return ended
 
-    def repeat(self, interval_s: float, work: Callable[[], object], stop: Event) -> None:
-        """Call `work` every `interval_s` until `stop` is set; an error does not end that."""
+    def repeat(
+        self, interval_s: float, work: Callable[[], object], stop: Event, *, needed: Event | None = None
+    ) -> None:
+        """Call `work` every `interval_s` until `stop` is set; an error does not end that.
+
+        With `needed`, no timer runs while that event is clear.
+        """
+        if needed:
+            stop.then(needed.set)
 
         def run() -> None:
-            while not stop.wait(interval_s):
+            while not stop.is_set() and (not needed or needed.wait()) and not stop.wait(interval_s):
                 try:
                     work()
                 except Exception:

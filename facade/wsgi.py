@@ -12,6 +12,7 @@ import structlog
 
 from common import config, data_folder, hostport, process
 from common.errors import FatalError
+from common.files import version_of
 from common.roster import RosterFile
 from common.telemetry import logs, tracing
 from facade import problem
@@ -60,16 +61,25 @@ class _Facade:
         self._state: object = None  # what the present assembly was made from
         self._retire: Callable[[], object] = lambda: None
         self._problem = ""
+        self._watched: dict[
+            Path, tuple[int, ...] | None
+        ] = {}  # the versions of the files of a host, when they were last read
         self._app: Callable[..., object] = self._refuse
         self._limits = config.Config().limits
         self._watch_client: Callable[[WSGIEnvironment], Callable[[], bool]] = lambda _environ: lambda: False
         if self._locate():
             self._assemble()
-        self._scheduler.repeat(FOLLOW_S, self._follow, self._scheduler.event())
+        self._is_final = self._scheduler.event()  # a cluster that is configured by hand has no host to follow
+        if not self._is_hand_configured:
+            self._scheduler.repeat(FOLLOW_S, self._follow, self._is_final)
         self.bridge = Bridge(self._scheduler, self._app, self._limits, watch_client=self._watch_client)
 
     def _follow(self) -> None:
         if self._is_hand_configured:
+            self._is_final.set()
+            return
+        is_unchanged = all(version_of(file) == version for file, version in self._watched.items())
+        if self._watched and is_unchanged and not self._problem:
             return
         try:
             if self._scheduler.wait(self._scheduler.loop.run_in_executor(None, self._locate)) and self._assemble():
@@ -112,7 +122,14 @@ class _Facade:
     def _assemble(self) -> bool:
         """Assemble the facade; False if its settings and its key are the same as before."""
         folder, scheduler = self._path.parent, self._scheduler
+        watched: dict[Path, tuple[int, ...] | None] = {
+            self._path: version_of(self._path)
+        }  # before the read, so that no change is missed
         settings = config.load(self._path, os.environ)
+        if settings.security.keys:
+            watched[folder / settings.security.keys] = version_of(folder / settings.security.keys)
+        if self._path.name == data_folder.CONFIG:
+            self._watched = watched
         if settings.facade.has_tls:
             raise FatalError(
                 "[facade] tls_cert is set, but a WSGI server would not use it: run `python -m facade`, or "

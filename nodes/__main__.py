@@ -215,7 +215,7 @@ async def _serve(
             assemble_s=storage.assemble_s, min_in_sync=storage.min_in_sync, newcomer=bool(roster and roster.has_joined)
         )
         core = Core(options.address, identity.opened, configured, limits, now_s=loop.time())
-        replicator = Replicator(core, journal, network, settings.registry.addresses)
+        replicator = Replicator(core, journal, network, settings.registry.addresses, on_change=identity.changes.notify)
         if options.hosts:
             stack.enter_context(_following(options.hosts, identity, replicator, peers))
         anti_entropy = AntiEntropy(replicator, journal, network)
@@ -382,11 +382,17 @@ async def _run_map(
         await client.run()
 
     client = MapClient(cluster.cluster_name, members())
+    client.on_change = identity.changes.notify
     message_map = MessageMap(
         client,
-        Source(journal, confirmed=lambda: replicator.may_be_shown(dict(replicator.core.replica.pending))),
+        Source(
+            journal,
+            confirmed=lambda: replicator.may_be_shown(dict(replicator.core.replica.pending)),
+            arrived=lambda number: replicator.until(lambda: journal.last_arrival() > number),
+        ),
         Budget(settings.hazelcast.map_bytes, age_s=60 * settings.storage.hot_minutes),
         is_feeder=is_feeder,
+        changed=identity.changes.wait,
         on_put=metrics.mapped,
     )
     node.use_map(message_map, own_member=cluster.own or "")

@@ -11,13 +11,15 @@ from typing import Never
 import structlog
 from msgspec import structs
 
+from common.changes import Changes
 from common.cluster import ids
 from common.cluster.gate import NetworkGate
-from common.cluster.identity import ProcessIdentity
+from common.cluster.identity import Mismatch, ProcessIdentity
 from common.cluster.ids import ClusterId
 from common.cluster.settings import why_not_join
 from common.errors import FatalError, StoreError
 from common.protocol.identity import Certainty, Profile
+from common.protocol.messages import Failure
 from common.protocol.replication import InSyncSet
 from common.roster import Roster
 from nodes.storage.journal import SqliteJournal
@@ -44,6 +46,7 @@ class IdKeeper(ProcessIdentity):
         clock: seconds from any start.
 
     Attributes:
+        changes: notified of a new roster and of each call of another cluster. Notify it of each new in-sync set.
         strangers: the configured nodes that had another id when they last answered.
         opened: the content of the journal; a copy from another cluster forgets its peers, so that it never calls them.
     """
@@ -59,6 +62,7 @@ class IdKeeper(ProcessIdentity):
     ) -> None:
         super().__init__(profile, clock)
         self._journal, self._draw = journal, draw
+        self.changes = Changes()
         # A node without a list of its peers gets it from a registry. Until then, its id cannot become final.
         is_default = profile.nodes == ids.DEFAULT_NODES and profile.address not in profile.nodes
         self._lacks_nodes = not roster and (is_default or profile.nodes == (profile.address,))
@@ -78,6 +82,12 @@ class IdKeeper(ProcessIdentity):
         """Also ask the nodes of the roster from now on."""
         super().use_roster(roster)
         self._active = roster.nodes
+        self.changes.notify()
+
+    def refusal(self, mismatch: Mismatch) -> Failure:
+        """Note a call with another id, and return its answer."""
+        self.changes.notify()
+        return super().refusal(mismatch)
 
     def sources(self, other: str = "") -> Sequence[str]:
         """The configured peers. A node that was added by hand may know none of them, so it asks the registries, too."""
@@ -126,15 +136,22 @@ class IdKeeper(ProcessIdentity):
 
         From then on, this node introduces itself to the configured nodes that are not in its current in-sync set.
         """
+
+        def absent() -> list[str]:
+            present = {self.profile.address, *(member.address for member in in_sync().members)}
+            return [node for node in self._active if node not in present]
+
         pause_s = FIRST_PAUSE_S
         while True:
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+            if self.profile.certainty is Certainty.FINAL and not (self._lacks_nodes or self._is_unstored or absent()):
+                await self.changes.wait()
+            else:
+                await asyncio.sleep(pause_s)
+                pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
             await self._ask(gate)
             await self._store()
             if self.profile.certainty is Certainty.FINAL:
-                present = {self.profile.address, *(member.address for member in in_sync().members)}
-                self._note_strangers(await gate.profiles(node for node in self._active if node not in present))
+                self._note_strangers(await gate.profiles(absent()))
 
     async def _ask(self, gate: NetworkGate) -> None:
         if self._lacks_nodes and (nodes := await gate.configured_nodes(self.profile.registries)):

@@ -15,7 +15,7 @@ from common.cluster.gate import Gate
 from common.cluster.identity import IdFollower
 from common.config import config_option
 from common.errors import FatalError
-from common.roster import RosterFile, write_roster
+from common.roster import UNSTORED_SIGNAL, Roster, RosterFile, write_roster
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import Server
 from registry.directory import Directory, parse_service_ips
@@ -57,7 +57,7 @@ async def _serve(address: str, settings: config.Config, folder: Path) -> None:
     with contextlib.closing(transport):
         gate, gossip = Gate(identity, transport), None
         if hosts:
-            store = partial(write_roster, hosts.folder)
+            store = partial(_store, hosts.folder)
             gossip = Gossip(hosts.roster, settings.hazelcast.cluster_name, directory, gate, store, identity=identity)
         server = Server(address, gate.guard((gossip or directory).handle), keys)
         for warning in hostport.server_warnings(address, keys=keys is not None):
@@ -67,6 +67,16 @@ async def _serve(address: str, settings: config.Config, folder: Path) -> None:
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)
+
+
+def _store(folder: Path, roster: Roster) -> None:
+    """Write the roster. If that fails, tell `threefold serve`, which cannot learn of the change from the file."""
+    try:
+        write_roster(folder, roster)
+    except FatalError:
+        with contextlib.suppress(OSError):
+            os.kill(os.getppid(), UNSTORED_SIGNAL)
+        raise
 
 
 async def _observe(directory: Directory) -> None:

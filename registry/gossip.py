@@ -19,7 +19,8 @@ from registry.directory import Directory
 
 log = structlog.get_logger()
 
-GOSSIP_S = 1.0  # interval between two rounds; a change starts one at once
+GOSSIP_S = 1.0  # between two rounds while a host may have another roster; a change starts one at once
+AGREED_S = 30.0  # between two rounds while all have the same; a host that starts, or has a change, calls the others
 NOTIFY_S = 60.0  # how long a removed host is told about it; later its address may belong to another cluster
 SHARE_S = 1.0  # timeout of one exchange, which may include a flush
 
@@ -81,12 +82,14 @@ class Gossip:
             since_s = asyncio.get_running_loop().time() - NOTIFY_S
             self._unaware_s = {host: at_s for host, at_s in self._unaware_s.items() if at_s > since_s}
             hosts = dict.fromkeys((*self.roster.active, *self._unaware_s, *self.roster.awaited))
-            await asyncio.gather(*(self._share(host) for host in hosts if host != self.roster.own))
+            agree = await asyncio.gather(*(self._share(host) for host in hosts if host != self.roster.own))
+            is_settled = all(agree) and not (self._last_error or self._unaware_s or self.roster.awaited)
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(GOSSIP_S):
+                async with asyncio.timeout(AGREED_S if is_settled else GOSSIP_S):
                     await self._changed.wait()
 
-    async def _share(self, host: str) -> None:
+    async def _share(self, host: str) -> bool:
+        """Exchange the roster with a host; return whether both have the same now."""
         registry, request = ports_of(host).registry, ShareHosts(cluster=self._cluster, hosts=self.roster.entries)
         with contextlib.suppress(PeerError):  # the status reports hosts that do not answer
             reply = await self._transport.call(registry, request, timeout_s=SHARE_S)
@@ -94,6 +97,8 @@ class Gossip:
             self._merge(theirs)
             if any(entry.removed and entry.address == host for entry in theirs):
                 self._unaware_s.pop(host, None)
+            return theirs == self.roster.entries
+        return False
 
     def _merge(self, entries: Sequence[HostEntry]) -> str:
         """Merge entries and the cluster id into the roster, and store it; returns why that failed, if it did."""
@@ -107,6 +112,7 @@ class Gossip:
         except FatalError as error:
             if str(error) != self._last_error:
                 log.warning("the list of hosts cannot be updated", reason=str(error))
+                self._changed.set()  # the next round tries again
             self._last_error = str(error)
             return str(error)
         if roster.entries != self.roster.entries:

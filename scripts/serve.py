@@ -26,6 +26,7 @@ from common.roster import (
     FILE,
     FIRST_PORT,
     OFFSETS,
+    UNSTORED_SIGNAL,
     Roster,
     RosterFile,
     host_of_node,
@@ -137,6 +138,7 @@ def _run(cluster: Cluster, supervisor: Supervisor, key: bytes | None) -> None:
     is_starting = True
     log.info("starting", hosts=hosts.roster.active, engine=cluster.engine, data=str(cluster.folder))
     watch = RemovalWatch(hosts, cluster.hosts_client)
+    signal.signal(UNSTORED_SIGNAL, lambda *_: watch.doubt())
     try:
         while not signals:
             roster = watch.roster()

@@ -35,7 +35,7 @@ RECEIVE_S = 0.005  # time limit for these requests: 64 of the largest take 0.3 s
 LAST_REPLIES_S = 0.1  # pause before a server closes: libzmq drops replies that arrive together with a disconnect
 LINGER_MS = 500  # time to send the replies that are queued in the socket when a server closes
 REAP_MS = 5_000  # between heartbeats to a client; they only free dead connections, failover relies on those of clients
-CHECK_INTERVAL_S = 1.0  # interval of checks for refused connections, in addition to those when an event arrives
+GATHER_REFUSED_S = 1.0  # from a refused connection to its log line, which also counts those that follow
 REFUSED_LOG_S = 10.0  # interval between two log lines about refused connections
 
 REFUSALS: dict[int, str] = {  # reasons, by the event or protocol error of libzmq; any other is GARBAGE
@@ -120,6 +120,7 @@ class Server:
         self._connections = connections
         self._open = 0
         self.refused = dict.fromkeys([*REFUSALS.values(), GARBAGE, SURPLUS], 0)
+        self._has_refused = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
         self._unanswered = 0
         self._unanswered_by_peer: Counter[bytes] = Counter()
@@ -150,6 +151,7 @@ class Server:
         loop.add_reader(requests, self._receive)
         loop.add_reader(events, self._take_events)
         logging_refused = asyncio.create_task(self._log_refused())
+        self._take_events()
         self._receive()
         try:
             await stop.wait()
@@ -184,24 +186,26 @@ class Server:
                     self._open += 1
                     if self._open > self._connections:
                         self.refused[SURPLUS] += 1
+                        self._has_refused.set()
                         shut_down(message["value"], self._port)
                 case zmq.EVENT_DISCONNECTED:
                     self._open -= 1
                 case event:
                     reason = message["value"] if event == zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL else event
                     self.refused[REFUSALS.get(reason, GARBAGE)] += 1
+                    self._has_refused.set()
 
     async def _log_refused(self) -> None:
         """Log refused connections, at most one line each REFUSED_LOG_S, so that unknown clients cannot fill the log."""
-        logged, next_s = self.refused.copy(), 0.0
+        logged = dict.fromkeys(self.refused, 0)
         while True:
-            await asyncio.sleep(CHECK_INTERVAL_S)
-            self._take_events()
-            now, now_s = self.refused.copy(), asyncio.get_running_loop().time()
-            if now != logged and now_s >= next_s:
-                more = {reason: count - logged[reason] for reason, count in now.items() if count != logged[reason]}
-                log.warning("connections refused", address=self._address, **more)
-                logged, next_s = now, now_s + REFUSED_LOG_S
+            await self._has_refused.wait()
+            await asyncio.sleep(GATHER_REFUSED_S)
+            self._has_refused.clear()
+            more = {reason: count - logged[reason] for reason, count in self.refused.items() if count != logged[reason]}
+            log.warning("connections refused", address=self._address, **more)
+            logged = self.refused.copy()
+            await asyncio.sleep(REFUSED_LOG_S - GATHER_REFUSED_S)
 
     # Requests
 

@@ -221,6 +221,7 @@ class Client:
         detector: the failure detector, which is updated after each attempt.
         statistics: the counts of attempts.
         session: the session vector of this facade.
+        has_suspects, is_waiting: set while `probe_suspects` and `look_again` may have something to do.
         posts: stores messages.
         append, append_all: see `Posts`.
     """
@@ -245,6 +246,7 @@ class Client:
         self.statistics = NodeStatistics()
         self.session = Session(reset_after_s=reset_after_s, clock=clock)
         self._policy = policy
+        self.has_suspects, self.is_waiting = scheduler.event(), scheduler.event()
         self._waiting_s: dict[object, float] = {}  # since when each attempt waits for its answer, the oldest first
         self._refused_ends_s: dict[str, float] = {}  # by node: until when it is the last to be asked to store messages
         self._older_ends_s: dict[str, float] = {}  # by address: until when it gets requests of wire version 6
@@ -476,6 +478,8 @@ class Client:
 
     def probe_suspects(self) -> None:
         """Ping each suspected address once, and clear those that report to be ready."""
+        if not self.detector.suspects():
+            self.has_suspects.clear()
         for address in self.detector.suspects():
             if address in self._removed:
                 self.detector.clear(address)
@@ -511,7 +515,9 @@ class Client:
 
     def look_again(self) -> None:
         """Look up the logging nodes again if an answer is late: its node may no longer be listed."""
-        if self._waiting_s and self._clock() - next(iter(self._waiting_s.values())) > LATE_S:
+        if not self._waiting_s:
+            self.is_waiting.clear()
+        elif self._clock() - next(iter(self._waiting_s.values())) > LATE_S:
             with contextlib.suppress(UnavailableError):
                 self.addresses("logging-service", Timing())
 
@@ -531,6 +537,7 @@ class Client:
             request = structs.replace(request, session=self.session.vector)
         if not isinstance(request, Tail):
             self._waiting_s[waiting] = self._clock()
+            self.is_waiting.set()
         try:
             with timing.measured("node"):
                 reply = self._try_while_pending(attempt, request, expect, ends_s)
@@ -589,6 +596,7 @@ class Client:
             reply = negotiate(request, send)
         except (UnreachableError, TimedOutError, DisconnectedError):
             if self.detector.suspect(address):
+                self.has_suspects.set()
                 log.warning("address is suspected", node=address)
             raise
         self.detector.clear(address)

@@ -1,28 +1,25 @@
-"""The status of the cluster, once a second: the registries name all processes, and each process reports.
+"""The status of the cluster: the registries name all processes, and each process reports.
 
 The status also has the rate of the requests that this facade answers.
 """
 
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any
 
 import msgspec
 
 from common import VERSION, ids
-from common.errors import ForeignError, PeerError
 from common.protocol.admin import HEALTH, Health, Inspect, LeaseInfo, Leases, ListLeases, Report
-from common.protocol.codec import Request
-from common.protocol.messages import Lookup, LookupResult, WireMessage
-from common.protocol.versions import negotiate
-from common.rpc.client import ask
+from common.protocol.messages import Lookup, LookupResult
 from common.telemetry.metrics import quantile
 from facade.client.client import Client
 from facade.client.health import NodeCounts
 from facade.scheduler import SingleFlight
 from facade.status.agreement import agreement_warnings, disagreements
+from facade.status.inquiry import Inquiry, TimedReply
 from facade.status.judgement import (
     DOWN,
     ONE_COPY,
@@ -50,16 +47,16 @@ from facade.status.schema import (
 )
 
 ANSWER_S = 0.2  # so that hanging processes delay the page by at most 0.5 s
+SILENCE_S = 2.0  # a listed process is down after this time without an answer; the peers of a hung node unlist it sooner
 STEADY_S = 20.0  # a member starts within 5 s, and three on one busy machine within 15 s
-INTERVAL_S = 1.0  # between two collections if no request asks
+INTERVAL_S = 1.0  # between two calls of `watch`
+QUIET_S = 10.0  # between two collections while no request asks, the cluster is healthy, and nothing changes
 MAX_AGE_S = 0.5  # of the status in a response; a collection takes up to 0.4 s
 EVENTS = 200  # most events that are remembered
 SAMPLES = 300  # most samples of the request rate that are kept: five minutes
 SAMPLE_S = 1.0  # the status page draws one point a second
 LATENCIES = 10_000  # most durations that are kept in one second; further requests are only counted
 LOGGING, MESSAGES, FACADE = "logging-service", "messages-service", "facade"
-
-ReplyType = TypeVar("ReplyType", bound=WireMessage)
 
 
 class RequestRate:
@@ -103,14 +100,6 @@ class RequestRate:
         return list(self._samples)
 
 
-class TimedReply(NamedTuple, Generic[ReplyType]):
-    """The reply of a process, the milliseconds until it arrived, and the clock of this facade when it did."""
-
-    reply: ReplyType
-    round_trip_ms: float
-    arrived_ms: int
-
-
 class StatusCollector:
     """Asks all processes for their status at the same time, and remembers what has changed.
 
@@ -119,7 +108,7 @@ class StatusCollector:
         own: host:port of this facade.
         warnings: about unprotected interfaces of this facade, which precede those about the cluster.
         is_single_host: True while `threefold serve` runs the cluster on one host, whose one copy is intended.
-        answer_s: timeout for all registries, then for all others.
+        answer_s: how long a collection waits for all registries, then for all others.
         clock: seconds from any start.
         now_ms: milliseconds since 1970.
 
@@ -140,7 +129,6 @@ class StatusCollector:
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
         self._is_single_host = is_single_host
-        self._answer_s = answer_s
         self._clock = clock
         self._now_ms = now_ms
         self.client = client
@@ -156,7 +144,23 @@ class StatusCollector:
         self._views: dict[str, tuple[object, float]] = {}  # the members that each node sees, and since when
         self._leases: dict[tuple[str, str], LeaseInfo] = {}
         self._members: tuple[str, ...] = ()
+        inquiry = partial(Inquiry, client, answer_s=answer_s, clock=clock, now_ms=now_ms)
+        self._ask_leases: Inquiry[Leases] = inquiry(ListLeases(), Leases, silence_s=SILENCE_S)
+        self._ask_reports: Inquiry[Report] = inquiry(Inspect(), Report, silence_s=SILENCE_S)
+        # A late answer says little about a clock.
+        self._ask_healths: Inquiry[LookupResult] = inquiry(Lookup(name=HEALTH), LookupResult, silence_s=answer_s)
         self._foreign: dict[str, str] = {}  # why each address of another cluster has refused this collection
+        self._collected_signs: object = None  # see `_signs`
+        self._quiet_until_s = float("-inf")
+
+    def watch(self) -> None:
+        """Take a sample of the request rate, and collect the status if it may have changed, so that events are noted.
+
+        While the cluster is healthy, only the registries are asked: a node that fails loses its place in their lists.
+        """
+        self.request_rate.last()
+        if self._clock() >= self._quiet_until_s or self._signs(self._registry_replies()) != self._collected_signs:
+            self.status()
 
     def status(self, *, max_age_s: float = MAX_AGE_S) -> ClusterStatus:
         """The status with the latest events, at most `max_age_s` old; shared by the requests of a facade."""
@@ -170,16 +174,21 @@ class StatusCollector:
         return msgspec.structs.replace(status, events=list(self._events))
 
     def collect(self) -> ClusterStatus:
-        """The current status, without events; takes at most about 2 * `answer_s`."""
-        self._foreign = {}
-        leases = self._ask_all(self.client.registries, ListLeases(), Leases)
-        self._update_leases([answer.reply for answer in leases.values()])
+        """The current status, without events.
+
+        It takes at most about 2 * `answer_s`, unless the first answer of a listed process is late.
+        """
+        leases = self._registry_replies()
+        signs, fresh = self._signs(leases), [answer.reply for answer in leases.values() if not answer.is_stale]
+        self._update_leases(fresh or [answer.reply for answer in leases.values()])
         asked = {address: None for service, address in self._leases if service != FACADE} | dict.fromkeys(leases)
+        listed = {*leases, *(lease.address for lease in self._leases.values() if lease.listed and lease.alive)}
         healths = self._scheduler.started(
-            partial(self._ask_all, [lease.address for lease in self._of(LOGGING)], Lookup(name=HEALTH), LookupResult)
+            partial(self._ask_healths.replies, [lease.address for lease in self._of(LOGGING)])
         )
-        answers = self._ask_all(asked, Inspect(), Report)
+        answers = self._ask_reports.replies(asked, listed=listed)
         health = self._scheduler.wait(healths)
+        self._foreign = self._ask_leases.foreign() | self._ask_reports.foreign()
         nodes = [  # a node of an earlier version refuses to tell its health
             self._node(lease, answers.get(lease.address), health.get(lease.address)) for lease in self._of(LOGGING)
         ]
@@ -188,6 +197,9 @@ class StatusCollector:
         reason = next(why_not_safe(nodes, registry_answers=bool(leases), disagreements=disagreements(reports)), "")
         one_copy = self._is_single_host() and is_one_copy(nodes, registry_answers=bool(leases))
         steady = self._steady(reports)
+        has_settled = len(steady) == len(reports) and not any(answer.is_stale for answer in answers.values())
+        is_quiet = (one_copy or not reason) and has_settled
+        self._collected_signs, self._quiet_until_s = signs, self._clock() + (QUIET_S if is_quiet else 0)
         return ClusterStatus(
             safe=not reason,
             one_copy=one_copy,
@@ -222,26 +234,20 @@ class StatusCollector:
             events=[],
         )
 
-    def _ask_all(
-        self, addresses: Iterable[str], request: Request, expect: type[ReplyType]
-    ) -> dict[str, TimedReply[ReplyType]]:
-        """The replies that arrive within `answer_s`, by address."""
+    def _registry_replies(self) -> dict[str, TimedReply[Leases]]:
+        return self._ask_leases.replies(self.client.registries, listed=self.client.registries, one_suffices=True)
 
-        def ask_one(address: str) -> TimedReply[ReplyType] | None:
-            began_s = self._clock()
-            try:
-                reply = negotiate(
-                    request, lambda sent: ask(self.client.transport, address, sent, expect, timeout_s=self._answer_s)
-                )
-            except PeerError as error:
-                if isinstance(error, ForeignError):
-                    self._foreign[address] = error.reason
-                return None
-            return TimedReply(reply, round(1_000 * (self._clock() - began_s), 2), self._now_ms())
-
-        asked = list(addresses)
-        answers = self._scheduler.all(partial(ask_one, address) for address in asked)
-        return {address: answer for address, answer in zip(asked, answers, strict=True) if answer}
+    def _signs(self, leases: Mapping[str, TimedReply[Leases]]) -> object:
+        """What this facade can know without asking the nodes; a change of it is a reason to ask them."""
+        return (
+            {
+                address: [(lease.address, lease.listed, lease.alive) for lease in answer.reply.leases]
+                for address, answer in leases.items()
+            },
+            set(self.client.detector.suspects()),
+            sum(counts.failures.total() for counts in self.client.statistics.nodes.values()),
+            tuple(self._warnings),
+        )
 
     def _update_leases(self, answers: Sequence[Leases]) -> None:
         """Take the leases that the registries report; if none answers, keep the addresses of the last collection."""

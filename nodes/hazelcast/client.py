@@ -4,12 +4,14 @@ It uses private parts of hazelcast-python-client 5.7; tests/cluster/hazelcast/te
 """
 
 import asyncio
+import contextlib
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from typing import Any, NamedTuple, Never
 
 import structlog
 from hazelcast.asyncio import HazelcastClient, Map
+from hazelcast.errors import TargetDisconnectedError
 from hazelcast.lifecycle import LifecycleState
 from hazelcast.protocol.client_message import InboundMessage
 from hazelcast.protocol.codec import (
@@ -22,6 +24,7 @@ from hazelcast.protocol.codec import (
 from hazelcast.proxy.base import EntryEventType
 from hazelcast.serialization.data import Data
 
+from common.changes import Changes
 from common.errors import StoreError
 from common.protocol.admin import HazelcastMember
 from common.protocol.content import Message
@@ -34,8 +37,9 @@ CONNECT_S = 3.0  # timeout for connecting to one member, which usually takes 0.1
 REQUEST_S = 30.0  # timeout of a request; the client itself waits for a hung member until the connection is closed
 REPORTED_ATTEMPTS = 12  # failed connection attempts for each warning: some fail while the members start
 AWAY_S = 30.0  # a client that was disconnected for so long is replaced, because it may be waiting for a hung member
-PAUSE_S = 1.0  # between two clients, and between two checks of one
+PAUSE_S = 1.0  # between two clients
 CLOSE_S = 1.0  # timeout for closing a client
+SWEEP_S = 10.0  # interval of the client's own search for requests on closed connections; see `_fail_on_close`
 SCAN_ENTRIES = 500  # entries in one page of a scan
 
 
@@ -56,11 +60,14 @@ class MapClient:
 
     Attributes:
         seeds: as `members`; a change applies from the next connection on.
+        on_change: called when `is_connected` or `addresses` may have changed.
         on_overwritten: called with the key and the new value (None if it is no string) when any client replaces one.
     """
 
     def __init__(self, cluster_name: str, members: Sequence[str]) -> None:
         self.on_overwritten: Callable[[str, str | None], object] = lambda _key, _value: None
+        self.on_change: Callable[[], object] = lambda: None
+        self._lifecycle = Changes()
         self._cluster_name = cluster_name
         self.seeds = list(members)
         self._client: HazelcastClient | None = None
@@ -164,6 +171,7 @@ class MapClient:
                 await asyncio.wait([opening], timeout=CONNECT_S)
                 if opening.done() and (messages := opening.result()):
                     self._client, self._map = client, messages
+                    self.on_change()
                     log.info("connected to the Hazelcast map", members=len(self.members()))
                     attempts = 0
                     await self._lost(client)
@@ -171,18 +179,17 @@ class MapClient:
                     log.warning("no Hazelcast member answers", members=self.seeds)
             finally:
                 self._client = self._map = None
+                self.on_change()
                 # `opening` is not cancelled: it ends with an error when the client is closed, and closes its sockets.
                 await asyncio.wait([asyncio.create_task(_close(client)), opening], timeout=CLOSE_S)
             await asyncio.sleep(PAUSE_S)
 
     async def _lost(self, client: HazelcastClient) -> None:
         """Return when the client has ended, or has had no connection for AWAY_S."""
-        loop = asyncio.get_running_loop()
-        connected_s = loop.time()
-        while client.lifecycle_service.is_running() and loop.time() - connected_s < AWAY_S:
-            await asyncio.sleep(PAUSE_S)
-            if not self._away:
-                connected_s = loop.time()
+        with contextlib.suppress(TimeoutError):
+            while client.lifecycle_service.is_running():
+                async with asyncio.timeout(AWAY_S if self._away else None):
+                    await self._lifecycle.wait()
 
     def _settings(self, address: str) -> dict[str, Any]:
         self._away = False
@@ -191,6 +198,11 @@ class MapClient:
         def changed(state: str) -> None:  # must not raise: an exception here would break the client's connection
             if started is self._started:
                 self._away = state not in {LifecycleState.STARTING, LifecycleState.STARTED, LifecycleState.CONNECTED}
+                self._lifecycle.notify()
+                self.on_change()
+
+        def member_changed(_member: object) -> None:
+            self.on_change()
 
         return {
             "cluster_name": self._cluster_name,
@@ -200,6 +212,7 @@ class MapClient:
             # Members with a copy would tell this client, which waits 5 s if it does not know a new one yet.
             "backup_ack_to_client_enabled": False,
             "lifecycle_listeners": [changed],
+            "membership_listeners": [(member_changed, member_changed)],
         }
 
     async def _open(self, client: HazelcastClient) -> "Map[Any, Any] | None":
@@ -211,6 +224,7 @@ class MapClient:
 
         listener = map_add_entry_listener_codec
         try:
+            _fail_on_close(client)
             await client._start()
             await client._internal_cluster_service.wait_initial_member_list_fetched()
             proxy: Map[Any, Any] = await client.get_map(MAP)
@@ -226,6 +240,22 @@ class MapClient:
             log.debug("the Hazelcast client did not start", reason=first_line(error))
             return None
         return proxy
+
+
+def _fail_on_close(client: HazelcastClient) -> None:
+    """Fail the requests of a connection when it closes, so that they are sent again.
+
+    The client would search for them ten times a second, also while it has no requests.
+    """
+    service = client._invocation_service
+
+    def closed(connection: Any) -> None:
+        for request in list(service._pending.values()):
+            if request.sent_connection is connection:
+                service._notify_error(request, TargetDisconnectedError(connection.close_reason))
+
+    service._CLEAN_RESOURCES_PERIOD = SWEEP_S
+    client._connection_manager.add_listener(on_connection_closed=closed)
 
 
 async def _results(requests: "Iterable[asyncio.Future[Any]]") -> list[Any]:

@@ -6,6 +6,7 @@ one page, so that it neither blocks the event loop nor competes with a flood of 
 """
 
 import asyncio
+import bisect
 import re
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
@@ -21,7 +22,7 @@ from nodes.hazelcast.client import MapClient, MapEntry
 from nodes.hazelcast.window import ENTRY_BYTES, Window
 from nodes.storage.journal import SqliteJournal
 
-POLL_S = 0.5  # pause when there is no work; messages that gather meanwhile are put at a fraction of the cost
+POLL_S = 0.5  # shortest pause when there is no work; messages that gather meanwhile are put at a fraction of the cost
 START_SHARE = 0.1  # the map may exceed its budget by this fraction until a new feeder has audited it
 COUNT_S = 4.0  # interval between two counts of the map while nothing changes
 AUDIT_S = 30.0  # shortest interval between two routine audits
@@ -43,10 +44,17 @@ class Budget(NamedTuple):
 
 
 class Source(NamedTuple):
-    """The log as a feeder reads it; `confirmed` returns when all that the journal has may be shown to readers."""
+    """The log as a feeder reads it.
+
+    Attributes:
+        journal: has the messages.
+        confirmed: returns when all that the journal has may be shown to readers.
+        arrived: returns when the journal's last arrival is above a number, or earlier.
+    """
 
     journal: SqliteJournal
     confirmed: Callable[[], Awaitable[None]]
+    arrived: Callable[[int], Awaitable[None]] = lambda _number: asyncio.sleep(0)
 
 
 class ArrivalRate:
@@ -98,7 +106,8 @@ class Feeder:
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
         self._client, self._budget, self._on_put, self._now_ms = client, budget, on_put, now_ms
-        self._journal, self._confirmed = source
+        self._journal, self._confirmed, self._arrived = source
+        self._idle: asyncio.Future[None] | None = None  # the last wait for an arrival
         self._rate = rate
         self._clock = asyncio.get_running_loop().time
         self.window = Window(budget.size_bytes, client.partitions())
@@ -106,6 +115,7 @@ class Feeder:
         self.complete_s = self._counted_s = self._audited_s = float("-inf")
         self._cursor = self._journal.last_arrival()
         self._dirty: set[str] = set()  # ids to look up in the journal again
+        self._expired_until = ""  # a cut-off whose ids are not in `_dirty` yet
         self._foreign = 0  # entries of other programs at the last audit
         self._members = client.addresses()
         self._audit: AsyncIterator[None] | None = None
@@ -125,6 +135,8 @@ class Feeder:
                 return
             rest_s = min((self._clock() - began_s) * FLOOD_REST * load, LONGEST_REST_S)
             await asyncio.sleep(max(rest_s, POLL_S if is_idle else 0))
+            if is_idle:
+                await self._wait_for_work()
             began_s = self._clock()
             await self._refresh_dirty()
 
@@ -132,10 +144,12 @@ class Feeder:
         """Note that messages have left the log."""
         if not self._is_swamped():
             self._dirty.update(message_ids)
+        self._wake()
 
     def expired(self, until: str) -> None:
         """Note that retention may have removed messages up to an id."""
-        self.removed(self.window.up_to(until))
+        self._expired_until = max(until, self._expired_until)
+        self._wake()
 
     def pending_erasures(self) -> list[str]:
         """The erased ids that this feeder has not removed yet, so that its successor need not wait for an audit."""
@@ -146,8 +160,22 @@ class Feeder:
         if not self.window.matches(key, value) and (self.window.size(key) or _UUID7.fullmatch(key)):
             self.removed([key])
 
+    def _wake(self) -> None:
+        if self._idle:
+            self._idle.cancel()
+
     def _is_swamped(self) -> bool:
         return len(self._dirty) > self._budget.size_bytes // ENTRY_BYTES
+
+    async def _wait_for_work(self) -> None:
+        """Return when a message has arrived, an id is dirty, or a count is due."""
+        if self._dirty or self._expired_until or self.held != len(self.window):
+            return
+        self._idle = asyncio.ensure_future(self._arrived(self._cursor))
+        try:
+            await asyncio.wait([self._idle], timeout=self._counted_s + COUNT_S - self._clock())
+        finally:
+            self._idle.cancel()
 
     async def _steps(self) -> AsyncIterator[bool]:
         """Do the work, and yield after each step whether there is nothing more to do for now."""
@@ -209,6 +237,9 @@ class Feeder:
 
     async def _refresh_dirty(self) -> None:
         """Refresh a page of the ids that were removed or overwritten."""
+        # Only between two steps, because a page that was being read during the cut-off may have brought more such ids.
+        self.removed(self.window.up_to(self._expired_until))
+        self._expired_until = ""
         popped = (self._dirty.pop() for _ in range(len(self._dirty)))
         # Retention mostly removes messages below the window, which are skipped at little cost.
         relevant = [
@@ -270,24 +301,44 @@ class Feeder:
 
     async def _audit_steps(self) -> AsyncIterator[None]:
         """Compare each partition with the window: remove what does not belong, then put what is missing or altered."""
-        foreign = 0
+        foreign, missing = 0, []
         for partition in range(self._client.partitions()):
             expected = self.window.ids(partition)
-            missing = set(expected)
+            unseen = dict.fromkeys(expected)  # almost in order, unlike a set, and so quick to sort
             async for page in self._client.scan(partition):
                 unexpected = []
                 for entry in page:
                     if entry.key is None or entry.key not in expected:
                         unexpected.append(entry)
                     elif self.window.matches(entry.key, entry.value):
-                        missing.discard(entry.key)
+                        unseen.pop(entry.key, None)
                 foreign += await self._remove_stale(unexpected, partition)
                 yield
-            for batch in batched(missing, self.window.size, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
-                await self._refresh(batch)
-                yield
+            missing.append(sorted(unseen))
+        async for _ in self._refill(missing):
+            yield
         self._audit, self._audited_s = None, self._clock()
         self._foreign, self._counted_s = foreign, float("-inf")  # count again at once
+
+    async def _refill(self, missing: Sequence[list[str]]) -> AsyncIterator[None]:
+        """Put the messages with the ids in some ascending lists, newest first, and empty the lists.
+
+        It reads pages of the log in order, and skips those without such an id. The ids of one partition are spread over
+        the whole window, so looking them up would decode all its segments again for each batch.
+        """
+        while (newest := max((keys[-1] for keys in missing if keys), default="")) > self.window.floor:
+            page, last = await self._journal.read(
+                self.window.floor, PAGE_MESSAGES, before=f"{newest}~", newest_first=True
+            )
+            wanted = set[str]()
+            for keys in missing:
+                first = bisect.bisect_left(keys, last or "")
+                wanted.update(keys[first:])
+                del keys[first:]
+            messages = [message for message in page if message.id in wanted]
+            self.removed(wanted.difference(message.id for message in messages))
+            await self._add(messages)
+            yield
 
     async def _remove_stale(self, entries: Sequence[MapEntry], partition: int) -> int:
         """Deal with entries that the window does not have in this partition; return how many are foreign, and stay."""

@@ -31,6 +31,13 @@ FLAGS = (
     "-XX:+ExitOnOutOfMemoryError",  # a member without memory would hang, and the others wait for it
     "-Djava.util.logging.SimpleFormatter.format=%1$tF %1$tT,%1$tL %4$s %5$s%6$s%n",
 )
+# These do not affect the class-data archive.
+IDLE_FLAGS = (
+    # Hazelcast's timers fire up to ten times a second. With the default thresholds their code is interpreted for many
+    # minutes, which doubles the CPU time of an idle member. A start takes no longer.
+    "-XX:CompileThresholdScaling=0.05",
+    "-XX:-UsePerfData",  # Java 21 samples counters for `jstat` 20 times a second
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +65,7 @@ class JavaRuntime:
         """The command line that starts a member; `options` are further options for Java."""
         unsafe = ["--sun-misc-unsafe-memory-access=allow"] if self.version >= JAVA_WARNS_UNSAFE else []
         main = "com.hazelcast.core.server.HazelcastMemberStarter"
-        return [str(self.java), *FLAGS, *unsafe, f"-Xmx{heap_mb}m", *options, "-cp", str(self.jar), main]
+        return [str(self.java), *FLAGS, *IDLE_FLAGS, *unsafe, f"-Xmx{heap_mb}m", *options, "-cp", str(self.jar), main]
 
 
 def find(environ: Mapping[str, str] = os.environ, *, packaged: Callable[[], Path | None] | None = None) -> JavaRuntime:

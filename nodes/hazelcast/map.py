@@ -6,7 +6,7 @@ No response depends on the map. Every wait has a short timeout, and every text i
 import asyncio
 import contextlib
 from collections import Counter
-from collections.abc import Callable, Collection, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
 from functools import partial
 from typing import Any, Never
 
@@ -29,7 +29,7 @@ READ_MESSAGES = 1_000  # the newest messages whose texts a read of the whole log
 HUNG_S = 0.5  # while a request has been open for longer, posts and reads bypass the map
 # A node puts posts itself up to this burst and rate. A long text counts once more for each OCCASIONAL_CHARACTERS.
 OCCASIONAL_BURST, OCCASIONAL_PER_S, OCCASIONAL_CHARACTERS = 15, 6, 8_192
-ELECTION_S = 0.5  # interval between two checks of whether this node is the feeder
+ELECTION_S = 0.5  # between two checks of whether this node is the feeder, if nobody reports changes
 RETRY_S = 2.0  # pause after a feeder has failed
 SIZE_S = 10.0  # a node that is not the feeder counts the map for its report at most this often
 
@@ -42,6 +42,7 @@ class MessageMap:
         source: the log.
         budget: what the map holds.
         is_feeder: takes host:port of the visible members, and returns whether this node feeds their map.
+        changed: returns when the client's connection, its members, or the result of `is_feeder` may have changed.
         on_put: called with the duration of each successful put, in seconds.
 
     Attributes:
@@ -55,9 +56,10 @@ class MessageMap:
         budget: Budget,
         *,
         is_feeder: Callable[[Collection[str]], bool],
+        changed: Callable[[], Awaitable[object]] = lambda: asyncio.sleep(ELECTION_S),
         on_put: Callable[[float], object] = lambda _seconds: None,
     ) -> None:
-        self.missed = 0
+        self.missed, self._changed = 0, changed
         self._client, self._journal, self._is_feeder, self._on_put = client, source.journal, is_feeder, on_put
         self._new_feeder = partial(Feeder, client, source, budget, ArrivalRate(), on_put=on_put)
         self._loop = asyncio.get_running_loop()
@@ -136,14 +138,14 @@ class MessageMap:
         self._journal.on_expired = self._expired
         while True:
             while not self._is_elected():
-                await asyncio.sleep(ELECTION_S)
+                await self._changed()
             log.info("this node feeds the Hazelcast map")
             self._complete_s = self._loop.time()
             try:
                 async with asyncio.TaskGroup() as tasks:
                     feeding = tasks.create_task(self._feed())
                     while self._is_elected():
-                        await asyncio.sleep(ELECTION_S)
+                        await self._changed()
                     feeding.cancel()
             finally:
                 self._feeder = None

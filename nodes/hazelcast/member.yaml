@@ -37,9 +37,15 @@ hazelcast:
         eviction-policy: LRU
         max-size-policy: PER_PARTITION
         size: ${threefold.partition_messages}
+  metrics: # only Management Center's charts need them
+    enabled: false
   properties:
     hazelcast.socket.bind.any: false # listen at the configured address only
     hazelcast.phone.home.enabled: false
+    # Periodic tasks that only write logs and statistics; the node checks the health of its member.
+    hazelcast.health.monitoring.level: "OFF"
+    hazelcast.slow.operation.detector.enabled: false
+    hazelcast.network.stats.refresh.interval.seconds: 60
     hazelcast.partition.count: ${threefold.partitions}
     # In a rolling restart, members of an earlier version wait for a heartbeat for 2 s only; the default is 5 s.
     hazelcast.heartbeat.interval.seconds: 1

@@ -16,27 +16,47 @@ from nodes.cluster_id import IdKeeper
 
 log = structlog.get_logger()
 
-WATCH_S = 1.0  # between two checks for a reason to stop
+WATCH_S = 1.0  # between two checks while Hazelcast is stopped, or waits for its turn to restart
 STAGGER_S = 20.0  # between the restarts of two members, in which the first gets its copy of the map again
 
 
 async def run_apart(hosts: RosterFile | None, identity: IdKeeper, work: Callable[[], Awaitable[object]]) -> Never:
     """Run a member or a client, except while another cluster calls this node, and restart it after a removal."""
     removed = RemovedHosts(hosts, lambda: identity.strangers)
-    await run_unless(lambda: identity.foreign_calls() or removed.why_restart(), work)
+    await run_unless(
+        lambda: identity.foreign_calls() or removed.why_restart(),
+        work,
+        changed=lambda: asyncio.sleep(WATCH_S) if removed.is_waiting else identity.changes.wait(),
+    )
 
 
-async def run_unless(why_stop: Callable[[], str], work: Callable[[], Awaitable[object]]) -> Never:
-    """Run a member or a client until this is cancelled; stop it for as long as `why_stop` returns a reason."""
+async def run_unless(
+    why_stop: Callable[[], str],
+    work: Callable[[], Awaitable[object]],
+    *,
+    changed: Callable[[], Awaitable[object]] = lambda: asyncio.sleep(WATCH_S),
+) -> Never:
+    """Run a member or a client until this is cancelled; stop it for as long as `why_stop` returns a reason.
+
+    `changed` returns when there may be a new reason.
+    """
+
+    async def next_reason() -> str:
+        while not (reason := why_stop()):
+            await changed()
+        return reason
+
     while True:
-        running = asyncio.ensure_future(work())
+        running, watching = asyncio.ensure_future(work()), asyncio.create_task(next_reason())
         try:
-            while not (reason := why_stop()):
-                if (await asyncio.wait([running], timeout=WATCH_S))[0]:
-                    running.result()
+            await asyncio.wait([running, watching], return_when=asyncio.FIRST_COMPLETED)
+            if running.done():
+                running.result()
+            reason = await watching
         finally:
+            watching.cancel()
             running.cancel()
-            await asyncio.wait([running])
+            await asyncio.wait([running, watching])
         log.warning("stopping Hazelcast, so that the maps of two clusters do not merge", reason=reason)
         while why_stop():
             await asyncio.sleep(WATCH_S)
@@ -59,6 +79,11 @@ class RemovedHosts:
         self._hosts, self._strangers, self._clock = hosts, strangers, clock
         self._forgotten = {host.node for host in hosts.roster.removed} if hosts else set()
         self._due_s: float | None = None
+
+    @property
+    def is_waiting(self) -> bool:
+        """True while a restart waits for its turn."""
+        return self._due_s is not None
 
     def why_restart(self) -> str:
         """A reason, once, when the restart is due; else an empty string."""

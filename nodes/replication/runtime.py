@@ -71,13 +71,22 @@ class Replicator:
         journal: stores the records.
         network: sends requests to peers and registries.
         registries: host:port of each registry.
+        on_change: called when the phase or the in-sync set has changed.
 
     Attributes:
         core: the state machine.
         broken: set after an internal error: the state of the core cannot be trusted, and the node must end.
     """
 
-    def __init__(self, core: Core, journal: SqliteJournal, network: Network, registries: Sequence[str]) -> None:
+    def __init__(
+        self,
+        core: Core,
+        journal: SqliteJournal,
+        network: Network,
+        registries: Sequence[str],
+        *,
+        on_change: Callable[[], object] = lambda: None,
+    ) -> None:
         self.core = core
         self._journal = journal
         self._registries = InSyncRegistries(network, registries, core.replica.renewal, core.replica.settings.registry_s)
@@ -94,6 +103,7 @@ class Replicator:
         self._waiting: list[tuple[Callable[[], bool], asyncio.Future[None]]] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self.broken = asyncio.Event()
+        self._on_change = on_change
         self._woken = self._stopped = self._idle = self._stood_still = self._knows_wire = False
         self._next_tick: asyncio.Handle | None = None
         self._due: asyncio.TimerHandle | None = None
@@ -284,6 +294,7 @@ class Replicator:
         if seen != self._seen:
             self._seen = seen
             self._log_change()
+            self._on_change()
 
     def _check_waiting(self) -> None:
         """Wake the coroutines whose condition is true."""

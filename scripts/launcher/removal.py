@@ -10,7 +10,8 @@ from common.protocol.hosts import HostEntry
 from common.roster import Roster, RosterFile
 from scripts.launcher.hosts import HostsClient
 
-ASK_EVERY_S = 2.0  # pause between two rounds in which the hosts are asked for their rosters
+ASK_EVERY_S = 2.0  # pause between two rounds in which the hosts are asked for their rosters, if the file is outdated
+TRUSTED_S = 60.0  # the same without a reason for doubt, in case the registry of this host does not run
 
 
 class RemovalWatch:
@@ -25,8 +26,12 @@ class RemovalWatch:
         self._file, self._client_of = file, client_of
         self._thread = ThreadPoolExecutor(1)
         self._asking: Future[Roster] | None = None
-        self._next_s = 0.0
+        self._answered_s, self._has_doubt = float("-inf"), False
         self._heard: tuple[HostEntry, ...] = ()
+
+    def doubt(self) -> None:
+        """Note that the file may be outdated, so that the hosts are asked soon. A signal handler may call this."""
+        self._has_doubt = True
 
     def roster(self) -> Roster:
         """The roster with all changes that are known; call this regularly. It never waits for the network."""
@@ -34,11 +39,13 @@ class RemovalWatch:
         roster = self._file.roster
         with contextlib.suppress(FatalError):  # too many hosts, which the registry reports
             if self._asking and self._asking.done():
-                asked, self._asking, self._next_s = self._asking, None, time.monotonic() + ASK_EVERY_S
+                asked, self._asking, self._answered_s = self._asking, None, time.monotonic()
                 self._heard = asked.result().entries
             if (merged := roster.merged(self._heard)).active:  # else the registries are about to keep a host
                 roster = merged
-        if not self._asking and time.monotonic() >= self._next_s and roster.active != (roster.own,):
+        pause_s = ASK_EVERY_S if self._has_doubt or roster.is_removed else TRUSTED_S
+        if not self._asking and time.monotonic() >= self._answered_s + pause_s and roster.active != (roster.own,):
+            self._has_doubt = False
             self._asking = self._thread.submit(self._client_of(roster).current, roster)
         return roster
 

@@ -332,7 +332,8 @@ class Node(Host):
         await self.identity.establish(wire)
         settings = replace(self._settings, newcomer=bool(self.roster and self.roster.has_joined))
         self.core = Core(self.address, self.identity.opened, list(simulation.nodes), settings, now_s=process.time())
-        replicator = Replicator(self.core, journal, wire, [one.address for one in simulation.registries])
+        registries = [one.address for one in simulation.registries]
+        replicator = Replicator(self.core, journal, wire, registries, on_change=self.identity.changes.notify)
         if self.machine:
             self.machine.follow(process, self.identity.use_roster, replicator.use_roster)
         anti_entropy = AntiEntropy(replicator, journal, wire, now_ms=self.now_ms)

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from contextlib import closing
 
 import msgspec
 import pytest
@@ -13,7 +14,16 @@ from common.protocol.messages import Lookup, State
 from common.rpc.client import PooledTransport, WaitingTransport
 from facade.client.client import Client, RetryPolicy
 from facade.scheduler import Scheduler
-from facade.status.collector import EVENTS, LATENCIES, SAMPLES, STEADY_S, RequestRate, StatusCollector
+from facade.status.collector import (
+    EVENTS,
+    LATENCIES,
+    QUIET_S,
+    SAMPLES,
+    SILENCE_S,
+    STEADY_S,
+    RequestRate,
+    StatusCollector,
+)
 from tests.support.memory_transport import MemoryTransport
 from tests.support.servers import serving
 from tests.support.waiting import ManualClock, eventually
@@ -43,7 +53,9 @@ class MemoryCluster:
         self.reports |= {one: Report(service="x", state=State.READY) for one in (REGISTRY, OTHER_REGISTRY, MESSAGES)}
         self.healths = {}
         self.now_s, self.round_trip_s = 1_000.0, 0.0
-        self.transport = MemoryTransport({address: self._process(address) for address in self.reports})
+        self.transport = MemoryTransport(
+            {address: self._process(address) for address in self.reports}, sleep=lambda _: None
+        )
         self.client = Client(Scheduler(), self.transport, [REGISTRY, OTHER_REGISTRY], POLICY)
         self.collector = StatusCollector(
             self.client, own=FACADE, clock=lambda: self.now_s, now_ms=lambda: int(1_000 * self.now_s)
@@ -218,36 +230,104 @@ def test_the_status_combines_the_reports_of_nodes_and_registries(cluster):
     assert (271, 136) == (split.partitions, split.members[0].partitions)
 
 
-def test_processes_that_hang_do_not_delay_the_status():
-    """A collection ends in time while a registry and several nodes accept requests and never answer."""
-    hanging = threading.Event()
+@pytest.mark.parametrize("late", [NODES[:1], NODES, (REGISTRY, OTHER_REGISTRY), (MESSAGES,)])
+def test_a_listed_process_is_down_only_when_its_silence_lasts(cluster, late):
+    """Until then it is shown with its last report, and there are no events."""
+    cluster.reports |= {node: replica_report(messages=7) for node in NODES}
 
-    async def hang(_request):
-        await asyncio.to_thread(hanging.wait, 60.0)
-        raise AssertionError
+    def status(after_s):
+        cluster.now_s += after_s
+        found = cluster.collector.status()
+        return found, {
+            one.address
+            for one in (*found.registries, *found.logging_nodes, *found.messages_nodes)
+            if one.status == "down"
+        }
 
-    async def answer(_request):
-        leases = tuple(LeaseInfo("logging-service", address, True, True, True, 0.1) for address in (hung, also_hung))
-        return Leases(leases=leases, members=())
+    for _ in range(2):
+        for address in late:
+            cluster.transport.revive(address)
+        status(SILENCE_S)
+        for address in late:
+            cluster.transport.hang(address)
+        found, down = status(QUIET_S)
+        assert (True, set(), []) == (found.safe, down, found.events)
+        assert [7, 7, 7] == [node.messages for node in found.logging_nodes]
+    found, down = status(SILENCE_S)
+
+    assert (late == (MESSAGES,), set(late)) == (found.safe, down)
+
+
+def test_a_late_node_is_down_at_once_if_it_is_not_listed_or_has_no_connection(cluster):
+    """Its peers fence a node that hangs, and an old list of a late registry does not hide that."""
+    assert cluster.collector.collect().safe
+    cluster.transport.hang(NODES[0])
+    cluster.transport.hang(OTHER_REGISTRY)
+    cluster.leases[0] = cluster.leases[0]._replace(listed=False)
+    assert f"{NODES[0]} is down" == cluster.collector.collect().reason
+    cluster.transport.kill(NODES[1])
+    assert f"{NODES[0]} and {NODES[1]} are down" == cluster.collector.collect().reason
+    cluster.transport.revive(NODES[1])
+    cluster.transport.hang(NODES[1])
+
+    assert "down" == cluster.collector.collect().logging_nodes[1].state  # the report of a dead process is not used
+
+
+def test_a_slow_node_is_waited_for_only_until_its_first_report():
+    """Later collections end while it hangs, and do not pile up requests."""
+    released, asked = threading.Event(), []
+
+    async def slow(request):
+        if not isinstance(request, Inspect):
+            raise InvalidMessageError("a logging node does not answer Lookup")
+        asked.append(request)
+        await (asyncio.sleep(0.1) if len(asked) == 1 else asyncio.to_thread(released.wait, 60.0))
+        return replica_report(messages=len(asked))
+
+    async def registry(request):
+        if isinstance(request, Inspect):
+            return Report(service="registry", state=State.READY)
+        return Leases(leases=(LeaseInfo("logging-service", node, True, True, True, 0.1),), members=())
 
     scheduler = Scheduler()
-    pipelines = PooledTransport(loop=scheduler.loop)
-    timeouts_s = []
+    with closing(PooledTransport(loop=scheduler.loop)) as pools, serving(slow) as node, serving(registry) as address:
+        client = Client(scheduler, WaitingTransport(pools, scheduler.wait), [address], POLICY)
+        collector = StatusCollector(client, answer_s=0.02, clock=lambda: 0.0)
 
-    class Recording(WaitingTransport):
-        def call(self, address, request, *, timeout_s):
-            timeouts_s.append(timeout_s)
-            return super().call(address, request, timeout_s=timeout_s)
+        def messages():
+            return [one.messages for one in collector.collect().logging_nodes]
 
-    transport = Recording(pipelines, scheduler.wait)
-    with serving(hang) as hung, serving(hang) as also_hung, serving(hang) as registry, serving(answer) as answering:
-        collector = StatusCollector(Client(scheduler, transport, [registry, answering], POLICY))
-        nodes = eventually(lambda: collector.collect().logging_nodes)
-        hanging.set()
-    pipelines.close()
+        try:
+            eventually(lambda: collector.collect().logging_nodes and asked)
+            assert [[1]] * 3 == [messages() for _ in range(3)]
+            assert len(asked) <= 2
+        finally:
+            released.set()
+        eventually(lambda: messages() > [1])
 
-    assert ["down", "down"] == [one.status for one in nodes]
-    assert max(timeouts_s) <= 0.25
+
+def test_without_requests_the_nodes_of_a_healthy_cluster_are_rarely_asked(cluster):
+    """A change of the registries' lists is an event within a second, and so is the recovery."""
+
+    def watch(seconds):
+        cluster.transport.called.clear()
+        for _ in range(seconds):
+            cluster.now_s += 1.0
+            cluster.collector.watch()
+        return sum(
+            address == NODES[0] and isinstance(request, Inspect) for address, request in cluster.transport.called
+        )
+
+    watch(1)
+    assert 3 == watch(int(3 * QUIET_S))
+    cluster.transport.kill(NODES[1])
+    cluster.leases[1] = cluster.leases[1]._replace(listed=False)
+    assert (1, False) == (watch(1), cluster.collector.last.safe)
+    assert 5 == watch(5)
+    cluster.transport.revive(NODES[1])
+    cluster.leases[1] = cluster.leases[1]._replace(listed=True)
+
+    assert (1, True) == (watch(2), cluster.collector.last.safe)
 
 
 def test_a_status_is_shared_for_a_while_and_has_the_last_events(cluster):

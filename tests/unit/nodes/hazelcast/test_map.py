@@ -9,6 +9,7 @@ from itertools import accumulate
 import pytest
 
 from common import ids
+from common.changes import Changes
 from common.errors import StoreError
 from common.protocol.content import Message
 from nodes.hazelcast.client import MapEntry
@@ -36,10 +37,12 @@ class ListLog:
     def __init__(self):
         self.texts, self.arrived, self.erased = {}, [], set()
         self.on_removed = self.on_expired = lambda _: None
+        self.commits, self.looked_up, self.pages = Changes(), 0, 0
 
     def add(self, messages):
         self.texts |= map_items(messages)
         self.arrived += [message.id for message in messages]
+        self.commits.notify()
         return messages
 
     def remove(self, keys):
@@ -56,18 +59,27 @@ class ListLog:
     def last_arrival(self):
         return len(self.arrived)
 
+    async def wait_for_arrival(self, after):
+        while self.last_arrival() <= after:
+            await self.commits.wait()
+
     async def get(self, keys):
+        self.looked_up += len(keys)
+        return await self._messages(keys)
+
+    async def _messages(self, keys):
         messages = [Message(key, self.texts[key]) for key in keys if key in self.texts]
         await asyncio.sleep(0.005)  # so the result may be outdated when it is returned
         return messages
 
     async def arrivals(self, after, upto):
         upto = min(upto, after + PAGE)
-        return await self.get(self.arrived[after:upto]), upto
+        return await self._messages(self.arrived[after:upto]), upto
 
-    async def read(self, _after, _limit, *, before, newest_first):
-        keys = sorted((key for key in self.texts if key < before), reverse=newest_first)[:PAGE]
-        return await self.get(keys), keys[-1] if len(keys) == PAGE else None
+    async def read(self, after, _limit, *, before, newest_first):
+        keys = sorted((key for key in self.texts if after < key < before), reverse=newest_first)[:PAGE]
+        self.pages += 1
+        return await self._messages(keys), keys[-1] if len(keys) == PAGE else None
 
     async def newest_bound(self, count):
         return ["", *sorted(self.texts)[:-count]][-1]
@@ -131,8 +143,15 @@ class Node:
         self.log, self.client, self.elected = ListLog(), DictClient(), elected
         self.confirmed = asyncio.Event()
         self.confirmed.set()
-        self.source = Source(self.log, self.confirmed.wait)
-        self.map = MessageMap(self.client, self.source, Budget(budget_bytes), is_feeder=lambda _: self.elected)
+        self.source = Source(self.log, self.confirmed.wait, self.log.wait_for_arrival)
+        self.changes = Changes()
+        self.map = MessageMap(
+            self.client, self.source, Budget(budget_bytes), is_feeder=lambda _: self.elected, changed=self.changes.wait
+        )
+
+    def elect(self, elected):
+        self.elected = elected
+        self.changes.notify()
 
 
 @asynccontextmanager
@@ -166,13 +185,14 @@ async def test_the_map_ends_with_exactly_the_newest_messages_that_fit(seed):
                 case 3:
                     client.texts.clear()
                 case 4:
-                    client.failures, node.elected = chance.randrange(2), chance.random() < 0.7
+                    client.failures = chance.randrange(2)
+                    node.elect(chance.random() < 0.7)
                 case _:
                     made_ns = chance.choice([step, chance.randrange(60)]) * 10**9
                     keys = [ids.id_at(made_ns, chance.getrandbits(62)) for _ in range(chance.choice([1, 150]))]
                     log.add([Message(key, "é" * chance.choice([0, 10, 300])) for key in keys])
             await asyncio.sleep(chance.choice([0.003, 0.02, 2]))
-        node.elected = True
+        node.elect(elected=True)
         await asyncio.sleep(70)
 
         newest = sorted(log.texts.items(), reverse=True)
@@ -180,6 +200,35 @@ async def test_the_map_ends_with_exactly_the_newest_messages_that_fit(seed):
         assert dict(newest[: sum(total <= 300 * (ENTRY_BYTES + 1) for total in used)]) == client.texts
         assert len(client.texts) == node.map.entries() == sum(count for _, count in node.map.report().shares)
         assert node.map.report().unverified_s < 5
+
+
+@in_virtual_time
+async def test_a_refill_reads_the_window_in_order_and_looks_up_no_id():
+    """The rest of the log is not read, and a few missing messages cost a page each."""
+    async with running(10 * PAGE, elected=False) as node:
+        newest = node.log.add(new_entries(*"x" * 50 * PAGE))[-10 * PAGE :]
+        node.elect(elected=True)
+        await asyncio.sleep(3)
+        assert (map_items(newest), 0) == (node.client.texts, node.log.looked_up)
+        assert node.log.pages <= 2 * 11
+        node.log.pages = 0
+        del node.client.texts[newest[0].id], node.client.texts[newest[-1].id]
+        await asyncio.sleep(10)
+        assert (map_items(newest), 0, 2) == (node.client.texts, node.log.looked_up, node.log.pages)
+
+
+@in_virtual_time
+async def test_an_idle_feeder_is_woken_by_an_arrival_and_by_a_removal():
+    """Neither waits for the next count of the map."""
+    async with running() as node:
+        await asyncio.sleep(1)
+        messages = node.log.add(new_entries("a"))
+        await asyncio.sleep(0.1)
+        assert map_items(messages) == node.client.texts
+        await asyncio.sleep(2)
+        node.log.remove([messages[0].id])
+        await asyncio.sleep(0.1)
+        assert {} == node.client.texts
 
 
 @in_virtual_time

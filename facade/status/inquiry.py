@@ -1,0 +1,129 @@
+"""Asks many processes the same question, and tells a late answer from a dead process."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Container, Iterable
+from dataclasses import dataclass
+from functools import partial
+from typing import Generic, NamedTuple, TypeVar
+
+from common.errors import DisconnectedError, ForeignError, PeerError, UnreachableError
+from common.protocol.codec import Request
+from common.protocol.messages import WireMessage
+from common.protocol.versions import negotiate
+from common.rpc.client import ask
+from facade.client.client import Client
+
+ReplyType = TypeVar("ReplyType", bound=WireMessage)
+
+
+class TimedReply(NamedTuple, Generic[ReplyType]):
+    """The reply of a process, the milliseconds until it arrived, and the clock of this facade when it did.
+
+    `is_stale` is True for an earlier reply that stands in for a late one.
+    """
+
+    reply: ReplyType
+    round_trip_ms: float
+    arrived_ms: int
+    is_stale: bool = False
+
+
+@dataclass(slots=True)
+class _Process(Generic[ReplyType]):
+    """What is known about one address."""
+
+    last: TimedReply[ReplyType] | None = None
+    request: "asyncio.Future[None] | None" = None  # the latest one, which may outlast a round
+    silent_since_s: float | None = None  # when the oldest request without a reply was sent
+    foreign: str = ""  # why it has refused the last request as a process of another cluster
+
+    @property
+    def has_replied(self) -> bool:
+        """True if `last` is the reply to the latest request."""
+        return self.last is not None and self.silent_since_s is None
+
+
+class Inquiry(Generic[ReplyType]):
+    """One question, which is asked in rounds.
+
+    Args:
+        client: has the transport and the scheduler.
+        request, expect: the question, and the type of its reply.
+        answer_s: how long a round waits for the replies.
+        silence_s: the timeout of a request, and how long the last reply of a process stands in for a late one.
+        clock: seconds from any start.
+        now_ms: milliseconds since 1970.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        request: Request,
+        expect: type[ReplyType],
+        *,
+        answer_s: float,
+        silence_s: float,
+        clock: Callable[[], float],
+        now_ms: Callable[[], int],
+    ) -> None:
+        self._client, self._request, self._expect = client, request, expect
+        self._answer_s, self._silence_s, self._clock, self._now_ms = answer_s, silence_s, clock, now_ms
+        self._processes: dict[str, _Process[ReplyType]] = {}
+
+    def replies(
+        self, addresses: Iterable[str], *, listed: Container[str] = (), one_suffices: bool = False
+    ) -> dict[str, TimedReply[ReplyType]]:
+        """Ask each address, and return the replies that arrive within `answer_s`.
+
+        A `listed` process is left out only if it has no connection, or has been silent for `silence_s`. Until then its
+        last reply is returned; if there is none, the round waits for the first one, unless `one_suffices` and
+        another process has replied.
+        """
+        scheduler, known = self._client.scheduler, self._processes
+        self._processes = processes = {address: known.get(address) or _Process() for address in addresses}
+        requests = {address: self._send(address, process) for address, process in processes.items()}
+        with contextlib.suppress(TimeoutError):
+            if requests:
+                scheduler.wait(asyncio.gather(*requests.values()), self._answer_s)
+        for address, process in processes.items():
+            is_needed = not (one_suffices and any(other.has_replied for other in processes.values()))
+            if is_needed and address in listed and not process.last and self._may_be_late(process):
+                scheduler.wait(requests[address])
+        replies = {}
+        for address, process in processes.items():
+            if process.last and process.has_replied:
+                replies[address] = process.last
+            elif process.last and address in listed and self._may_be_late(process):
+                replies[address] = process.last._replace(is_stale=True)
+        return replies
+
+    def foreign(self) -> dict[str, str]:
+        """The addresses that belong to another cluster, each with its reason for refusing the last round."""
+        return {address: process.foreign for address, process in self._processes.items() if process.foreign}
+
+    def _may_be_late(self, process: _Process[ReplyType]) -> bool:
+        return process.silent_since_s is not None and self._clock() - process.silent_since_s < self._silence_s
+
+    def _send(self, address: str, process: _Process[ReplyType]) -> "asyncio.Future[None]":
+        """Start a request, unless the last one is still open; return the open one."""
+        if process.request is None or process.request.done():
+            if process.silent_since_s is None:
+                process.silent_since_s = self._clock()
+            process.request = self._client.scheduler.started(partial(self._ask, address, process))
+        return process.request
+
+    def _ask(self, address: str, process: _Process[ReplyType]) -> None:
+        began_s = self._clock()
+        try:
+            reply = negotiate(
+                self._request,
+                lambda sent: ask(self._client.transport, address, sent, self._expect, timeout_s=self._silence_s),
+            )
+        except PeerError as error:
+            process.foreign = error.reason if isinstance(error, ForeignError) else ""
+            if isinstance(error, UnreachableError | DisconnectedError):  # the next answer may be of a new process
+                process.last = process.silent_since_s = None
+        else:
+            process.last = TimedReply(reply, round(1_000 * (self._clock() - began_s), 2), self._now_ms())
+            process.silent_since_s, process.foreign = None, ""
