@@ -24,6 +24,8 @@ from nodes.storage.journal import SqliteJournal
 
 POLL_S = 0.5  # shortest pause when there is no work; messages that gather meanwhile are put at a fraction of the cost
 START_SHARE = 0.1  # the map may exceed its budget by this fraction until a new feeder has audited it
+NEARLY_EMPTY = 100  # a map with no more entries is filled while the window is loaded; nodes may have put a few posts
+FILL_S = 0.25  # duration of one step of that
 COUNT_S = 4.0  # interval between two counts of the map while nothing changes
 AUDIT_S = 30.0  # shortest interval between two routine audits
 AUDITED_PER_S = 100  # a larger map is audited less often: 300,000 messages every 50 minutes
@@ -202,10 +204,11 @@ class Feeder:
             yield is_current and not self._audit
 
     async def _first_steps(self) -> AsyncIterator[None]:
-        """Load the window, and audit the map."""
+        """Load the window, and audit the map. An empty map is filled meanwhile, so the log is read only once."""
         await self._expire()
+        is_empty = await self._client.size() <= NEARLY_EMPTY
         while self.window.has_room:
-            await self._extend()
+            await (self._fill() if is_empty else self._extend())
             yield
         async for _ in self._audit_steps():
             yield
@@ -226,6 +229,18 @@ class Feeder:
         messages, last = await self._journal.read("", PAGE_MESSAGES, before=before, newest_first=True)
         self.window.extend(messages, ids.previous(last) if last else "")
         return messages
+
+    async def _fill(self) -> None:
+        """Extend the window and put its new pages for FILL_S. Each page is read while the members store the last."""
+        ends_s, page = self._clock() + FILL_S, await self._extend()
+        while self.window.has_room and self._clock() < ends_s:
+            putting = asyncio.create_task(self._put(page))
+            try:
+                page = await self._extend()
+                await putting
+            finally:
+                putting.cancel()
+        await self._put(page)
 
     async def _expire(self) -> bool:
         """Remove a page of messages that are too old; return whether there may be more."""

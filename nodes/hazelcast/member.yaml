@@ -44,7 +44,6 @@ hazelcast:
     hazelcast.phone.home.enabled: false
     # Periodic tasks that only write logs and statistics; the node checks the health of its member.
     hazelcast.health.monitoring.level: "OFF"
-    hazelcast.slow.operation.detector.enabled: false
     hazelcast.network.stats.refresh.interval.seconds: 60
     hazelcast.partition.count: ${threefold.partitions}
     # In a rolling restart, members of an earlier version wait for a heartbeat for 2 s only; the default is 5 s.

@@ -14,7 +14,7 @@ from common.errors import StoreError
 from common.protocol.content import Message
 from nodes.hazelcast.client import MapEntry
 from nodes.hazelcast.codec import Text
-from nodes.hazelcast.feeder import ArrivalRate, Budget, Feeder, Source
+from nodes.hazelcast.feeder import NEARLY_EMPTY, ArrivalRate, Budget, Feeder, Source
 from nodes.hazelcast.map import MessageMap, feeder_of
 from nodes.hazelcast.member import HazelcastCluster
 from nodes.hazelcast.window import ENTRY_BYTES
@@ -202,19 +202,22 @@ async def test_the_map_ends_with_exactly_the_newest_messages_that_fit(seed):
         assert node.map.report().unverified_s < 5
 
 
+@pytest.mark.parametrize(("foreign", "passes"), [(0, 1), (NEARLY_EMPTY + 1, 2)])
 @in_virtual_time
-async def test_a_refill_reads_the_window_in_order_and_looks_up_no_id():
+async def test_a_refill_reads_the_window_in_order_and_looks_up_no_id(foreign, passes):
     """The rest of the log is not read, and a few missing messages cost a page each."""
     async with running(10 * PAGE, elected=False) as node:
         newest = node.log.add(new_entries(*"x" * 50 * PAGE))[-10 * PAGE :]
+        node.client.texts = {f"note {number}": "x" for number in range(foreign)}
+        expected = node.client.texts | map_items(newest)
         node.elect(elected=True)
         await asyncio.sleep(3)
-        assert (map_items(newest), 0) == (node.client.texts, node.log.looked_up)
-        assert node.log.pages <= 2 * 11
+        assert (expected, 0) == (node.client.texts, node.log.looked_up)
+        assert node.log.pages <= passes * 11
         node.log.pages = 0
         del node.client.texts[newest[0].id], node.client.texts[newest[-1].id]
         await asyncio.sleep(10)
-        assert (map_items(newest), 0, 2) == (node.client.texts, node.log.looked_up, node.log.pages)
+        assert (expected, 0, 2) == (node.client.texts, node.log.looked_up, node.log.pages)
 
 
 @in_virtual_time
@@ -261,7 +264,8 @@ async def test_a_new_feeder_puts_new_messages_before_it_has_loaded_the_old_ones(
         await asyncio.sleep(5)
         messages = node.log.add(new_entries("new"))
         await asyncio.sleep(2)
-        assert map_items(messages) == node.client.texts
+        assert map_items(messages).items() <= node.client.texts.items()
+        assert len(node.client.texts) < 2_500
 
 
 @in_virtual_time
