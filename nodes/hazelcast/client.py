@@ -40,6 +40,8 @@ AWAY_S = 30.0  # a client that was disconnected for so long is replaced, because
 PAUSE_S = 1.0  # between two clients
 CLOSE_S = 1.0  # timeout for closing a client
 SWEEP_S = 10.0  # interval of the client's own search for requests on closed connections; see `_fail_on_close`
+# A silent connection is closed after 50 to 65 s. The defaults, 5 and 60 s, take as long with three times the pings.
+HEARTBEAT_S, HEARTBEAT_TIMEOUT_S = 15.0, 50.0
 SCAN_ENTRIES = 500  # entries in one page of a scan
 
 
@@ -208,6 +210,8 @@ class MapClient:
             "cluster_name": self._cluster_name,
             "cluster_members": [address],
             "async_start": True,  # else it waits for the answers of all members
+            "heartbeat_interval": HEARTBEAT_S,
+            "heartbeat_timeout": HEARTBEAT_TIMEOUT_S,
             "redo_operation": True,  # safe: all our requests are idempotent
             # Members with a copy would tell this client, which waits 5 s if it does not know a new one yet.
             "backup_ack_to_client_enabled": False,
