@@ -19,7 +19,7 @@ from common.cluster.identity import IdFollower, profile_of
 from common.config import config_option
 from common.errors import FailedError, FatalError
 from common.protocol.codec import OTHER_VERSION
-from common.protocol.messages import Ping, State
+from common.protocol.messages import OLDEST_WIRE, Ping, State
 from common.registry_client import Registration
 from common.roster import Roster, RosterFile
 from common.rpc.client import PipelinedTransport
@@ -29,7 +29,14 @@ from nodes.cluster_id import IdKeeper
 from nodes.hazelcast.client import MapClient
 from nodes.hazelcast.feeder import Budget, Source
 from nodes.hazelcast.map import MessageMap, feeder_of, quiet_abandoned_calls
-from nodes.hazelcast.member import HazelcastCluster, cluster_of, find_cluster, keep_running, running_member
+from nodes.hazelcast.member import (
+    QUICK_HEARTBEATS,
+    HazelcastCluster,
+    cluster_of,
+    find_cluster,
+    keep_running,
+    running_member,
+)
 from nodes.hazelcast.separation import run_apart
 from nodes.messages import MessagesNode
 from nodes.metrics import NodeMetrics
@@ -50,6 +57,7 @@ log = structlog.get_logger()
 
 LEAVE_S = 3.0  # limit for leaving the in-sync set; accepted records are confirmed within a fraction of it
 EMPTY_S = 0.5  # in which an empty node finds out whether it will copy the files of a peer
+WIRE_S = 0.3  # how long the start of a member waits for a registry to tell the version of the other processes
 PEER_S = 2.0  # for a peer that is asked for its version to connect, and as long to answer
 
 _port = click.option("--port", type=click.IntRange(1, 65_535), required=True, help="Port to listen on.")
@@ -403,12 +411,15 @@ async def _run_map(
         log_path = options.directory / "logs" / f"hazelcast-{hostport.split(options.address)[1]}.log"
         with contextlib.suppress(OSError):  # if it can be neither removed nor written, no member starts
             log_path.unlink()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(replicator.until(lambda: replicator.wire > 0), WIRE_S)
         start = partial(
             running_member,
             address=cluster.own,
             cluster_name=cluster.cluster_name,
             heap_mb=settings.hazelcast.heap_mb,
             log_path=log_path,
+            options=[QUICK_HEARTBEATS] if replicator.wire == OLDEST_WIRE else [],
         )
         works.append(apart(partial(keep_running, lambda: start(members=current().members))))
     tasks = process.in_background(*works)

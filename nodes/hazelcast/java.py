@@ -33,9 +33,8 @@ FLAGS = (
 )
 # These do not affect the class-data archive.
 IDLE_FLAGS = (
-    # Hazelcast's timers fire up to ten times a second. With the default thresholds their code is interpreted for many
-    # minutes, which doubles the CPU time of an idle member. A start takes no longer.
-    "-XX:CompileThresholdScaling=0.05",
+    # With the default thresholds, the code of Hazelcast's timers is interpreted for many minutes.
+    "-XX:CompileThresholdScaling=0.1",
     "-XX:-UsePerfData",  # Java 21 samples counters for `jstat` 20 times a second
 )
 

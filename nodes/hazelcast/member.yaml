@@ -46,8 +46,10 @@ hazelcast:
     hazelcast.health.monitoring.level: "OFF"
     hazelcast.network.stats.refresh.interval.seconds: 60
     hazelcast.partition.count: ${threefold.partitions}
-    # In a rolling restart, members of an earlier version wait for a heartbeat for 2 s only; the default is 5 s.
-    hazelcast.heartbeat.interval.seconds: 1
+    # Checked every 5 s, so a member that hangs is removed within a minute.
+    hazelcast.max.no.heartbeat.seconds: 55
+    # Compare backups with their owners every 5 minutes instead of 30 s; the feeder audits the map after each failover.
+    hazelcast.partition.backup.sync.interval: 300
     # Look for the other side of a split every 5 s, instead of after 300 s and then every 120 s.
     hazelcast.merge.first.run.delay.seconds: 5
     hazelcast.merge.next.run.delay.seconds: 5
