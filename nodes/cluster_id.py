@@ -11,13 +11,13 @@ from typing import Never
 import structlog
 from msgspec import structs
 
-from common.changes import Changes
 from common.cluster import ids
 from common.cluster.gate import NetworkGate
 from common.cluster.identity import Mismatch, ProcessIdentity
 from common.cluster.ids import ClusterId
 from common.cluster.settings import why_not_join
 from common.errors import FatalError, StoreError
+from common.notifier import Notifier
 from common.protocol.identity import Certainty, Profile
 from common.protocol.messages import Failure
 from common.protocol.replication import InSyncSet
@@ -62,7 +62,7 @@ class IdKeeper(ProcessIdentity):
     ) -> None:
         super().__init__(profile, clock)
         self._journal, self._draw = journal, draw
-        self.changes = Changes()
+        self.changes = Notifier()
         # A node without a list of its peers gets it from a registry. Until then, its id cannot become final.
         is_default = profile.nodes == ids.DEFAULT_NODES and profile.address not in profile.nodes
         self._lacks_nodes = not roster and (is_default or profile.nodes == (profile.address,))

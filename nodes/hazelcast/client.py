@@ -24,8 +24,8 @@ from hazelcast.protocol.codec import (
 from hazelcast.proxy.base import EntryEventType
 from hazelcast.serialization.data import Data
 
-from common.changes import Changes
 from common.errors import StoreError
+from common.notifier import Notifier
 from common.protocol.admin import HazelcastMember
 from common.protocol.content import Message
 from nodes.hazelcast.codec import FIRST_PAGE, REMOVE, Text, decode_fetch, encode_fetch, text_of
@@ -69,7 +69,7 @@ class MapClient:
     def __init__(self, cluster_name: str, members: Sequence[str]) -> None:
         self.on_overwritten: Callable[[str, str | None], object] = lambda _key, _value: None
         self.on_change: Callable[[], object] = lambda: None
-        self._lifecycle = Changes()
+        self._lifecycle = Notifier()
         self._cluster_name = cluster_name
         self.seeds = list(members)
         self._client: HazelcastClient | None = None

@@ -9,9 +9,11 @@ from common.errors import FatalError
 from common.protocol.admin import ListLeases
 from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
 from common.protocol.messages import Code, Lookup
-from common.roster import Roster
+from common.roster import Roster, ports_of
 from registry.directory import Directory
-from registry.gossip import Gossip
+from registry.gossip import AGREED_S, GOSSIP_S, Gossip
+from tests.support.memory_transport import AsyncMemoryTransport
+from tests.support.virtual_time import in_virtual_time
 
 A, B = HostEntry("10.0.0.1:5000"), HostEntry("10.0.0.2:5000", 1)
 
@@ -34,6 +36,28 @@ def test_a_change_is_stored_once_and_then_used():
     assert [join.hosts, removal.hosts] == [roster.entries for roster in stored]
     assert ("10.0.0.1:5701", "10.0.0.2:5701") == members.values
     assert [] == [lease for lease in leases.leases if lease.address.startswith("10.0.0.2")]
+
+
+@in_virtual_time
+async def test_hosts_that_agree_rarely_talk_and_a_change_is_repeated_until_it_arrives():
+    """Here the other host cannot be reached when the change is made."""
+
+    def gossip_of(host, transport):
+        return Gossip(Roster(host.address, (A, B)), "logs", Directory.from_config(Config()), transport, lambda _: None)
+
+    other, address = gossip_of(B, None), ports_of(B.address).registry
+    own = gossip_of(A, transport := AsyncMemoryTransport({address: other.handle}))
+    task = asyncio.create_task(own.run())
+    await asyncio.sleep(1.5 * AGREED_S)
+    assert 2 == len(transport.called)
+    transport.kill(address)
+    await own.handle(ShareHosts(cluster="logs", hosts=(A, B, HostEntry("10.0.0.3:5000", 2, removed=True))))
+    await asyncio.sleep(2.5 * GOSSIP_S)
+    transport.revive(address)
+    await asyncio.sleep(GOSSIP_S)
+    task.cancel()
+
+    assert 3 == len(other.roster.entries)
 
 
 def test_a_change_that_cannot_be_stored_is_neither_confirmed_nor_used():

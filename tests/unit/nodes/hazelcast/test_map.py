@@ -9,8 +9,8 @@ from itertools import accumulate
 import pytest
 
 from common import ids
-from common.changes import Changes
 from common.errors import StoreError
+from common.notifier import Notifier
 from common.protocol.content import Message
 from nodes.hazelcast.client import MapEntry
 from nodes.hazelcast.codec import Text
@@ -37,7 +37,7 @@ class ListLog:
     def __init__(self):
         self.texts, self.arrived, self.erased = {}, [], set()
         self.on_removed = self.on_expired = lambda _: None
-        self.commits, self.looked_up, self.pages = Changes(), 0, 0
+        self.commits, self.looked_up, self.pages = Notifier(), 0, 0
 
     def add(self, messages):
         self.texts |= map_items(messages)
@@ -144,7 +144,7 @@ class Node:
         self.confirmed = asyncio.Event()
         self.confirmed.set()
         self.source = Source(self.log, self.confirmed.wait, self.log.wait_for_arrival)
-        self.changes = Changes()
+        self.changes = Notifier()
         self.map = MessageMap(
             self.client, self.source, Budget(budget_bytes), is_feeder=lambda _: self.elected, changed=self.changes.wait
         )

@@ -3,7 +3,7 @@
 import asyncio
 
 
-class Changes:
+class Notifier:
     """Wakes all coroutines that wait. It has no memory, so check the state and then wait, with no `await` between."""
 
     def __init__(self) -> None:
