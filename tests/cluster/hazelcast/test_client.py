@@ -243,31 +243,35 @@ def test_a_client_connects_while_another_member_is_frozen(runtime, tmp_path):
     asyncio.run(run())
 
 
-async def test_a_request_is_sent_again_when_its_member_dies(runtime, tmp_path, monkeypatch):
+def test_a_request_is_sent_again_when_its_member_dies(runtime, tmp_path, monkeypatch):
     """It does not wait for the library's periodic search, and the change of the members is reported."""
     monkeypatch.setattr(client_module, "SWEEP_S", 600.0)
     addresses, seen = free_addresses(2), []
-    async with AsyncExitStack() as stack:
-        for number, address in enumerate(addresses):
-            settings = {"members": addresses, "cluster_name": CLUSTER, "heap_mb": 192}
-            running = running_member(runtime, address=address, log_path=tmp_path / f"{number}.log", **settings)
-            await (await stack.enter_async_context(running)).started()
-        ours = await stack.enter_async_context(LoneMember(None, addresses[0]).client())
-        ours.on_change = lambda: seen.append(len(ours.addresses()))
 
-        async def owners():
-            await ours.put(new_entries(*"x" * 100))
-            return len(set(ours.owners()))
+    async def run():
+        async with AsyncExitStack() as stack:
+            for number, address in enumerate(addresses):
+                settings = {"members": addresses, "cluster_name": CLUSTER, "heap_mb": 192}
+                running = running_member(runtime, address=address, log_path=tmp_path / f"{number}.log", **settings)
+                await (await stack.enter_async_context(running)).started()
+            ours = await stack.enter_async_context(LoneMember(None, addresses[0]).client())
+            ours.on_change = lambda: seen.append(len(ours.addresses()))
 
-        await becomes(2, owners, timeout_s=60.0)
-        dying = LoneMember(None, addresses[1]).process()
-        dying.suspend()
-        putting = asyncio.create_task(ours.put(new_entries(*"x" * 100)))
-        assert not (await asyncio.wait([putting], timeout=0.2))[0]
-        dying.kill()
-        await putting
+            async def owners():
+                await ours.put(new_entries(*"x" * 100))
+                return len(set(ours.owners()))
 
-        async def last_seen():
-            return seen[-1:]
+            await becomes(2, owners, timeout_s=60.0)
+            dying = LoneMember(None, addresses[1]).process()
+            dying.suspend()
+            putting = asyncio.create_task(ours.put(new_entries(*"x" * 100)))
+            assert not (await asyncio.wait([putting], timeout=0.2))[0]
+            dying.kill()
+            await putting
 
-        await becomes([1], last_seen, timeout_s=30.0)
+            async def last_seen():
+                return seen[-1:]
+
+            await becomes([1], last_seen, timeout_s=30.0)
+
+    asyncio.run(run())
