@@ -27,8 +27,8 @@ CONFIGURATION = Path(__file__).with_name("member.yaml")
 START_S = 300.0  # limit of a start, which takes 2 s alone; nothing waits for it, so a busy machine gets the time
 POLL_S = 0.1  # between two health checks while a member starts; one costs 1 ms
 HEALTH_S = 5.0  # timeout of a health check
-CHECK_S = 10.0  # between two health checks of a member that has started
-HUNG_CHECKS = 12  # a member that fails so many in a row, in 2 to 3 minutes, is killed and started again
+CHECK_S = 40.0  # between two health checks of a member that has started
+HUNG_CHECKS = 3  # a member that fails so many in a row, in 2 to 3 minutes, is killed and started again
 STOP_S = 5.0  # from SIGTERM to SIGKILL; a member needs 0.2 s, because the others have all entries
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 1.0, 60.0  # before a member is started again; doubled each time
 STEADY_S = 300.0  # a member that ran for so long is started again after the first pause
@@ -36,6 +36,8 @@ STEADY_S = 300.0  # a member that ran for so long is started again after the fir
 PARTITIONS = 31
 # The feeder keeps the map below this. Hazelcast enforces it on other writers, such as nodes of an earlier version.
 ENTRIES_PER_MB = 2_500
+# An option for a member that joins those of wire version 4, which wait for a heartbeat for 2 s; the default is 5 s.
+QUICK_HEARTBEATS = "-Dhazelcast.heartbeat.interval.seconds=1"
 REGISTRY_PAUSE_S = 0.5  # between two attempts to ask a registry
 ERROR_BYTES = 65_536  # of the end of a member's log, in which its last error is searched
 
