@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import zlib
 from collections import deque
 from collections.abc import Callable, Sequence
 
@@ -16,18 +17,21 @@ from common.protocol.versions import HISTORY_WIRE
 from common.rpc.client import Network
 from nodes.replication.runtime import Replicator
 from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance import patrol
 
 log = structlog.get_logger()
 
 EXPIRE_S = 60.0  # pause between two removals
-SCRUB_S = 0.5  # pause between two looks for removed messages
+SCRUB_S = 0.5  # least pause between two looks for removed messages
 CHECK_SHARE = 0.1  # of the time in which a check reads messages: 16 s for 1,000,000 messages
 CHECK_REST = 100  # the pause after a check, as a multiple of its duration; at least EXPIRE_S, at most a day
+# A check also reads the catalog, so it is put off by CATALOG_REST_S for each full CATALOG_SEGMENTS, up to a day.
+CATALOG_SEGMENTS, CATALOG_REST_S = 1_000, 300.0
 # A message must be too old at each of the last LOOKS removals. A clock that is wrong for some minutes removes nothing,
 # even if all nodes share it.
 LOOKS = 10
 ANSWER_S = 1.0  # timeout for a peer that is asked for its clock
-DAY_MS = 86_400_000
+DAY_S, DAY_MS = 86_400, 86_400_000
 GB = 1_000_000_000
 # Messages that are not this much older than the newest one are kept whatever the size: followers need time to read.
 YOUNG_MS = 60_000
@@ -90,6 +94,8 @@ async def expire(journal: SqliteJournal, replicator: Replicator, until: str, *, 
 async def scrub(journal: SqliteJournal, replicator: Replicator, *, pause_s: float = SCRUB_S) -> None:
     """Scrub the files after removals, and tell the other replicas further ids of erased messages, until cancelled."""
     while True:
+        if not (journal.needs_scrub or journal.unannounced):
+            await journal.changes.wait(journal.changes.count)
         await asyncio.sleep(pause_s)
         try:
             if journal.needs_scrub:
@@ -103,18 +109,34 @@ async def scrub(journal: SqliteJournal, replicator: Replicator, *, pause_s: floa
 
 async def check(journal: SqliteJournal, *, pause_s: float = EXPIRE_S) -> None:
     """Check the journal again and again, until cancelled or until damage breaks it, which ends the node."""
+    async with asyncio.TaskGroup() as tasks:
+        files = tasks.create_task(_check_files(journal, pause_s))
+        await _check_database(journal, pause_s)
+        files.cancel()
+
+
+async def _check_files(journal: SqliteJournal, pause_s: float) -> None:
+    start = zlib.crc32(str(journal.opened.incarnation).encode()) / 2**32
+    while True:
+        with contextlib.suppress(StoreError):  # the other check reports a journal that cannot be read
+            await patrol.verify_slowly(journal, start)
+        await asyncio.sleep(pause_s)
+
+
+async def _check_database(journal: SqliteJournal, pause_s: float) -> None:
     clock, report = asyncio.get_running_loop().time, log.info
     while not journal.broken.is_set():
-        began_s = clock()
         try:
-            await journal.check(share=CHECK_SHARE)
+            await asyncio.sleep(min((await journal.size()).segments // CATALOG_SEGMENTS * CATALOG_REST_S, DAY_S))
+            began_s = clock()
+            await journal.check_database(share=CHECK_SHARE)
         except StoreError as error:
             log.warning("the journal could not be read", reason=str(error))
             await asyncio.sleep(pause_s)
         else:
-            report("the whole journal was read, and no message is damaged")
+            report("the whole journal was read, and no message in its SQLite file is damaged")
             report = log.debug
-            await asyncio.sleep(min(max(CHECK_REST * (clock() - began_s), pause_s), DAY_MS / 1_000))
+            await asyncio.sleep(min(max(CHECK_REST * (clock() - began_s), pause_s), DAY_S))
 
 
 class _AgreedClock:

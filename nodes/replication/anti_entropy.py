@@ -6,6 +6,7 @@ Replication itself leaves no differences. This finds those that a defect or a fa
 """
 
 import asyncio
+import itertools
 from collections.abc import Callable, Sequence
 
 import structlog
@@ -32,6 +33,7 @@ from common.rpc.client import Network
 from nodes.replication.repair import SegmentRepair, damage_of
 from nodes.replication.runtime import Replicator
 from nodes.storage.journal import SqliteJournal
+from nodes.storage.segments.sums import last_id_of
 from nodes.storage.values import HOUR_MS
 
 log = structlog.get_logger()
@@ -39,6 +41,7 @@ log = structlog.get_logger()
 COMPARE_S = 60.0  # pause between two comparisons
 RECENT_HOURS = 2  # compared each time; all hours are compared once a day, and by `scripts.cluster verify`
 COMPARISONS_A_DAY = 1_440
+OLD_HOURS = 1_000  # limit on the hours with messages in each step of the daily comparison
 IN_FLIGHT_MS = 30_000  # messages younger than this are not compared: they may still be replicating
 SETTLE_S = 1.0  # an hour must differ in the same way after this time: records with an old time may be replicating
 ANSWER_S = 10.0  # timeout for one answer of a peer
@@ -86,8 +89,7 @@ class AntiEntropy:
         """
         match request:
             case Digest(from_hour=from_hour, until=until):
-                found = await self._journal.hours(from_hour, until)
-                return Digested(hours=tuple(found[hour] for hour in sorted(found)[:PAGE_MESSAGES]))
+                return Digested(hours=await self._page_of_hours(from_hour, until))
             case ListEntries(after=after, until=until):
                 entries, _ = await self._journal.read(after, PAGE_MESSAGES, before=f"{until}~")
                 return Page(entries=tuple(entries), next=entries[-1].id if entries else None, node=self._own)
@@ -102,15 +104,22 @@ class AntiEntropy:
                 return structs.replace(verified, repaired=verified.repaired + rebuilt)
 
     async def run(self) -> None:
-        """Compare periodically, until cancelled: the last hours every COMPARE_S, all hours at first and once a day."""
-        count = 0
-        while True:
+        """Compare until cancelled: the last hours every COMPARE_S; all hours at first and once a day, in steps."""
+        old_hour: int | None = None  # where the comparison of all hours continues
+        for count in itertools.count():
             await asyncio.sleep(COMPARE_S)
-            count += 1
             now_ms = self._now_ms()
-            from_hour = 0 if count % COMPARISONS_A_DAY == 1 else now_ms // HOUR_MS - RECENT_HOURS
+            until, from_hour = ids.last_id(now_ms - IN_FLIGHT_MS), now_ms // HOUR_MS - RECENT_HOURS
+            if old_hour is None and count % COMPARISONS_A_DAY == 0:
+                old_hour = 0
             try:
-                await self.verify(ids.last_id(now_ms - IN_FLIGHT_MS), from_hour)
+                if old_hour is not None:
+                    first, old_hour = old_hour, await self._journal.hour_after(old_hour, OLD_HOURS)
+                    if old_hour is not None and old_hour < from_hour:
+                        await self.verify(last_id_of(old_hour - 1), first)
+                    else:
+                        from_hour, old_hour = min(first, from_hour), None
+                await self.verify(until, from_hour)
             except StoreError as error:
                 log.warning("the journals could not be compared", reason=str(error))
 
@@ -138,6 +147,18 @@ class AntiEntropy:
         ours = await self._journal.hours(from_hour, until)
         messages, digest = sum(one.messages for one in ours.values()), sum(one.digest for one in ours.values())
         return Verified(node=self._own, messages=messages, digest=digest, repaired=repaired)
+
+    async def _page_of_hours(self, from_hour: int, until: str) -> tuple[HourDigest, ...]:
+        """The first PAGE_MESSAGES digests; fewer only if there are no more, although removals may empty some hours."""
+        digests = list[HourDigest]()
+        while len(digests) < PAGE_MESSAGES:
+            following = await self._journal.hour_after(from_hour, PAGE_MESSAGES)
+            end = until if following is None else min(until, last_id_of(following - 1))
+            digests += (await self._journal.hours(from_hour, end)).values()
+            if following is None or end == until:
+                break
+            from_hour = following
+        return tuple(digests[:PAGE_MESSAGES])
 
     async def _differing(self, address: str, from_hour: int, until: str) -> dict[int, tuple[HourDigest, ...]]:
         """The digests of both journals for each hour of a replica's journal that differs from this one."""

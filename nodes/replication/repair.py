@@ -16,7 +16,7 @@ from nodes.storage.values import ABOVE_ALL, IdRange, Range
 
 log = structlog.get_logger()
 
-CHECK_S = 0.5  # pause between two looks at the list of damaged segments
+CHECK_S = 0.5  # least pause between two looks at the list of damaged segments
 RETRY_MAX_S = 30.0  # the pause doubles up to this while a repair fails
 FETCH_S = 10.0  # timeout for one page of records
 
@@ -49,6 +49,8 @@ class SegmentRepair:
         """Repair segments as soon as they are found damaged, until cancelled."""
         pause_s = CHECK_S
         while True:
+            if not self._journal.segments.damaged:
+                await self._journal.changes.wait(self._journal.changes.count)
             await asyncio.sleep(pause_s)
             await self.repair_all()
             pause_s = min(2 * pause_s, RETRY_MAX_S) if self._journal.segments.damaged else CHECK_S

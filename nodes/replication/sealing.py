@@ -23,6 +23,7 @@ from nodes.storage.journal import SqliteJournal
 log = structlog.get_logger()
 
 DECIDE_S = 5.0  # between two decisions, unless the peers change earlier
+DECIDED_S = 60.0  # that pause once every peer has answered, and nothing is awaited
 INSPECT_S = 2.0  # timeout for the report of a peer
 EARLIER_VERSION = Report(service="logging-service", state=State.READY)  # stands for a peer that refuses the question
 
@@ -45,6 +46,7 @@ class SealingGate:
         self._replicator, self._journal, self._transport, self._setting = replicator, journal, transport, setting
         self._core = replicator.core
         self._began_empty = False  # this node was in sync when the log had no record
+        self._is_decided = False
         self.state, self.reason = Sealing.WAITING, ""
 
     def accepts_segments_of(self, peer: Report) -> bool:
@@ -60,7 +62,7 @@ class SealingGate:
             except StoreError as error:
                 log.warning("the decision about sealing could not be stored", reason=str(error))
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(DECIDE_S):
+                async with asyncio.timeout(DECIDED_S if self._is_decided else DECIDE_S):
                     await self._replicator.until(lambda: self._watched() != seen)  # noqa: B023 (awaited at once)
 
     async def compact(self, _request: Compact) -> Compacted:
@@ -78,7 +80,7 @@ class SealingGate:
 
     async def decide(self) -> None:
         """Ask the other nodes, and switch sealing; raises StoreError if the journal cannot be written."""
-        journal, peers = self._journal, self._core.known_peers()
+        journal, peers, self._is_decided = self._journal, self._core.known_peers(), False
         self._began_empty |= self._core.phase is Phase.READY and not self._core.replica.vector
         answers = zip(peers, await asyncio.gather(*map(self._report_of, peers)), strict=True)
         reports = {peer: report for peer, report in answers if report}
@@ -92,6 +94,9 @@ class SealingGate:
             self.state, self.reason = decision
             log.info("sealing", state=self.state.value, reason=self.reason)
         journal.sealing = self.state is Sealing.ON
+        self._is_decided = len(reports) == len(peers) and all(
+            state is not Sealing.WAITING for state in (self.state, *(report.sealing for report in reports.values()))
+        )
 
     def _judge(self, reports: Mapping[str, Report], silent: list[str]) -> tuple[Sealing, str]:
         if not self._setting:

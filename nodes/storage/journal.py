@@ -45,6 +45,7 @@ from nodes.storage.log.snapshot import Log
 from nodes.storage.log.verification import MessageCheck
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance import integrity
+from nodes.storage.maintenance.changes import Changes
 from nodes.storage.maintenance.compactor import Compactor
 from nodes.storage.maintenance.migrations import EMBEDDED, left_by_embedded
 from nodes.storage.maintenance.opening import ADVICE, INHERITED, open_tables, remember_damage
@@ -76,6 +77,7 @@ logger = structlog.get_logger()
 START_MESSAGES = 10_000  # newest messages that the opening reads, because a crash most likely damaged those,
 START_S = 0.05  # and its time for them in seconds
 START_BYTES = 2_000_000  # size up to which the opening also checks the structure of the file
+START_SEGMENTS = 1_000  # number up to which it checks the catalog, in 5 ms; see checksums.CATALOG
 PLANS = 3  # attempts to find a moment without a pending cut-off; other nodes decide, too
 SHORT_S = 0.002  # duration of the last transaction up to which the event loop's thread commits: it saves a hand-over
 MESSAGES_SHARE = 0.5  # of the reserve that messages may take; the rest is for removing them
@@ -120,7 +122,7 @@ class SqliteJournal:
         cluster_id, holder: the stored id of its cluster, and the address of the node that stored it.
         is_in_memory: it is a read-only copy in memory, because the disk is full; open it again after `wait_for_room`.
         inherited: an earlier version has written to the journal.
-        sealing: set it to allow segments, after which earlier versions cannot open the journal.
+        changes: counts the transactions, and the changes of `sealing` and of the damage in `segments`.
         segments, sealer, compactor, repairs: the segment files, and the jobs that write them.
         cache: what the writer keeps of the tables in memory.
         broken: set when the content cannot be trusted any more.
@@ -160,7 +162,9 @@ class SqliteJournal:
         self._draw = draw
         self._clock, self._short_s = clock, short_s
         self.cluster_name, self.retention, self.sizes = cluster_name, retention, sizes
-        self.sealing = False
+        self.changes, self._is_sealing = Changes(), False
+        self._damaged: Mapping[str, str] = {}  # as `changes` has last counted it
+        self._is_catalog_checked, self._checking_catalog = False, asyncio.Lock()
         self.scan_s, self._scans = SCAN_S, ScanQueue()
         self.key_bytes = 0
         self.local_bytes = math.inf
@@ -224,12 +228,26 @@ class SqliteJournal:
         self.needs_scrub = bool(self.cache.erased or self.cache.expired)
         if not self.is_in_memory:
             self._wal.checkpoint(writer)
+        if catalog.count(writer) <= START_SEGMENTS:
+            integrity.check_catalog(writer)
+            self._is_catalog_checked = True
         check, ends_s = MessageCheck(), time.perf_counter() + START_S
         while check.step(self._scanners.connection):
             if check.messages > START_MESSAGES or time.perf_counter() > ends_s:
                 return
         if files.size_bytes() <= START_BYTES:
             integrity.check_structure(self._scanners.connection)
+
+    @property
+    def sealing(self) -> bool:
+        """Set it to allow segments, after which earlier versions cannot open the journal."""
+        return self._is_sealing
+
+    @sealing.setter
+    def sealing(self, is_allowed: bool) -> None:
+        if is_allowed != self._is_sealing:
+            self._is_sealing = is_allowed
+            self.changes.note()
 
     def why_full(self) -> str:
         """Why clients should not add messages; "" if there is room. Removals and peers may still use the reserve."""
@@ -285,6 +303,7 @@ class SqliteJournal:
             raise self._failure(error) from error
         if done:
             self._checkpoint_if_due()
+            self.changes.note()
         return done
 
     def _store(
@@ -372,6 +391,7 @@ class SqliteJournal:
             stale = (segment for segment in catalog.stale(log.sql) if not failure or log.pending.has_expired(segment))
             return None if log.pending.cutoffs or any(stale) else retention.plan(log, until, above_bytes)
 
+        await self._require_checked_catalog()
         for _ in range(PLANS):
             if (cutoffs := await self.in_background(plan)) is not None:
                 return cutoffs
@@ -400,6 +420,7 @@ class SqliteJournal:
         The range ends at its last record if it was cut short, else at `upto`. A missing sequence was removed by
         retention or by an erasure, or its message is outside of the `needed` ids.
         """
+        await self._require_checked_catalog()
         return await self._read(self._readers, lambda log: ranges.load(log, origin, after, upto, needed))
 
     async def find_keys(self, wanted: Sequence[str]) -> dict[str, Claim]:
@@ -494,6 +515,10 @@ class SqliteJournal:
         sums = await self.in_background(lambda log: totals.hours_until(log, from_hour, until))
         return {hour: HourDigest(hour, messages, digest) for hour, messages, digest in sums}
 
+    async def hour_after(self, from_hour: int, count: int) -> int | None:
+        """The hour that follows the first `count` hours with messages from `from_hour` on; None if there is none."""
+        return await self.in_background(lambda log: totals.hour_after(log, from_hour, count))
+
     async def size(self) -> DiskUsage:
         """The size of the journal. Sealed messages count until the compactor has applied their removal."""
 
@@ -501,7 +526,7 @@ class SqliteJournal:
             files, objects = catalog.totals(log.sql, Tier.FILE), catalog.totals(log.sql, Tier.OBJECT)
             sealed_bytes = files.size_bytes + self.segments.history_bytes
             return DiskUsage(
-                messages=totals.message_count(log.sql),
+                messages=catalog.all_messages(log.sql),
                 bytes=self._files.size_bytes() + sealed_bytes,
                 flushed_ms=self._flushed_ms,
                 free_bytes=self._files.free_bytes(),
@@ -521,6 +546,10 @@ class SqliteJournal:
             StoreError: the SQLite file is damaged, or cannot be read. Segments are noted in `segments.damaged`.
         """
         await self.repairs.verify(share=share)
+        await self.check_database(share=share)
+
+    async def check_database(self, *, share: float = 1.0) -> None:
+        """The part of `check` that reads the SQLite file."""
         check, began_s = MessageCheck(), time.perf_counter()
         try:
             with self._files.checker() as checker, suspecting_damage():
@@ -559,6 +588,10 @@ class SqliteJournal:
         """Run `work` in such a thread, without a snapshot."""
         return await self._run(self._files.jobs, lambda _: work())
 
+    async def unpinned(self, work: Callable[[sqlite3.Connection], T]) -> T:
+        """Run `work` in such a thread with a read-only connection, without keeping any file from being deleted."""
+        return await self._run(self._files.jobs, work)
+
     async def in_writer(self, work: Callable[[Log], T]) -> T:
         """Run `work` on a snapshot, after all transactions that were started."""
         return await self._read(self._writer, work)
@@ -572,6 +605,19 @@ class SqliteJournal:
         return self._files.request(call)
 
     # Internals
+
+    async def _require_checked_catalog(self) -> None:
+        """Check a catalog that was too long for the opening, once, before its damage could reach other replicas."""
+
+        def check(log: Log) -> None:
+            with suspecting_damage():
+                integrity.check_catalog(log.sql)
+
+        if not self._is_catalog_checked:
+            async with self._checking_catalog:
+                if not self._is_catalog_checked:
+                    await self.in_background(check)
+                    self._is_catalog_checked = True
 
     async def _scan(self, scan: Callable[[Log, R, ScanLimits], T], request: R) -> T:
         """Run a scan within its limits; raises InvalidMessageError if its search is too costly."""
@@ -611,7 +657,10 @@ class SqliteJournal:
 
     async def _write(self, work: Callable[[sqlite3.Connection], T]) -> T:
         """Run `work` in the writer's thread, then start the jobs that it has made due."""
-        result = await self._run(self._writer, work)
+        try:
+            result = await self._run(self._writer, work)
+        finally:
+            self.changes.note()
         self._checkpoint_if_due()
         if self._has_deferred:
             self._has_deferred = False
@@ -678,6 +727,10 @@ class SqliteJournal:
             return await database.start(work)
         except (UnusableError, OSError, sqlite3.Error) as error:
             raise self._failure(error) from error
+        finally:
+            if self._damaged != self.segments.damaged:
+                self._damaged = self.segments.damaged
+                self.changes.note()
 
     def _require_usable(self) -> None:
         if self.broken.is_set():

@@ -158,7 +158,8 @@ def _finish(simulation, process, work):
 
 
 def _count_jobs(bucket, counts):
-    for one in manifest.read_all(bucket, "test"):
+    for number in manifest.numbers(bucket):
+        one = manifest.require(bucket, "test", number)
         added = sum(bool(slot.segment) for slot in one.slots)
         removed = len(one.slots) - added
         counts["uploads"] += bool(added and not removed)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from unittest import mock
 
 from common.errors import StoreError
-from nodes.storage.archive import archiver, uploader
+from nodes.storage.archive import archiver, checkpoints, uploader
 from nodes.storage.maintenance import compactor
 from nodes.storage.segments import file_reader, remote, store
 
@@ -15,6 +15,7 @@ LATENCY_S = (0.03, 0.1)  # of one request
 # With these constants, tiny segments go through every job and every kind of request within some seconds.
 CONSTANTS = {
     archiver: {"POLL_S": 0.75, "SMALL_BYTES": 12_000},
+    checkpoints: {"LEAST_MANIFESTS": 5},
     uploader: {"LIST_S": 4.0},
     compactor: {"TIDY_S": 2.0},
     store: {"SMALL_BYTES": 5_000},

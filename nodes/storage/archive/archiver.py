@@ -15,7 +15,7 @@ from common import ids
 from common.errors import StoreError
 from common.protocol.admin import ArchiveReport
 from common.protocol.messages import REASON_CHARACTERS
-from nodes.storage.archive import copies, manifest, slots, uploads
+from nodes.storage.archive import checkpoints, copies, manifest, slots, uploads
 from nodes.storage.archive.adoption import Adoption
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head
@@ -31,7 +31,9 @@ from nodes.storage.values import DiskUsage, covers
 logger = structlog.get_logger()
 
 POLL_S = 3.0  # pause between two rounds without work; each costs two requests
-ERASURE_S = 0.25  # interval in which the uploader looks for new erasures; they also end that pause
+ERASURE_S = 0.25  # least pause between two looks for new erasures; they also end that pause
+COPY_S = 0.2  # while nothing changes, the copies on the disk are listed once in this time for each of them
+CHECKPOINT_S = 600.0  # pause after a checkpoint could not be made
 GRACE_S = 30.0  # for which a replaced object stays in the bucket: many rounds, so that nodes have its successor
 SETTLE_S = 3.0  # minimum age of records that move into the archive, so that the feeder of the map has read them
 BEHIND_S = (
@@ -111,6 +113,7 @@ class Archiver:
         self._samples: deque[_Sample] = deque(maxlen=SAMPLES)
         self._turns = itertools.count()
         self._is_probed = self._is_uploader = False
+        self._erased = 0  # the number of erased ids that a round or `_publish_erasures` has seen to
         self._behind_since_s: float | None = (
             None  # since when a replaced object waits for removals that this node lacks
         )
@@ -118,29 +121,60 @@ class Archiver:
         self._current_ms = now_ms()  # when the archive last had all messages of the journal
         self._unpublished_since_s: float | None = None
         self._unexplained: dict[int, int] = {}  # records that this node lacked when it followed their removals
+        self._trimmed: tuple[object, float] = None, 0.0  # the objects at the last trim, and until when that holds
         self._error = ""
 
     async def run(self) -> None:
         """Work until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._publish_erasures())
+            tasks.create_task(self._make_checkpoints())
             while True:
                 erased, is_busy = len(self._journal.erased), False
                 with contextlib.suppress(StoreError):
                     is_busy = await self.step()
                 ends_s = self._clock() + (0 if is_busy else POLL_S)
                 while self._clock() < ends_s and erased == len(self._journal.erased):
+                    seen = self._journal.changes.count
                     await asyncio.sleep(ERASURE_S)
+                    if erased == len(self._journal.erased):
+                        await self._journal.changes.wait(seen, ends_s - self._clock())
+
+    async def _make_checkpoints(self) -> None:
+        """Sum up the manifests from time to time while this node uploads. No round waits for that."""
+        last: int | None = None
+        while True:
+            seen = self._journal.changes.count
+            await asyncio.sleep(POLL_S)
+            try:
+                last = await self.checkpoint(last) if self._is_uploader else last
+            except StoreError as error:
+                logger.warning("the manifests could not be summed up in a checkpoint", reason=str(error))
+                await asyncio.sleep(CHECKPOINT_S)
+            await self._journal.changes.wait(seen)
+
+    async def checkpoint(self, last: int | None = None) -> int | None:
+        """Make a checkpoint if one is due; takes and returns the number of the last one, if that is known."""
+        journal, bucket, number = self._journal, self._bucket, self._uploader.head.number
+        objects = await journal.in_background(lambda log: catalog.totals(log.sql, Tier.OBJECT).segments)
+        if number - (last or 0) < checkpoints.interval(objects):
+            return last
+        last = max((n for n in await journal.request(partial(checkpoints.numbers, bucket)) if n <= number), default=0)
+        if number - last < checkpoints.interval(objects):
+            return last
+        await journal.request(partial(checkpoints.store, bucket, await copies.read_sum(journal, bucket, number)))
+        return number
 
     async def _publish_erasures(self) -> None:
         """Publish erasures while a round is under way, however long its upload takes."""
-        published = 0
         while True:
+            if len(self._journal.erased) == self._erased:
+                await self._journal.changes.wait(self._journal.changes.count)
             await asyncio.sleep(ERASURE_S)
             erased = len(self._journal.erased)
-            if erased != published and self._round.locked() and self._is_uploader and self._role.is_upgraded():
+            if erased != self._erased and self._round.locked() and self._is_uploader and self._role.is_upgraded():
                 with contextlib.suppress(StoreError):  # the next round tries again, and reports the failure
-                    published = erased
+                    self._erased = erased
                     await self._uploader.publish()
 
     async def flush(self) -> None:
@@ -213,13 +247,14 @@ class Archiver:
             self._uploader.step_down()
         else:
             self._is_uploader = covers(sample.vector, head.vector) and self._journal.sealing
+        self._erased = len(self._journal.erased)
         has_published = self._is_uploader and await self._uploader.publish()
         settled = self._settled() if flushed is None else flushed
         is_in_step, failure = False, None
         try:
             # A flush adopts whatever has arrived, but uploads only up to its start, so that it ends under load.
             is_in_step = await self._follow(head, settled if flushed is None else None)
-            await copies.trim(self._journal, self._bucket, self._limits.local_bytes)
+            await self._trim(is_flush=flushed is not None)
         except StoreError as error:  # uploads go on if only the trim failed
             failure = error
         if self._is_uploader and is_in_step and await self._do_next_job(settled, is_flush=flushed is not None):
@@ -227,6 +262,16 @@ class Archiver:
         if failure:
             raise failure
         return has_published
+
+    async def _trim(self, *, is_flush: bool) -> None:
+        """Trim the copies if they exceed the limit, or if objects have changed; otherwise only from time to time."""
+        journal, limit_bytes, tiers = self._journal, self._limits.local_bytes, (Tier.FILE, Tier.OBJECT)
+        files, objects = await journal.in_background(lambda log: [catalog.totals(log.sql, tier) for tier in tiers])
+        is_full = journal.segments.history_bytes > max(limit_bytes - files.size_bytes, 0)
+        if is_flush or is_full or objects != self._trimmed[0] or self._clock() >= self._trimmed[1]:
+            await copies.trim(journal, self._bucket, limit_bytes)
+            count = objects.segments * journal.segments.history_bytes // max(objects.size_bytes, 1)
+            self._trimmed = objects, self._clock() + count * COPY_S
 
     async def _do_next_job(self, settled: Mapping[int, int], *, is_flush: bool) -> bool:
         """Run the uploader's jobs in turn, so that none holds up the others; True as soon as one has done something."""
@@ -302,6 +347,9 @@ class Archiver:
                 raise StoreError(f"{self._bucket.failure}: its manifest {head.number} is missing or differs")
             head = Head()
         while new := await read(head.number + 1):
+            if not head.number:
+                latest = partial(checkpoints.latest, self._bucket, self._journal.cluster_name)
+                new = await self._journal.request(latest) or new
             manifest.check_owner(self._bucket, new, self._journal.cluster_id.text, vector)
             self._uploader.replaced(await self._journal.in_transaction(partial(slots.note, manifest=new)))
             head = new.head

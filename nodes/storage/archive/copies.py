@@ -9,12 +9,13 @@ from typing import TypeVar
 import structlog
 
 from common.errors import StoreError
-from nodes.storage.archive import manifest, slots
+from nodes.storage.archive import checkpoints, manifest, slots
 from nodes.storage.archive.bucket import Bucket
+from nodes.storage.archive.manifest import ArchiveManifest
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.snapshot import Log
 from nodes.storage.segments import catalog
-from nodes.storage.segments.catalog import Segment, Tier
+from nodes.storage.segments.catalog import HISTORY, Segment, Tier
 from nodes.storage.segments.remote import Fetched
 from nodes.storage.values import ABOVE_ALL
 
@@ -30,6 +31,18 @@ async def all_of(journal: SqliteJournal, calls: Iterable[Callable[[], T]]) -> li
     futures = list(map(journal.request, calls))
     await asyncio.gather(*futures, return_exceptions=True)
     return [future.result() for future in futures]
+
+
+async def read_sum(journal: SqliteJournal, bucket: Bucket, last: int) -> ArchiveManifest:
+    """The sum of the manifests up to a number or beyond, from a checkpoint and those after it; raises StoreError."""
+    checkpoint = await journal.request(partial(checkpoints.latest, bucket, journal.cluster_name))
+    manifests = [checkpoint] if checkpoint else []
+    for start in range(checkpoint.head.number + 1 if checkpoint else 1, last + 1, AT_ONCE):
+        numbers = range(start, min(start + AT_ONCE, last + 1))
+        manifests += await all_of(
+            journal, (partial(manifest.require, bucket, journal.cluster_name, n) for n in numbers)
+        )
+    return await journal.in_thread(partial(checkpoints.combined, manifests))
 
 
 async def read(journal: SqliteJournal, bucket: Bucket, objects: Sequence[Segment]) -> Fetched:
@@ -73,12 +86,13 @@ async def trim(journal: SqliteJournal, bucket: Bucket, limit_bytes: int) -> None
     segments = journal.segments
 
     def survey(log: Log) -> tuple[list[Segment], Segment | None, int]:
-        entries = {name: catalog.find(log.sql, name) for name in segments.copies()}
+        entries = {name: catalog.find(log.sql, name) for name in segments.folder.names(f"{HISTORY}/")}
         for name in (name for name, entry in entries.items() if not entry):
             segments.folder.remove(name)
-        newest = next(catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=[Tier.OBJECT]), None)
+        objects = catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=[Tier.OBJECT])
+        newest = next(objects, None) if catalog.totals(log.sql, Tier.OBJECT).messages else None
         listed = sorted(filter(None, entries.values()), key=lambda segment: segment.last_id)
-        return listed, newest, sum(segments.folder.sizes().values())
+        return listed, newest, catalog.totals(log.sql, Tier.FILE).size_bytes
 
     copies, newest, file_bytes = await journal.in_background(survey)
     segments.history_bytes = sum(segment.size_bytes for segment in copies)

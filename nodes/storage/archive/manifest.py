@@ -4,7 +4,7 @@ import gzip
 import re
 import secrets
 import zlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import NamedTuple
 
 import msgspec
@@ -18,6 +18,7 @@ from nodes.storage.segments.sums import Sums
 
 FORMAT = 1
 MERGE_FORMAT = 2  # of a manifest that moves messages from one slot to another; readers of format 1 would lose them
+MANIFESTS, CHECKPOINTS = "manifest", "checkpoint"  # folders of the bucket
 SLOTS = 2**16  # numbers for the slots of each manifest
 
 
@@ -107,22 +108,22 @@ def merged(first: Mapping[int, int], second: Mapping[int, int]) -> dict[int, int
     return {origin: max(first.get(origin, 0), second.get(origin, 0)) for origin in {*first, *second}}
 
 
-def commit(bucket: Bucket, manifest: ArchiveManifest) -> bool:
+def commit(bucket: Bucket, manifest: ArchiveManifest, folder: str = MANIFESTS) -> bool:
     """Create a manifest; False if one with its number exists."""
     number, token = manifest.head.number, manifest.head.token
     data = gzip.compress(
         msgspec.json.encode(msgspec.structs.replace(manifest, slots=[slot.portable() for slot in manifest.slots]))
     )
-    return bucket.create(_name(number), data, draft=f"{HISTORY}/{number:012}_{token}")
+    return bucket.create(name_of(number, folder), data, draft=f"{HISTORY}/{number:012}_{token}")
 
 
-def read(bucket: Bucket, cluster: str, number: int) -> ArchiveManifest | None:
+def read(bucket: Bucket, cluster: str, number: int, folder: str = MANIFESTS) -> ArchiveManifest | None:
     """A manifest; None if it does not exist.
 
     Raises:
         StoreError: it cannot be read, or belongs to another cluster.
     """
-    if (data := bucket.get(_name(number))) is None:
+    if (data := bucket.get(name_of(number, folder))) is None:
         return None
     try:
         text = gzip.decompress(data)
@@ -130,7 +131,7 @@ def read(bucket: Bucket, cluster: str, number: int) -> ArchiveManifest | None:
             raise StoreError(f"{bucket.url} has format {found}, which needs a later version of Threefold")
         manifest = msgspec.json.decode(text, type=ArchiveManifest)
     except (OSError, EOFError, zlib.error, msgspec.DecodeError) as error:
-        raise StoreError(f"{bucket.url}/{_name(number)} is damaged: {error}") from error
+        raise StoreError(f"{bucket.url}/{name_of(number, folder)} is damaged: {error}") from error
     if manifest.cluster != cluster:
         raise StoreError(f"{bucket.url} belongs to cluster {manifest.cluster!r}, not {cluster!r}: use another prefix")
     return manifest
@@ -148,12 +149,22 @@ def check_owner(bucket: Bucket, manifest: ArchiveManifest, cluster_id: str, vect
         )
 
 
-def read_all(bucket: Bucket, cluster: str) -> Iterator[ArchiveManifest]:
-    """All manifests in their order; raises StoreError if one is missing."""
-    for number in range(1, max(map(_number, bucket.names("manifest")), default=0) + 1):
-        if not (manifest := read(bucket, cluster, number)):
-            raise StoreError(f"{bucket.url}/{_name(number)} is missing")
-        yield manifest
+def require(bucket: Bucket, cluster: str, number: int) -> ArchiveManifest:
+    """A manifest that must exist; raises StoreError."""
+    if not (manifest := read(bucket, cluster, number)):
+        raise StoreError(f"{bucket.url}/{name_of(number)} is missing")
+    return manifest
+
+
+def numbers(bucket: Bucket, folder: str = MANIFESTS) -> list[int]:
+    """The numbers of the manifests in a folder, in ascending order. It takes one request for each 1,000."""
+    digits = (name.removeprefix(f"{folder}/").removesuffix(".json.gz") for name in bucket.names(folder))
+    return sorted(int(text) for text in digits if text.isdecimal())
+
+
+def name_of(number: int, folder: str = MANIFESTS) -> str:
+    """The name of a manifest in the bucket."""
+    return f"{folder}/{number:012}.json.gz"
 
 
 def download(bucket: Bucket, name: str) -> bytes:
@@ -166,12 +177,3 @@ def download(bucket: Bucket, name: str) -> bytes:
 
 class _Version(msgspec.Struct):
     format: int
-
-
-def _name(number: int) -> str:
-    return f"manifest/{number:012}.json.gz"
-
-
-def _number(name: str) -> int:
-    digits = name.removeprefix("manifest/").removesuffix(".json.gz")
-    return int(digits) if digits.isdecimal() else 0

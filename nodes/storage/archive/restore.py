@@ -14,7 +14,7 @@ from common.errors import StoreError
 from common.protocol.content import content_bytes
 from common.protocol.identity import Certainty
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
-from nodes.storage.archive import manifest, slots
+from nodes.storage.archive import copies, manifest, slots
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head
 from nodes.storage.journal import SqliteJournal
@@ -44,31 +44,29 @@ async def restore(bucket: Bucket, cluster: str, path: Path) -> tuple[backup.Mani
 
 async def fill(journal: SqliteJournal, bucket: Bucket) -> Head:
     """Give an empty journal the content of an archive, and return the archive's head; raises StoreError."""
-    if not (manifests := list(manifest.read_all(bucket, journal.cluster_name))):
+    if not (numbers := manifest.numbers(bucket)):
         raise StoreError(f"{bucket.url} has no manifest: expected the `url` in [archive] of the cluster")
-    head = manifests[-1].head
-    removals = dict.fromkeys(record for one in manifests for record in one.removals)
-    twins = {twin for one in manifests for twin in one.twins}
+    archive = await copies.read_sum(journal, bucket, numbers[-1])
+    head = archive.head
     await journal.commit([Range(origin, 0, upto, ()) for origin, upto in head.vector.items()], None)
-    await journal.in_transaction(partial(_list_all, manifests=manifests, present=set(bucket.names(HISTORY))))
+    await journal.in_transaction(partial(_list_all, archive=archive, present=set(bucket.names(HISTORY))))
     await journal.forget_keys(time.time())  # else every key that was ever used would count
     await _hide_repeated(journal)
-    await _merge_twins(journal, twins)
+    await _merge_twins(journal, archive.twins)
     # The archive has removals that are later than its vector, so all of them become records of a new origin.
     origin, sequence = await journal.new_incarnation(), 0
-    for part in batched(removals, content_bytes, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
+    for part in batched(archive.removals, content_bytes, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
         records = tuple(record._replace(sequence=number) for number, record in enumerate(part, sequence + 1))
         await journal.commit([Range(origin, sequence, sequence + len(records), records)], None)
         sequence += len(records)
     await _settle(journal)
-    if family := next((one.family for one in reversed(manifests) if one.family), ""):
-        await journal.store_cluster_id(ClusterId(family, Certainty.COPIED))
+    if archive.family:
+        await journal.store_cluster_id(ClusterId(archive.family, Certainty.COPIED))
     return head
 
 
-def _list_all(log: LogWriter, manifests: Sequence[ArchiveManifest], present: set[str]) -> None:
-    for new in manifests:
-        slots.note(log, new)
+def _list_all(log: LogWriter, archive: ArchiveManifest, present: set[str]) -> None:
+    slots.note(log, archive)
     for slot, _ in slots.pending(log):
         if segment := slot.segment:
             if segment.name not in present:

@@ -8,12 +8,14 @@ from collections.abc import Iterable
 import msgspec
 
 from nodes.storage.db.connections import UnusableError
-from nodes.storage.db.schema import columns
+from nodes.storage.db.schema import TOTALS, columns
 
-# The table `checksums` has the sum of the checksums of the rows of these tables. Damage in the first ones would remove
-# messages at other replicas, so they are checked before a node joins.
-REMOVING = ("erasures", "erased_keys", "cutoffs", "segments", "spans")
-SUMMED = (*REMOVING, "keys", "aliases", "twins", "segment_hours", "slots")
+# The table `checksums` has the sum of the checksums of the rows of these tables. Damage in the first two groups would
+# remove messages at other replicas. So REMOVING is checked before a node joins, and CATALOG, which grows with the log,
+# at the latest before the node sends records to a peer or decides about retention.
+REMOVING = ("erasures", "erased_keys", "cutoffs")
+CATALOG = ("segments", "spans")
+SUMMED = (*REMOVING, *CATALOG, "keys", "aliases", "twins", "segment_hours", "slots")
 
 _DEFINITIONS = "SELECT 'definition of ' || name, checksum(type, name, tbl_name, sql) FROM sqlite_master"
 _RULES = {  # queries that find a row only in a damaged journal
@@ -33,6 +35,12 @@ def check_tables(connection: sqlite3.Connection, tables: Iterable[str]) -> None:
     for reason, query in _RULES.items():
         if connection.execute(query).fetchone():
             raise UnusableError(reason)
+
+
+def check_totals(connection: sqlite3.Connection) -> None:
+    """Compare the table `totals` with what it sums up. The caller provides the transaction."""
+    if set(connection.execute("SELECT * FROM totals")) != set(connection.execute(TOTALS)):
+        raise UnusableError("the table totals is damaged")
 
 
 def has_checksums(connection: sqlite3.Connection) -> bool:

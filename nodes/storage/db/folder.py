@@ -1,11 +1,14 @@
 """The folder with a journal's segment files. All methods raise OSError."""
 
 import contextlib
+import fnmatch
 import os
+from collections.abc import Iterator
 from pathlib import Path
 
 from common.files import flush_folder
 
+_PATTERN = "[0-9]*-*.parquet*"
 _PARTIAL = ".partial"  # suffix of a file that is being written, so that readers of *.parquet do not see it
 
 
@@ -15,13 +18,21 @@ class Folder:
     def __init__(self, path: Path) -> None:
         self.path = path
 
+    def names(self, prefix: str = "") -> Iterator[str]:
+        """The names of the segment files, including partial ones, lazily; `prefix` is a subfolder and a slash."""
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError), os.scandir(self.path / prefix) as entries:
+            yield from (prefix + entry.name for entry in entries if fnmatch.fnmatchcase(entry.name, _PATTERN))
+
+    def size(self, name: str) -> int | None:
+        """The size of a file; None if it is missing."""
+        try:
+            return os.stat(f"{self.path}/{name}").st_size  # noqa: PTH116 (a Path would take three times as long)
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+
     def sizes(self, prefix: str = "") -> dict[str, int]:
-        """The size of each segment file by name, including partial ones; `prefix` is a subfolder and a slash."""
-        sizes = {}
-        for file in (self.path / prefix).glob("[0-9]*-*.parquet*"):
-            with contextlib.suppress(FileNotFoundError):
-                sizes[prefix + file.name] = file.stat().st_size
-        return sizes
+        """The size of each of the `names`."""
+        return {name: size for name in self.names(prefix) if (size := self.size(name)) is not None}
 
     def has(self, name: str) -> bool:
         """True if a file exists."""

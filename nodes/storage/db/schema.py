@@ -5,7 +5,7 @@ import re
 import sqlite3
 from collections.abc import Callable, Collection
 
-from nodes.storage.db.tables import Version, add_incarnation, advance, meta, new_incarnation
+from nodes.storage.db.tables import Version, add_incarnation, advance, meta, new_incarnation, set_meta
 from nodes.storage.values import RECORD_COLUMNS, RecordColumn, hour_of
 
 FORMAT_1 = "1"  # messages numbered by arrival, without origins and sequences
@@ -19,6 +19,10 @@ BLOCK_FORMAT = "6"  # of one with blocks, which earlier programs would take for 
 # BLOCK_FORMAT when those are settled, unless it has followed a merge in the archive.
 DEFERRED_FORMAT = "7"
 FORMATS = (FORMAT, ERASURE_FORMAT, SEGMENT_FORMAT, BLOCK_FORMAT, DEFERRED_FORMAT)
+
+ALL_TIERS = "all"  # the row of `totals` that counts all messages, also those in rows
+LACKS_STATES = "lacks_states"  # in `meta` if an earlier version has listed a segment without a row in `segment_states`
+STEM_CHARACTERS = 13  # of an id, which are its time
 
 SCHEMA = (
     "CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID",
@@ -99,13 +103,62 @@ SCHEMA = (
     """CREATE TABLE IF NOT EXISTS claim_pages (number INTEGER PRIMARY KEY, last_ms INTEGER NOT NULL,
         size_bytes INTEGER NOT NULL, crc INTEGER NOT NULL, data BLOB NOT NULL)""",
     "CREATE INDEX IF NOT EXISTS claim_pages_by_age ON claim_pages (last_ms, size_bytes)",
+    # The sums of each tier of `segments`, and under the name ALL_TIERS the sum of `hours`; see _TRIGGERS.
+    """CREATE TABLE IF NOT EXISTS totals (tier TEXT PRIMARY KEY, segments INTEGER, messages INTEGER, size_bytes INTEGER,
+        visible_bytes INTEGER, content_bytes INTEGER) WITHOUT ROWID""",
+    "CREATE INDEX IF NOT EXISTS empty_hours ON hours (hour) WHERE messages = 0",
+    "CREATE INDEX IF NOT EXISTS spans_by_start ON spans (origin, after)",
+    "CREATE INDEX IF NOT EXISTS spans_by_width ON spans (origin, length(upto - after), after)",
     # No query needs these two. They are second copies, by which SQLite's integrity check finds damage.
     "CREATE INDEX IF NOT EXISTS meta_copy ON meta (value)",
     "CREATE INDEX IF NOT EXISTS addresses_copy ON incarnations (address)",
 )
-_TIER_INDEX = "CREATE INDEX IF NOT EXISTS segments_by_tier ON segments (tier, last_arrival)"
 # Derived from the name, so that it is also right in the rows that format 6 inserts; see catalog.Tier.
 _TIER = "TEXT AS (CASE WHEN name LIKE '+%' THEN 'block' WHEN name LIKE 'history/%' THEN 'object' ELSE 'file' END)"
+# The common prefix of both bounds. Every id within them begins with it, so it leads from an id to its segments.
+_STEM = "TEXT AS (substr(first_id, 1, {}))".format(
+    " + ".join(f"(substr(first_id, 1, {n}) = substr(last_id, 1, {n}))" for n in range(1, STEM_CHARACTERS + 1))
+)
+_DERIVED_INDEXES = (
+    "CREATE INDEX IF NOT EXISTS segments_by_tier ON segments (tier, last_arrival)",
+    "CREATE INDEX IF NOT EXISTS segments_by_stem ON segments (stem, first_id, last_id)",
+    "CREATE INDEX IF NOT EXISTS wasteful_segments ON segments (tier, last_arrival) WHERE urgent OR messages < length",
+)
+_SHARES = {  # of one segment in each column of `totals`
+    "segments": "1",
+    "messages": "{0}.messages",
+    "size_bytes": "{0}.size_bytes",
+    "visible_bytes": "{0}.size_bytes * {0}.messages / {0}.length",
+    "content_bytes": "{0}.content_bytes * {0}.messages / {0}.length",
+}
+_ADD_NEW, _SUBTRACT_OLD = (
+    "UPDATE totals SET {} WHERE tier = {}.tier;".format(  # noqa: S608 (constants)
+        ", ".join(f"{name} = {name} {sign} {share.format(row)}" for name, share in _SHARES.items()), row
+    )
+    for sign, row in (("+", "new"), ("-", "old"))
+)
+_ADD_MESSAGES = f"UPDATE totals SET messages = messages + {{}} WHERE tier = '{ALL_TIERS}';"  # noqa: S608
+# They are stored in the file, so they also follow the writes of earlier versions.
+_TRIGGERS = tuple(
+    f"CREATE TRIGGER IF NOT EXISTS {name} AFTER {event} BEGIN {statements} END"
+    for name, event, statements in (
+        ("segment_added", "INSERT ON segments", _ADD_NEW),
+        ("segment_changed", "UPDATE ON segments", _SUBTRACT_OLD + _ADD_NEW),
+        ("segment_dropped", "DELETE ON segments", f"{_SUBTRACT_OLD} DELETE FROM segment_states WHERE name = old.name;"),  # noqa: S608
+        (
+            "state_omitted",
+            "INSERT ON segments WHEN NOT EXISTS (SELECT 1 FROM segment_states WHERE name = new.name)",
+            f"INSERT OR IGNORE INTO meta VALUES ('{LACKS_STATES}', '1');",  # noqa: S608
+        ),
+        ("hour_added", "INSERT ON hours", _ADD_MESSAGES.format("new.messages")),
+        ("hour_changed", "UPDATE ON hours", _ADD_MESSAGES.format("new.messages - old.messages")),
+        ("hour_dropped", "DELETE ON hours", _ADD_MESSAGES.format("-old.messages")),
+    )
+)
+# What the table `totals` must contain.
+TOTALS = f"""SELECT '{ALL_TIERS}', 0, coalesce(sum(messages), 0), 0, 0, 0 FROM hours UNION ALL
+    SELECT column1, count(s.tier), {", ".join(f"coalesce(sum({v.format('s')}), 0)" for v in [*_SHARES.values()][1:])}
+    FROM (VALUES ('block'), ('file'), ('object')) LEFT JOIN segments AS s ON s.tier = column1 GROUP BY 1"""  # noqa: S608
 _COPY = """INSERT INTO messages (arrival, id, msg, key, origin, sequence, crc)
     SELECT seq, id, msg, key, ?, row_number() OVER (ORDER BY seq), crc FROM messages_1 ORDER BY seq"""
 _TRACE_ERASED = "INSERT OR IGNORE INTO erased_keys SELECT id, key, round(1000 * made_s), '' FROM keys WHERE digest = ''"
@@ -127,21 +180,24 @@ def columns(connection: sqlite3.Connection, table: str) -> list[str]:
 def is_current(connection: sqlite3.Connection) -> bool:
     """True if `upgrade` has nothing to add."""
     present = {name for (name,) in connection.execute("SELECT name FROM sqlite_master")}
-    expected = re.findall(r"IF NOT EXISTS (\w+)", " ".join([*SCHEMA, _TIER_INDEX]))
+    expected = re.findall(r"IF NOT EXISTS (\w+)", " ".join([*SCHEMA, *_DERIVED_INDEXES, *_TRIGGERS]))
     return present.issuperset(expected) and set(columns(connection, "messages")).issuperset(RECORD_COLUMNS)
 
 
 def upgrade(connection: sqlite3.Connection) -> None:
     """Add what a new journal, or that of an earlier version, lacks. That version can still open it afterwards."""
     added = [("messages", name, _definition(column)) for name, column in RECORD_COLUMNS.items()]
-    added += [("incarnations", "guard", "INTEGER"), ("segments", "tier", _TIER)]
-    for statements in (SCHEMA, [_TIER_INDEX]):  # indexes need the added columns, and added columns need their tables
+    added += [("incarnations", "guard", "INTEGER"), ("segments", "tier", _TIER), ("segments", "stem", _STEM)]
+    for statements in (SCHEMA, _DERIVED_INDEXES + _TRIGGERS):  # these need the added columns, which need their tables
         for table, name, definition in added:
             if (present := columns(connection, table)) and name not in present:
                 connection.execute(f"ALTER TABLE {table} ADD COLUMN {name} {definition}")
         for statement in statements:
             connection.execute(statement)
     connection.execute(_TRACE_ERASED)
+    connection.execute(f"INSERT OR REPLACE INTO totals {TOTALS}")
+    if connection.execute("SELECT 1 FROM segments UNION ALL SELECT 1 FROM segment_states").fetchone():
+        set_meta(connection, {LACKS_STATES: "1"})
     # After a downgrade, the floor would make that version drop records which were accepted since.
     connection.execute("UPDATE OR REPLACE meta SET name = 'old_floor' WHERE name = 'floor'")
 

@@ -128,11 +128,9 @@ class Log:
         if not message_ids or min(message_ids) > self.last_id:
             return []
         ordered = sorted(message_ids)
-        if len(tiers) == 1 and Tier.BLOCK in tiers:
-            near = catalog.in_tier(self.sql, Tier.BLOCK)
-        else:
-            near = catalog.overlapping(self.sql, ordered[0][:-1], f"{ordered[-1]}~", tiers=tiers)
-        return [segment for segment in near if segment.messages and within(segment, ordered)]
+        if set(tiers) != {Tier.BLOCK}:
+            return catalog.containing(self.sql, ordered, tiers)
+        return [block for block in catalog.in_tier(self.sql, Tier.BLOCK) if block.messages and within(block, ordered)]
 
     def find(
         self, segments: Iterable[Segment], column: str, values: Collection[str], open_: Callable[[Segment], Reader]

@@ -12,7 +12,7 @@ from nodes.storage.values import HOUR_MS, hour_of
 
 
 def message_count(connection: sqlite3.Connection) -> int:
-    """The number of messages, including those that pending removals cover."""
+    """The number of messages, including those that pending removals cover, in a journal of any version."""
     return int(connection.execute("SELECT coalesce(sum(messages), 0) FROM hours").fetchone()[0])
 
 
@@ -44,6 +44,13 @@ def hours(log: Log, first: int, last: int) -> list[Sums]:
     removed = _pending(log, ids.previous(ids.first_id(first * HOUR_MS)), f"{last_id_of(last)}~")
     corrections = negated(sums for sums in removed if first <= sums[0] <= last)
     return total([*log.sql.execute(query, (first, last)), *corrections])
+
+
+def hour_after(log: Log, first: int, count: int) -> int | None:
+    """The hour that follows the first `count` hours with messages from `first` on; None if there are no more."""
+    query = "SELECT hour FROM hours WHERE hour >= ? AND messages ORDER BY hour LIMIT 1 OFFSET ?"
+    row = log.sql.execute(query, (first, count)).fetchone()
+    return int(row[0]) if row else None
 
 
 def hours_until(log: Log, first: int, until: str) -> list[Sums]:

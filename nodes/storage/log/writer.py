@@ -173,6 +173,7 @@ class LogWriter(Log):
         """Remove a block or a segment with all of its messages."""
         self._add_hours(negated(catalog.hours(self.sql, name)))
         catalog.drop(self.sql, name)
+        self.segments.suspect([name])
 
     def hide(self, name: str, rows: Iterable[int], sums: Sequence[Sums]) -> None:
         """Hide visible rows of a block or a segment; `sums` are theirs."""

@@ -32,6 +32,8 @@ from nodes.storage.values import covers
 DATABASE = "journal.sqlite"  # the name of the database in the folder of a snapshot
 LATE_SEGMENTS = 8  # may be copied inside the read transaction, during which the node's write-ahead log grows
 ATTEMPTS = 50  # to get all listed segments before the node merges or rewrites one of them
+VERIFIED_BYTES = 500_000_000  # of the segments that a backup already has, each run reads this much again
+VERIFIED = "verified"  # a file in the folder of a larger backup, with the name of the last segment that was read
 SUFFIXES = ("", "-wal", "-shm", ".lock", ".outdated", ".draft", ".segments", ".snapshots")  # of a journal's files
 
 
@@ -85,10 +87,16 @@ def back_up(journal: Path, folder: Path) -> tuple[Manifest, int]:
     with exclusive(target), drafted(target) as draft:
         if target.exists():
             _check_replaces(manifest_of(journal), manifest_of(target), folder)
-        manifest = _copy(journal, draft, lambda name: copied.append(_copy_segment(journal, target, name)))
+        trusted, last_verified = _trusted(target)
+        manifest = _copy(
+            journal, draft, lambda name: name in trusted or copied.append(_copy_segment(journal, target, name))
+        )
         _check(draft)
         _put_in_place(draft, target)
         _remove_unlisted(target, manifest)
+        if last_verified:
+            (folder / VERIFIED).touch(mode=0o600)
+            (folder / VERIFIED).write_text(last_verified)
     return manifest, sum(copied)
 
 
@@ -179,6 +187,29 @@ def _check_replaces(new: Manifest, old: Manifest, folder: Path) -> None:
         )
 
 
+def _trusted(backup: Path) -> tuple[set[str], str]:
+    """The segments of a backup that this run need not read, and the last one whose turn it is; "" if it reads all.
+
+    The runs take turns through the segments. A file whose size or time has changed is always read.
+    """
+    if not backup.exists():
+        return set(), ""
+    with _connected(backup) as connection:
+        sizes = catalog.file_sizes(connection)
+    cursor, folder, made_ns = backup.with_name(VERIFIED), segments_of(backup), backup.stat().st_mtime_ns
+    after = cursor.read_text(errors="replace") if cursor.exists() else ""
+    trusted, last, budget = set(), "", VERIFIED_BYTES
+    for name in sorted(sizes, key=lambda name: (name <= after, name)):
+        if budget > 0:
+            last, budget = name, budget - sizes[name]
+            continue
+        with contextlib.suppress(FileNotFoundError):
+            status = (folder / name).stat()
+            if status.st_size == sizes[name] and status.st_mtime_ns <= made_ns:
+                trusted.add(name)
+    return trusted, last if trusted else ""
+
+
 def _copy(source: Path, draft: Path, copy_segment: Callable[[str], object]) -> Manifest:
     """Copy one state of a database, after `copy_segment` has been called for each segment of that state."""
     copied: set[str] = set()
@@ -222,7 +253,7 @@ def _copy_segment(source: Path, target: Path, name: str) -> bool:
 def _remove_unlisted(database: Path, manifest: Manifest) -> None:
     """Remove the segments that were merged, have expired, or were rewritten without their erased messages."""
     folder = Folder(segments_of(database))
-    for name in folder.sizes().keys() - manifest.segments:
+    for name in set(folder.names()).difference(manifest.segments):
         folder.remove(name)
 
 

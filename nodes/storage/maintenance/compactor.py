@@ -13,7 +13,7 @@ from common.errors import StoreError
 from nodes.storage.db.tables import RECENT_AFTER, meta_number
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.writer import ChangedError, LogWriter
-from nodes.storage.maintenance import merge_policy, settling
+from nodes.storage.maintenance import merge_policy, patrol, settling
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.maintenance.pace import Pace
 from nodes.storage.maintenance.sealer import Sealer
@@ -25,10 +25,9 @@ if TYPE_CHECKING:
 
 logger = structlog.get_logger()
 
-TIDY_S = 5.0  # pause between two looks at the segments; erasures within this time share a rewrite
+TIDY_S = 5.0  # least pause between two looks at the segments; erasures within this time share a rewrite
 ROUND_S = 0.05  # least pause between two rounds, so that the commits of this time share a look-up
 BLOCKED_S = 1.0  # that pause while a segment cannot be read
-LISTED = 2_000  # sweeps and merges read the whole list, so they skip one tidy pass per this many segments
 WASTE = 1 / 8  # share of expired rows at which a segment is rewritten,
 EXPIRED_S = 3_600.0  # and the interval in which all others with expired rows are
 RELEASE_S = 30.0  # time for which `compact` waits for reads that keep space in use
@@ -46,7 +45,6 @@ class Compactor:
         self._journal, self._segments, self._sealer = journal, journal.segments, sealer
         self._rest = Pace(journal.last_arrival, journal.sleep).rest
         self._woken = asyncio.Event()
-        self._skips = 0  # tidy passes left before the next sweep and merge
         self._blocked_by = ""
         self.lock, self.error = asyncio.Lock(), ""
 
@@ -56,25 +54,44 @@ class Compactor:
 
     async def run(self) -> None:
         """Work until cancelled."""
-        clock = asyncio.get_running_loop().time
-        tidied_s, purged_s, is_busy = -math.inf, clock(), False
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._patrol())
+            await self._work()
+
+    async def _work(self) -> None:
+        clock, changes = asyncio.get_running_loop().time, self._journal.changes
+        tidied_s, purged_s, is_busy, seen = -math.inf, clock(), False, changes.count
         while True:
             self._woken.clear()
             await self._settle_what_is_readable()
             try:
                 if clock() - tidied_s >= TIDY_S:
-                    is_purge, tidied_s, is_busy = clock() - purged_s >= EXPIRED_S, clock(), False
+                    is_purge, tidied_s, seen = clock() - purged_s >= EXPIRED_S, clock(), changes.count
                     is_busy = await self._tidy(0 if is_purge else WASTE)
                     purged_s, self.error = clock() if is_purge else purged_s, ""
-                is_busy = is_busy and (await self._index_claims() or await self.merge())
+                is_busy = is_busy and await self._do_spare_job()
             except StoreError as error:
                 if str(error) != self.error:
                     logger.warning("segments could not be rewritten", reason=str(error))
                 self.error, is_busy = str(error), False
             await asyncio.sleep(BLOCKED_S if self._blocked_by and not is_busy else ROUND_S)
+            if is_busy or self._blocked_by:
+                continue
+            if not (self.error or self._segments.damaged or self._segments.needs_sweep or self._woken.is_set()):
+                await changes.wait(seen, purged_s + EXPIRED_S - clock())
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(0 if is_busy or self._blocked_by else tidied_s + TIDY_S - clock()):
+                async with asyncio.timeout(tidied_s + TIDY_S - clock()):
                     await self._woken.wait()
+
+    async def _do_spare_job(self) -> bool:
+        """Do one step of the work that can wait; False if there is none until the journal changes."""
+        return await self._index_claims() or await self.merge()
+
+    async def _patrol(self) -> None:
+        while True:
+            with contextlib.suppress(StoreError):  # the other jobs report a journal that cannot be read
+                await patrol.look_over(self._journal, TIDY_S)
+            await asyncio.sleep(TIDY_S)
 
     async def compact(self) -> None:
         """Seal the present rows if `sealing` is set, merge and rewrite, and return when the space is free."""
@@ -84,6 +101,7 @@ class Compactor:
         await self.rewrite()
         while await self.merge(eager=True):
             pass
+        await patrol.look_over(self._journal, 0)
         for _ in range(int(RELEASE_S / 0.1)):
             if await self.sweep() and await self._journal.scrub():
                 return
@@ -141,13 +159,10 @@ class Compactor:
         return bool(sources)
 
     async def sweep(self) -> bool:
-        """Delete the files that are not listed; False if some have to wait for a read."""
+        """Delete the files that jobs have dropped or abandoned; False if some have to wait for a read."""
         async with self.lock, self._sealer.lock:
             await self._journal.in_writer(lambda _: None)  # waits for any transaction of a job that was cancelled
-            listed = await self._journal.in_background(lambda log: catalog.file_sizes(log.sql))
-            is_clean = await self._journal.in_thread(lambda: self._segments.sweep(listed))
-        self._skips = len(listed) // LISTED if is_clean else 0  # a file that waits may have erased messages
-        return is_clean
+            return await self._journal.unpinned(lambda sql: self._segments.sweep(partial(catalog.find, sql)))
 
     async def _settle_what_is_readable(self) -> None:
         try:
@@ -160,18 +175,17 @@ class Compactor:
             self._blocked_by = ""
 
     async def _tidy(self, waste: float) -> bool:
-        """Rewrite and sweep; True if merges should be looked for."""
-        reads_list, self._skips = not self._skips, max(self._skips - 1, 0)
+        """Rewrite and sweep; False if there are no segments."""
         for name in self._segments.damaged:  # an operator may have restored the file
-            await self._journal.in_background(partial(verify_listed, name=name))
-        if reads_list:
+            await self._journal.in_background(partial(patrol.verify_listed, name=name))
+        if self._segments.needs_sweep:
             await self.sweep()
         if not self._segments.last_id:
             return False
         await self._sealer.load_pyarrow()  # before a commit needs it
         await self.rewrite(waste)
         await self._journal.in_background(lambda log: self._segments.claims.prune(log.sql))
-        return reads_list
+        return True
 
     async def _index_claims(self) -> bool:
         async with self.lock:
@@ -208,12 +222,6 @@ class Compactor:
                 await journal.in_thread(partial(segments.write, new.segment.name, new.data))
                 written.append(new._replace(data=b""))
         await journal.in_transaction(partial(_swap, old=old, written=written))
-
-
-def verify_listed(log: Log, name: str) -> None:
-    """Compare a file with its hash, unless it is no longer listed; `Segments.damaged` has the result."""
-    if catalog.find(log.sql, name):
-        log.segments.verify(name)
 
 
 def _swap(log: LogWriter, old: Sequence[Segment], written: Sequence["NewSegment"]) -> None:

@@ -20,3 +20,11 @@ def check_structure(connection: sqlite3.Connection) -> None:
         checksums.check_tables(sql, checksums.SUMMED)
         claims.check(sql)
     verification.check_sums(connection)
+    with snapshot(connection) as sql:
+        checksums.check_totals(sql)
+
+
+def check_catalog(connection: sqlite3.Connection) -> None:
+    """Check the entries of the catalog and their totals. The caller provides the transaction."""
+    checksums.check_tables(connection, checksums.CATALOG)
+    checksums.check_totals(connection)

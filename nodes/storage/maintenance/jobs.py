@@ -1,11 +1,13 @@
 """What background jobs need of the journal."""
 
+import sqlite3
 from collections.abc import Callable
 from typing import Protocol, TypeVar
 
 from nodes.storage.db.cache import WriterCache
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.writer import LogWriter
+from nodes.storage.maintenance.changes import Changes
 from nodes.storage.segments.store import Segments
 from nodes.storage.values import SegmentLimits
 
@@ -20,6 +22,7 @@ class JobHost(Protocol):
     segments: Segments
     sizes: SegmentLimits
     cache: WriterCache
+    changes: Changes
 
     def last_arrival(self) -> int:
         """The arrival number of the last message."""
@@ -32,6 +35,9 @@ class JobHost(Protocol):
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Run `work` in a thread for jobs, without a snapshot."""
+
+    async def unpinned(self, work: Callable[[sqlite3.Connection], T]) -> T:
+        """Run `work` with a read-only connection, without keeping any file from being deleted."""
 
     async def in_writer(self, work: Callable[[Log], T]) -> T:
         """Run `work` on a snapshot, after all transactions that were started."""

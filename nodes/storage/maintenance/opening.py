@@ -17,6 +17,7 @@ from nodes.storage.db.schema import FORMAT, FORMAT_1, FORMATS
 from nodes.storage.db.tables import HOLDER, in_sync_set, new_incarnation, set_meta
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance import migrations
+from nodes.storage.maintenance.patrol import STEP_FILES
 from nodes.storage.segments import catalog
 from nodes.storage.segments.store import Segments
 from nodes.storage.values import Opened
@@ -47,14 +48,15 @@ def open_tables(
     Raises:
         FatalError: the tables are damaged or lost, belong to another cluster, or have another format.
     """
-    if not schema.columns(connection, "messages") and files.folder.sizes():  # a new journal would delete them
+    if not schema.columns(connection, "messages") and any(files.folder.names()):  # a new journal would delete them
         raise FatalError(
             f"{files.path} is missing or empty, but {files.folder.path} has segments, which may be the only copy of "
             f"their messages: put the file back, or {ADVICE}"
         )
     name = _identify(connection, files.path, cluster_name, address)
     catalog.complete_states(connection)
-    segments = Segments(files.folder, catalog.file_sizes(connection))
+    segments = Segments(files.folder)
+    segments.look_for(segment for _, segment in catalog.page(connection, None, STEP_FILES))
     segments.last_id = catalog.last_id(connection)
     segments.claims.load(connection)
     writer = LogWriter(connection, segments)

@@ -11,8 +11,9 @@ from common.protocol.replication import Record
 from nodes.storage.log import pending, unsealed
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.maintenance.compactor import Compactor, verify_listed
+from nodes.storage.maintenance.compactor import Compactor
 from nodes.storage.maintenance.jobs import JobHost
+from nodes.storage.maintenance.patrol import verify_listed
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Span
 from nodes.storage.values import ALL_IDS, RECORD_COLUMNS, IdRange, Range, SegmentLimits

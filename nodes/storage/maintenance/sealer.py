@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 logger = structlog.get_logger()
 
-TICK_S = 1.0  # pause between two looks at the rows
+TICK_S = 1.0  # pause between two looks at the rows, while there are any
 RETRY_S = 10.0  # pause after a failure
 PAUSE_S = 3.0  # MANY rows are sealed when writes pause for so long,
 BUSY_S = 60.0  # or after this time if they do not
@@ -51,6 +51,7 @@ class Sealer:
         self._journal = journal
         self._rest = Pace(journal.last_arrival, journal.sleep).rest
         self._has_freed = bool(journal.segments.last_id)  # SQLite may have free pages
+        self._has_backlog = False
         self._keeps_up = asyncio.Event()
         self._keeps_up.set()
         self.lock, self.error = asyncio.Lock(), ""
@@ -67,7 +68,9 @@ class Sealer:
         clock, arrival = asyncio.get_running_loop().time, self._journal.last_arrival()
         written_s = sealed_s = shrunk_s = sampled_s = clock()
         samples = deque[int]()  # of the last arrival. They are counted, not timed, because the process may stand still.
+        ended: int | None = None  # the arrival number up to which retries have ended
         while True:
+            seen = self._journal.changes.count
             if arrival != self._journal.last_arrival():
                 arrival, written_s = self._journal.last_arrival(), clock()
             try:
@@ -75,7 +78,9 @@ class Sealer:
                     sampled_s = clock()
                     samples.append(arrival)
                     if len(samples) > retries_s / TICK_S:
-                        await self._end_retries(samples.popleft())
+                        await self._end_retries(ended := samples.popleft())
+                else:
+                    ended = None
                 if is_due := self._journal.sealing and await self._is_due(clock() - written_s, clock() - sealed_s):
                     await self.seal()
                     sealed_s = clock()
@@ -83,6 +88,8 @@ class Sealer:
                     self._has_freed, shrunk_s = not await self._journal.scrub(), clock()
                 self.error = ""
                 await asyncio.sleep(0 if is_due else TICK_S)
+                if ended == arrival and not (self._has_freed or (self._journal.sealing and self._has_backlog)):
+                    await self._journal.changes.wait(seen)
             except StoreError as error:
                 logger.warning("segments could not be written", reason=str(error))
                 self.error = str(error)
@@ -152,6 +159,7 @@ class Sealer:
         finally:
             segments.unfinished, self._has_freed = frozenset(), True
             journal.needs_scrub |= had_hidden_rows  # the write-ahead log may still contain them
+            journal.changes.note()
         return True
 
     async def _end_retries(self, arrival: int) -> None:
@@ -170,6 +178,7 @@ class Sealer:
     async def _is_due(self, paused_s: float, waited_s: float) -> bool:
         limits = self._journal.sizes
         rows, size, block_segments = await self._journal.in_background(partial(_backlog, limits=limits))
+        self._has_backlog = bool(rows)
         if block_segments < BEHIND:
             self._keeps_up.set()
         else:

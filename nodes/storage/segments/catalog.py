@@ -6,15 +6,17 @@ A segment never changes, but its rows can be hidden: when they are erased or exp
 Only nodes.storage.log.writer calls the functions that change the catalog.
 """
 
+import bisect
 import enum
 import hashlib
+import itertools
 import sqlite3
 import zlib
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from nodes.storage.db import schema
-from nodes.storage.db.tables import raise_format
+from nodes.storage.db.tables import meta_number, raise_format
 from nodes.storage.segments.sums import Sums
 from nodes.storage.values import Cutoff
 
@@ -130,6 +132,18 @@ _BY_ENTRY, _BY_STATE = (
     f"{_SELECT} {first} CROSS JOIN {second} USING (name) WHERE"  # CROSS JOIN: use an index of the first table
     for first, second in (("segments", "segment_states"), ("segment_states", "segments"))
 )
+# The segments whose bounds may include an id; the values are those of `_stems`.
+_AROUND = f"stem IN ({', '.join('?' * (schema.STEM_CHARACTERS + 1))})"
+_BY_STEM, _BY_FIRST_ID, _BY_LAST_ID, _BY_WASTE = (
+    f"{_SELECT} segments INDEXED BY {index} CROSS JOIN segment_states USING (name) WHERE"
+    for index in ("segments_by_stem", "segments_by_first_id", "segments_by_last_id", "wasteful_segments")
+)
+# A span that includes a number begins less than 10**N before it, if its width has N digits.
+_SPANS_AROUND = f"""SELECT after, segment FROM (VALUES {", ".join(f"({n}, {10**n})" for n in range(1, 19))})
+    CROSS JOIN spans INDEXED BY spans_by_width ON origin = :origin AND length(upto - after) = column1
+    AND after BETWEEN :after - column2 AND :after WHERE upto > :after AND after < :upto ORDER BY 1, 2"""  # noqa: S608
+_SPANS_BEYOND = """SELECT after, segment FROM spans INDEXED BY spans_by_start
+    WHERE origin = :origin AND after > :after AND after < :upto ORDER BY after"""
 _ADD_HOUR = """INSERT INTO segment_hours VALUES (?, ?, ?, ?) ON CONFLICT (segment, hour)
     DO UPDATE SET messages = messages + excluded.messages, digest = digest + excluded.digest"""
 
@@ -149,7 +163,8 @@ def is_intact(name: str, data: bytes) -> bool:
     return name.partition("-")[2] == f"{hash_of(data)}.parquet"
 
 
-# Finding segments. The iterators are lazy: a long log has many segments, and a page needs few.
+# Finding segments. Each query has an index, and the iterators are lazy: a long log has many segments, and a page
+# needs few.
 
 
 def find(connection: sqlite3.Connection, name: str) -> Segment | None:
@@ -163,12 +178,44 @@ def in_tier(connection: sqlite3.Connection, tier: Tier) -> Iterator[Segment]:
 
 
 def overlapping(
-    connection: sqlite3.Connection, after: str, before: str, *, newest_first: bool = False, tiers: Iterable[Tier] = Tier
+    connection: sqlite3.Connection,
+    after: str,
+    before: str,
+    *,
+    newest_first: bool = False,
+    tiers: Collection[Tier] = tuple(Tier),
 ) -> Iterator[Segment]:
     """The segments that may have messages between two exclusive ids, in the order in which a read reaches them."""
-    order = "last_id DESC" if newest_first else "first_id"
-    condition = f"last_id > ? AND first_id < ? AND messages AND +{_in(tiers)} ORDER BY {order}"
-    return _select(connection, f"{_BY_ENTRY} {condition}", after, before)
+    order = "last_id DESC, first_id DESC" if newest_first else "first_id, last_id"
+    if set(tiers) == {Tier.BLOCK}:  # they are few
+        condition = f"tier = ? AND +last_id > ? AND +first_id < ? AND messages ORDER BY +{order}"
+        yield from _select(connection, f"{_BY_ENTRY} {condition}", Tier.BLOCK, after, before)
+        return
+    # First the segments within which the read begins, then those that it reaches later.
+    if newest_first:
+        start, begun, later = before, "last_id >= ?", f"{_BY_LAST_ID} last_id < ? AND last_id > ? AND +first_id < ?"
+    else:
+        start, begun, later = after, "first_id <= ?", f"{_BY_FIRST_ID} first_id > ? AND +last_id > ? AND first_id < ?"
+    begun = f"{_BY_STEM} {_AROUND} AND {begun} AND last_id > ? AND first_id < ?"
+    rest = f"AND messages AND +{_in(tiers)} ORDER BY {order}"
+    yield from _select(connection, f"{begun} {rest}", *_stems(start), start, after, before)
+    yield from _select(connection, f"{later} {rest}", start, after, before)
+
+
+def containing(connection: sqlite3.Connection, ordered_ids: Sequence[str], tiers: Collection[Tier]) -> list[Segment]:
+    """The segments of some tiers within whose bounds one of some ascending ids lies; it skips those in between."""
+    segments, start = dict[str, Segment](), 0
+    while start < len(ordered_ids):
+        for segment in overlapping(connection, ordered_ids[start][:-1], f"{ordered_ids[-1]}~", tiers=tiers):
+            index = bisect.bisect_left(ordered_ids, segment.first_id)
+            if index < len(ordered_ids) and ordered_ids[index] <= segment.last_id:
+                segments[segment.name] = segment
+            elif index > start:
+                start = index
+                break
+        else:
+            break
+    return list(segments.values())
 
 
 def arrived(connection: sqlite3.Connection, after: int, upto: int) -> Iterator[Segment]:
@@ -179,9 +226,11 @@ def arrived(connection: sqlite3.Connection, after: int, upto: int) -> Iterator[S
 
 def of_origin(connection: sqlite3.Connection, span: Span) -> Iterator[tuple[int, Segment]]:
     """The segments with records in a span, each with a lower bound of its sequence numbers, in that order."""
-    query = "SELECT min(after), segment FROM spans WHERE origin = ? AND upto > ? AND after < ? GROUP BY 2 ORDER BY 1"
-    for after, name in connection.execute(query, span):
-        if (segment := find(connection, name)) and segment.messages:
+    seen = set[str]()
+    queries = (connection.execute(query, span._asdict()) for query in (_SPANS_AROUND, _SPANS_BEYOND))
+    for after, name in itertools.chain.from_iterable(queries):
+        if name not in seen and (segment := find(connection, name)) and segment.messages:
+            seen.add(name)
             yield after + 1, segment
 
 
@@ -204,8 +253,23 @@ def keyed(connection: sqlite3.Connection, since_ms: int, before: str, *, only_wi
 
 def wasteful(connection: sqlite3.Connection, tiers: Iterable[Tier], waste: float) -> list[Segment]:
     """The segments that are urgent or have more than a share of hidden rows; the empty and the urgent ones first."""
-    condition = f"{_in(tiers)} AND (urgent OR length - messages > length * ?) ORDER BY messages > 0, urgent DESC"
-    return list(_select(connection, f"{_BY_ENTRY} {condition}", waste))
+    condition = f"{_in(tiers)} AND (urgent OR messages < length) AND (urgent OR length - messages > length * ?)"
+    return list(_select(connection, f"{_BY_WASTE} {condition} ORDER BY messages > 0, urgent DESC", waste))
+
+
+def page(connection: sqlite3.Connection, before: int | None, limit: int) -> list[tuple[int, Segment]]:
+    """The entries that were listed last before a place in the catalog, or before its end; each with its place."""
+    query = f"""SELECT segments.rowid, {", ".join(Segment._fields)} FROM segments CROSS JOIN segment_states USING (name)
+        WHERE segments.rowid < ? ORDER BY segments.rowid DESC LIMIT ?"""  # noqa: S608 (constants)
+    rows = connection.execute(query, (2**63 - 1 if before is None else before, limit))
+    return [(row[0], Segment._make(row[1:])) for row in rows]
+
+
+def place_at(connection: sqlite3.Connection, share: float) -> int:
+    """The place for `page` that lies about a share of the way from the first entry to the last."""
+    query = "SELECT coalesce((SELECT min(rowid) FROM segments), 0), coalesce((SELECT max(rowid) FROM segments), 0)"
+    first, last = connection.execute(query).fetchone()
+    return int(first + 1 + share * (last - first + 1))
 
 
 def spans(connection: sqlite3.Connection, name: str) -> list[Span]:
@@ -222,9 +286,17 @@ def hours(connection: sqlite3.Connection, name: str) -> list[Sums]:
 
 def totals(connection: sqlite3.Connection, tier: Tier) -> Totals:
     """The size of a tier."""
-    query = """SELECT count(*), total(messages), total(size_bytes), total(size_bytes * messages / length),
-        total(content_bytes * messages / length) FROM segments WHERE tier = ?"""
-    return Totals(*map(int, connection.execute(query, (tier,)).fetchone()))
+    return Totals._make(connection.execute("SELECT * FROM totals WHERE tier = ?", (tier,)).fetchone()[1:])
+
+
+def all_messages(connection: sqlite3.Connection) -> int:
+    """The number of messages in rows and all tiers, including those that pending removals cover."""
+    return int(connection.execute("SELECT messages FROM totals WHERE tier = ?", (schema.ALL_TIERS,)).fetchone()[0])
+
+
+def count(connection: sqlite3.Connection) -> int:
+    """The number of entries."""
+    return int(connection.execute("SELECT total(segments) FROM totals").fetchone()[0])
 
 
 def last_id(connection: sqlite3.Connection) -> str:
@@ -255,7 +327,10 @@ def blocks_before(connection: sqlite3.Connection, arrival: int) -> Iterator[Segm
 
 
 def complete_states(connection: sqlite3.Connection) -> None:
-    """Make `segment_states` agree with `segments`, which an earlier version may have changed."""
+    """Make `segment_states` agree with `segments`, if an earlier version has changed that."""
+    if not meta_number(connection, schema.LACKS_STATES):
+        return
+    connection.execute("DELETE FROM meta WHERE name = ?", (schema.LACKS_STATES,))
     connection.execute("DELETE FROM segment_states WHERE name NOT IN (SELECT name FROM segments)")
     connection.execute("INSERT OR IGNORE INTO segment_states SELECT name, last_arrival, 0, NOT keyed FROM segments")
 
@@ -266,14 +341,14 @@ def complete_states(connection: sqlite3.Connection) -> None:
 def add(connection: sqlite3.Connection, segment: Segment, covered: Iterable[Span]) -> None:
     """List a segment whose file is durable."""
     raise_format(connection, schema.SEGMENT_FORMAT)
-    connection.execute(f"INSERT INTO segments VALUES ({', '.join('?' * STORED_FIELDS)})", segment[:STORED_FIELDS])  # noqa: S608
     connection.execute("INSERT INTO segment_states VALUES (?, ?, ?, ?)", (segment.name, *segment[STORED_FIELDS:]))
+    connection.execute(f"INSERT INTO segments VALUES ({', '.join('?' * STORED_FIELDS)})", segment[:STORED_FIELDS])  # noqa: S608
     connection.executemany("INSERT INTO spans VALUES (?, ?, ?, ?)", [(*span, segment.name) for span in covered])
 
 
 def drop(connection: sqlite3.Connection, name: str) -> None:
     """Remove a segment from the list, or delete a block."""
-    for table in ("segments", "segment_states", "blocks"):
+    for table in ("segments", "blocks"):  # a trigger deletes its state
         connection.execute(f"DELETE FROM {table} WHERE name = ?", (name,))  # noqa: S608 (constants)
     for table in ("spans", "segment_hours"):
         connection.execute(f"DELETE FROM {table} WHERE segment = ?", (name,))  # noqa: S608
@@ -292,9 +367,10 @@ def add_hours(connection: sqlite3.Connection, name: str, sums: Sequence[Sums]) -
 
 def mark_urgent(connection: sqlite3.Connection, erased: Iterable[str]) -> None:
     """Mark each segment that may have a hidden or expired row with one of these ids."""
-    update = """UPDATE segments SET urgent = 1 WHERE last_id >= ? AND first_id <= ? AND NOT urgent
-        AND (messages < length OR name IN (SELECT name FROM segment_states WHERE stale))"""
-    connection.executemany(update, [(message_id, message_id) for message_id in erased])
+    update = f"""UPDATE segments INDEXED BY segments_by_stem SET urgent = 1
+        WHERE {_AROUND} AND last_id >= ? AND first_id <= ? AND NOT urgent
+        AND (messages < length OR name IN (SELECT name FROM segment_states WHERE stale))"""  # noqa: S608
+    connection.executemany(update, [(*_stems(message_id), message_id, message_id) for message_id in erased])
 
 
 def mark_stale(connection: sqlite3.Connection, cutoff: Cutoff) -> bool:
@@ -313,6 +389,10 @@ def add_stale(connection: sqlite3.Connection, name: str, count: int) -> None:
 def mark_claimed(connection: sqlite3.Connection, name: str) -> None:
     """Set `Segment.has_claims`."""
     connection.execute("UPDATE segment_states SET has_claims = 1 WHERE name = ?", (name,))
+
+
+def _stems(message_id: str) -> list[str]:
+    return [message_id[:length] for length in range(schema.STEM_CHARACTERS + 1)]
 
 
 def _in(tiers: Iterable[Tier]) -> str:

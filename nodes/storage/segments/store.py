@@ -5,7 +5,7 @@ import errno
 import threading
 import time
 from collections import OrderedDict
-from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
 from typing import Any, TypeVar, cast
 
 import structlog
@@ -13,7 +13,7 @@ import structlog
 from common.errors import StoreError
 from nodes.storage.db.folder import Folder
 from nodes.storage.db.reserve import Reserve
-from nodes.storage.segments.catalog import HISTORY, Segment, is_intact
+from nodes.storage.segments.catalog import BLOCK, HISTORY, Segment, is_intact
 from nodes.storage.segments.claims import ClaimIndex
 from nodes.storage.segments.remote import Fetched, Part, Remote, fetch
 
@@ -71,7 +71,6 @@ class Segments:
 
     Args:
         folder: has the files, and the copies of archived segments.
-        listed: the size of each file that the catalog lists, by name.
 
     Attributes:
         history_bytes: the size of the copies when they were last trimmed.
@@ -83,7 +82,7 @@ class Segments:
         claims: the idempotency keys of sealed messages.
     """
 
-    def __init__(self, folder: Folder, listed: Mapping[str, int]) -> None:
+    def __init__(self, folder: Folder) -> None:
         self.folder, self.claims = folder, ClaimIndex()
         self.unfinished: frozenset[str] = frozenset()
         self.remote: Remote | None = None
@@ -94,14 +93,25 @@ class Segments:
         self._fetched = Cache(FETCHED_BYTES)
         self.footers, self.decoded, self.hashes = Cache(FOOTER_BYTES), Cache(DECODED_BYTES), Cache(HASH_BYTES)
         self._pins: set[object] = set()
+        self._suspects: set[str] = set()  # files that may not be listed
         self._garbage: dict[str, set[object]] = {}  # the pins that may still need each unlisted file
         self._lock = threading.Lock()
-        # If only an old SQLite file was restored, these have the data of the missing ones. They stay until the repair.
-        self._unlisted_at_start = self._find_missing(listed) - listed.keys()
 
     def write(self, name: str, data: bytes) -> None:
         """Store a file that replaces rows or other files, and so frees space. Raises OSError."""
+        self._garbage.pop(name, None)  # it may be listed again, so more reads may need it
+        self.suspect([name])
         self.reserve.cover(lambda: self.folder.write(name, data))
+
+    def suspect(self, names: Iterable[str]) -> None:
+        """Have the next sweep delete some files unless the catalog lists them then."""
+        with self._lock:
+            self._suspects.update(name for name in names if not name.startswith((BLOCK, HISTORY)))
+
+    @property
+    def needs_sweep(self) -> bool:
+        """True if a file may be unlisted."""
+        return bool(self._suspects or self._garbage)
 
     @contextlib.contextmanager
     def pinned(self) -> Iterator[None]:
@@ -112,27 +122,31 @@ class Segments:
         finally:
             self._pins.remove(pin)
 
-    def sweep(self, listed: Mapping[str, int]) -> bool:
-        """Delete the unlisted files that no read needs; False if some have to wait. No file may be in the making."""
-        names = set(listed)
-        self.clear_damage(self.damaged.keys() - names)
-        present = self._find_missing(listed)
-        if names - present:
-            present -= self._unlisted_at_start
+    def sweep(self, is_listed: Callable[[str], object]) -> bool:
+        """Delete the unlisted suspects that no read needs; False if some have to wait. No file may be in the making.
+
+        `is_listed` must read the present catalog without a pin.
+        """
+        with self._lock:
+            suspects = self._suspects.copy()
+        unlisted = {name for name in suspects | self._garbage.keys() if not is_listed(name)}
+        self.clear_damage(unlisted)
         pins = self._pins.copy()
-        self._garbage = {name: self._garbage.get(name, pins) & pins for name in present - names}
+        self._garbage = {name: self._garbage.get(name, pins) & pins for name in unlisted}
+        with self._lock:
+            self._suspects -= suspects
         for name in [name for name, needed_by in self._garbage.items() if not needed_by]:
             self.folder.remove(name)
             del self._garbage[name]
         return not self._garbage
 
-    def _find_missing(self, listed: Mapping[str, int]) -> set[str]:
-        """Note the segments whose files are missing or truncated; returns the names of all files."""
-        sizes = self.folder.sizes()
-        for name, size_bytes in listed.items():
-            if sizes.get(name) != size_bytes:
-                self.report(name, "it has the wrong size" if name in sizes else "it is missing")
-        return set(sizes)
+    def look_for(self, listed: Iterable[Segment]) -> None:
+        """Note those of some segments whose local files are missing or truncated."""
+        for segment in listed:
+            if not (segment.is_block or segment.is_archived):
+                size_bytes = self.folder.size(segment.name)
+                if size_bytes != segment.size_bytes:
+                    self.report(segment.name, "it is missing" if size_bytes is None else "it has the wrong size")
 
     def verify(self, name: str) -> None:
         """Compare a whole file with its hash, and note the result in `damaged`."""

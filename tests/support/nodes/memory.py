@@ -45,6 +45,12 @@ class MemoryFolder:
     def sizes(self, prefix=""):
         return {name: len(data) for name, data in self.files.items() if name[: name.rfind("/") + 1] == prefix}
 
+    def names(self, prefix=""):
+        return iter(self.sizes(prefix))
+
+    def size(self, name):
+        return len(self.files[name]) if name in self.files else None
+
     def has(self, name):
         return name in self.files
 
@@ -84,7 +90,7 @@ class MemoryTables:
         self.folder = MemoryFolder(self.connection)
         self.changed = threading.Condition()
         self.journal, self._outdated = None, False
-        self.objects, self._viewed = {}, Segments(MemoryFolder(self.connection), {})
+        self.objects, self._viewed = {}, Segments(MemoryFolder(self.connection))
 
     def start(self, work):
         done = asyncio.get_running_loop().create_future()

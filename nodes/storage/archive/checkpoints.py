@@ -1,0 +1,82 @@
+"""Checkpoints: the sum of all manifests up to one, so that a new node or a restore need not read each of them.
+
+A checkpoint is made from the bucket alone, and has the form of a manifest. It is only a shortcut: one that is missing,
+damaged, or of another archive is passed over. All functions block, and raise StoreError.
+"""
+
+import contextlib
+from collections.abc import Iterable, Iterator
+
+import msgspec
+
+from common.errors import StoreError
+from common.protocol.replication import CUTOFF, Record
+from nodes.storage.archive import manifest
+from nodes.storage.archive.bucket import Bucket
+from nodes.storage.archive.manifest import CHECKPOINTS, ArchiveManifest, Slot
+from nodes.storage.write.retention import Extent
+
+LEAST_MANIFESTS = 200  # between two checkpoints
+OBJECTS_A_MANIFEST = 50  # a long archive waits for more manifests, so that each pays for at most this many slots
+KEPT = 2  # a restore may still be reading the one before the last
+
+
+def interval(objects: int) -> int:
+    """The number of manifests between two checkpoints of an archive with some objects."""
+    return max(LEAST_MANIFESTS, objects // OBJECTS_A_MANIFEST)
+
+
+def numbers(bucket: Bucket) -> list[int]:
+    """The numbers of the manifests that have a checkpoint, in ascending order."""
+    return manifest.numbers(bucket, CHECKPOINTS)
+
+
+def latest(bucket: Bucket, cluster: str) -> ArchiveManifest | None:
+    """The last usable checkpoint, if there is one."""
+    for number in reversed(numbers(bucket)):
+        original = manifest.read(bucket, cluster, number)
+        with contextlib.suppress(StoreError):
+            checkpoint = manifest.read(bucket, cluster, number, CHECKPOINTS)
+            if checkpoint and original and checkpoint.head == original.head:
+                return checkpoint
+    return None
+
+
+def store(bucket: Bucket, checkpoint: ArchiveManifest) -> None:
+    """Create a checkpoint, and delete old ones."""
+    manifest.commit(bucket, checkpoint, CHECKPOINTS)
+    for number in [number for number in numbers(bucket) if number <= checkpoint.head.number][:-KEPT]:
+        bucket.delete(manifest.name_of(number, CHECKPOINTS))
+
+
+def combined(manifests: Iterable[ArchiveManifest]) -> ArchiveManifest:
+    """One manifest with the effect of some consecutive ones, of which the first is number 1 or a checkpoint."""
+    slots, removals, twins, family, format_ = dict[int, Slot](), list[Record](), dict[str, str](), "", 0
+    for last in manifests:
+        slots.update((slot.number, slot) for slot in last.slots)
+        removals += last.removals
+        twins |= last.twins
+        family, format_ = last.family or family, max(format_, last.format)
+    return msgspec.structs.replace(
+        last,
+        format=format_,
+        family=family,
+        slots=[slot for slot in slots.values() if slot.segment],
+        removals=list(_without_outdated(dict.fromkeys(removals))),
+        twins=twins,
+    )
+
+
+def _without_outdated(removals: Iterable[Record]) -> Iterator[Record]:
+    """Omit each cut-off that the next one of its origin includes. Retention makes some every minute."""
+    cutoffs: dict[int, tuple[int, Record]] = {}
+    for record in removals:
+        if record.term != CUTOFF:
+            yield record
+            continue
+        extent = msgspec.json.decode(record.msg, type=Extent)
+        upto, earlier = cutoffs.get(extent.origin, (0, record))
+        if upto > extent.upto or earlier.id > record.id:
+            yield earlier
+        cutoffs[extent.origin] = extent.upto, record
+    yield from (record for _, record in cutoffs.values())
