@@ -23,6 +23,7 @@ from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.snapshot import Log
 from nodes.storage.maintenance import merge_policy
 from nodes.storage.maintenance.compactor import EXPIRED_S, WASTE
+from nodes.storage.maintenance.merge_search import MergeSearch
 from nodes.storage.maintenance.pace import Pace
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment, Tier
@@ -30,6 +31,7 @@ from nodes.storage.segments.catalog import HISTORY, Segment, Tier
 logger = structlog.get_logger()
 
 LIST_S = 3_600.0  # interval for listing the bucket, which finds the orphans of failed uploads
+LISTED = 10_000  # objects, in ten requests; a larger archive is listed less often
 REMOVED = 1_000  # limit on the expired objects that one manifest removes
 AT_ONCE = 4  # limit on the objects that are put or deleted at a time, so that reads and erasures get their turn
 
@@ -53,7 +55,7 @@ class Uploader:
         self._garbage: dict[str, float] = {}  # since when each object is known to be in no manifest
         self._listed_s, self._purged_s = -math.inf, clock()
         self._examined: dict[str, tuple[int, int]] = {}  # segments in which `rewrite` has found nothing to remove
-        self._merged_all: object = None  # the state in which `merge` has last found nothing to do
+        self._search = MergeSearch(Tier.OBJECT)
         self._unlisted: set[str] = set()  # objects of jobs that failed; they make a listing due
         self._sent_twins: dict[str, str] = {}
         self.head, self.lock = Head(), asyncio.Lock()
@@ -135,13 +137,9 @@ class Uploader:
         """Merge objects that overlap or are small; False if no merge is worth it."""
 
         def choose(log: Log) -> Sequence[Segment]:
-            recent_after = meta_number(log.sql, RECENT_AFTER)
-            if (state := (self.head.number, recent_after, eager)) == self._merged_all:
-                return ()
-            objects = catalog.in_tier(log.sql, Tier.OBJECT)
-            sources = merge_policy.choose(objects, self._journal.sizes, recent_after, eager=eager)
-            self._merged_all = None if sources else state
-            return sources
+            sizes, recent_after = self._journal.sizes, meta_number(log.sql, RECENT_AFTER)
+            policy = partial(merge_policy.choose, limits=sizes, recent_after=recent_after, eager=eager)
+            return self._search.next(log, policy, (sizes, self.head.number), eager=eager)
 
         return bool(sources := await self._journal.in_background(choose)) and await self._replace(sources)
 
@@ -154,7 +152,7 @@ class Uploader:
             orphans = {name for name in names if manifest.is_object_name(name)} - known - self._garbage.keys()
             if not orphans or await self._commit([]):
                 self.replaced(sorted(orphans))
-                self._listed_s, self._unlisted = self._clock(), set()
+                self._listed_s, self._unlisted = self._clock() + len(names) // LISTED * LIST_S, set()
             if orphans:
                 return True
         due = [name for name, since_s in self._garbage.items() if self._clock() - since_s >= self._grace_s]

@@ -138,6 +138,8 @@ _ADD_NEW, _SUBTRACT_OLD = (
     for sign, row in (("+", "new"), ("-", "old"))
 )
 _ADD_MESSAGES = f"UPDATE totals SET messages = messages + {{}} WHERE tier = '{ALL_TIERS}';"  # noqa: S608
+_HAS = "EXISTS (SELECT 1 FROM {} WHERE name = {}.name)"
+_NOTE_LACK = f"INSERT OR IGNORE INTO meta VALUES ('{LACKS_STATES}', '1');"  # noqa: S608
 # They are stored in the file, so they also follow the writes of earlier versions.
 _TRIGGERS = tuple(
     f"CREATE TRIGGER IF NOT EXISTS {name} AFTER {event} BEGIN {statements} END"
@@ -145,11 +147,8 @@ _TRIGGERS = tuple(
         ("segment_added", "INSERT ON segments", _ADD_NEW),
         ("segment_changed", "UPDATE ON segments", _SUBTRACT_OLD + _ADD_NEW),
         ("segment_dropped", "DELETE ON segments", f"{_SUBTRACT_OLD} DELETE FROM segment_states WHERE name = old.name;"),  # noqa: S608
-        (
-            "state_omitted",
-            "INSERT ON segments WHEN NOT EXISTS (SELECT 1 FROM segment_states WHERE name = new.name)",
-            f"INSERT OR IGNORE INTO meta VALUES ('{LACKS_STATES}', '1');",  # noqa: S608
-        ),
+        ("state_omitted", f"INSERT ON segments WHEN NOT {_HAS.format('segment_states', 'new')}", _NOTE_LACK),
+        ("state_dropped", f"DELETE ON segment_states WHEN {_HAS.format('segments', 'old')}", _NOTE_LACK),
         ("hour_added", "INSERT ON hours", _ADD_MESSAGES.format("new.messages")),
         ("hour_changed", "UPDATE ON hours", _ADD_MESSAGES.format("new.messages - old.messages")),
         ("hour_dropped", "DELETE ON hours", _ADD_MESSAGES.format("-old.messages")),

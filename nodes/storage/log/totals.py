@@ -57,7 +57,7 @@ def hours_until(log: Log, first: int, until: str) -> list[Sums]:
     """The exact sums of the hours from `first` on, up to the id `until`."""
     last = hour_of(until)
     sums = hours(log, first, last) if first <= last else []
-    if not sums or sums[-1][0] != last:
+    if not sums or sums[-1][0] != last or until >= last_id_of(last):
         return sums
     later = (until, f"{last_id_of(last)}~")
     query = f"SELECT ?, count(*), coalesce(sum(crc), 0) FROM messages WHERE id > ? AND id < ? AND {log.row_condition}"  # noqa: S608

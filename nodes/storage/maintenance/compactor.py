@@ -15,6 +15,7 @@ from nodes.storage.log.snapshot import Log
 from nodes.storage.log.writer import ChangedError, LogWriter
 from nodes.storage.maintenance import merge_policy, patrol, settling
 from nodes.storage.maintenance.jobs import JobHost
+from nodes.storage.maintenance.merge_search import MergeSearch
 from nodes.storage.maintenance.pace import Pace
 from nodes.storage.maintenance.sealer import Sealer
 from nodes.storage.segments import catalog
@@ -45,6 +46,7 @@ class Compactor:
         self._journal, self._segments, self._sealer = journal, journal.segments, sealer
         self._rest = Pace(journal.last_arrival, journal.sleep).rest
         self._woken = asyncio.Event()
+        self._search = MergeSearch(Tier.FILE)
         self._blocked_by = ""
         self.lock, self.error = asyncio.Lock(), ""
 
@@ -77,7 +79,8 @@ class Compactor:
             await asyncio.sleep(BLOCKED_S if self._blocked_by and not is_busy else ROUND_S)
             if is_busy or self._blocked_by:
                 continue
-            if not (self.error or self._segments.damaged or self._segments.needs_sweep or self._woken.is_set()):
+            has_chores = self.error or self._segments.damaged or self._segments.needs_sweep
+            if self._search.is_finished and not (has_chores or self._woken.is_set()):
                 await changes.wait(seen, purged_s + EXPIRED_S - clock())
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(tidied_s + TIDY_S - clock()):
@@ -147,8 +150,15 @@ class Compactor:
         """Do one merge; False if none is worth it. See nodes.storage.maintenance.merge_policy."""
 
         def choose(log: Log) -> Sequence[Segment]:
-            files = filter(self._is_replaceable, catalog.in_tier(log.sql, Tier.FILE))
-            return merge_policy.choose(files, self._journal.sizes, meta_number(log.sql, RECENT_AFTER), eager=eager)
+            sizes, recent_after = self._journal.sizes, meta_number(log.sql, RECENT_AFTER)
+            return self._search.next(
+                log,
+                lambda files: merge_policy.choose(
+                    filter(self._is_replaceable, files), sizes, recent_after, eager=eager
+                ),
+                (sizes, self._segments.damaged, self._segments.unfinished),
+                eager=eager,
+            )
 
         async with self.lock:
             if sources := await self._journal.in_background(choose):

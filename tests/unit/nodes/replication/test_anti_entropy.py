@@ -1,5 +1,6 @@
 """Tests of nodes.replication.anti_entropy, with replicas in sync whose journals differ."""
 
+import asyncio
 import contextlib
 
 from common import ids
@@ -16,6 +17,9 @@ from common.protocol.replication import (
     Verified,
     Verify,
 )
+from common.rpc.client import PipelinedTransport
+from nodes.replication import anti_entropy
+from nodes.replication.anti_entropy import AntiEntropy
 from nodes.retention import expire
 from nodes.storage.values import HOUR_MS, Range
 from scripts.launcher.ports import free_addresses
@@ -206,3 +210,19 @@ async def test_messages_are_copied_from_a_replica_that_cannot_list_its_erasures(
         first.journal.commit = noting_terms
         assert 1 == (await verified(second)).repaired
         assert [REPEATED] == terms
+
+
+async def test_the_daily_comparison_reaches_every_hour_in_steps(monkeypatch):
+    """Also the hours that only the peer has."""
+    monkeypatch.setattr(anti_entropy, "COMPARE_S", 0.01)
+    monkeypatch.setattr(anti_entropy, "OLD_HOURS", 2)
+    async with on() as (first, second):
+        entries = [at(hour * HOUR_MS, "x") for hour in range(1, 12)]
+        first.journal.tables.insert_all(entries)
+        second.journal.tables.insert_all(entries[1::2])
+        with contextlib.closing(PipelinedTransport()) as transport:
+            comparing = asyncio.create_task(AntiEntropy(second.replicator, second.journal, transport, settle_s=0).run())
+            async with asyncio.timeout(60):
+                while entries != await messages_in(second.journal):
+                    await asyncio.sleep(0.02)
+            assert comparing.cancel()

@@ -1,6 +1,7 @@
 """Tests of nodes.storage.maintenance.backup, and of the commands `backup` and `restore`."""
 
 import asyncio
+import os
 import shutil
 from contextlib import closing
 
@@ -174,3 +175,20 @@ def test_the_commands_choose_a_journal_and_overwrite_nothing(tmp_path):
         execute(folder / backup.DATABASE, "UPDATE meta SET value = 'other' WHERE name = 'cluster'")
         assert "of cluster 'other'" in run("restore")
         assert [False, True] == [cluster.journal(number).exists() for number in (1, 2)]
+
+
+async def test_the_runs_of_a_large_backup_take_turns_to_verify_it(paths, monkeypatch):
+    """Each run reads a fixed amount, so rot is repaired within one round. A changed size is noticed at once."""
+    monkeypatch.setattr(backup, "VERIFIED_BYTES", 1)
+    path, folder = paths
+    with opened(path) as journal:
+        for begin in range(4):
+            await add(journal, begin, begin + 1)
+    assert 4 == backup.back_up(path, folder)[1]
+    *rotten, truncated = sorted(folder.rglob("*.parquet"))
+    for file in (*rotten, truncated):
+        file.write_bytes(bytes(file.stat().st_size - (file == truncated)))
+        os.utime(file, (0, 0))
+
+    assert [2, 1, 1, 0] == [backup.back_up(path, folder)[1] for _ in range(4)]
+    assert ENTRIES[:4] == await restored(folder)

@@ -1,0 +1,196 @@
+"""A long log costs nothing while nobody asks, and its damage is found all the same."""
+
+import asyncio
+import contextlib
+import itertools
+import random
+
+import pytest
+
+from common import ids
+from common.errors import StoreError
+from common.protocol.replication import ERASURE, Record
+from common.protocol.search import Search
+from nodes import forecast, retention
+from nodes.storage import journal as journal_module
+from nodes.storage.maintenance import compactor, patrol
+from nodes.storage.maintenance.merge_search import PART, MergeSearch
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Span, Tier
+from nodes.storage.values import ABOVE_ALL, HOUR_MS
+from tests.support.nodes import long_log
+from tests.support.nodes.journals import commit_own, expire, range_of
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.support.virtual_time import in_virtual_time
+from tests.unit.nodes.storage.segments.journals import BEGIN_S, messages
+
+ROWS = 1_000_000
+BEGIN_MS = 1_000 * BEGIN_S
+REAL = messages(40)
+
+
+def opened(tables):
+    """The journal of some tables."""
+    tables.size_bytes = lambda: 10**9  # a small file would be checked as a whole
+    return MemoryJournal(tables, itertools.count(100).__next__)
+
+
+async def history(count):
+    """The tables of a log with `count` synthetic files, and the REAL messages in one more."""
+    journal = opened(tables := MemoryTables())
+    listed = list(long_log.entries(count, ROWS, BEGIN_MS - 48 * HOUR_MS))
+    tables.folder.files.update((segment.name, long_log.CONTENT) for segment, _, _ in listed)
+    await long_log.list_files(journal, listed)
+    await journal.commit([range_of(REAL)], None)
+    journal.sealing = True
+    await journal.sealer.seal_all()
+    return tables
+
+
+@contextlib.contextmanager
+def running(journal):
+    """Run the jobs of a journal."""
+    journal.sealing = True
+    jobs = (journal.sealer.run(), journal.compactor.run(), retention.check(journal))
+    tasks = list(map(asyncio.create_task, jobs))
+    yield
+    assert all([task.cancel() for task in tasks])  # noqa: C419 (all are cancelled)
+
+
+async def costs(count):
+    """The instructions that SQLite runs for each thing that a node does, in hundreds."""
+    tables, steps, figures = await history(count), itertools.count(), {}
+    tables.connection.set_progress_handler(lambda: next(steps) < 0, 100)
+
+    @contextlib.contextmanager
+    def measured(name):
+        before = next(steps)
+        yield
+        figures[name] = next(steps) - before
+
+    with measured("start"):
+        journal = opened(tables)
+    middle_ms = BEGIN_MS - (48 + count // 2) * HOUR_MS
+    middle = Span(long_log.ORIGIN, count // 2 * ROWS, count * ROWS)
+    for name, work in {
+        "status": lambda: forecast.health(journal, BEGIN_MS),
+        "newest page": lambda: journal.read("", 10, newest_first=True),
+        "one id": lambda: journal.get([REAL[5].id]),
+        "ids far apart": lambda: journal.known_ids([ids.first_id(1), REAL[5].id]),
+        "search": lambda: journal.read(ids.first_id(BEGIN_MS - HOUR_MS), 10, wanted=Search(contains="<7>")),
+        "old hours": lambda: journal.hours(middle_ms // HOUR_MS - 5, ids.last_id(middle_ms // HOUR_MS * HOUR_MS - 1)),
+        "position": lambda: journal.in_background(
+            lambda log: list(itertools.islice(catalog.of_origin(log.sql, middle), 3))
+        ),
+        "erasure": lambda: commit_own(journal, [Record(0, REAL[3].id, "", term=ERASURE)]),
+    }.items():
+        with measured(name):
+            await work()
+    with running(journal), measured("jobs"):
+        await journal.commit([range_of(messages(41)[40:], after=40)], None)
+        await asyncio.sleep(40)
+    await journal.load(12, 0, 0)  # the first one checks the catalog
+    with measured("retention"):
+        assert 2 * ROWS == await expire(journal, ids.last_id(BEGIN_MS - (46 + count) * HOUR_MS - 1), above_bytes=1)
+    return figures
+
+
+@in_virtual_time
+async def test_no_work_grows_with_the_catalog():
+    """Four times the segments cost a start, a status, a short read, the jobs and retention about the same."""
+    short, long = await costs(2_500), await costs(10_000)
+    assert {} == {name: (short[name], cost) for name, cost in long.items() if cost > 1.3 * short[name] + 5}
+
+
+@in_virtual_time
+async def test_the_jobs_of_an_idle_journal_sleep():
+    """Only the look for missing files goes on. The next commit is sealed in time all the same."""
+    journal, statements = opened(tables := await history(3)), []
+    with running(journal):
+        await asyncio.sleep(70)
+        tables.connection.set_trace_callback(statements.append)
+        await asyncio.sleep(40)
+        assert 40 / compactor.TIDY_S == pytest.approx(statements.count("BEGIN"), abs=1)
+        await journal.commit([range_of(messages(41)[40:], after=40)], None)
+        await asyncio.sleep(35)
+        assert (size := await journal.size()).sealed_messages == size.messages == 3 * ROWS + 41
+
+
+@in_virtual_time
+async def test_damage_anywhere_in_a_long_log_is_found():
+    """A missing, a truncated and an altered file. A stray one is deleted, but only when no file is missing."""
+    files = (tables := await history(3 * patrol.STEP_FILES)).folder.files
+    missing, truncated, altered = sorted(files)[:600:200]
+    del files[missing]
+    files |= {truncated: b"", altered: b"x" + long_log.CONTENT[1:], "0-stray.parquet": b""}
+    with running(journal := opened(tables)):
+        await asyncio.sleep(300)
+        assert ({missing, truncated, altered}, True) == (set(journal.segments.damaged), "0-stray.parquet" in files)
+        files |= dict.fromkeys(journal.segments.damaged, long_log.CONTENT)
+        await asyncio.sleep(60)
+        assert ({}, False) == (journal.segments.damaged, "0-stray.parquet" in files)
+
+
+@pytest.mark.parametrize("damage", ["DELETE FROM spans WHERE after = 0", "UPDATE totals SET visible_bytes = 1e12"])
+async def test_a_damaged_long_catalog_reaches_no_peer(damage):
+    """The opening does not read it, but the node neither sends records nor removes any."""
+    tables = await history(journal_module.START_SEGMENTS + 1)
+    for use in (
+        lambda one: one.load(long_log.ORIGIN, 0, 9),
+        lambda one: one.plan_cutoffs(ABOVE_ALL, above_bytes=10**9),
+    ):
+        (copy := tables.backup()).connection.execute(damage)
+        with pytest.raises(StoreError, match=r"broken: .* damaged"):
+            await use(opened(copy))
+
+
+@pytest.mark.parametrize("eager", [False, True])
+async def test_a_merge_is_found_anywhere_in_a_long_log(eager):
+    """The policy sees each segment with its neighbours, but never the whole catalog; then the search rests."""
+    log, search, parts = (await history(2_000)).view(), MergeSearch(Tier.FILE), []
+    for _ in range(1 if eager else 100):
+        assert not search.next(log, lambda part: parts.append({segment.name for segment in part}), None, eager=eager)
+    names = sorted(catalog.file_sizes(log.sql))
+    assert all(any(part.issuperset(names[start : start + 300]) for part in parts) for start in range(0, 2_000, 10))
+    assert (PART, True) == (max(map(len, parts)), search.is_finished)
+    assert not search.next(log, lambda part: part, None, eager=eager)
+
+
+async def test_the_indexes_of_the_catalog_miss_no_segment():
+    """Random segments of every width, against a plain filter."""
+    rng, journal = random.Random(1), opened(MemoryTables())
+
+    def some_id():
+        return ids.id_at(
+            10**6 * (BEGIN_MS + rng.randrange(-(width := 9 ** rng.randrange(12)), width)), rng.randrange(9)
+        )
+
+    def some_span():
+        return Span(7, after := rng.randrange(10 ** rng.randrange(1, 12)), after + 10 ** rng.randrange(12))
+
+    listed = []
+    for segment, _, sums in long_log.entries(200, 1, BEGIN_MS):
+        first_id, last_id = sorted([some_id(), some_id()])
+        listed.append((segment._replace(first_id=first_id, last_id=last_id), [some_span()], sums))
+    await long_log.list_files(journal, listed)
+    sql, segments = journal.tables.connection, [segment for segment, _, _ in listed]
+    bounds = [bound for segment in segments for bound in (segment.first_id, segment.last_id)]
+    for _ in range(200):
+        after, before = (rng.choice([one := rng.choice(bounds), one[:-1], f"{one}~", some_id(), "", "~"]) for _ in "ab")
+        expected = {one for one in segments if one.last_id > after and one.first_id < before}
+        oldest, newest = (list(catalog.overlapping(sql, after, before, newest_first=way)) for way in (False, True))
+        assert sorted(expected) == sorted(oldest) == sorted(newest)
+        assert oldest == sorted(oldest, key=lambda one: one.first_id)
+        assert newest == sorted(newest, key=lambda one: one.last_id, reverse=True)
+
+        wanted = sorted([some_id(), some_id(), rng.choice(bounds)])
+        expected = {one for one in segments if any(one.first_id <= value <= one.last_id for value in wanted)}
+        assert sorted(expected) == sorted(catalog.containing(sql, wanted, list(Tier)))
+
+        span = some_span()._replace(**rng.choice([{}, {"after": rng.choice(listed)[1][0].upto - rng.randrange(2)}]))
+        starts = [(own.after + 1, one) for one, (own,), _ in listed if own.upto > span.after and own.after < span.upto]
+        reached = list(catalog.of_origin(sql, span))
+        assert (sorted(starts), sorted(start for start, _ in starts)) == (
+            sorted(reached),
+            [pair[0] for pair in reached],
+        )
