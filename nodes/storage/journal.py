@@ -45,7 +45,7 @@ from nodes.storage.log.snapshot import Log
 from nodes.storage.log.verification import MessageCheck
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance import integrity
-from nodes.storage.maintenance.changes import Changes
+from nodes.storage.maintenance.changes import ChangeSignal
 from nodes.storage.maintenance.compactor import Compactor
 from nodes.storage.maintenance.migrations import EMBEDDED, left_by_embedded
 from nodes.storage.maintenance.opening import ADVICE, INHERITED, open_tables, remember_damage
@@ -162,7 +162,7 @@ class SqliteJournal:
         self._draw = draw
         self._clock, self._short_s = clock, short_s
         self.cluster_name, self.retention, self.sizes = cluster_name, retention, sizes
-        self.changes, self._is_sealing = Changes(), False
+        self.changes, self._is_sealing = ChangeSignal(), False
         self._damaged: Mapping[str, str] = {}  # as `changes` has last counted it
         self._is_catalog_checked, self._checking_catalog = False, asyncio.Lock()
         self.scan_s, self._scans = SCAN_S, ScanQueue()

@@ -31,7 +31,7 @@ from tests.support.nodes.journals import packed_range
 
 REAL = 2 * PER_HOUR
 YEARS = 3  # of the longest history
-LINKS = 50_000  # to one file; ext4 allows 65,000
+LINKS = 30_000  # to one file; ext4 allows 65,000, and the backup doubles them
 REPEATS = 50
 LOGS = {  # the number of synthetic segments, their records, and whether they are archived
     "empty": (0, 0, False),

@@ -19,6 +19,7 @@ from nodes.storage.segments.sums import Sums
 FORMAT = 1
 MERGE_FORMAT = 2  # of a manifest that moves messages from one slot to another; readers of format 1 would lose them
 MANIFESTS, CHECKPOINTS = "manifest", "checkpoint"  # folders of the bucket
+LINE_SLOTS = 1_000  # a checkpoint has its slots in further lines, because decoding one holds the interpreter lock
 SLOTS = 2**16  # numbers for the slots of each manifest
 
 
@@ -111,9 +112,13 @@ def merged(first: Mapping[int, int], second: Mapping[int, int]) -> dict[int, int
 def commit(bucket: Bucket, manifest: ArchiveManifest, folder: str = MANIFESTS) -> bool:
     """Create a manifest; False if one with its number exists."""
     number, token = manifest.head.number, manifest.head.token
-    data = gzip.compress(
-        msgspec.json.encode(msgspec.structs.replace(manifest, slots=[slot.portable() for slot in manifest.slots]))
-    )
+    slots = [slot.portable() for slot in manifest.slots]
+    if folder == CHECKPOINTS:
+        parts = (slots[start : start + LINE_SLOTS] for start in range(0, len(slots), LINE_SLOTS))
+        lines = [msgspec.structs.replace(manifest, slots=[]), *parts]
+    else:
+        lines = [msgspec.structs.replace(manifest, slots=slots)]
+    data = gzip.compress(b"\n".join([msgspec.json.encode(line) for line in lines]), compresslevel=6)
     return bucket.create(name_of(number, folder), data, draft=f"{HISTORY}/{number:012}_{token}")
 
 
@@ -126,10 +131,12 @@ def read(bucket: Bucket, cluster: str, number: int, folder: str = MANIFESTS) -> 
     if (data := bucket.get(name_of(number, folder))) is None:
         return None
     try:
-        text = gzip.decompress(data)
+        text, *lines = gzip.decompress(data).split(b"\n", -1 if folder == CHECKPOINTS else 0)
         if (found := msgspec.json.decode(text, type=_Version).format) not in (FORMAT, MERGE_FORMAT):
             raise StoreError(f"{bucket.url} has format {found}, which needs a later version of Threefold")
         manifest = msgspec.json.decode(text, type=ArchiveManifest)
+        for line in lines:
+            manifest.slots.extend(msgspec.json.decode(line, type=list[Slot]))
     except (OSError, EOFError, zlib.error, msgspec.DecodeError) as error:
         raise StoreError(f"{bucket.url}/{name_of(number, folder)} is damaged: {error}") from error
     if manifest.cluster != cluster:

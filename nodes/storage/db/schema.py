@@ -116,8 +116,11 @@ SCHEMA = (
 # Derived from the name, so that it is also right in the rows that format 6 inserts; see catalog.Tier.
 _TIER = "TEXT AS (CASE WHEN name LIKE '+%' THEN 'block' WHEN name LIKE 'history/%' THEN 'object' ELSE 'file' END)"
 # The common prefix of both bounds. Every id within them begins with it, so it leads from an id to its segments.
-_STEM = "TEXT AS (substr(first_id, 1, {}))".format(
-    " + ".join(f"(substr(first_id, 1, {n}) = substr(last_id, 1, {n}))" for n in range(1, STEM_CHARACTERS + 1))
+_STEM = "TEXT AS (CASE {} ELSE '' END)".format(
+    " ".join(
+        f"WHEN substr(first_id, 1, {n}) = substr(last_id, 1, {n}) THEN substr(first_id, 1, {n})"
+        for n in range(STEM_CHARACTERS, 0, -1)
+    )
 )
 _DERIVED_INDEXES = (
     "CREATE INDEX IF NOT EXISTS segments_by_tier ON segments (tier, last_arrival)",

@@ -84,13 +84,15 @@ def back_up(journal: Path, folder: Path) -> tuple[Manifest, int]:
     """Create or update the backup in a folder while the journal may be in use; return it, and the new segments."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     target, copied = folder / DATABASE, list[bool]()
+
+    def copy_segment(name: str) -> None:
+        copied.append(name not in trusted and _copy_segment(journal, target, name))
+
     with exclusive(target), drafted(target) as draft:
         if target.exists():
             _check_replaces(manifest_of(journal), manifest_of(target), folder)
         trusted, last_verified = _trusted(target)
-        manifest = _copy(
-            journal, draft, lambda name: name in trusted or copied.append(_copy_segment(journal, target, name))
-        )
+        manifest = _copy(journal, draft, copy_segment)
         _check(draft)
         _put_in_place(draft, target)
         _remove_unlisted(target, manifest)

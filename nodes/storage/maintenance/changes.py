@@ -6,7 +6,7 @@ import contextlib
 LONGEST_S = 600.0  # limit on one wait
 
 
-class Changes:
+class ChangeSignal:
     """Counts the changes of a journal, in the thread of the event loop.
 
     A job notes `count` before it looks for work, and waits with that number. So it misses no change in between.

@@ -7,7 +7,7 @@ from typing import Protocol, TypeVar
 from nodes.storage.db.cache import WriterCache
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.maintenance.changes import Changes
+from nodes.storage.maintenance.changes import ChangeSignal
 from nodes.storage.segments.store import Segments
 from nodes.storage.values import SegmentLimits
 
@@ -22,7 +22,7 @@ class JobHost(Protocol):
     segments: Segments
     sizes: SegmentLimits
     cache: WriterCache
-    changes: Changes
+    changes: ChangeSignal
 
     def last_arrival(self) -> int:
         """The arrival number of the last message."""

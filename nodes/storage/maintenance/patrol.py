@@ -38,7 +38,9 @@ async def look_over(journal: JobHost, pause_s: float) -> None:
             break
         await asyncio.sleep(pause_s if len(segments.damaged) == damaged else 0)  # files are seldom lost alone
     # If only an old SQLite file was restored, the strays have the data of the missing files, and stay until the repair.
-    if strays and await journal.in_thread(lambda: all(map(segments.folder.has, segments.damaged))):
+    if strays and not await journal.in_thread(
+        lambda: {name for name in segments.damaged if not segments.folder.has(name)}
+    ):
         segments.suspect(strays)
         journal.changes.note()
 
