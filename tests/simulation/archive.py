@@ -91,7 +91,8 @@ def _unfinished(simulation):
     uploader = disks[min(disks)]
     if uploader.query(UNARCHIVED):
         yield "messages stay outside the archive"
-    present, listed = {name for name in objects if name.startswith(HISTORY)}, slots.names(uploader.connection) - {""}
+    present = {name for name in objects if name.startswith(HISTORY)}
+    listed = {name for (name,) in uploader.connection.execute("SELECT name FROM slots WHERE name <> ''")}
     if present != listed:
         yield f"the bucket has {len(present - listed)} orphans, and lacks {len(listed - present)} objects"
     places = {"the bucket": {name: objects[name] for name in present}}

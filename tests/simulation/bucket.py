@@ -16,7 +16,7 @@ LATENCY_S = (0.03, 0.1)  # of one request
 CONSTANTS = {
     archiver: {"POLL_S": 0.75, "SMALL_BYTES": 12_000},
     checkpoints: {"LEAST_MANIFESTS": 5},
-    uploader: {"LIST_S": 4.0},
+    uploader: {"LIST_S": 4.0, "PAGE_S": 0.5, "PAGE_NAMES": 20},
     compactor: {"TIDY_S": 2.0},
     store: {"SMALL_BYTES": 5_000},
     file_reader: {"TAIL_BYTES": 3_000},
@@ -118,6 +118,12 @@ class SimulatedBucket:
     def names(self, folder):
         self._send(is_read=True)
         return sorted(name for name in self._objects if name.startswith(f"{folder}/"))
+
+    def pages(self, folder):
+        names = self.names(folder)
+        for start in range(0, len(names), uploader.PAGE_NAMES):
+            yield names[start : start + uploader.PAGE_NAMES]
+            self._send(is_read=True)
 
     def create(self, name, data, **_draft):
         self._send(is_read=False)

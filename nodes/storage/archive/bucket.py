@@ -28,6 +28,7 @@ DOWNLOAD_S = 600.0  # limit of one attempt that keeps receiving data
 UPLOAD_BYTES = 5_000_000  # obstore cannot see the progress of an upload, so it gets LONG_S for each such amount
 CONFLICT_PAUSES_S = (0.1, 0.3, 1.0, 2.0)  # between conditional puts while another writer's put is in flight
 PROBE = "probe"  # the object with which `probe` tries conditional puts
+PAGE_NAMES = 1_000  # that S3 lists in one response
 CAUSE_CHARACTERS = 300
 
 _ENDPOINTS = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")  # in order of precedence
@@ -119,11 +120,14 @@ class Bucket:
 
     def names(self, folder: str) -> list[str]:
         """The names of all objects in a folder."""
+        return [name for page in self.pages(folder) for name in page]
+
+    def pages(self, folder: str) -> Iterator[list[str]]:
+        """The same, lazily, PAGE_NAMES at a time. The iterator ends with its first error."""
         with self._translating_errors():
-            pages = self._store(_ClientOptions(LONG_S / ATTEMPTS)).list(folder, chunk_size=1_000)
-            names = [entry["path"] for page in pages for entry in page]
+            for page in self._store(_ClientOptions(LONG_S / ATTEMPTS)).list(folder, chunk_size=PAGE_NAMES):
+                yield [entry["path"] for entry in page]
             self._check_folder()
-            return names
 
     def create(self, name: str, data: bytes, *, draft: str = "") -> bool:
         """Store an object durably, unless its name is taken. In a folder, a crash may leave `draft`.*.

@@ -117,9 +117,9 @@ async def trim(journal: SqliteJournal, bucket: Bucket, limit_bytes: int) -> None
 
 async def _put_back(journal: SqliteJournal, bucket: Bucket, name: str) -> bool:
     """Upload the copy of a missing object; False if a later manifest may have replaced it, to erase messages."""
-    head, names = await journal.in_background(lambda log: (slots.head(log.sql), slots.names(log.sql)))
+    head, is_replaced = await journal.in_background(lambda log: (slots.head(log.sql), slots.unlisted(log.sql, [name])))
     following = await journal.request(partial(manifest.read, bucket, journal.cluster_name, head.number + 1))
-    if following or name not in names:
+    if following or is_replaced:
         return False
     data = await journal.in_thread(partial(journal.segments.folder.read, name))
     if not catalog.is_intact(name, data):

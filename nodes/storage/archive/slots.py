@@ -8,7 +8,7 @@ import msgspec
 
 from nodes.storage.archive.manifest import MERGE_FORMAT, ArchiveManifest, Head, Slot
 from nodes.storage.db.schema import DEFERRED_FORMAT
-from nodes.storage.db.tables import meta, raise_format, set_meta
+from nodes.storage.db.tables import as_list, meta, raise_format, set_meta
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.writer import FOLLOWED_MERGE
 from nodes.storage.segments import catalog
@@ -83,9 +83,10 @@ def in_groups(changes: Iterable[PendingSlot]) -> list[list[PendingSlot]]:
     return [*merges, *sorted(uploads, key=lambda group: group[0].slot.number)]
 
 
-def names(connection: sqlite3.Connection) -> set[str]:
-    """The names of all objects that the manifests list."""
-    return {name for (name,) in connection.execute("SELECT name FROM slots")}
+def unlisted(connection: sqlite3.Connection, names: Iterable[str]) -> set[str]:
+    """Those of some objects that the manifests do not list."""
+    query = "SELECT value FROM json_each(?) WHERE NOT EXISTS (SELECT 1 FROM slots WHERE name = value)"
+    return {name for (name,) in connection.execute(query, (as_list(names),))}
 
 
 def number_of(connection: sqlite3.Connection, name: str) -> int:

@@ -16,7 +16,7 @@ import structlog
 from msgspec.structs import replace
 
 from nodes.storage.archive import copies, manifest, slots, uploads
-from nodes.storage.archive.bucket import Bucket
+from nodes.storage.archive.bucket import PAGE_NAMES, Bucket
 from nodes.storage.archive.manifest import FORMAT, MERGE_FORMAT, ArchiveManifest, Head, NewObject, Slot
 from nodes.storage.db.tables import RECENT_AFTER, meta_number
 from nodes.storage.journal import SqliteJournal
@@ -31,7 +31,7 @@ from nodes.storage.segments.catalog import HISTORY, Segment, Tier
 logger = structlog.get_logger()
 
 LIST_S = 3_600.0  # interval for listing the bucket, which finds the orphans of failed uploads
-LISTED = 10_000  # objects, in ten requests; a larger archive is listed less often
+PAGE_S = 15.0  # pause after each full page of that listing
 REMOVED = 1_000  # limit on the expired objects that one manifest removes
 AT_ONCE = 4  # limit on the objects that are put or deleted at a time, so that reads and erasures get their turn
 
@@ -53,10 +53,11 @@ class Uploader:
         self._journal, self._bucket, self._grace_s, self._clock = journal, bucket, grace_s, clock
         self._rest = Pace(journal.last_arrival, journal.sleep).rest
         self._garbage: dict[str, float] = {}  # since when each object is known to be in no manifest
-        self._listed_s, self._purged_s = -math.inf, clock()
+        self._list_at_s, self._purged_s = -math.inf, clock()
+        self._listing: Iterator[list[str]] | None = None
         self._examined: dict[str, tuple[int, int]] = {}  # segments in which `rewrite` has found nothing to remove
         self._search = MergeSearch(Tier.OBJECT)
-        self._unlisted: set[str] = set()  # objects of jobs that failed; they make a listing due
+        self._unlisted: set[str] = set()  # objects of failed jobs, and of the listing, that may be orphans
         self._sent_twins: dict[str, str] = {}
         self.head, self.lock = Head(), asyncio.Lock()
 
@@ -66,7 +67,7 @@ class Uploader:
 
     def step_down(self) -> None:
         """Note that another node uploads. Whichever node takes over lists the bucket to find the garbage."""
-        self._garbage, self._listed_s = {}, -math.inf
+        self._garbage, self._listing, self._list_at_s = {}, None, -math.inf
 
     async def upload(
         self, settled: Mapping[int, int], times: Callable[[Mapping[int, int]], int], *, only_full: bool
@@ -146,13 +147,14 @@ class Uploader:
     async def sweep(self) -> bool:
         """Delete the objects that no manifest lists or can still list; True if that needed a new manifest."""
         journal = self._journal
-        if self.head.number and (self._unlisted or self._clock() - self._listed_s >= LIST_S):
-            names = await journal.request(partial(self._bucket.names, HISTORY))
-            known = await journal.in_background(lambda log: slots.names(log.sql))
-            orphans = {name for name in names if manifest.is_object_name(name)} - known - self._garbage.keys()
+        if self.head.number and self._clock() >= self._list_at_s:
+            await self._list_next_page()
+        if self.head.number and self._unlisted:
+            orphans = await journal.in_background(lambda log: slots.unlisted(log.sql, self._unlisted))
+            orphans -= self._garbage.keys()
             if not orphans or await self._commit([]):
                 self.replaced(sorted(orphans))
-                self._listed_s, self._unlisted = self._clock() + len(names) // LISTED * LIST_S, set()
+                self._unlisted = set()
             if orphans:
                 return True
         due = [name for name, since_s in self._garbage.items() if self._clock() - since_s >= self._grace_s]
@@ -162,6 +164,15 @@ class Uploader:
             for name in some:
                 del self._garbage[name]
         return False
+
+    async def _list_next_page(self) -> None:
+        listing, self._listing = self._listing or self._bucket.pages(HISTORY), None  # after an error it begins again
+        while names := await self._journal.request(partial(next, listing, list[str]())):
+            self._unlisted.update(filter(manifest.is_object_name, names))
+            if len(names) >= PAGE_NAMES:
+                self._listing, self._list_at_s = listing, self._clock() + PAGE_S
+                return
+        self._list_at_s = self._clock() + LIST_S
 
     async def _replace(self, old: Sequence[Segment]) -> bool:
         """Replace objects by new ones without their removed messages; False if a single one has none."""

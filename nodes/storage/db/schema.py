@@ -89,6 +89,7 @@ SCHEMA = (
     "CREATE INDEX IF NOT EXISTS pending_cutoffs ON cutoffs (target) WHERE pending",
     "CREATE INDEX IF NOT EXISTS spans_by_segment ON spans (segment)",
     "CREATE INDEX IF NOT EXISTS slots_by_object ON slots (listed)",
+    "CREATE INDEX IF NOT EXISTS slots_by_name ON slots (name)",
     # More columns of `segments`. Format 6 inserts into that table by position, so it cannot have them.
     """CREATE TABLE IF NOT EXISTS segment_states (name TEXT PRIMARY KEY, newest_arrival INTEGER NOT NULL,
         stale INTEGER NOT NULL, has_claims INTEGER NOT NULL) WITHOUT ROWID""",

@@ -17,7 +17,7 @@ from common.protocol.content import Message, canonical
 from common.protocol.messages import Count
 from nodes.storage.archive import copies, manifest
 from nodes.storage.archive.archiver import BEHIND_S
-from nodes.storage.archive.bucket import Bucket
+from nodes.storage.archive.bucket import PAGE_NAMES, Bucket
 from nodes.storage.archive.restore import restore
 from nodes.storage.archive.uploader import Uploader
 from nodes.storage.db.files import segments_of
@@ -579,3 +579,18 @@ def test_a_store_that_overwrites_is_refused(tmp_path):
         bucket.probe()
     with pytest.raises(StoreError, match="No such file"):
         manifest.read(Bucket(f"file://{tmp_path}/unmounted/archive"), "test", 1)
+
+
+async def test_a_large_bucket_is_swept_page_by_page(node, tmp_path):
+    """A round lists one page, and in the end only the listed objects are left."""
+    first, _ = await archived(node)
+    listed = objects(tmp_path)
+    for number in range(PAGE_NAMES + 50):
+        listed[0].with_name(f"{number:012}_orphan").touch()
+    first.open()
+    await first.archiver.flush()
+    assert len(listed) + PAGE_NAMES + 50 == len(objects(tmp_path))
+    await first.settle()
+    assert len(listed) < len(objects(tmp_path)) <= 2 * len(listed) + 50
+    await first.settle()
+    assert listed == objects(tmp_path)
