@@ -84,6 +84,7 @@ def test_a_node_returns_with_a_message_whose_retry_was_archived_long_ago(key, is
 def test_an_erasure_holds_at_a_node_that_cannot_reach_the_bucket():
     """That node stays in sync. Its first answer after the outage lacks the message, and so does the bucket."""
     simulation, (erased, _) = archived("erased", "kept")
+    assert simulation.until(lambda: not simulation.nodes[C].disk.tables.folder.files, 15.0)
     simulation.nodes[C].kill()
     bucket_away(simulation, C)
     simulation.nodes[C].start()  # with empty caches
