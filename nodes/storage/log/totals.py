@@ -12,7 +12,7 @@ from nodes.storage.values import HOUR_MS, hour_of
 
 
 def message_count(connection: sqlite3.Connection) -> int:
-    """The number of messages, including those that pending removals cover."""
+    """The number of messages, including those that pending removals cover, in a journal of any version."""
     return int(connection.execute("SELECT coalesce(sum(messages), 0) FROM hours").fetchone()[0])
 
 
@@ -46,11 +46,18 @@ def hours(log: Log, first: int, last: int) -> list[Sums]:
     return total([*log.sql.execute(query, (first, last)), *corrections])
 
 
+def hour_after(log: Log, first: int, count: int) -> int | None:
+    """The hour that follows the first `count` hours with messages from `first` on; None if there are no more."""
+    query = "SELECT hour FROM hours WHERE hour >= ? AND messages ORDER BY hour LIMIT 1 OFFSET ?"
+    row = log.sql.execute(query, (first, count)).fetchone()
+    return int(row[0]) if row else None
+
+
 def hours_until(log: Log, first: int, until: str) -> list[Sums]:
     """The exact sums of the hours from `first` on, up to the id `until`."""
     last = hour_of(until)
     sums = hours(log, first, last) if first <= last else []
-    if not sums or sums[-1][0] != last:
+    if not sums or sums[-1][0] != last or until >= last_id_of(last):
         return sums
     later = (until, f"{last_id_of(last)}~")
     query = f"SELECT ?, count(*), coalesce(sum(crc), 0) FROM messages WHERE id > ? AND id < ? AND {log.row_condition}"  # noqa: S608

@@ -7,7 +7,7 @@ from common.errors import StoreError
 from common.protocol.packed import Packed
 from common.protocol.replication import Record
 from nodes.storage.db import schema
-from nodes.storage.db.tables import IN_LIST, RECORD, as_list, insert_many, meta, raise_format, set_meta
+from nodes.storage.db.tables import IN_LIST, RECORD, as_list, insert_many, meta, meta_number, raise_format, set_meta
 from nodes.storage.log import unsealed
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.streams import by_reader, decoded
@@ -30,7 +30,6 @@ from nodes.storage.values import (
 
 Numbered = tuple[int, Record]  # a record with the number of its origin in the table `incarnations`
 
-FOLLOWED_MERGE = "followed_merge"  # in `meta` if the archive has manifests that earlier versions cannot read
 
 _COLUMNS = ("crc", "origin", *RECORD_COLUMNS)
 _PLAIN_COLUMNS = ("crc", "origin", *CONTENT_COLUMNS)  # binding the defaults of the others costs a tenth
@@ -168,8 +167,12 @@ class LogWriter(Log):
         catalog.add(self.sql, self._noted(segment), spans)
         self.segments.last_id = max(self.segments.last_id, segment.last_id)
         self._add_hours(sums, segment.name)
-        if segment.stale:
+        if segment.stale or (not segment.is_block and meta_number(self.sql, schema.NO_ROLLBACK)):
             raise_format(self.sql, schema.DEFERRED_FORMAT)
+
+    def mark_indexed(self, names: Iterable[str]) -> None:
+        """Note that some segments have a search index, or need none."""
+        catalog.mark_indexed(self.sql, names)
 
     def drop(self, name: str) -> None:
         """Remove a block or a segment with all of its messages."""
@@ -177,6 +180,7 @@ class LogWriter(Log):
             self._noted(segment)
         self._add_hours(negated(catalog.hours(self.sql, name)))
         catalog.drop(self.sql, name)
+        self.segments.suspect([name])
 
     def hide(self, name: str, rows: Iterable[int], sums: Sequence[Sums]) -> None:
         """Hide visible rows of a block or a segment; `sums` are theirs."""
@@ -255,7 +259,7 @@ class LogWriter(Log):
     def _lower_format(self) -> None:
         """Let earlier versions open the journal again if no removal is pending in its segments."""
         settings = meta(self.sql)
-        if settings["format"] == schema.DEFERRED_FORMAT and FOLLOWED_MERGE not in settings:
+        if settings["format"] == schema.DEFERRED_FORMAT and schema.NO_ROLLBACK not in settings:
             is_pending = self.sql.execute("SELECT 1 FROM unresolved").fetchone() or any(catalog.stale(self.sql))
             set_meta(self.sql, {} if is_pending else {"format": schema.BLOCK_FORMAT})
 

@@ -95,6 +95,7 @@ def write(connection: sqlite3.Connection, packed: Packed, header: Header, last_k
         messages=len(packed),
         newest_arrival=arrivals[-1],
         has_claims=True,  # they are added when it is sealed
+        has_index=True,
     )
     raise_format(connection, BLOCK_FORMAT)
     connection.execute("INSERT INTO blocks VALUES (?, ?, ?)", (block.name, encoded, packed.data))

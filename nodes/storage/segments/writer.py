@@ -154,6 +154,7 @@ class FileWriter:
             messages=footer.starts[-1],
             newest_arrival=last_arrival,
             has_claims=True,
+            has_index=True,
         )
         return Encoded(data, segment, _joined(self._spans))
 

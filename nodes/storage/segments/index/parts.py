@@ -13,6 +13,7 @@ from nodes.storage.segments.index.layout import MAGIC, TRAILER, Cube, PartEntry,
 from nodes.storage.segments.store import Segments
 
 OBJECT_GROWTH = 8  # by which lists of short values grow in memory
+SMALL_CUBE_BYTES = 2_000
 ENTRY_BYTES = 300  # memory for an entry of the cache, besides its content
 
 T = TypeVar("T")
@@ -80,6 +81,16 @@ class PartIndex:
             if all(field in names for field in fields):
                 return names, self._section(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
         return None
+
+    def preload(self) -> int:
+        """Cache the shapes and the small cubes; returns the memory that they take."""
+        self.shapes(layout.TEXT_COLUMN)
+        size = self.entry.sections[layout.SHAPES].full_size
+        for number in range(len(self.entry.cubes)):
+            if (cube_bytes := self.entry.sections[f"{layout.CUBE}{number}"].full_size) <= SMALL_CUBE_BYTES:
+                self._section(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
+                size += OBJECT_GROWTH * cube_bytes
+        return size
 
     def _section(self, name: str, decode: Callable[[Any], T], growth: int = 1) -> T:
         (segments, file, read_at, end), section = self._source, self.entry.sections[name]
