@@ -306,7 +306,7 @@ def _open_journal(
         options.address,
         on_commit=metrics.committed,
         retention=Retention(storage.retention_days, storage.retention_gb),
-        sizes=SegmentLimits(segment_rows=storage.segment_records),
+        sizes=SegmentLimits.for_segments_of(storage.segment_records),
         remote=bucket,
         keeps_reserve=True,
     )

@@ -3,6 +3,9 @@
 The first segment ends the way back to earlier versions, and a copy of the SQLite file is no longer a backup. So a log
 that was *inherited* from an earlier version is sealed only with `[storage] seal = true`. That is a property of the
 cluster: a wiped or added node learns it from its peers, and notes it in its own journal.
+
+Segments stay readable for 0.2.0 until every process is upgraded. In a journal of that version, they also wait for the
+operator's `compact`.
 """
 
 import asyncio
@@ -15,6 +18,7 @@ import structlog
 from common.errors import PeerError, RefusedError, StoreError
 from common.protocol.admin import Compact, Compacted, Inspect, Report, Sealing
 from common.protocol.messages import WIRE, Code, State
+from common.protocol.versions import HISTORY_WIRE
 from common.rpc.client import AsyncTransport, expected
 from nodes.replication.core.state import Phase
 from nodes.replication.runtime import Replicator
@@ -70,13 +74,16 @@ class SealingGate:
         await self.decide()
         if self.state is not Sealing.ON:
             raise StoreError(f"it does not seal: {self.reason}")
+        if self._replicator.wire >= HISTORY_WIRE:
+            await self._journal.end_rollback()
         before = await self._journal.size()
         await self._journal.compactor.compact()
         size, own = await self._journal.size(), self._core.replica.own
         return Compacted(node=own, before_bytes=before.bytes, journal_bytes=size.bytes, segments=size.segments)
 
     def _watched(self) -> object:
-        return self._core.phase, [peer.incarnation for peer in self._core.replica.peers.values()]
+        incarnations = [peer.incarnation for peer in self._core.replica.peers.values()]
+        return self._core.phase, incarnations, self._replicator.wire
 
     async def decide(self) -> None:
         """Ask the other nodes, and switch sealing; raises StoreError if the journal cannot be written."""
@@ -94,6 +101,8 @@ class SealingGate:
             self.state, self.reason = decision
             log.info("sealing", state=self.state.value, reason=self.reason)
         journal.sealing = self.state is Sealing.ON
+        if journal.sealing and journal.is_young and self._replicator.wire >= HISTORY_WIRE:
+            await journal.end_rollback()
         self._is_decided = len(reports) == len(peers) and all(
             state is not Sealing.WAITING for state in (self.state, *(report.sealing for report in reports.values()))
         )

@@ -150,6 +150,11 @@ class SegmentLimits(NamedTuple):
     indexed_rows: int = 200
     has_id_hashes: bool = True
 
+    @classmethod
+    def for_segments_of(cls, rows: int) -> "SegmentLimits":
+        """The limits for `[storage] segment_records`; full segments get an index however small they are."""
+        return cls(segment_rows=rows, indexed_rows=min(cls().indexed_rows, rows // 2))
+
 
 DEFAULT_LIMITS = SegmentLimits()
 

@@ -87,7 +87,16 @@ READ_S = 0.0005  # duration of a read of the disk
 STEP_S = (0.0001, 0.002)  # wait for a thread, or for its result
 SLOW_STEP_S = (0.01, 0.15)  # that wait once in SLOW_ONE_IN
 LEAVE_S = 3.0  # as in nodes.__main__
-TINY_SEGMENTS = SegmentLimits(segment_rows=60, group_rows=25, step_rows=20, block_rows=2, large_parts=3, unmerged=1)
+TINY_SEGMENTS = SegmentLimits(
+    segment_rows=60,
+    group_rows=25,
+    step_rows=20,
+    block_rows=2,
+    large_parts=3,
+    unmerged=1,
+    indexed_rows=30,
+    has_id_hashes=False,
+)
 RETENTION_DAYS = 7  # less than clocks may be wrong
 RETENTION_S = 0.3  # between two removals; the shorter, the less a clock must be wrong to do harm
 

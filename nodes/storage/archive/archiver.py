@@ -282,7 +282,7 @@ class Archiver:
             partial(self._upload, settled, is_flush=is_flush),
         ]
         if self._role.is_upgraded():
-            jobs += [self._uploader.rewrite, partial(self._uploader.merge, eager=is_flush)]
+            jobs += [self._uploader.rewrite, partial(self._uploader.merge, eager=is_flush), self._uploader.add_index]
         for _ in jobs:
             if await jobs[next(self._turns) % len(jobs)]():
                 return True

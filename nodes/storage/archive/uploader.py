@@ -22,6 +22,7 @@ from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.snapshot import Log
 from nodes.storage.maintenance import merge_policy
 from nodes.storage.maintenance.compactor import EXPIRED_S, WASTE
+from nodes.storage.maintenance.indexing import UnindexedSegments
 from nodes.storage.maintenance.merge_planner import MergePlanner
 from nodes.storage.maintenance.merge_policy import Merge
 from nodes.storage.maintenance.pace import LargeMergePace, Pace
@@ -57,6 +58,7 @@ class Uploader:
         self._listing: Iterator[list[str]] | None = None
         self._examined: dict[str, tuple[int, int]] = {}  # segments in which `rewrite` has found nothing to remove
         self._planner = MergePlanner(journal, Tier.OBJECT)
+        self._unindexed = UnindexedSegments(journal, Tier.OBJECT)
         self._large_pace = LargeMergePace(journal.last_arrival, clock)
         self._unlisted: set[str] = set()  # objects of failed jobs, and of the listing, that may be orphans
         self._sent_twins: dict[str, str] = {}
@@ -143,6 +145,12 @@ class Uploader:
             return False
         return await self._replace(merge)
 
+    async def add_index(self) -> bool:
+        """Rewrite an object of an earlier version, which gives it a search index; False if none is left."""
+        if segment := await self._unindexed.next():
+            return await self._replace(merge_policy.rewrite_of(segment, self._journal.sizes), only_wasteful=False)
+        return False
+
     async def sweep(self) -> bool:
         """Delete the objects that no manifest lists or can still list; True if that needed a new manifest."""
         journal = self._journal
@@ -173,12 +181,12 @@ class Uploader:
                 return
         self._list_at_s = self._clock() + LIST_S
 
-    async def _replace(self, merge: Merge) -> bool:
-        """Replace objects by new ones without their removed messages; False if a single one has none."""
+    async def _replace(self, merge: Merge, *, only_wasteful: bool = True) -> bool:
+        """Replace objects by new ones without their removed messages; False if that is pointless for a single one."""
         journal, old = self._journal, merge.sources
         fetched = await copies.read(journal, self._bucket, old)
         readers = await journal.in_background(lambda log: [uploads.without_removed(log, one) for one in old], fetched)
-        if len(old) == 1 and not readers[0].segment.mask:
+        if only_wasteful and len(old) == 1 and not readers[0].segment.mask:
             return False
         readers = [reader for reader in readers if reader.segment.messages]
         number = self.head.number + 1

@@ -1,4 +1,4 @@
-"""Runs the jobs that change segments, one at a time: settling, rewriting, merging, and deleting files."""
+"""Runs the jobs that change segments, one at a time: settling, rewriting, indexing, merging, and deleting files."""
 
 import asyncio
 import contextlib
@@ -12,6 +12,7 @@ import structlog
 from common.errors import StoreError
 from nodes.storage.log.writer import ChangedError, LogWriter
 from nodes.storage.maintenance import merge_policy, patrol, settling
+from nodes.storage.maintenance.indexing import Preloader, UnindexedSegments
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.maintenance.merge_planner import MergePlanner
 from nodes.storage.maintenance.merge_policy import Merge
@@ -60,6 +61,8 @@ class Compactor:
         self._large_pace = LargeMergePace(journal.last_arrival, lambda: asyncio.get_running_loop().time())
         self._large: _LargeMerge | None = None
         self._large_due_s = -math.inf
+        self._unindexed, self._indexed = UnindexedSegments(journal, Tier.FILE), 0
+        self._preloader = Preloader()
 
     def wake(self) -> None:
         """Note that a commit has deferred something."""
@@ -99,7 +102,9 @@ class Compactor:
 
     async def _do_spare_job(self) -> bool:
         """Do one step of the work that can wait; False if there is none until the journal changes."""
-        return await self._index_claims() or await self.merge()
+        is_recent = self._indexed < self._journal.sizes.unmerged  # a large merge gives older files an index anyway
+        jobs = (self.add_index, self.merge) if is_recent else (self.merge, self.add_index)
+        return await self._index_claims() or await jobs[0]() or await jobs[1]()
 
     async def _patrol(self) -> None:
         while True:
@@ -113,7 +118,7 @@ class Compactor:
         await self._sealer.seal_all()
         await self._settle_what_is_readable()
         await self.rewrite()
-        while await self.merge(eager=True):
+        while await self.merge(eager=True) or await self.add_index():
             pass
         await patrol.look_over(self._journal, 0)
         for _ in range(int(RELEASE_S / 0.1)):
@@ -182,6 +187,15 @@ class Compactor:
         await self.sweep()
         return True
 
+    async def add_index(self) -> bool:
+        """Rewrite a file of an earlier version, which gives it a search index; False if none is left."""
+        if not (segment := await self._unindexed.next()):
+            return False
+        self._indexed += 1
+        await self._rewrite([segment.name], only_wasteful=False)
+        await self.sweep()
+        return True
+
     async def sweep(self) -> bool:
         """Delete the files that jobs have dropped or abandoned; False if some have to wait for a read."""
         async with self.lock, self._sealer.lock:
@@ -209,6 +223,7 @@ class Compactor:
         await self._sealer.load_pyarrow()  # before a commit needs it
         await self.rewrite(waste)
         await self._journal.in_background(lambda log: self._segments.claims.prune(log.sql))
+        await self._journal.in_background(self._preloader.run)
         return True
 
     async def _index_claims(self) -> bool:
@@ -221,11 +236,13 @@ class Compactor:
         is_damaged = segment.messages and segment.name in self._segments.damaged
         return not is_damaged and segment.name not in self._segments.unfinished
 
-    async def _rewrite(self, names: Sequence[str]) -> None:
+    async def _rewrite(self, names: Sequence[str], *, only_wasteful: bool = True) -> None:
         async with self.lock:
             entries = await self._journal.in_background(lambda log: [catalog.find(log.sql, name) for name in names])
             if sources := [
-                segment for segment in entries if segment and segment.mask and self._is_replaceable(segment)
+                segment
+                for segment in entries
+                if segment and (segment.mask or not only_wasteful) and self._is_replaceable(segment)
             ]:
                 with contextlib.suppress(ChangedError):  # the sealer has just finished one of them
                     merge = merge_policy.rewrite_of(sources[0], self._journal.sizes)._replace(sources=sources)

@@ -34,7 +34,7 @@ class UnindexedSegments:
             return list(itertools.islice((segment for segment in segments if segment.name not in self._passed), STEP))
 
         while segments := await journal.in_background(step):
-            indexed = []
+            indexed = list[str]()
             for segment in segments:
                 self._passed.add(segment.name)
                 with contextlib.suppress(StoreError):  # damage and failures of the bucket are reported elsewhere

@@ -136,7 +136,7 @@ class Sealer:
 
     async def load_pyarrow(self) -> None:
         """Import the modules that need pyarrow, outside the event loop."""
-        for module in ("maintenance.sealing", "log.read_ahead"):
+        for module in ("maintenance.sealing", "log.read_ahead", "read.pages", "read.counts", "read.fields"):
             await self._journal.in_thread(partial(importlib.import_module, f"nodes.storage.{module}"))
 
     async def _seal(self, read: "Callable[[Log], list[SealInput]]") -> bool:

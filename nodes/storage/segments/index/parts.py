@@ -37,7 +37,7 @@ class PartIndex:
         rows: those of the part in its file.
     """
 
-    def __init__(self, source: "_Source", entry: PartEntry, rows: range) -> None:
+    def __init__(self, source: "_IndexSource", entry: PartEntry, rows: range) -> None:
         self._source, self.entry, self.rows = source, entry, rows
 
     def lacks(self, field: str) -> bool:
@@ -106,7 +106,7 @@ class PartIndex:
         return segments.indexes.get((file, self.rows.start, name), load)
 
 
-class _Source(NamedTuple):
+class _IndexSource(NamedTuple):
     segments: Segments
     name: str
     read_at: ReadAt
@@ -130,7 +130,7 @@ def parts_of(segments: Segments, segment: Segment, read_at: ReadAt) -> list[Part
         return _Directory(end - length, entries), OBJECT_GROWTH * length
 
     start, entries = segments.indexes.get(segment.name, load)
-    source, parts, row = _Source(segments, segment.name, read_at, start), [], 0
+    source, parts, row = _IndexSource(segments, segment.name, read_at, start), [], 0
     for entry in entries:
         parts.append(PartIndex(source, entry, range(row, row + entry.length)))
         row += entry.length

@@ -6,12 +6,14 @@ import json
 import math
 import random
 import re
+import sqlite3
 from collections import defaultdict
 from contextlib import closing, contextmanager
 
 import duckdb
 import pytest
 from msgspec.structs import replace
+from pyarrow import parquet
 
 from common import ids
 from common.errors import StoreError
@@ -24,11 +26,12 @@ from common.query.parser import parse
 from common.query.steps import ALL_MS
 from common.query.summaries import Summary
 from common.query.text import composed, folded
+from nodes.storage.db import tables
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.index import building, layout
 from nodes.storage.values import HOUR_MS, SegmentLimits
-from tests.support.nodes.journals import commit_own, range_of
+from tests.support.nodes.journals import commit_own, execute, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 START_MS = 497_000 * HOUR_MS
@@ -334,6 +337,37 @@ async def test_an_erased_value_leaves_the_index(journal, tmp_path):
     assert not await journal.in_background(is_kept)
     assert not any(b"classified" in file.read_bytes() for file in tmp_path.rglob("*.parquet"))
     assert [(7_199,)] == duckdb.read_parquet(f"{journal.segments.folder.path}/*.parquet").count("msg").fetchall()
+
+
+async def test_a_file_of_the_previous_release_gains_an_index(tmp_path):
+    """It stays readable for that release, until an operator or a new cluster has no use for that."""
+    path, sizes = tmp_path / "journal.sqlite", SegmentLimits(segment_rows=300)
+    messages = [Message(ids.new_id(), f"{number} {'needle' if number == 400 else 'hay'}") for number in range(900)]
+
+    def format_and_hashes():
+        with closing(sqlite3.connect(path)) as connection:
+            stored = tables.meta(connection)["format"]
+        return stored, ["id_hashes" in parquet.read_schema(file).names for file in tmp_path.rglob("*.parquet")]
+
+    with closing(SqliteJournal(path, "test", "a:1", sizes=sizes._replace(indexed_rows=10**6))) as journal:
+        journal.sealing = True
+        await journal.commit([range_of(messages)], None)
+        await journal.sealer.seal_all()
+    execute(path, "DELETE FROM segment_states")
+    with closing(SqliteJournal(path, "test", "a:1", sizes=sizes)) as journal:
+        for unindexed in (3, 2, 1, 0):
+            with columns_read() as names:
+                assert [] == await searched(journal, Search.of(parse("nothing")))
+            assert [messages[400].id] == await searched(journal, Search.of(parse("needle")))
+            assert (unindexed, unindexed > 0) == (len(names), await journal.compactor.add_index())
+        assert ("5", [True] * 3) == format_and_hashes()
+
+        await journal.end_rollback()
+        await journal.compactor.compact()
+        assert ("7", [False]) == format_and_hashes()
+        assert not await journal.lacking(messages)
+    with closing(SqliteJournal(path, "test", "a:1", sizes=sizes)) as journal:
+        assert not journal.sizes.has_id_hashes
 
 
 @pytest.mark.parametrize("damaged", ["directory", "section"])

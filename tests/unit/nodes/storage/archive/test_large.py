@@ -2,12 +2,17 @@
 
 import random
 
+from common import ids
+from common.protocol.content import Message
+from common.protocol.messages import Count
 from common.protocol.search import Search
 from common.query.parser import parse
+from common.query.steps import ALL_MS
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
+from nodes.storage.values import SegmentLimits
 from tests.support.nodes.entries import bare
-from tests.support.nodes.journals import ORIGIN, range_of
+from tests.support.nodes.journals import ORIGIN, execute, range_of
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects
 from tests.unit.nodes.storage.segments.journals import LARGE, erase, everything, files, messages
 
@@ -66,3 +71,29 @@ async def test_short_reads_fetch_little_of_a_large_object(node, tmp_path):
         assert expected in repr(await read())
         assert 0 < first.bucket.received_bytes < file.stat().st_size / 2
     assert [entries[0]] == bare((await search("<0>")).entries)
+
+
+async def test_objects_gain_indexes_that_spare_the_bucket(node, tmp_path):
+    """Then a search and a count fetch the end of each object once, and rows only where the word is."""
+    draw, sizes = random.Random(0), SegmentLimits(segment_rows=4_000)
+    entries = [
+        Message(ids.new_id(), f"hay {' '.join(str(draw.getrandbits(22)) for _ in range(25))}") for _ in range(12_000)
+    ]
+    entries[5_000] = entries[5_000]._replace(msg="ERROR needle")
+    first = node("first", leads=True, sizes=sizes)
+    first.journal.sizes = sizes._replace(indexed_rows=10**6)
+    await first.journal.commit([range_of(entries)], None)
+    await first.settle()
+    earlier = objects(tmp_path)
+    execute(first.path, "DELETE FROM segment_states")
+    first.open()
+    await first.settle()
+    assert (3, set()) == (len(objects(tmp_path)), {*earlier} & {*objects(tmp_path)})
+
+    first.open()
+    first.journal.scan_s, first.bucket.requests_left = 600, 3
+    assert [] == (await first.journal.read("", 10, wanted=Search("nothing"))).entries
+    counted = await first.journal.count(Count(step_ms=ALL_MS, by_level=True))
+    assert [(12_000, (("error", 1),))] == [(step.messages, step.values) for step in counted.steps]
+    first.bucket.requests_left = 1
+    assert [entries[5_000]] == bare((await first.journal.read("", 10, wanted=Search("needle"))).entries)

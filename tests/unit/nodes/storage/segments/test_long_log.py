@@ -6,7 +6,6 @@ import itertools
 import random
 
 import pytest
-from nodes.storage.maintenance.merge_search import PART, MergeSearch
 
 from common import ids
 from common.errors import StoreError
@@ -142,18 +141,6 @@ async def test_a_damaged_long_catalog_reaches_no_peer(damage):
         (copy := tables.backup()).connection.execute(damage)
         with pytest.raises(StoreError, match=r"broken: .* damaged"):
             await use(opened(copy))
-
-
-@pytest.mark.parametrize("eager", [False, True])
-async def test_a_merge_is_found_anywhere_in_a_long_log(eager):
-    """The policy sees each segment with its neighbours, but never the whole catalog; then the search rests."""
-    log, search, parts = (await history(2_000)).view(), MergeSearch(Tier.FILE), []
-    for _ in range(1 if eager else 100):
-        assert not search.next(log, lambda part: parts.append({segment.name for segment in part}), None, eager=eager)
-    names = sorted(catalog.file_sizes(log.sql))
-    assert all(any(part.issuperset(names[start : start + 300]) for part in parts) for start in range(0, 2_000, 10))
-    assert (PART, True) == (max(map(len, parts)), search.is_finished)
-    assert not search.next(log, lambda part: part, None, eager=eager)
 
 
 async def test_the_indexes_of_the_catalog_miss_no_segment():
