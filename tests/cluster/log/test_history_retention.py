@@ -54,8 +54,9 @@ def test_keyed_messages_are_cut_to_the_size_limit_and_their_keys_stay(tmp_path):
         cluster.configure(segment_records=1_000, retention_gb=limit_bytes / 1e9)
         cluster.shorten_minutes()
         cluster.restart()
+        wait_for_removal(cluster, keys * 2 // 3)
+        cluster.compact_all()  # it divides the oldest large segment, whose parts are a little larger
         remaining = wait_for_removal(cluster, keys * 2 // 3)
-        cluster.compact_all()
         journal = cluster.journal(1)
         files = [journal, *cluster.folder.glob(f"{journal.name}*/**/*")]
 
