@@ -36,6 +36,7 @@ IDLE_FLAGS = (
     # With the default thresholds, the code of Hazelcast's timers is interpreted for many minutes.
     "-XX:CompileThresholdScaling=0.1",
     "-XX:-UsePerfData",  # Java 21 samples counters for `jstat` 20 times a second
+    *("-XX:+UnlockDiagnosticVMOptions", "-XX:AsyncDeflationInterval=0"),  # frees locks once a minute, not every 0.25 s
 )
 
 
