@@ -151,12 +151,12 @@ def link(content, paths):
 
 
 def write_manifests(root, manifests):
-    """Write manifests without flushes, and a checkpoint that is as old as one can be."""
+    """Write manifests without flushes, and a checkpoint of average age."""
     (root / manifest.MANIFESTS).mkdir()
     for new in manifests:
         portable = msgspec.structs.replace(new, slots=[slot.portable() for slot in new.slots])
         (root / manifest.name_of(new.head.number)).write_bytes(gzip.compress(msgspec.json.encode(portable)))
-    if covered := manifests[: -checkpoints.interval(len(manifests)) + 1]:
+    if covered := manifests[: -checkpoints.interval(len(manifests)) // 2]:
         checkpoints.store(Bucket(f"file://{root}"), checkpoints.combined(covered))
 
 

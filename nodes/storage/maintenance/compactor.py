@@ -93,7 +93,7 @@ class Compactor:
     async def _patrol(self) -> None:
         while True:
             with contextlib.suppress(StoreError):  # the other jobs report a journal that cannot be read
-                await patrol.look_over(self._journal, TIDY_S)
+                await patrol.look_over(self._journal, patrol.STEP_S)
             await asyncio.sleep(TIDY_S)
 
     async def compact(self) -> None:

@@ -11,7 +11,7 @@ from nodes.storage.values import ABOVE_ALL
 
 PART = 700  # neighbours in time that the policy sees at once, which takes about 10 ms
 STEP = 300  # between two parts; the rest overlaps, because the policy may spare the newest segments of each
-SKIPS = 5  # calls that look at no old part, after one has had nothing to merge
+SKIPS = 11  # calls that look at no old part, after one has had nothing to merge
 
 
 class MergeSearch:

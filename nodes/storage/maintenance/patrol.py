@@ -10,10 +10,11 @@ from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment
 
-STEP_FILES = 250  # that one step looks for, in about 2 ms
-VERIFIED_BYTES = 1_000_000  # a second, which takes 0.2 % of a core
-LEAST_BYTES = 200_000  # that a file counts for, because opening it has a cost too
-BURST_S = 20.0  # files are verified in bursts, each with the bytes of this time
+STEP_FILES = 100  # that one step looks for, in about 2 ms
+STEP_S = 15.0  # pause between two steps of a round
+VERIFIED_BYTES = 200_000  # a second, which takes 0.05 % of a core
+LEAST_BYTES = 100_000  # that a file counts for, because opening it has a cost too
+BURST_S = 30.0  # files are verified in bursts, each with the bytes of this time
 
 
 async def look_over(journal: JobHost, pause_s: float) -> None:

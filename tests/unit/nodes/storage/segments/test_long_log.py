@@ -120,14 +120,14 @@ async def test_the_jobs_of_an_idle_journal_sleep():
 async def test_damage_anywhere_in_a_long_log_is_found():
     """A missing, a truncated and an altered file. A stray one is deleted, but only when no file is missing."""
     files = (tables := await history(3 * patrol.STEP_FILES)).folder.files
-    missing, truncated, altered = sorted(files)[:600:200]
+    missing, truncated, altered = sorted(files)[: 3 * patrol.STEP_FILES : patrol.STEP_FILES]
     del files[missing]
     files |= {truncated: b"", altered: b"x" + long_log.CONTENT[1:], "0-stray.parquet": b""}
     with running(journal := opened(tables)):
-        await asyncio.sleep(300)
+        await asyncio.sleep(400)
         assert ({missing, truncated, altered}, True) == (set(journal.segments.damaged), "0-stray.parquet" in files)
         files |= dict.fromkeys(journal.segments.damaged, long_log.CONTENT)
-        await asyncio.sleep(60)
+        await asyncio.sleep(120)
         assert ({}, False) == (journal.segments.damaged, "0-stray.parquet" in files)
 
 
@@ -148,7 +148,7 @@ async def test_a_damaged_long_catalog_reaches_no_peer(damage):
 async def test_a_merge_is_found_anywhere_in_a_long_log(eager):
     """The policy sees each segment with its neighbours, but never the whole catalog; then the search rests."""
     log, search, parts = (await history(2_000)).view(), MergeSearch(Tier.FILE), []
-    for _ in range(1 if eager else 100):
+    for _ in range(1 if eager else 200):
         assert not search.next(log, lambda part: parts.append({segment.name for segment in part}), None, eager=eager)
     names = sorted(catalog.file_sizes(log.sql))
     assert all(any(part.issuperset(names[start : start + 300]) for part in parts) for start in range(0, 2_000, 10))
