@@ -34,7 +34,7 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
                 (first.name, names, part), partial(fetch_for, log.segments, first, methodcaller("require", names, part))
             )
             for part in itertools.dropwhile(lambda part: miss.group not in part, parts)
-        ][:MOST_SEGMENTS]
+        ][: 1 if parts and miss.group in parts[0] else MOST_SEGMENTS]  # a page may fill up in the first
     fetches, size = [], 0.0
     for segment in filter(log.segments.is_remote, itertools.islice(following, 2 * MOST_SEGMENTS)):
         key = (segment.name, names, None if course.is_scan else course)

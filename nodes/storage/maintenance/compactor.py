@@ -94,6 +94,7 @@ class Compactor:
             if is_busy or self._blocked_by:
                 continue
             has_chores = self.error or self._segments.damaged or self._segments.needs_sweep
+            has_chores = has_chores or (self._planner.has_unseen and self._segments.last_id)
             if not (has_chores or self._woken.is_set()):
                 await changes.wait(seen, purged_s + EXPIRED_S - clock())
             with contextlib.suppress(TimeoutError):
@@ -109,7 +110,7 @@ class Compactor:
     async def _patrol(self) -> None:
         while True:
             with contextlib.suppress(StoreError):  # the other jobs report a journal that cannot be read
-                await patrol.look_over(self._journal, TIDY_S)
+                await patrol.look_over(self._journal, patrol.STEP_S)
             await asyncio.sleep(TIDY_S)
 
     async def compact(self) -> None:

@@ -1,6 +1,8 @@
 """Finds the next merge of a tier. It reads the catalog only around what has changed, and not at all if nothing has."""
 
+import asyncio
 import itertools
+import math
 from collections.abc import Callable, Iterable
 from functools import partial
 
@@ -14,11 +16,14 @@ from nodes.storage.segments.catalog import Segment, Tier
 from nodes.storage.values import ABOVE_ALL, ALL_IDS, IdRange, SegmentLimits
 
 WINDOW = 512  # limit on the segments of a changed range that are compared at once
+UNSEEN_S = 30.0  # pause between two windows of the pass after a start
 MARGIN = LONGEST_RUN + 1  # neighbours on each side of them; a run and the segment that ends it
 
 
 class MergePlanner:
-    """Keeps the ranges of ids in which a merge may be due. It begins with all ids, and one task at a time may use it.
+    """Keeps the ranges of ids in which a merge may be due. One task at a time may use it.
+
+    After a start, it also goes through all ids once, at a rate that does not depend on the length of the log.
 
     Args:
         journal, tier: whose segments are merged.
@@ -27,20 +32,27 @@ class MergePlanner:
 
     def __init__(self, journal: JobHost, tier: Tier, is_replaceable: Callable[[Segment], bool] = bool) -> None:
         self._journal, self._tier, self._is_replaceable = journal, tier, is_replaceable
-        self._ranges = [ALL_IDS]  # the last is examined first
+        self._ranges: list[IdRange] = []  # the last is examined first
+        self._unseen: IdRange | None = ALL_IDS  # since the start
+        self._unseen_due_s = -math.inf
         self._skipped: dict[str, Segment] = {}  # those that were not replaceable
         self._awaited: list[IdRange] = []  # ranges with recent segments, which the policy may merge once they are not
         self._recent_after = 0
-        self._history = IdRange("", "")
+        self._history: IdRange | None = None
         self._is_eager = False
+
+    @property
+    def has_unseen(self) -> bool:
+        """True if `next` should be called again later, even if nothing changes."""
+        return self._unseen is not None
 
     async def next(self, *, eager: bool) -> Merge | None:
         """The next merge; None if none is worth it. It is returned again until it is done. Raises StoreError."""
         journal = self._journal
         if eager and not self._is_eager:
-            self._ranges = [ALL_IDS]
+            self._ranges, self._unseen = [ALL_IDS], None
         self._is_eager = eager
-        changed = journal.segments.changed[self._tier].take()
+        changed = [*await self._next_unseen(), *journal.segments.changed[self._tier].take()]
         for segment in list(filter(self._is_replaceable, self._skipped.values())):
             changed.append(IdRange(segment.first_id, segment.last_id))
             del self._skipped[segment.name]
@@ -52,21 +64,31 @@ class MergePlanner:
         if recent_after != self._recent_after:
             self._add(self._awaited)
             self._recent_after, self._awaited = recent_after, []
-        if self._ranges:
-            earlier, self._history = self._history, await journal.in_background(self._find_history)
-            if earlier.last < self._history.last and ALL_IDS not in self._ranges:
-                self._add([IdRange(earlier.last, self._history.last)])
+        if not self._ranges:
+            return None
+        earlier, history = self._history, await journal.in_background(self._find_history)
+        if earlier and earlier.last < history.last and ALL_IDS not in self._ranges:
+            self._add([IdRange(earlier.last, history.last)])
+        self._history = history
         while self._ranges:
             window, rest = await journal.in_background(partial(self._window, ids=self._ranges[-1]))
             self._skipped |= {segment.name: segment for segment in window if not self._is_replaceable(segment)}
             segments = [segment for segment in window if segment.name not in self._skipped]
-            choose = partial(merge_policy.choose, segments, journal.sizes, recent_after, self._history, eager=eager)
+            choose = partial(merge_policy.choose, segments, journal.sizes, recent_after, history, eager=eager)
             if merge := await journal.in_thread(choose):
                 return merge
             self._ranges[-1:] = [rest] if rest else []
             recent = (IdRange(one.first_id, one.last_id) for one in window if one.newest_arrival > recent_after)
             self._awaited = _joined([*self._awaited, *recent])
         return None
+
+    async def _next_unseen(self) -> list[IdRange]:
+        now_s = asyncio.get_running_loop().time()
+        if not (ids := self._unseen) or now_s < self._unseen_due_s:
+            return []
+        _, self._unseen = await self._journal.in_background(partial(self._window, ids=ids))
+        self._unseen_due_s = now_s + UNSEEN_S
+        return [IdRange(ids.first, self._unseen.first) if self._unseen else ids]
 
     def _add(self, ranges: Iterable[IdRange]) -> None:
         new = _joined(ranges)

@@ -183,7 +183,7 @@ def patched(owner, name, value):
         yield
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 2, 3))])
 async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
     """With odd text, erasures, pending retention, segments of 4a33425, and large and overlapping ones."""
     rng, messages, time_ms = random.Random(seed), [], START_MS
@@ -336,7 +336,9 @@ async def test_an_erased_value_leaves_the_index(journal, tmp_path):
     await journal.compactor.compact()
     assert not await journal.in_background(is_kept)
     assert not any(b"classified" in file.read_bytes() for file in tmp_path.rglob("*.parquet"))
-    assert [(7_199,)] == duckdb.read_parquet(f"{journal.segments.folder.path}/*.parquet").count("msg").fetchall()
+    assert [(7_199,)] == duckdb.connect().read_parquet(f"{journal.segments.folder.path}/*.parquet").count(
+        "msg"
+    ).fetchall()
 
 
 async def test_a_file_of_the_previous_release_gains_an_index(tmp_path):

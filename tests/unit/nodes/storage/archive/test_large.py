@@ -75,7 +75,7 @@ async def test_short_reads_fetch_little_of_a_large_object(node, tmp_path):
 
 async def test_objects_gain_indexes_that_spare_the_bucket(node, tmp_path):
     """Then a search and a count fetch the end of each object once, and rows only where the word is."""
-    draw, sizes = random.Random(0), SegmentLimits(segment_rows=4_000)
+    draw, sizes = random.Random(0), SegmentLimits(segment_rows=4_000, large_parts=1)
     entries = [
         Message(ids.new_id(), f"hay {' '.join(str(draw.getrandbits(22)) for _ in range(25))}") for _ in range(12_000)
     ]
