@@ -180,6 +180,10 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         bool | Literal["auto"],
         Meta(description="move history into compressed segments; auto: unless an earlier version made the log"),
     ] = "auto"
+    allow_rollback: Annotated[
+        bool,
+        Meta(description="keep a journal of 0.2.0 readable for that version; its segments take a tenth more space"),
+    ] = True
     segment_records: Annotated[
         int, Meta(ge=10, le=1_000_000, description="records that are sealed into one segment; small ones are for tests")
     ] = 65_536

@@ -227,7 +227,7 @@ async def _serve(
         if options.hosts:
             stack.enter_context(_following(options.hosts, identity, replicator, peers))
         anti_entropy = AntiEntropy(replicator, journal, network)
-        sealing = SealingGate(replicator, journal, network, storage.seal)
+        sealing = SealingGate(replicator, journal, network, storage.seal, allow_rollback=storage.allow_rollback)
         node = LoggingNode(
             options.address,
             options.engine,

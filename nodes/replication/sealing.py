@@ -4,8 +4,8 @@ The first segment ends the way back to earlier versions, and a copy of the SQLit
 that was *inherited* from an earlier version is sealed only with `[storage] seal = true`. That is a property of the
 cluster: a wiped or added node learns it from its peers, and notes it in its own journal.
 
-Segments stay readable for 0.2.0 until every process is upgraded. In a journal of that version, they also wait for the
-operator's `compact`.
+Segments stay readable for 0.2.0 until every process is upgraded. In a journal of that version, they also wait for
+`[storage] allow_rollback = false`.
 """
 
 import asyncio
@@ -46,7 +46,10 @@ class SealingGate:
         journal: SqliteJournal,
         transport: AsyncTransport,
         setting: bool | Literal["auto"],
+        *,
+        allow_rollback: bool = True,
     ) -> None:
+        self._keeps_rollback = allow_rollback and not journal.is_young
         self._replicator, self._journal, self._transport, self._setting = replicator, journal, transport, setting
         self._core = replicator.core
         self._began_empty = False  # this node was in sync when the log had no record
@@ -74,8 +77,6 @@ class SealingGate:
         await self.decide()
         if self.state is not Sealing.ON:
             raise StoreError(f"it does not seal: {self.reason}")
-        if self._replicator.wire >= HISTORY_WIRE:
-            await self._journal.end_rollback()
         before = await self._journal.size()
         await self._journal.compactor.compact()
         size, own = await self._journal.size(), self._core.replica.own
@@ -101,7 +102,7 @@ class SealingGate:
             self.state, self.reason = decision
             log.info("sealing", state=self.state.value, reason=self.reason)
         journal.sealing = self.state is Sealing.ON
-        if journal.sealing and journal.is_young and self._replicator.wire >= HISTORY_WIRE:
+        if journal.sealing and not self._keeps_rollback and self._replicator.wire >= HISTORY_WIRE:
             await journal.end_rollback()
         self._is_decided = len(reports) == len(peers) and all(
             state is not Sealing.WAITING for state in (self.state, *(report.sealing for report in reports.values()))
