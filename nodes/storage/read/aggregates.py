@@ -5,7 +5,10 @@ import pyarrow.compute as pc
 
 from common.query.summaries import BUCKET_RATIO, EXACT_NUMBERS, VALUE_CHARACTERS, Summary, Tally
 
+WAITING_POINTS = 40_000  # that are collected before they are merged
 BUCKETS = 80_000.0  # the logarithm of every positive float is within so many buckets of zero
+
+_POINTS = ["group", "sum", "min", "max", "count"]  # the columns for some close numbers; the group may be null
 
 
 def first_of(columns: list[pa.Array]) -> pa.Array:
@@ -34,33 +37,53 @@ def add_values(tally: Tally, column: pa.Array) -> None:
     tally.add(list(zip(values, counted.field("counts").to_pylist(), strict=True)), has_more=has_more)
 
 
-def finite_numbers(matches: pa.RecordBatch) -> pa.RecordBatch:
-    """The rows with a finite `number`, and their `group` as a string; it is null if they have none."""
-    matches = matches.filter(pc.is_finite(matches["number"]))
-    has_groups = "group" in matches.column_names
-    values = matches["group"].dictionary_decode() if has_groups else pa.nulls(len(matches), pa.string())
-    return pa.record_batch({"group": values, "number": matches["number"]})
+class NumberTable:
+    """The numbers of one step with their groups, in Arrow: Python would need long for each of their many points."""
+
+    def __init__(self) -> None:
+        self._tables: list[pa.Table] = []  # of _POINTS
+        self._limit = WAITING_POINTS
+
+    def __len__(self) -> int:
+        return sum(map(len, self._tables))
+
+    def add(self, numbers: pa.Array, groups: pa.Array | None) -> None:
+        """Add the finite ones of some numbers. Both are dictionary arrays."""
+        size = pa.scalar(len(numbers.dictionary), pa.int64())
+        codes = pa.repeat(0, len(numbers)) if groups is None else groups.indices.fill_null(len(groups.dictionary))
+        pairs, counts = pc.add(pc.multiply(codes, size), numbers.indices).drop_null().value_counts().flatten()
+        codes = pc.divide(pairs, size)
+        values = numbers.dictionary.take(pc.subtract(pairs, pc.multiply(codes, size)))
+        names = pa.concat_arrays([*([] if groups is None else [groups.dictionary]), pa.nulls(1, pa.string())])
+        table = pa.table([names.take(codes), pc.multiply(values, counts), values, values, counts], names=_POINTS)
+        self._tables.append(table.filter(pc.is_finite(values)))
+        if len(self) > self._limit:
+            self._tables = [_merged(pa.concat_tables(self._tables))]
+            self._limit = len(self) + WAITING_POINTS
+
+    def add_to(self, summary: Summary) -> None:
+        """Add the distribution of all numbers to a summary, and that of each group."""
+        if not len(self):
+            return
+        grouped = _merged(pa.concat_tables(self._tables))
+        together = _merged(grouped.set_column(0, "group", pa.repeat("", len(grouped))))
+        members = [("sum", "sum"), ("min", "min"), ("max", "list"), ("count", "list")]
+        table = pa.concat_tables([together, grouped.drop_null()])
+        distributions = table.group_by("group", use_threads=False).aggregate(members)
+        for value, *distribution in zip(*distributions.to_pydict().values(), strict=True):
+            summary.numbers[value].add(*distribution)
 
 
-def add_numbers(summary: Summary, rows: pa.RecordBatch) -> None:
-    """Add the result of `finite_numbers` to the distribution of all numbers, and to those of their groups."""
-    numbers, values = rows["number"], rows["group"].dictionary_encode()
-    logarithms = pc.max_element_wise(pc.floor(pc.logb(pc.abs(numbers), BUCKET_RATIO)), -BUCKETS)  # finite also for 0
-    buckets = pc.multiply(pc.add(logarithms, 2 * BUCKETS), pc.sign(numbers))
-    whole = pa.DictionaryArray.from_arrays(pa.repeat(pa.scalar(0, pa.int32()), len(rows)), [""])
-    for groups in (whole, values):
-        sizes = groups.indices.value_counts()
-        large = sizes.field("values").filter(pc.greater(sizes.field("counts"), EXACT_NUMBERS))
-        points = pc.if_else(pc.is_in(groups.indices, large), buckets, numbers)
-        table = pa.table({"group": groups.indices, "point": points, "number": numbers}).drop_null()
-        _add_distributions(summary, table, groups.dictionary)
-
-
-def _add_distributions(summary: Summary, table: pa.Table, values: pa.Array) -> None:
-    totals = [("number", function) for function in ("sum", "min", "max", "count")]
-    points = table.group_by(["group", "point"], use_threads=False).aggregate(totals)
-    members = [("number_sum", "sum"), ("number_min", "min"), ("number_max", "list"), ("number_count", "list")]
-    distributions = points.group_by("group", use_threads=False).aggregate(members)
-    named = distributions.set_column(0, "group", values.take(distributions["group"]))
-    for value, *distribution in zip(*named.to_pydict().values(), strict=True):
-        summary.numbers[value].add(*distribution)
+def _merged(points: pa.Table) -> pa.Table:
+    """Merge the equal points of each group, and in a group of over EXACT_NUMBERS numbers those of each bucket."""
+    names, numbers = points["group"].combine_chunks().dictionary_encode("encode"), points["max"]
+    table, keys = points.set_column(0, "group", names.indices), numbers
+    if pc.sum(points["count"], min_count=0).as_py() > EXACT_NUMBERS:
+        sizes = table.group_by("group", use_threads=False).aggregate([("count", "sum")])
+        large = sizes["group"].filter(pc.greater(sizes["count_sum"], EXACT_NUMBERS))
+        logarithms = pc.max_element_wise(pc.floor(pc.logb(pc.abs(numbers), BUCKET_RATIO)), -BUCKETS)  # also of 0
+        buckets = pc.multiply(pc.add(logarithms, 2 * BUCKETS), pc.sign(numbers))
+        keys = pc.if_else(pc.is_in(names.indices, large), buckets, numbers)
+    totals = [("sum", "sum"), ("min", "min"), ("max", "max"), ("count", "sum")]
+    merged = table.append_column("key", keys).group_by(["group", "key"], use_threads=False).aggregate(totals)
+    return pa.table([names.dictionary.take(merged["group"]), *merged.columns[2:]], names=_POINTS)

@@ -24,7 +24,6 @@ from nodes.storage.segments import strings
 from nodes.storage.segments.batch import Batch
 
 POINT_BYTES = 12  # of one point of a distribution in a reply
-WAITING_NUMBERS = 32_768  # are summarised together, because each summary costs Python some work for each of its points
 
 _Matches: TypeAlias = pa.RecordBatch | StepPart  # in one step
 
@@ -71,11 +70,11 @@ class _Steps:
         self._top = top
         self._finished: dict[int, SentSummary] = {}
         self._bytes = 0
-        self._numbers: list[pa.RecordBatch] = []  # of the current step; not in its summary yet
+        self._numbers = aggregates.NumberTable()  # of the current step; not in its summary yet
 
     def start(self, begin_ms: int) -> None:
         self._finish(self._top if self._finished else SENT_VALUES)
-        self.begin_ms, self.current = begin_ms, Summary()
+        self.begin_ms, self.current, self._numbers = begin_ms, Summary(), aggregates.NumberTable()
 
     def add(self, matches: _Matches) -> None:
         if isinstance(matches, StepPart):
@@ -83,15 +82,14 @@ class _Steps:
             self.current.values.add(matches.groups.items(), has_more=False)
             return
         self.current.messages += len(matches)
-        if "group" in matches.column_names:
-            aggregates.add_values(self.current.values, matches["group"])
+        if (groups := matches["group"] if "group" in matches.column_names else None) is not None:
+            aggregates.add_values(self.current.values, groups)
         if "number" in matches.column_names:
-            self._numbers.append(aggregates.finite_numbers(matches))
-            if sum(map(len, self._numbers)) >= WAITING_NUMBERS:
-                self._add_numbers()
+            self._numbers.add(matches["number"], groups)
 
     def is_full(self) -> bool:
-        return len(self._finished) + 1 == PAGE_MESSAGES or self._bytes + self._point_bytes() > PAGE_BYTES
+        size = self._bytes + POINT_BYTES * len(self._numbers)
+        return len(self._finished) + 1 == PAGE_MESSAGES or size > PAGE_BYTES
 
     def result(self) -> dict[int, SentSummary]:
         self._finish(SENT_VALUES)
@@ -99,20 +97,11 @@ class _Steps:
 
     def _finish(self, limit: int) -> None:
         if self.begin_ms is not None:
-            self._add_numbers()
+            self._numbers.add_to(self.current)
             self._finished[self.begin_ms] = sent = SentSummary.of(self.current, limit)
             # A reply has a value up to three times: in `steps`, in the summary, and with its numbers.
-            self._bytes += self._point_bytes() + sum(3 * (len(value.encode()) + 12) for value, _ in sent.values)
-
-    def _add_numbers(self) -> None:
-        if self._numbers:
-            aggregates.add_numbers(self.current, pa.concat_batches(self._numbers))
-            self._numbers = []
-
-    def _point_bytes(self) -> int:
-        """A waiting number may become a point in its group, and one among all numbers."""
-        points = sum(len(numbers.points) for numbers in self.current.numbers.values())
-        return POINT_BYTES * (points + 2 * sum(map(len, self._numbers)))
+            self._bytes += sum(3 * (len(value.encode()) + 12) for value, _ in sent.values)
+            self._bytes += POINT_BYTES * sum(len(numbers.points) for numbers in sent.numbers)
 
 
 def _slices(
@@ -131,7 +120,9 @@ def _slices(
         columns["group"] = aggregates.groups(aggregates.first_of(named))
     if request.of and (named := filters.columns_named(batch, request.of)):
         spelled = aggregates.first_of(named)
-        columns["number"] = strings.numbers(spelled.dictionary).take(spelled.indices)
+        columns["number"] = pa.DictionaryArray.from_arrays(
+            spelled.indices, strings.numbers(spelled.dictionary), safe=False
+        )
     if not columns:
         yield begin_ms, StepPart(mask.true_count, {})
         return

@@ -65,10 +65,10 @@ class CubeCounter:
         matches = _select(self._condition, axes, cube).to_bytes(len(cube.counts))
         steps, start = [], 0
         for begin_ms, stop in stops.items():
-            chosen = list(itertools.compress(range(start, stop), matches[start:stop]))
-            if chosen:
-                messages = sum(map(cube.counts.__getitem__, chosen))
-                steps.append((begin_ms, StepPart(messages, _groups(cube, chosen, by_axes))))
+            within = matches[start:stop]
+            if messages := sum(itertools.compress(cube.counts[start:stop], within)):
+                groups = _groups(cube, list(itertools.compress(range(start, stop), within)), by_axes) if by_axes else {}
+                steps.append((begin_ms, StepPart(messages, groups)))
             start = stop
         return steps
 
@@ -76,6 +76,8 @@ class CubeCounter:
 def _select(condition: tree.Condition, axes: list[tree.Subject], cube: Cube) -> int:
     """The combinations that meet a condition. A subject that is not among the axes is absent."""
     match condition:
+        case tree.And((operand,)):
+            return _select(operand, axes, cube)
         case tree.And(operands):
             everything = int.from_bytes(b"\1" * len(cube.counts))
             return functools.reduce(operator.and_, (_select(operand, axes, cube) for operand in operands), everything)
@@ -86,19 +88,19 @@ def _select(condition: tree.Condition, axes: list[tree.Subject], cube: Cube) -> 
     if condition.subject not in axes:
         return 0
     axis = axes.index(condition.subject)
-    accepted = bytes(value is not None and condition.accepts(value) for value in cube.values[axis])
-    return int.from_bytes(cube.codes[axis].translate(accepted.ljust(256)))
+    accepted = bytes(map(condition.accepts, cube.values[axis]))
+    return int.from_bytes(cube.codes[axis].translate(accepted.ljust(256, b"\0")))
 
 
 def _groups(cube: Cube, chosen: list[int], axes: list[int]) -> dict[str, int]:
     """The messages of some combinations by their first value on some axes, as `aggregates.groups` would count them."""
     groups = Counter[str]()
     for axis in axes:
-        values, codes, counts = cube.values[axis], cube.codes[axis], [0] * len(cube.values[axis])
+        values, codes, counts = cube.values[axis], cube.codes[axis], [0] * (len(cube.values[axis]) + 1)
         for index in chosen:
             counts[codes[index]] += cube.counts[index]
-        for value, count in zip(values, counts, strict=True):
+        for value, count in zip(values, counts, strict=False):
             if value and count:
                 groups[value[:VALUE_CHARACTERS]] += count
-        chosen = [index for index in chosen if values[codes[index]] is None] if axis != axes[-1] else []
+        chosen = [index for index in chosen if codes[index] == len(values)] if axis != axes[-1] else []
     return groups

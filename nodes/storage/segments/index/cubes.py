@@ -45,7 +45,7 @@ def build(
         stops = pc.search_sorted(cells.indices.take(rows), pa.arange(1, len(bounds) + 1).cast(pa.int32())).to_pylist()
         return Cube(
             cells=[(first_ms, last_ms, stop) for (first_ms, last_ms, _), stop in zip(bounds, stops, strict=True)],
-            values=[[*column.dictionary.to_pylist(), None] for column in columns],
+            values=[column.dictionary.to_pylist() for column in columns],
             codes=[_codes(column.take(rows)).cast(pa.uint8()).buffers()[1].to_pybytes() for column in columns],
             counts=counts.to_pylist(),
         )

@@ -79,13 +79,14 @@ class Cube(Struct, frozen=True, array_like=True):
 
     Attributes:
         cells: the first and last time of each interval that has messages, and the index at which its combinations end.
-        values: the levels, then the values of each field; None stands for an absent one.
-        codes: for the levels and each field, one byte per combination: an index into `values`.
+        values: the levels, then the values of each field.
+        codes: for the levels and each field, one byte per combination: an index into `values`. One beyond their end
+            stands for an absent value.
         counts: the messages of each combination.
     """
 
     cells: list[tuple[int, int, int]]
-    values: list[list[str | None]]
+    values: list[list[str]]
     codes: list[bytes]
     counts: list[int]
 

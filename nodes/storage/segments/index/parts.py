@@ -77,8 +77,9 @@ class PartIndex:
 
     def cube(self, fields: Collection[str]) -> tuple[list[str], Cube] | None:
         """The smallest cube that has some fields, after all of its fields; None if there is none."""
+        wanted = set(fields)
         for number, names in enumerate(self.entry.cubes):
-            if all(field in names for field in fields):
+            if wanted.issubset(names):
                 return names, self._section(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
         return None
 
