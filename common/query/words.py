@@ -17,7 +17,7 @@ _TOKEN = re.compile(
     | (?P<open>\((?:\?P?<\w+>|\?[-a-zA-Z]*:)?)
     | (?P<repeat>[*+?]|\{[0-9]+(?:,[0-9]*)?\})
     | (?P<literal>\\[ -/:-@\[-`{-~]|(?![.^$|()\[\\{])[ -~])
-    | \[\^?\]?(?:\\[^Q]|[^\]\[\\])*\] | \\[dDsSwWbBAzfnrtv] | .
+    | \[\^?+\]?+(?:\\[^Q]|[^\]\[\\])*\] | \\[dDsSwWbBAzfnrtv] | .
     """,
     re.VERBOSE | re.DOTALL,
 )
@@ -40,7 +40,7 @@ NO_WORDS = Words(needs_all=True, items=())
 
 @functools.lru_cache(maxsize=1_024)
 def required_by(term: Term) -> Words:
-    """The words that the folded form of each value contains which passes a term."""
+    """The words that every value which passes a term contains after folding."""
     match term:
         case Contains(text=text) | Equals(text=text):
             return Words(needs_all=True, items=(text,) if text else ())

@@ -401,7 +401,7 @@ class SqliteJournal:
             stale = (segment for segment in catalog.stale(log.sql) if not failure or log.pending.has_expired(segment))
             return None if log.pending.cutoffs or any(stale) else retention.plan(log, until, above_bytes)
 
-        await self._require_checked_catalog()
+        await self.require_checked_catalog()
         for _ in range(PLANS):
             if (cutoffs := await self.in_background(plan)) is not None:
                 return cutoffs
@@ -430,7 +430,7 @@ class SqliteJournal:
         The range ends at its last record if it was cut short, else at `upto`. A missing sequence was removed by
         retention or by an erasure, or its message is outside of the `needed` ids.
         """
-        await self._require_checked_catalog()
+        await self.require_checked_catalog()
         return await self._read(self._readers, lambda log: ranges.load(log, origin, after, upto, needed))
 
     async def find_keys(self, wanted: Sequence[str]) -> dict[str, Claim]:
@@ -619,10 +619,8 @@ class SqliteJournal:
         """Run a call to the bucket in a thread that has no connection."""
         return self._files.request(call)
 
-    # Internals
-
-    async def _require_checked_catalog(self) -> None:
-        """Check a catalog that was too long for the opening, once, before its damage could reach other replicas."""
+    async def require_checked_catalog(self) -> None:
+        """Check a catalog that was too long for the opening, once, before its damage could spread."""
 
         def check(log: Log) -> None:
             with suspecting_damage():
@@ -633,6 +631,8 @@ class SqliteJournal:
                 if not self._is_catalog_checked:
                     await self.in_background(check)
                     self._is_catalog_checked = True
+
+    # Internals
 
     async def _scan(self, scan: Callable[[Log, R, ScanLimits], T], request: R) -> T:
         """Run a scan within its limits; raises InvalidMessageError if its search is too costly."""

@@ -27,7 +27,7 @@ from common.protocol.search import Search
 from common.query.parser import parse
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.maintenance import rewriting
+from nodes.storage.maintenance import merge_planner, rewriting
 from nodes.storage.segments.columns import RECORDS, records_of
 from nodes.storage.values import DEFAULT_LIMITS, HOUR_MS, RECORD_COLUMNS, Range
 from tests.bench.load.prefill import realistic
@@ -35,6 +35,7 @@ from tests.bench.load.prefill import realistic
 ROWS = 64_000  # of a segment
 BEGIN_MS, STEP_MS = 1_780_000_000_000, 9  # 400,000 records an hour
 ORIGIN = 11
+LIMITS = DEFAULT_LIMITS._replace(has_id_hashes=False)  # as in a new cluster
 PLACES = 5  # that a round reads, each in another segment
 
 
@@ -76,14 +77,15 @@ async def fill(path, count):
             numbers = pa.arange(start + 1, start + ROWS + 1)
             own = {"id": pa.array(map(id_of, range(start, start + ROWS))), "sequence": numbers, "arrival": numbers}
             batch = pa.record_batch([own.get(name, records[name]) for name in RECORDS.names], schema=RECORDS)
-            (new,) = rewriting.encode([batch], DEFAULT_LIMITS, lambda: None)
+            (new,) = rewriting.encode([batch], LIMITS, lambda: None)
             journal.segments.write(new.segment.name, new.data)
             await journal.in_transaction(partial(LogWriter.add, segment=new.segment, spans=new.spans, sums=new.sums))
 
 
 async def merge(path, unmerged):
     """Do the merges that are due."""
-    sizes, began_s = DEFAULT_LIMITS._replace(unmerged=unmerged), time.process_time()
+    merge_planner.UNSEEN_S = 0  # a node would find them over some minutes
+    sizes, began_s = LIMITS._replace(unmerged=unmerged), time.process_time()
     with contextlib.closing(SqliteJournal(path, "bench", "", sizes=sizes)) as journal:
         while await journal.compactor.merge():
             pass

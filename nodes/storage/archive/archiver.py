@@ -33,7 +33,7 @@ logger = structlog.get_logger()
 
 POLL_S = 3.0  # pause between two rounds without work; each costs two requests
 ERASURE_S = 0.25  # least pause between two looks for new erasures; they also end that pause
-COPY_S = 0.2  # while nothing changes, the copies on the disk are listed once in this time for each of them
+COPY_S = 0.2  # seconds for each copy on the disk between two listings of them, while nothing changes
 CHECKPOINT_S = 600.0  # pause after a checkpoint could not be made
 GRACE_S = 30.0  # for which a replaced object stays in the bucket: many rounds, so that nodes have its successor
 SETTLE_S = 3.0  # minimum age of records that move into the archive, so that the feeder of the map has read them

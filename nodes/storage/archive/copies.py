@@ -22,6 +22,7 @@ from nodes.storage.values import ABOVE_ALL
 logger = structlog.get_logger()
 
 AT_ONCE = 8  # limit on the objects that are downloaded or checked at a time
+HELD_MANIFESTS = 1_000  # are added up before more are read
 
 T = TypeVar("T")
 
@@ -42,6 +43,8 @@ async def read_sum(journal: SqliteJournal, bucket: Bucket, last: int) -> Archive
         manifests += await all_of(
             journal, (partial(manifest.require, bucket, journal.cluster_name, n) for n in numbers)
         )
+        if len(manifests) >= HELD_MANIFESTS:
+            manifests = [await journal.in_thread(partial(checkpoints.combined, manifests))]
     return await journal.in_thread(partial(checkpoints.combined, manifests))
 
 

@@ -123,6 +123,8 @@ class Uploader:
             return due, [Slot(slots.number_of(log.sql, segment.name), None) for segment in expired]
 
         due, emptied = await self._journal.in_background(find)
+        if due:
+            await self._journal.require_checked_catalog()
         if emptied:
             await self._commit(emptied)
             return True
@@ -184,6 +186,7 @@ class Uploader:
     async def _replace(self, merge: Merge, *, only_wasteful: bool = True) -> bool:
         """Replace objects by new ones without their removed messages; False if that is pointless for a single one."""
         journal, old = self._journal, merge.sources
+        await journal.require_checked_catalog()
         fetched = await copies.read(journal, self._bucket, old)
         readers = await journal.in_background(lambda log: [uploads.without_removed(log, one) for one in old], fetched)
         if only_wasteful and len(old) == 1 and not readers[0].segment.mask:

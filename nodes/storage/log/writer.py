@@ -180,7 +180,7 @@ class LogWriter(Log):
             self._noted(segment)
         self._add_hours(negated(catalog.hours(self.sql, name)))
         catalog.drop(self.sql, name)
-        self.segments.suspect([name])
+        self.segments.mark_for_sweep([name])
 
     def hide(self, name: str, rows: Iterable[int], sums: Sequence[Sums]) -> None:
         """Hide visible rows of a block or a segment; `sums` are theirs."""

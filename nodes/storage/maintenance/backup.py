@@ -190,7 +190,7 @@ def _check_replaces(new: Manifest, old: Manifest, folder: Path) -> None:
 
 
 def _trusted(backup: Path) -> tuple[set[str], str]:
-    """The segments of a backup that this run need not read, and the last one whose turn it is; "" if it reads all.
+    """The segments of a backup that this run may skip, and the cursor for the next run; "" if it reads all.
 
     The runs take turns through the segments. A file whose size or time has changed is always read.
     """

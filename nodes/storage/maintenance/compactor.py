@@ -62,7 +62,7 @@ class Compactor:
         self._large: _LargeMerge | None = None
         self._large_due_s = -math.inf
         self._unindexed, self._indexed = UnindexedSegments(journal, Tier.FILE), 0
-        self._preloader = Preloader()
+        self._preloader, self._compactions = Preloader(), 0
 
     def wake(self) -> None:
         """Note that a commit has deferred something."""
@@ -103,6 +103,8 @@ class Compactor:
 
     async def _do_spare_job(self) -> bool:
         """Do one step of the work that can wait; False if there is none until the journal changes."""
+        if self._compactions:  # the planner would begin again after each call that is not eager
+            return False
         is_recent = self._indexed < self._journal.sizes.unmerged  # a large merge gives older files an index anyway
         jobs = (self.add_index, self.merge) if is_recent else (self.merge, self.add_index)
         return await self._index_claims() or await jobs[0]() or await jobs[1]()
@@ -119,8 +121,13 @@ class Compactor:
         await self._sealer.seal_all()
         await self._settle_what_is_readable()
         await self.rewrite()
-        while await self.merge(eager=True) or await self.add_index():
-            pass
+        self._compactions += 1
+        try:
+            while await self.merge(eager=True) or await self.add_index():
+                pass
+        finally:
+            self._compactions -= 1
+            self._journal.changes.note()
         await patrol.look_over(self._journal, 0)
         for _ in range(int(RELEASE_S / 0.1)):
             if await self.sweep() and await self._journal.scrub():
@@ -145,6 +152,7 @@ class Compactor:
 
         await settling.expire_rows(self._journal)
         if await stale():
+            await self._journal.require_checked_catalog()
             async with self.lock:
                 async with self._sealer.lock:  # so that none of them is half filled
                     segments = await stale()
@@ -166,18 +174,18 @@ class Compactor:
     async def merge(self, *, eager: bool = False) -> bool:
         """Do one merge, or one part of a large one; False if none is worth it. See `merge_policy`.
 
-        Other jobs run between the parts. If one of them changes a source, the large merge is given up.
+        Other jobs run between the parts, and under heavy ingestion other merges. If one of them changes a source, the
+        large merge is given up.
         """
-        if self._large and not eager and not self._large_pace.allows(1):
-            await asyncio.sleep(HELD_BACK_S)
-            return True
+        is_held_back = bool(self._large) and not eager and not self._large_pace.allows(1)
         async with self.lock:
             with contextlib.suppress(ChangedError):  # the sealer has just finished one of the sources
-                if self._large:
+                if self._large and not is_held_back:
                     if not await self._continue_large(self._large):
                         return True
-                elif not (merge := await self._planner.next(eager=eager)):
-                    return False
+                elif not (merge := await self._planner.next(eager=eager, allows_large=not is_held_back)):
+                    await asyncio.sleep(HELD_BACK_S if is_held_back else 0)
+                    return is_held_back
                 elif merge.is_large:
                     if not eager and asyncio.get_running_loop().time() < self._large_due_s:
                         return False
@@ -252,6 +260,7 @@ class Compactor:
     async def _steps(self, merge: Merge) -> "Iterator[NewSegment | None]":
         """The steps that encode the visible rows of some files, for a thread. They need no snapshot."""
         journal = self._journal
+        await journal.require_checked_catalog()
         if not (sources := [segment for segment in merge.sources if segment.messages]):
             return iter(())
         await self._sealer.load_pyarrow()

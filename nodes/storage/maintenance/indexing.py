@@ -6,6 +6,7 @@ import itertools
 from common.errors import StoreError
 from nodes.storage.log.snapshot import Log
 from nodes.storage.maintenance.jobs import JobHost
+from nodes.storage.maintenance.merge_policy import is_large
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Tier
 from nodes.storage.values import ABOVE_ALL
@@ -46,9 +47,9 @@ class UnindexedSegments:
         return None
 
     async def _lacks_index(self, segment: Segment) -> bool:
-        """Manifests do not say whether an object has one. Only this version writes large segments."""
+        """Manifests do not say whether an object has one. Fetching that is skipped for large ones, which all do."""
         limits = self._journal.sizes
-        if segment.messages < limits.indexed_rows or segment.length > 2 * limits.segment_rows:
+        if segment.messages < limits.indexed_rows or (segment.is_archived and is_large(segment, limits)):
             return False
         return await self._journal.in_background(
             lambda log: bool(catalog.find(log.sql, segment.name)) and not log.file_reader(segment).indexes

@@ -47,3 +47,6 @@ class JobHost(Protocol):
 
     async def scrub(self) -> bool:
         """Return free space to the file system."""
+
+    async def require_checked_catalog(self) -> None:
+        """Check the catalog, unless that has been done since the start."""

@@ -46,8 +46,11 @@ class MergePlanner:
         """True if `next` should be called again later, even if nothing changes."""
         return self._unseen is not None
 
-    async def next(self, *, eager: bool) -> Merge | None:
-        """The next merge; None if none is worth it. It is returned again until it is done. Raises StoreError."""
+    async def next(self, *, eager: bool, allows_large: bool = True) -> Merge | None:
+        """The next merge; None if none is worth it. It is returned again until it is done. Raises StoreError.
+
+        Large merges that are passed over are found again when a neighbour changes, as by the one that is under way.
+        """
         journal = self._journal
         if eager and not self._is_eager:
             self._ranges, self._unseen = [ALL_IDS], None
@@ -69,7 +72,7 @@ class MergePlanner:
         earlier, history = self._history, await journal.in_background(self._find_history)
         if earlier and earlier.last < history.last and ALL_IDS not in self._ranges:
             self._add([IdRange(earlier.last, history.last)])
-        self._history = history
+        self._history, history = history, history if allows_large else IdRange("", "")
         while self._ranges:
             window, rest = await journal.in_background(partial(self._window, ids=self._ranges[-1]))
             self._skipped |= {segment.name: segment for segment in window if not self._is_replaceable(segment)}

@@ -156,14 +156,14 @@ def _is_small(segment: Segment, limits: SegmentLimits) -> bool:
 def _small_neighbours(ordered: Sequence[Segment], limits: SegmentLimits) -> list[list[Segment]]:
     """The small segments between each two full ones, and apart from them all stragglers: those that overlap one."""
     is_small = partial(_is_small, limits=limits)
-    large = list(itertools.filterfalse(is_small, ordered))
-    first_ids = [segment.first_id for segment in large]
-    reach = list(itertools.accumulate((segment.last_id for segment in large), max, initial=""))
+    full = list(itertools.filterfalse(is_small, ordered))
+    first_ids = [segment.first_id for segment in full]
+    reach = list(itertools.accumulate((segment.last_id for segment in full), max, initial=""))
     between: dict[int | None, list[Segment]] = {}
     for segment in filter(is_small, ordered):
         earlier = bisect.bisect(first_ids, segment.first_id)
-        contains_large = earlier < len(large) and large[earlier].last_id <= segment.last_id
-        between.setdefault(None if contains_large or segment.last_id <= reach[earlier] else earlier, []).append(segment)
+        contains_full = earlier < len(full) and full[earlier].last_id <= segment.last_id
+        between.setdefault(None if contains_full or segment.last_id <= reach[earlier] else earlier, []).append(segment)
     return list(between.values())
 
 

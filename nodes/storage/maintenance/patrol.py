@@ -12,7 +12,7 @@ from nodes.storage.segments.catalog import Segment
 
 STEP_FILES = 100  # that one step looks for, in about 2 ms
 STEP_S = 15.0  # pause between two steps of a round
-VERIFIED_BYTES = 200_000  # a second, which takes 0.05 % of a core
+VERIFY_BYTES_PER_S = 200_000  # a second, which takes 0.05 % of a core
 LEAST_BYTES = 100_000  # that a file counts for, because opening it has a cost too
 BURST_S = 30.0  # files are verified in bursts, each with the bytes of this time
 
@@ -42,19 +42,19 @@ async def look_over(journal: JobHost, pause_s: float) -> None:
     if strays and not await journal.in_thread(
         lambda: {name for name in segments.damaged if not segments.folder.has(name)}
     ):
-        segments.suspect(strays)
+        segments.mark_for_sweep(strays)
         journal.changes.note()
 
 
 async def verify_slowly(journal: JobHost, start: float) -> None:
-    """Compare each file and copy with its hash once, at VERIFIED_BYTES a second; raises StoreError.
+    """Compare each file and copy with its hash once, at VERIFY_BYTES_PER_S a second; raises StoreError.
 
     It begins at the share `start` of the catalog. Vary that, so that restarts keep no file from having its turn.
     """
     owed_s = 0.0
     async for segment in _from_place(journal, start):
         await journal.in_background(partial(verify_listed, name=segment.name))
-        owed_s += max(segment.size_bytes, LEAST_BYTES) / VERIFIED_BYTES
+        owed_s += max(segment.size_bytes, LEAST_BYTES) / VERIFY_BYTES_PER_S
         if owed_s >= BURST_S:
             await asyncio.sleep(owed_s)
             owed_s = 0.0
@@ -65,7 +65,7 @@ def verify_listed(log: Log, name: str) -> None:
     if catalog.find(log.sql, name):
         log.segments.verify(name)
     else:
-        log.segments.suspect([name])  # the sweep forgets its damage
+        log.segments.mark_for_sweep([name])  # the sweep forgets its damage
 
 
 async def _from_place(journal: JobHost, start: float) -> AsyncIterator[Segment]:

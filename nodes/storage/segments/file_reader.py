@@ -26,7 +26,7 @@ from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.index.parts import PartIndex, parts_of
 from nodes.storage.segments.reader import Probe, Reader
-from nodes.storage.segments.remote import FAILED, Fetch, Fetched, NotFetchedError, Part
+from nodes.storage.segments.remote import FAILED, ByteRange, Fetch, Fetched, NotFetchedError
 from nodes.storage.segments.store import Segments
 from nodes.storage.segments.sums import Sums, sums_of
 from nodes.storage.values import OPTIONAL_COLUMNS, RECORD_COLUMNS, Cutoff, Stored
@@ -442,7 +442,7 @@ class FileReader(Reader):
 
     @contextlib.contextmanager
     def _open(
-        self, needed: Callable[[], Sequence[Part]], names: Sequence[str], group: int | None = None
+        self, needed: Callable[[], Sequence[ByteRange]], names: Sequence[str], group: int | None = None
     ) -> Iterator[pa.NativeFile]:
         try:
             with self._file(lambda: self._contents(needed(), names, group)) as file:
@@ -450,7 +450,7 @@ class FileReader(Reader):
         except (OSError, pa.ArrowException) as error:
             raise self._segments.report(self.segment.name, error) from error
 
-    def _file(self, needed: Callable[[], dict[Part, bytes]]) -> pa.NativeFile:
+    def _file(self, needed: Callable[[], dict[ByteRange, bytes]]) -> pa.NativeFile:
         """The file on the disk, or else one in memory that has at least the needed parts of the bucket's object."""
         try:
             source = self._segments.folder.source(self.segment.name)
@@ -466,8 +466,8 @@ class FileReader(Reader):
             sparse[start:end] = data
         return pa.BufferReader(pa.py_buffer(sparse))
 
-    def _chunks(self, groups: Sequence[int], names: Sequence[str]) -> list[Part]:
-        numbers, chunks = [number for name in names for number in self._metadata.leaves[name]], list[Part]()
+    def _chunks(self, groups: Sequence[int], names: Sequence[str]) -> list[ByteRange]:
+        numbers, chunks = [number for name in names for number in self._metadata.leaves[name]], list[ByteRange]()
         for part, some in itertools.groupby(groups, self.part_of):
             metadata = self._parquet(part)
             chunks += (_chunk_of(metadata, group - part.start, number) for group in some for number in numbers)
@@ -483,7 +483,7 @@ class FileReader(Reader):
         (((first, _), data),) = self._contents([self._tail(start, INDEX_SHARE)], ()).items()
         return data[start - first : end - first]
 
-    def _tail(self, start: int, least_share: float) -> Part:
+    def _tail(self, start: int, least_share: float) -> ByteRange:
         """An end of the object that includes a position: one that is at hand, or else one of at least some share."""
         size = self.segment.size_bytes
         tails = {share: (max(size - max(TAIL_BYTES, int(size * share)), 0), size) for share in TAIL_SHARES}
@@ -491,14 +491,16 @@ class FileReader(Reader):
         wanted = (tail for share, tail in tails.items() if share >= least_share)
         return next(itertools.chain(filter(self._part, tails.values()), wanted))
 
-    def _footer_parts(self) -> list[Part]:
+    def _footer_parts(self) -> list[ByteRange]:
         size = self.segment.size_bytes
         tail = self._tail(size, FOOTER_SHARE)
         (data,) = self._contents([tail], ()).values()
         start = max(size - 8 - int.from_bytes(data[-8:-4], "little"), 0)
         return [tail] if start >= tail[0] else [(start, tail[0]), tail]
 
-    def _contents(self, parts: Sequence[Part], names: Sequence[str], group: int | None = None) -> dict[Part, bytes]:
+    def _contents(
+        self, parts: Sequence[ByteRange], names: Sequence[str], group: int | None = None
+    ) -> dict[ByteRange, bytes]:
         """Some parts of the object, or the whole of it; raises NotFetchedError if one is missing."""
         if whole := self._part((0, self.segment.size_bytes)):
             return {(0, len(whole)): whole}
@@ -511,7 +513,7 @@ class FileReader(Reader):
             raise NotFetchedError(self.segment.name, names, [fetch], group)
         return present
 
-    def _part(self, part: Part) -> bytes | None:
+    def _part(self, part: ByteRange) -> bytes | None:
         return self._fetched.get((self.segment.name, part)) or self._segments.cached(self.segment.name, part)
 
 
@@ -535,7 +537,7 @@ def _parse(footer: bytes) -> tuple[pq.ParquetReader, int]:
     return parquet, CHUNK_METADATA_BYTES * parquet.metadata.num_columns * (parquet.metadata.num_row_groups + 1)
 
 
-def _chunk_of(metadata: pq.FileMetaData, group: int, column: int) -> Part:
+def _chunk_of(metadata: pq.FileMetaData, group: int, column: int) -> ByteRange:
     chunk = metadata.row_group(group).column(column)
     start = chunk.dictionary_page_offset if chunk.has_dictionary_page else chunk.data_page_offset
     return start, start + chunk.total_compressed_size

@@ -14,9 +14,9 @@ GAP_BYTES = 8_192  # parts with less between them are fetched in one request
 HELD_BYTES = 256_000_000  # limit on what one read keeps of the bucket
 ENOUGH_BYTES = 32_000_000  # a page in the order of records ends early instead of fetching more than this
 
-Part = tuple[int, int]  # the [start, end) of some bytes in a file
-Fetched = dict[tuple[str, Part], bytes]  # by the name of the object, and the part
-FAILED: Part = (0, 0)  # under which a read keeps the reason why an object could not be fetched
+ByteRange = tuple[int, int]  # the [start, end) of some bytes in a file
+Fetched = dict[tuple[str, ByteRange], bytes]  # by the name of the object, and the part
+FAILED: ByteRange = (0, 0)  # under which a read keeps the reason why an object could not be fetched
 
 
 class Fetch(NamedTuple):
@@ -112,13 +112,13 @@ class Remote(Protocol):
     def get(self, name: str) -> bytes | None:
         """A whole object; None if it does not exist."""
 
-    def get_ranges(self, name: str, ranges: Sequence[Part]) -> list[bytes] | None:
+    def get_ranges(self, name: str, ranges: Sequence[ByteRange]) -> list[bytes] | None:
         """Parts of an object; None if it does not exist."""
 
 
-def fetch(remote: Remote, name: str, parts: Sequence[Part]) -> dict[Part, bytes] | None:
+def fetch(remote: Remote, name: str, parts: Sequence[ByteRange]) -> dict[ByteRange, bytes] | None:
     """Fetch parts of an object in few requests; None if it does not exist. Raises StoreError."""
-    runs: list[list[Part]] = []
+    runs: list[list[ByteRange]] = []
     for part in sorted(parts):
         if runs and part[0] - runs[-1][-1][1] <= GAP_BYTES:
             runs[-1].append(part)

@@ -16,7 +16,7 @@ from nodes.storage.db.reserve import Reserve
 from nodes.storage.segments.catalog import BLOCK, HISTORY, SEALED, Segment, is_intact
 from nodes.storage.segments.changed import ChangedRanges
 from nodes.storage.segments.claims import ClaimIndex
-from nodes.storage.segments.remote import Fetched, Part, Remote, fetch
+from nodes.storage.segments.remote import ByteRange, Fetched, Remote, fetch
 
 logger = structlog.get_logger()
 
@@ -24,7 +24,7 @@ logger = structlog.get_logger()
 FOOTER_BYTES = 40_000_000  # about 10 million messages
 DECODED_BYTES = 32_000_000  # a whole segment: a read by position may need all of its row groups for each page
 HASH_BYTES = 48_000_000  # 12 million ids and keys
-INDEX_BYTES = 48_000_000  # the shapes of about 30 million messages
+INDEX_BYTES = 40_000_000  # the shapes and small cubes of about 20 million messages
 FETCHED_BYTES = 64_000_000  # of objects and column chunks from the bucket
 SMALL_BYTES = 262_144  # a smaller object is fetched whole, which takes no longer than a round trip
 PART_BYTES = 300  # memory for one of them, besides its content
@@ -110,10 +110,10 @@ class Segments:
     def write(self, name: str, data: bytes) -> None:
         """Store a file that replaces rows or other files, and so frees space. Raises OSError."""
         self._garbage.pop(name, None)  # it may be listed again, so more reads may need it
-        self.suspect([name])
+        self.mark_for_sweep([name])
         self.reserve.cover(lambda: self.folder.write(name, data))
 
-    def suspect(self, names: Iterable[str]) -> None:
+    def mark_for_sweep(self, names: Iterable[str]) -> None:
         """Have the next sweep delete some files unless the catalog lists them then."""
         with self._lock:
             self._suspects.update(name for name in names if not name.startswith((BLOCK, HISTORY)))
@@ -202,10 +202,6 @@ class Segments:
         _, reason, until_s = self._lost
         return reason if time.monotonic() < until_s else ""
 
-    def copies(self) -> dict[str, int]:
-        """The size of each copy on the disk, by name; raises OSError."""
-        return self.folder.sizes(f"{HISTORY}/")
-
     def is_remote(self, segment: Segment) -> bool:
         """True if a segment is only in the bucket."""
         return segment.is_archived and not self.folder.has(segment.name)
@@ -217,11 +213,11 @@ class Segments:
             raise StoreError(f"this needs archived messages, but {cause}")
         return self.remote
 
-    def cached(self, name: str, part: Part) -> bytes | None:
+    def cached(self, name: str, part: ByteRange) -> bytes | None:
         """A part of an object, if it was fetched recently."""
         return cast("bytes | None", self._fetched.peek((name, part)))
 
-    def fetch(self, segment: Segment, parts: Sequence[Part]) -> Fetched:
+    def fetch(self, segment: Segment, parts: Sequence[ByteRange]) -> Fetched:
         """Fetch parts of an archived segment, or all of a small one, and cache them. It blocks.
 
         Raises:

@@ -34,7 +34,7 @@ class Section(Struct, frozen=True, array_like=True, gc=False):
 
 
 class PartEntry(Struct, frozen=True, array_like=True):
-    """What the directory says about a part: consecutive row groups, with as many rows as a small segment at most.
+    """What the directory says about a part: consecutive row groups, with at most the rows of a normal segment.
 
     Attributes:
         length, first_id, last_id: the number of its rows and their bounds.

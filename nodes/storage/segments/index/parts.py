@@ -12,7 +12,7 @@ from nodes.storage.segments.index import layout, shapes
 from nodes.storage.segments.index.layout import MAGIC, TRAILER, Cube, PartEntry, Values
 from nodes.storage.segments.store import Segments
 
-OBJECT_GROWTH = 8  # by which lists of short values grow in memory
+OBJECT_GROWTH, STRING_GROWTH = 8, 14  # by which lists of numbers and of short strings grow in memory
 SMALL_CUBE_BYTES = 2_000
 ENTRY_BYTES = 300  # memory for an entry of the cache, besides its content
 
@@ -73,10 +73,10 @@ class PartIndex:
 
     def values(self, field: str) -> Values:
         """The values of one of `entry.fields`."""
-        return self._section(layout.VALUES + field, _VALUES, OBJECT_GROWTH)
+        return self._section(layout.VALUES + field, _VALUES, STRING_GROWTH)
 
     def cube(self, fields: Collection[str]) -> tuple[list[str], Cube] | None:
-        """The smallest cube that has some fields, after all of its fields; None if there is none."""
+        """The names of the fields of the smallest cube that covers `fields`, and that cube; None if there is none."""
         wanted = set(fields)
         for number, names in enumerate(self.entry.cubes):
             if wanted.issubset(names):

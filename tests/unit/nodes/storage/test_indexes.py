@@ -235,7 +235,22 @@ def test_a_value_that_matches_a_pattern_has_the_words_that_the_pattern_requires(
     """For any syntax, also one that is not understood."""
     rng, with_words = random.Random(1), 0
     syntax = [*"aabbcK  |()?*+.^${}[]-", "(?:", "(?i)", "(?-i)", "(?P<n>", "{2}", "{0,1}", "[a-c]", "[]a]", "[^]b]"]
-    syntax += [r"\.", r"\d", r"\b", r"\x61", r"\Qa\E", r"\pL", "[[:alpha:]]", r"[\]b]", r"\(", "abc", "cab", "é"]
+    syntax += [
+        r"\.",
+        r"\d",
+        r"\b",
+        r"\x61",
+        r"\Qa\E",
+        r"\pL",
+        "[[:alpha:]]",
+        r"[\]b]",
+        r"\(",
+        "[^][:space:]]",
+        "[]abc[]",
+        "abc",
+        "cab",
+        "é",
+    ]
 
     def has(required, text):
         if isinstance(required, str):
