@@ -24,10 +24,18 @@ LOAD_S = 8
 SCANS = 4
 SUBSTRING = {"contains": RARE[1:10].upper()}
 QUESTIONS = {
-    "counts by level over time": ("counts", {"step": "30m", "by": "level"}),
-    "count of one service": ("counts", {"step": "1h", "field.service": "hadoop"}),
-    "part of a word, any case": ("messages", SUBSTRING),
+    "a rare word": ("messages", {"q": RARE.split()[0]}),
+    "a word that does not occur": ("messages", {"q": "deadlock"}),
+    "part of a word": ("messages", {"q": SUBSTRING["contains"]}),
     "the same in one hour": ("messages", SUBSTRING | {"from": "12h", "to": "11h"}),
+    "a pattern with a literal": ("messages", {"q": 'msg~"quota-[0-9a-f]+ exh"'}),
+    "bars of a common word": ("counts", {"step": "30m", "q": "connection"}),
+    "bars by level": ("counts", {"step": "30m", "by": "@level"}),
+    "count of one service": ("counts", {"step": "1h", "q": "service=hadoop"}),
+    "status>=500 by pod": ("counts", {"step": "all", "q": "status>=500", "by": "kubernetes.pod", "top": 100}),
+    "p99 by service and hour": ("counts", {"step": "1h", "by": "service", "of": "took_ms"}),
+    "the field list": ("fields", {}),
+    "a short number, which no index helps": ("counts", {"step": "1h", "q": "12345"}),
     "newest page": ("messages", {"order": "desc"}),
 }
 
@@ -51,7 +59,7 @@ def main(*, commit, records, count, scale, rounds):
             post_all(side.address, map(b"".join, batches(lines_of(records, number))), *NDJSON)
         time.sleep(QUIET_S)
         sides = list(counts)
-        for name, question in (QUESTIONS | {"one trace id": ("messages", {"field.trace_id": trace})}).items():
+        for name, question in (QUESTIONS | {"an id as a bare word": ("messages", {"q": trace})}).items():
             alternate(name, sides, rounds, partial(timed, *question))
         alternate("resources", sides, 1, lambda side: resources(side, counts[side]))
         alternate("POST during scans", sides, min(rounds, 3), posts_during_scans)
@@ -64,6 +72,8 @@ def ask(route, query, side):
     found, cursor = 0, {}
     while True:
         page = urllib3.request("GET", f"http://{side.address}/v1/{route}", fields=query | cursor, timeout=60).json()
+        if route == "fields":
+            return page["messages"]
         found += sum(step["messages"] for step in page["counts"]) if route == "counts" else len(page["messages"])
         if not page["next"] or (route == "messages" and found >= 100):
             return found
@@ -92,7 +102,7 @@ def posts_during_scans(side):
 
     def scan(ends_s):
         while time.monotonic() < ends_s:
-            ask("messages", SUBSTRING, side)
+            ask("counts", {"q": "12345"}, side)
 
     fenced = fences(side)
     with ThreadPoolExecutor(SCANS) as pool:

@@ -30,6 +30,10 @@ class Folder:
         except (FileNotFoundError, NotADirectoryError):
             return None
 
+    def sizes(self, prefix: str = "") -> dict[str, int]:
+        """The size of each of the `names`."""
+        return {name: size for name in self.names(prefix) if (size := self.size(name)) is not None}
+
     def has(self, name: str) -> bool:
         """True if a file exists."""
         return (self.path / name).exists()

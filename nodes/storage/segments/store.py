@@ -202,6 +202,10 @@ class Segments:
         _, reason, until_s = self._lost
         return reason if time.monotonic() < until_s else ""
 
+    def copies(self) -> dict[str, int]:
+        """The size of each copy on the disk, by name; raises OSError."""
+        return self.folder.sizes(f"{HISTORY}/")
+
     def is_remote(self, segment: Segment) -> bool:
         """True if a segment is only in the bucket."""
         return segment.is_archived and not self.folder.has(segment.name)
