@@ -18,7 +18,7 @@ from nodes.storage.segments.index.parts import PartIndex
 
 # Work on an index has no time budget, so it is bounded instead.
 MOST_WORDS = 200  # of a search that uses indexes; a term counts as at least one
-PYTHON_COST = 32  # limit on the cost of a term that is tested on each value of a field
+PYTHON_COST, PYTHON_VALUES = 32, 32  # limits on a term that is tested on each value of a field, and on those values
 
 _forms = functools.lru_cache(maxsize=4 * MOST_WORDS)(shapes.forms_of)
 _word_keys = functools.lru_cache(maxsize=4 * MOST_WORDS)(id_filter.keys_of_word)
@@ -59,23 +59,28 @@ def may_pass_field(term: tree.Term, name: str, part: PartIndex) -> bool:
         return True
     if name not in part.entry.fields:
         return not part.lacks(name) and may_pass_column(term, OVERFLOW_COLUMN, part)
-    if (known := part.values(name)).is_complete and is_cheap(term):
+    if (known := part.values(name)).is_complete and len(known.values) <= PYTHON_VALUES and is_cheap(term):
         return any(map(term.accepts, known.values))
     return may_pass_column(term, FIELD + name, part)
 
 
 def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
-    """False if the shapes or the ids of a column show that none of its values passes a term."""
+    """False if the shapes, the ids or the values of a column show that none of its values passes a term."""
 
     def may_contain(word: str) -> bool:
         return _may_have(_word_keys(word), column, part) and (
             (joined := part.shapes(column)) is None or _forms(word).may_be_in(joined)
         )
 
-    is_hashed = isinstance(term, tree.Equals) and column in part.entry.hashed_columns
-    if is_hashed and not _may_have(id_filter.keys_of_value(term.text), column, part):  # type: ignore[attr-defined]
+    required = words.required_by(term)
+    if not _holds(required, may_contain):
         return False
-    return _holds(words.required_by(term), may_contain)
+    values = part.folded_values(column.removeprefix(FIELD)) if column.startswith(FIELD) and required.items else None
+    if not isinstance(term, tree.Equals):
+        return values is None or _holds(required, lambda word: word.encode() in values)
+    if values is not None:
+        return shapes.SEPARATOR + term.text.encode() + shapes.SEPARATOR in values
+    return column not in part.entry.hashed_columns or _may_have(id_filter.keys_of_value(term.text), column, part)
 
 
 def by_shape(term: tree.Term, distinct: pa.Array, joined: bytes) -> tuple[pa.Array, pa.Array]:

@@ -18,7 +18,7 @@ SHAPE_SHARE, FEW_SHAPE_BYTES = 1 / 6, 16_000
 MOST_SHAPES = 2**15  # their codes have 16 bits
 SAMPLE, SAMPLE_SHARE = 2_000, 0.8  # it also has none if that share of a sample of its values has distinct ones
 HASHED_FIELDS = 4  # limit on the fields whose whole values are hashed, which takes 2 bytes for each
-TOP_VALUES = 100  # that are kept of a field with more than SENT_VALUES
+SINGLE_VALUES = 100  # limit on the values that occur once, in a field with more than SENT_VALUES
 OVERFLOW_NAMES = 64
 
 
@@ -78,16 +78,18 @@ def _index_words(
     chunks: Sequence[pa.Array], rest: Callable[[], None], *, is_hashed: bool
 ) -> tuple[pa.Array | None, bytes]:
     """The shape of each value as a dictionary array, or None if they are too diverse; and the filter of their ids."""
-    keys, found, has_shapes = [], [], _has_shapes(chunks[0])
+    keys, found, has_shapes, has_filter = list[pa.Array](), [], _has_shapes(chunks[0]), True
     for folded in _folded(chunks):
-        keys += [id_filter.grams_in(folded), *([id_filter.hashes_in(folded)] if is_hashed else [])]
+        if has_filter:
+            keys += [id_filter.grams_in(folded), *([id_filter.hashes_in(folded)] if is_hashed else [])]
+            has_filter = sum(map(len, keys)) <= id_filter.MOST_KEYS
         if has_shapes:
             found.append(shapes.shapes_of(folded))
         rest()
     joined = pa.concat_arrays(found) if found else None
     limit_bytes = max(FEW_SHAPE_BYTES, SHAPE_SHARE * sum(chunk.nbytes for chunk in chunks))
     is_worth = joined is not None and len(joined.dictionary) <= MOST_SHAPES and joined.dictionary.nbytes <= limit_bytes
-    return joined if is_worth else None, id_filter.build(keys)
+    return joined if is_worth else None, id_filter.build(keys) if has_filter else id_filter.EVERYTHING
 
 
 def _folded(chunks: Sequence[pa.Array]) -> Iterator[pa.Array]:
@@ -110,7 +112,8 @@ def _values(column: pa.Array) -> Values:
         )
     counted = column.indices.drop_null().value_counts()
     if has_more := len(counted) > SENT_VALUES:
-        counted = counted.take(pc.top_k_unstable(counted.field("counts"), TOP_VALUES))
+        repeated = pc.greater(counted.field("counts"), 1).true_count
+        counted = counted.take(pc.top_k_unstable(counted.field("counts"), min(repeated + SINGLE_VALUES, SENT_VALUES)))
     return Values(
         messages=len(column) - column.null_count,
         values=column.dictionary.take(counted.field("values")).to_pylist(),

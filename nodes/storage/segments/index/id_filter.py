@@ -18,6 +18,8 @@ from nodes.storage.segments import strings
 GRAM = 8
 BITS_PER_KEY = 7  # with 5 hash functions, 1 in 29 absent keys seems present
 LEAST_BYTES = 64
+MOST_KEYS = 600_000  # a column with more, such as one of hexadecimal dumps, gets the filter EVERYTHING
+EVERYTHING = b"\xff"
 
 _MULTIPLIERS = (0x9E3779B97F4A7C15, 0xC2B2AE3D27D4EB4F, 0xFF51AFD7ED558CCD, 0xD6E8FEB86659FD93, 0xBF58476D1CE4E5B9)
 _IS_HEX = bytes(byte in b"0123456789abcdef" for byte in range(256))
@@ -52,9 +54,11 @@ def build(keys: Iterable[pa.Array]) -> bytes:
     if not len(distinct):
         return b""
     size = max(LEAST_BYTES, len(distinct) * BITS_PER_KEY // 8)
-    hashes = pa.concat_arrays([pc.multiply(distinct, _uint(multiplier)) for multiplier in _MULTIPLIERS])
-    bits = pc.shift_right(pc.multiply(pc.shift_right(hashes, _uint(32)), _uint(8 * size)), _uint(32))
-    is_set = pc.scatter(pa.repeat(_uint(0, 8), len(bits)), bits.view(pa.int64()), max_index=8 * size - 1).is_valid()
+    marks, is_set = pa.repeat(_uint(0, 8), len(distinct)), pa.repeat(pa.scalar(value=False), 8 * size)
+    for multiplier in _MULTIPLIERS:
+        hashes = pc.shift_right(pc.multiply(distinct, _uint(multiplier)), _uint(32))
+        bits = pc.shift_right(pc.multiply(hashes, _uint(8 * size)), _uint(32)).view(pa.int64())
+        is_set = pc.or_(is_set, pc.scatter(marks, bits, max_index=8 * size - 1).is_valid())
     return bytes(is_set.buffers()[1][:size])
 
 

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 import pyarrow as pa
 
+from common.query.text import folded
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.index import layout, shapes
 from nodes.storage.segments.index.layout import MAGIC, TRAILER, Cube, PartEntry, Values
@@ -74,6 +75,17 @@ class PartIndex:
     def values(self, field: str) -> Values:
         """The values of one of `entry.fields`."""
         return self._section(layout.VALUES + field, _VALUES, STRING_GROWTH)
+
+    def folded_values(self, field: str) -> bytes | None:
+        """All folded values of one of `entry.fields`, each between two separators; None if some are unknown."""
+
+        def load() -> tuple[bytes | None, int]:
+            if not (known := self.values(field)).is_complete:
+                return None, ENTRY_BYTES
+            joined = shapes.SEPARATOR.join([b"", *(folded(value).encode() for value in known.values), b""])
+            return joined, len(joined) + ENTRY_BYTES
+
+        return self._source.segments.indexes.get((self._source.name, self.rows.start, "folded", field), load)
 
     def cube(self, fields: Collection[str]) -> tuple[list[str], Cube] | None:
         """The names of the fields of the smallest cube that covers `fields`, and that cube; None if there is none."""

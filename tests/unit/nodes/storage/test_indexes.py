@@ -28,8 +28,9 @@ from common.query.summaries import Summary
 from common.query.text import composed, folded
 from nodes.storage.db import tables
 from nodes.storage.journal import SqliteJournal
+from nodes.storage.read import pruning
 from nodes.storage.segments.file_reader import FileReader
-from nodes.storage.segments.index import building, layout
+from nodes.storage.segments.index import building, id_filter, layout
 from nodes.storage.values import HOUR_MS, SegmentLimits
 from tests.support.nodes.journals import commit_own, execute, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
@@ -190,6 +191,8 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
     if seed % 2:  # as in a part of the usual size: fields with many values are hashed, and random text has no shapes
         monkeypatch.setattr(building, "FEW_SHAPE_BYTES", 500)
         monkeypatch.setattr(building, "SENT_VALUES", 20)
+        monkeypatch.setattr(pruning, "PYTHON_VALUES", 3)
+        monkeypatch.setattr(id_filter, "MOST_KEYS", 150)
     sizes = SegmentLimits(segment_rows=60, group_rows=16, indexed_rows=0, has_id_hashes=False)
     journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes, clock=lambda: START_MS / 1_000)
     journal.sealing, journal.scan_s = True, math.inf
@@ -225,7 +228,7 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         by = rng.choice([(), ("service",), ("status", "service"), ("never", "level"), ("rare",)])
         step_ms, by_level = rng.choice([7_000, 60_000, 300_000, ALL_MS]), not by and rng.random() < 0.7
         count = Count(step_ms=step_ms, search=search, by=by, by_level=by_level, top=1_000, **bounds)
-        survey = Survey(search=search, name=rng.choice(["", *NAMES]), **bounds)
+        survey = Survey(search=search, name=rng.choice(NAMES if seed % 2 else ["", "", *NAMES]), **bounds)
         indexed = await counted(journal, count), await surveyed(journal, survey)
         with patched(FileReader, "indexes", ()):
             assert (await counted(journal, count), await surveyed(journal, survey)) == indexed, (count, survey)
