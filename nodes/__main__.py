@@ -17,7 +17,7 @@ from common import config, hostport, ids, keyring, process, processor
 from common.cluster.gate import NetworkGate
 from common.cluster.identity import IdFollower, profile_of
 from common.config import config_option
-from common.errors import FailedError, FatalError
+from common.errors import FailedError, FatalError, StoreError
 from common.protocol.codec import OTHER_VERSION
 from common.protocol.messages import OLDEST_WIRE, Ping, State
 from common.registry_client import Registration
@@ -55,6 +55,7 @@ from nodes.storage.values import Retention, SegmentLimits
 
 log = structlog.get_logger()
 
+SETTLE_S = 2.0  # limit on applying pending removals at a stop
 LEAVE_S = 3.0  # limit for leaving the in-sync set; accepted records are confirmed within a fraction of it
 EMPTY_S = 0.5  # in which an empty node finds out whether it will copy the files of a peer
 WIRE_S = 0.3  # how long the start of a member waits for a registry to tell the version of the other processes
@@ -237,8 +238,7 @@ async def _serve(
             gate=sealing,
             logs_texts=settings.logs.texts,
         )
-        snapshots = transfer.SnapshotSource(path.resolve())
-        node.offer_snapshots(snapshots)
+        node.offer_snapshots(snapshots := transfer.SnapshotSource(path.resolve()))
         server = Server(
             options.address,
             network.guard(metrics.measured(node.handle)),
@@ -287,6 +287,7 @@ async def _serve(
                 raise FatalError(f"the journal cannot be used any more: {journal.why}")
             if replicator.broken.is_set():
                 raise FatalError("replication failed with an internal error, which is logged above; restart the node")
+            await _settle(journal)
             return (behind.result(), identity) if behind.done() and not stopping.done() else None
         finally:
             for task in background:
@@ -294,6 +295,12 @@ async def _serve(
             await asyncio.wait(background)
             stop.set()
             await listening
+
+
+async def _settle(journal: SqliteJournal) -> None:
+    """Apply the pending removals before a stop. 0.2.0 refuses a journal that has some, and a rollback may follow."""
+    with contextlib.suppress(StoreError, TimeoutError):
+        await asyncio.wait_for(journal.compactor.settle(), SETTLE_S)
 
 
 def _open_journal(

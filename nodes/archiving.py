@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from common import ids
 from common.config import Archive
+from common.protocol.identity import Certainty
 from common.protocol.messages import State
 from common.protocol.versions import HISTORY_WIRE
 from nodes.replication.runtime import Replicator
@@ -68,7 +69,12 @@ async def run_archiver(
                 return is_first()
         return False
 
-    role = ArchiveRole(is_in_sync, leads, lambda: replicator.wire >= HISTORY_WIRE)
+    def is_upgraded() -> bool:
+        """The wire version omits stopped nodes. A final cluster id shows that each has run a version with such ids."""
+        has_no_older_peer = journal.is_young or journal.cluster_id.certainty is Certainty.FINAL
+        return has_no_older_peer and replicator.wire >= HISTORY_WIRE
+
+    role = ArchiveRole(is_in_sync, leads, is_upgraded)
     archiver = Archiver(journal, bucket, limits, role, clock=asyncio.get_running_loop().time, now_ms=now_ms)
     node.use_archive(archiver)
     await archiver.run()

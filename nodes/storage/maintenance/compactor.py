@@ -60,7 +60,7 @@ class Compactor:
         self._planner = MergePlanner(journal, Tier.FILE, self._is_replaceable)
         self._large_pace = LargeMergePace(journal.last_arrival, lambda: asyncio.get_running_loop().time())
         self._large: _LargeMerge | None = None
-        self._large_due_s = -math.inf
+        self._large_due_s, self._was_interrupted = -math.inf, False
         self._unindexed, self._indexed = UnindexedSegments(journal, Tier.FILE), 0
         self._preloader, self._compactions = Preloader(), 0
 
@@ -175,7 +175,7 @@ class Compactor:
         """Do one merge, or one part of a large one; False if none is worth it. See `merge_policy`.
 
         Other jobs run between the parts, and under heavy ingestion other merges. If one of them changes a source, the
-        large merge is given up.
+        large merge is given up, and the next one runs without pauses, as an eager one does.
         """
         is_held_back = bool(self._large) and not eager and not self._large_pace.allows(1)
         async with self.lock:
@@ -190,7 +190,10 @@ class Compactor:
                     if not eager and asyncio.get_running_loop().time() < self._large_due_s:
                         return False
                     self._large = _LargeMerge(merge.sources, await self._steps(merge))
-                    return True
+                    if not (eager or self._was_interrupted):
+                        return True
+                    while self._large:  # with the lock, so that a trickle of erasures cannot undo it again and again
+                        await self._continue_large(self._large)
                 else:
                     await self._replace(merge.sources, await self._steps(merge))
         await self.sweep()
@@ -278,7 +281,8 @@ class Compactor:
         """Do the next step of the large merge; True if that has replaced its sources. Any error ends the merge."""
         (sources, steps), self._large = large, None
         entries = await self._journal.in_background(lambda log: [catalog.find(log.sql, old.name) for old in sources])
-        if any(not now or now.mask != old.mask for now, old in zip(entries, sources, strict=True)):
+        self._was_interrupted = any(not now or now.mask != old.mask for now, old in zip(entries, sources, strict=True))
+        if self._was_interrupted:
             return False
         try:
             if new := await self._journal.in_thread(partial(next, steps)):

@@ -1,5 +1,6 @@
 """Finds the segments of earlier versions that lack a search index, and loads the newest indexes into their cache."""
 
+import asyncio
 import contextlib
 import itertools
 
@@ -12,6 +13,7 @@ from nodes.storage.segments.catalog import SEALED, Segment, Tier
 from nodes.storage.values import ABOVE_ALL
 
 STEP = 50  # segments that one step looks at
+RETRY_S = 600.0
 PRELOADED_PARTS, PRELOADED_BYTES = 200, 24_000_000  # limits on the indexes that are loaded before a search needs them
 
 
@@ -20,10 +22,11 @@ class UnindexedSegments:
 
     def __init__(self, journal: JobHost, tier: Tier) -> None:
         self._journal, self._tier = journal, tier
-        self._passed: set[str] = set()
+        self._passed: set[str] = set()  # those that were tried
+        self._retry_s = 0.0
 
     async def next(self) -> Segment | None:
-        """A segment that the caller should rewrite, or None. Each is tried once until the next start.
+        """A segment that the caller should rewrite, or None. One that failed is tried again after RETRY_S.
 
         Raises:
             StoreError: the journal has failed.
@@ -44,6 +47,8 @@ class UnindexedSegments:
                         return segment
                     indexed.append(segment.name)
             await self._mark(indexed)
+        if (now_s := asyncio.get_running_loop().time()) >= self._retry_s:
+            self._passed, self._retry_s = set(), now_s + RETRY_S
         return None
 
     async def _lacks_index(self, segment: Segment) -> bool:

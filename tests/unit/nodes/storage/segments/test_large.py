@@ -158,6 +158,19 @@ async def test_an_erasure_need_not_wait_for_a_large_merge(path, steps):
         await journal.check()
 
 
+@pytest.mark.parametrize("eager", [False, True])
+async def test_a_trickle_of_erasures_does_not_keep_a_large_merge_from_ending(path, eager):
+    """One is given up at most."""
+    with sealing(path, LARGE) as journal:
+        await seal_each(journal, [ALL[:120]])
+        for message in ALL[:3]:
+            await journal.compactor.merge(eager=eager)
+            await erase(journal, [message])
+
+        assert max(await lengths(journal)) > 70
+        assert ALL[3:120] == await everything(journal)
+
+
 async def test_retention_divides_the_oldest_large_segment_once(path):
     """From then on it rewrites and deletes normal segments."""
     with sealing(path, LARGE) as journal:
