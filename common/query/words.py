@@ -14,7 +14,7 @@ DEEPEST = 20  # limit on the groups around a word
 _TOKEN = re.compile(
     r"""
       (?P<flags>\(\?[-a-zA-Z]*\))
-    | (?P<open>\((?:\?P?<\w+>|\?[-a-zA-Z]*:)?)
+    | (?P<open>\((?:\?P?<[^>]+>|\?[-a-zA-Z]*:)?)
     | (?P<repeat>[*+?]|\{[0-9]+(?:,[0-9]*)?\})
     | (?P<literal>\\[ -/:-@\[-`{-~]|(?![.^$|()\[\\{])[ -~])
     | \[\^?+\]?+(?:\\[^Q]|[^\]\[\\])*\] | \\[dDsSwWbBAzfnrtv] | .

@@ -57,12 +57,13 @@ class Compactor:
         self._woken = asyncio.Event()
         self._blocked_by = ""
         self.lock, self.error = asyncio.Lock(), ""
-        self._planner = MergePlanner(journal, Tier.FILE, self._is_replaceable)
+        self._planner = MergePlanner(journal, Tier.FILE, self._may_merge)
         self._large_pace = LargeMergePace(journal.last_arrival, lambda: asyncio.get_running_loop().time())
         self._large: _LargeMerge | None = None
         self._large_due_s, self._was_interrupted = -math.inf, False
         self._unindexed, self._indexed = UnindexedSegments(journal, Tier.FILE), 0
-        self._preloader, self._compactions = Preloader(), 0
+        self._preloader = Preloader()
+        self._compactions: list[int] = []  # the last arrival that each running `compact` covers
 
     def wake(self) -> None:
         """Note that a commit has deferred something."""
@@ -121,12 +122,12 @@ class Compactor:
         await self._sealer.seal_all()
         await self._settle_what_is_readable()
         await self.rewrite()
-        self._compactions += 1
+        self._compactions.append(arrival := self._journal.last_arrival())
         try:
             while await self.merge(eager=True) or await self.add_index():
                 pass
         finally:
-            self._compactions -= 1
+            self._compactions.remove(arrival)
             self._journal.changes.note()
         await patrol.look_over(self._journal, 0)
         for _ in range(int(RELEASE_S / 0.1)):
@@ -243,6 +244,10 @@ class Compactor:
             with contextlib.suppress(StoreError):  # the damage or the failure of the bucket is reported elsewhere
                 return await settling.index_next_claims(self._journal)
         return False
+
+    def _may_merge(self, segment: Segment) -> bool:
+        """A compaction that merged each new segment would never end under steady writes."""
+        return self._is_replaceable(segment) and segment.first_arrival <= max(self._compactions, default=math.inf)
 
     def _is_replaceable(self, segment: Segment) -> bool:
         is_damaged = segment.messages and segment.name in self._segments.damaged

@@ -237,7 +237,19 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
 def test_a_value_that_matches_a_pattern_has_the_words_that_the_pattern_requires():
     """For any syntax, also one that is not understood."""
     rng, with_words = random.Random(1), 0
-    syntax = [*"aabbcK  |()?*+.^${}[]-", "(?:", "(?i)", "(?-i)", "(?P<n>", "{2}", "{0,1}", "[a-c]", "[]a]", "[^]b]"]
+    syntax = [
+        *"aabbcK  |()?*+.^${}[]-",
+        "(?:",
+        "(?i)",
+        "(?-i)",
+        "(?P<n>",
+        "(?P<e\u0301>",
+        "{2}",
+        "{0,1}",
+        "[a-c]",
+        "[]a]",
+        "[^]b]",
+    ]
     syntax += [
         r"\.",
         r"\d",

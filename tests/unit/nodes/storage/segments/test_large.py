@@ -171,6 +171,24 @@ async def test_a_trickle_of_erasures_does_not_keep_a_large_merge_from_ending(pat
         assert ALL[3:120] == await everything(journal)
 
 
+async def test_a_compaction_leaves_what_arrives_meanwhile(path, monkeypatch):
+    """Here a segment is sealed after each of its merges."""
+    with sealing(path, LARGE) as journal:
+        await seal_each(journal, [ALL[:40]])
+        merge, starts = journal.compactor.merge, iter(range(40, 160, 5))
+
+        async def merge_then_seal(**options):
+            has_merged, start = await merge(**options), next(starts)
+            await journal.commit([range_of(ALL[start : start + 5], after=start)], None)
+            await journal.sealer.seal_all()
+            return has_merged
+
+        monkeypatch.setattr(journal.compactor, "merge", merge_then_seal)
+        await journal.compactor.compact()
+
+        assert [40, 5, 5] == await lengths(journal)
+
+
 async def test_retention_divides_the_oldest_large_segment_once(path):
     """From then on it rewrites and deletes normal segments."""
     with sealing(path, LARGE) as journal:
