@@ -38,9 +38,9 @@ class Folder:
         """True if a file exists."""
         return (self.path / name).exists()
 
-    def source(self, name: str) -> Path | bytes:
-        """Where Arrow reads a file from."""
-        return self.path / name
+    def source(self, name: str) -> str | bytes:
+        """Where Arrow reads a file from: its path, or in tests its content."""
+        return f"{self.path}/{name}"
 
     def read(self, name: str) -> bytes:
         """The content of a file."""

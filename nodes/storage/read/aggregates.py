@@ -49,9 +49,12 @@ class NumberTable:
 
     def add(self, numbers: pa.Array, groups: pa.Array | None) -> None:
         """Add the finite ones of some numbers. Both are dictionary arrays."""
-        size = pa.scalar(len(numbers.dictionary), pa.int64())
-        codes = pa.repeat(0, len(numbers)) if groups is None else groups.indices.fill_null(len(groups.dictionary))
-        pairs, counts = pc.add(pc.multiply(codes, size), numbers.indices).drop_null().value_counts().flatten()
+        size, is_valid = pa.scalar(len(numbers.dictionary), pa.int64()), numbers.indices.is_valid()
+        indices = numbers.indices.filter(is_valid)
+        if groups is not None:
+            codes = groups.indices.filter(is_valid).fill_null(len(groups.dictionary))
+            indices = pc.add(pc.multiply(codes, size), indices)
+        pairs, counts = indices.value_counts().flatten()
         codes = pc.divide(pairs, size)
         values = numbers.dictionary.take(pc.subtract(pairs, pc.multiply(codes, size)))
         names = pa.concat_arrays([*([] if groups is None else [groups.dictionary]), pa.nulls(1, pa.string())])
@@ -68,7 +71,7 @@ class NumberTable:
         grouped = _merged(pa.concat_tables(self._tables))
         together = _merged(grouped.set_column(0, "group", pa.repeat("", len(grouped))))
         members = [("sum", "sum"), ("min", "min"), ("max", "list"), ("count", "list")]
-        table = pa.concat_tables([together, grouped.drop_null()])
+        table = pa.concat_tables([together, grouped.drop_null()]).sort_by("max")  # a facade sorts these faster
         distributions = table.group_by("group", use_threads=False).aggregate(members)
         for value, *distribution in zip(*distributions.to_pydict().values(), strict=True):
             summary.numbers[value].add(*distribution)

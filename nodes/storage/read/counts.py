@@ -45,7 +45,7 @@ def scan(log: Log, request: Count, limits: ScanLimits) -> tuple[dict[int, SentSu
         log,
         request,
         limits,
-        added_cost=max(len(request.by), bool(request.of)),
+        added_cost=len(request.by[1:]),
         reads_texts=filters.reads_texts(request.search),
         is_summarised=lambda part: cubes.steps(part) is not None,
     ):

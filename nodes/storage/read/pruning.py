@@ -45,6 +45,9 @@ def may_match(condition: tree.Condition, part: PartIndex) -> bool:
     if subject is Builtin.LEVEL:
         return not is_cheap(condition) or any(map(condition.accepts, part.entry.levels))
     columns = part.entry.text_columns if subject is Builtin.ANY_TEXT else [TEXT_COLUMN]
+    if isinstance(condition, tree.Contains):  # the usual search rules out most columns by this alone
+        core, known = _forms(condition.text).core, part.all_shapes()
+        columns = [column for column in columns if core in known.get(column, core)]
     return any(may_pass_column(condition, column, part) for column in columns)
 
 

@@ -25,7 +25,7 @@ class FileBatch(Batch):
     ) -> None:
         self._reader, self._rows, self._message = reader, rows, message
         self._mask = None if reader.shows_all(rows) else reader.mask().slice(rows.start, len(rows))
-        self._arrays: dict[str | int, pa.Array] = {}  # columns by name, and the texts of row groups by number
+        self._arrays: dict[str, pa.Array] = {}
         self.columns = index.entry.fields if index else reader.footer.fields
         self.index, self.is_whole_part = index, bool(index and index.rows == rows and self._mask is None)
 
@@ -67,9 +67,7 @@ class FileBatch(Batch):
             base, end = self._reader.footer.starts[group : group + 2]
             start, stop = max(base, rows.start), min(end, rows.stop)
             if (within := mask[start - rows.start : stop - rows.start]).true_count:
-                if group not in self._arrays:
-                    self._arrays[group] = self._reader.column("msg", [group])
-                texts.append(self._arrays[group][start - base : stop - base].filter(within))
+                texts.append(self._reader.texts(group)[start - base : stop - base].filter(within))
         return pa.concat_arrays(texts)
 
     def levels(self) -> pa.Array:

@@ -224,6 +224,10 @@ class FileReader(Reader):
         chunks = self._read(groups, [name]).column(0)
         return chunks.chunk(0) if chunks.num_chunks == 1 else chunks.combine_chunks()
 
+    def texts(self, group: int) -> pa.Array:
+        """The texts of a row group. They are cached, because the matches among them are decoded next."""
+        return self._cached(("msg", group), lambda: self.column("msg", [group]))
+
     def mask(self) -> pa.Array:
         """Whether each row is visible."""
         if self._mask is None or self._mask[0] is not self.segment:  # `showing` copies a reader
@@ -404,6 +408,8 @@ class FileReader(Reader):
         """The columns that `columns.decode` needs. Even an empty one takes time to read."""
         ids = self._ids(group)
         known = {"id": ids}
+        if self._is_cached(("msg", group)):
+            known["msg"] = self.texts(group)
         for name in OPTIONAL_COLUMNS:
             if name not in self._metadata.leaves or (name in _KEY_COLUMNS and not self.segment.keyed):
                 known[name] = pa.repeat(pa.scalar(RECORD_COLUMNS[name].default, RECORDS.field(name).type), len(ids))

@@ -1,6 +1,7 @@
 """The conversions of `common.query.text`, for whole Arrow arrays of strings."""
 
 import bisect
+import contextlib
 import functools
 import struct
 from collections.abc import Iterator
@@ -32,8 +33,9 @@ def folded(values: pa.Array) -> pa.Array:
 
 def numbers(values: pa.Array) -> pa.Array:
     """The numbers that the values spell, as floats; null for other values."""
-    if not pc.ascii_is_decimal(values).false_count:  # saves compiling the pattern
-        return values.cast(pa.float64())
+    if len(values) and not content(values).to_pybytes().translate(None, b"0123456789."):  # saves the pattern
+        with contextlib.suppress(pa.ArrowInvalid):
+            return values.cast(pa.float64())
     is_number = pc.match_substring_regex(values, f"^{NUMBER}$")
     return pc.if_else(is_number, values, pa.scalar(None, pa.string())).cast(pa.float64())
 

@@ -56,7 +56,11 @@ class PartIndex:
 
     def shapes(self, column: str) -> bytes | None:
         """The joined shapes of a column; None if they are unknown."""
-        return self._section(layout.SHAPES, _SHAPES).get(column)
+        return self.all_shapes().get(column)
+
+    def all_shapes(self) -> dict[str, bytes]:
+        """The same for all columns whose shapes are known."""
+        return self._section(layout.SHAPES, _SHAPES)
 
     def text_shapes(self) -> pa.Array | None:
         """The shape of each text, as a dictionary array; None if they are unknown."""
@@ -97,7 +101,7 @@ class PartIndex:
 
     def preload(self) -> int:
         """Cache the shapes and the small cubes; returns the memory that they take."""
-        self.shapes(layout.TEXT_COLUMN)
+        self.all_shapes()
         size = self.entry.sections[layout.SHAPES].full_size
         for number in range(len(self.entry.cubes)):
             if (cube_bytes := self.entry.sections[f"{layout.CUBE}{number}"].full_size) <= SMALL_CUBE_BYTES:
