@@ -138,6 +138,7 @@ class Sealer:
         """Import the modules that need pyarrow, outside the event loop."""
         for module in ("maintenance.sealing", "log.read_ahead", "read.pages", "read.counts", "read.fields"):
             await self._journal.in_thread(partial(importlib.import_module, f"nodes.storage.{module}"))
+        await self._journal.in_thread(partial(importlib.import_module, "pyarrow.acero"))  # or the first count would
 
     async def _seal(self, read: "Callable[[Log], list[SealInput]]") -> bool:
         import pyarrow as pa  # noqa: PLC0415
