@@ -48,6 +48,7 @@ def encode_large(
         sums += _sums(records, limits, rest)
         file.add_part(writer.row_groups(records, limits.group_rows, rest))
         del records
+        pa.default_memory_pool().release_unused()  # it frees only this thread's memory, and the next part has another
         pa.default_memory_pool().release_unused()
         yield None
     new = NewSegment(*file.finish(), total(sums))
