@@ -67,7 +67,7 @@ class UnindexedSegments:
 
 
 class Preloader:
-    """Loads the footers of the newest files and most of their indexes, so that the first search is quick, too."""
+    """Loads what most searches need of the newest indexes on the disk, so that the first search is quick, too."""
 
     def __init__(self) -> None:
         self._loaded: dict[str, tuple[int, int]] = {}  # the parts and the bytes of each segment
@@ -85,7 +85,6 @@ class Preloader:
 def _preload(log: Log, segment: Segment) -> tuple[int, int]:
     if not log.segments.is_remote(segment):
         with contextlib.suppress(StoreError):  # the damage is noted
-            reader = log.file_reader(segment)
-            indexes, _ = reader.indexes, reader.footer
+            indexes = log.file_reader(segment).indexes
             return max(len(indexes), 1), sum(index.preload() for index in indexes)
     return 1, 0
