@@ -85,10 +85,10 @@ async def costs(count):
     }.items():
         with measured(name):
             await work()
+    await journal.require_checked_catalog()  # once, before the first rewrite
     with running(journal), measured("jobs"):
         await journal.commit([range_of(messages(41)[40:], after=40)], None)
         await asyncio.sleep(40)
-    await journal.load(12, 0, 0)  # the first one checks the catalog
     with measured("retention"):
         assert 2 * ROWS == await expire(journal, ids.last_id(BEGIN_MS - (46 + count) * HOUR_MS - 1), above_bytes=1)
     return figures
