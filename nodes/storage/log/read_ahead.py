@@ -25,8 +25,8 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
     )
     count = MOST_SEGMENTS if course.is_scan else min(GROWTH ** len({*missed} - {first.name}), MOST_SEGMENTS)
     names = None if course.reads_texts else tuple(miss.columns)
-    if course.is_scan and set(miss.columns) <= {"time"}:  # indexes may spare it the texts
-        names = tuple(miss.columns)
+    if course.is_scan and not miss.columns:  # indexes come first, because they may spare it the rows
+        names = ()
     if course.is_scan and miss.group is not None and (reader := log.file_reader(first)).footer.parts:
         parts = _parts(course, reader)
         return [
