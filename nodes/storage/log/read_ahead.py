@@ -25,7 +25,7 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
     )
     count = MOST_SEGMENTS if course.is_scan else min(GROWTH ** len({*missed} - {first.name}), MOST_SEGMENTS)
     names = None if course.reads_texts else tuple(miss.columns)
-    if course.is_scan and not miss.columns:  # indexes come first, because they may spare it the rows
+    if course.is_scan and not miss.columns:  # fetch only the indexes, which may rule out the rows
         names = ()
     if course.is_scan and miss.group is not None and (reader := log.file_reader(first)).footer.parts:
         parts = _parts(course, reader)
@@ -62,5 +62,5 @@ def _parts(course: Course, reader: FileReader) -> list[range]:
     if not is_needed:
         first_ids, last_ids = reader.footer.first_ids, reader.footer.last_ids
         is_needed = [last_ids[part[-1]] > course.after and first_ids[part[0]] < course.before for part in reader.parts]
-    parts = list(itertools.compress(reader.parts, is_needed)) if any(is_needed) else []
+    parts = list(itertools.compress(reader.parts, is_needed))
     return parts[::-1] if course.newest_first else parts

@@ -1,7 +1,7 @@
 """Divides a scan into windows: consecutive ranges of ids, each with a bounded amount of work.
 
 Windows start small, so that a search with many hits reads little, and grow so that a full scan has few of them. They
-end where a row group ends, which saves reading ids. A part whose index spares the scan its rows counts for little.
+end where a row group ends, which saves reading ids. A window may span many parts that need only their index.
 """
 
 import bisect

@@ -52,7 +52,7 @@ class UnindexedSegments:
         return None
 
     async def _lacks_index(self, segment: Segment) -> bool:
-        """Manifests do not say whether an object has one. Fetching that is skipped for large ones, which all do."""
+        """True if a segment needs an index and has none. Large objects always have one, so they are not fetched."""
         limits = self._journal.sizes
         if segment.messages < limits.indexed_rows or (segment.is_archived and is_large(segment, limits)):
             return False

@@ -1,4 +1,4 @@
-"""Decides from the index of a part where a term cannot match. In doubt it may, or messages would be missed."""
+"""Uses the index of a part to skip rows and columns that cannot match. It never skips a possible match."""
 
 import functools
 from collections.abc import Callable
@@ -26,7 +26,7 @@ _word_keys = functools.lru_cache(maxsize=4 * MOST_WORDS)(id_filter.keys_of_word)
 
 @functools.lru_cache(maxsize=256)
 def uses_indexes(search: Search) -> bool:
-    """False for a search that is too long for them."""
+    """False if a search has too many words to use indexes."""
     terms = [term for term, _ in tree.terms(condition_of(search))]
     return sum(max(1, len(list(words.required_by(term)))) for term in terms) <= MOST_WORDS
 
