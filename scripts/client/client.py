@@ -8,7 +8,7 @@ import re
 import ssl
 import time
 import warnings
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, SupportsIndex
 from urllib.parse import quote
 
@@ -16,7 +16,7 @@ from .connection import EVENTS, FIRST_PAUSE_S, LINES, Connection
 from .context import stored_context
 from .errors import BrokenStreamError, HintWarning, TruncatedWarning, UnavailableError
 from .keys import new_key, new_keys
-from .messages import BATCH_BYTES, BATCH_MESSAGES, Message, Sent, Value, batches, encoded, message_line
+from .messages import BATCH_BYTES, BATCH_MESSAGES, Lookahead, Message, Sent, Value, batches, encoded, message_line
 from .records import KEY, MSG, TIME
 from .search import (
     PAGE_MESSAGES,
@@ -137,7 +137,24 @@ class Client:
             message_line(key, message) if isinstance(message, str) else message_line(key, *message)
             for key, message in zip(new_keys(), messages, strict=False)
         )
-        return [Sent(one.get("id", ""), one.get("message", "")) for one in self.store(lines)]
+        bodies, results, sent = Lookahead(batches(lines)), list[dict[str, Any]](), list[Sent]()
+
+        def convert_results() -> None:
+            sent.extend([Sent(result.get("id", ""), result.get("message", "")) for result in results])
+            results.clear()
+
+        def meanwhile() -> None:
+            convert_results()
+            if isinstance(messages, Collection):  # an iterator may block, and would lose what a failure leaves unsent
+                bodies.prepare()
+
+        for body in bodies:
+            answer, _ = self._connection.answer(
+                "POST", "/v1/messages", body, {"Content-Type": LINES}, meanwhile=meanwhile
+            )
+            results += answer["results"]
+        convert_results()
+        return sent
 
     def store(
         self,

@@ -29,6 +29,7 @@ EVENTS, LINES = "text/event-stream", "application/x-ndjson"
 PART_BYTES = 65_536  # limit of one read of a streamed response
 
 Result = TypeVar("Result")
+_Body = bytes | Iterator[bytes] | None
 
 
 class Endpoint(NamedTuple):
@@ -96,11 +97,13 @@ class Connection:
         may_repeat: bool = True,
         retry_s: float | None = None,
         timeout_s: float = ANSWER_S,
+        meanwhile: Callable[[], object] | None = None,
     ) -> tuple[dict[str, Any], Mapping[str, str]]:
         """The JSON object and the headers of a response.
 
         Unless it `may_repeat`, a request is not retried once a facade may have received it. `retry_s` overrides that of
-        the connection. `timeout_s` limits the wait for one response.
+        the connection. `timeout_s` limits the wait for one response. `meanwhile` may be called in each attempt, between
+        sending the body and reading the response, and must not raise.
 
         Raises:
             RefusedError: the facade refuses the request.
@@ -108,7 +111,10 @@ class Connection:
         """
 
         def send(endpoint: Endpoint) -> tuple[dict[str, Any], Mapping[str, str]]:
-            response = self._request(endpoint, method, path, body, headers or {}, timeout_s=timeout_s)
+            sent, more = (
+                (_then(body, meanwhile), {"Content-Length": str(len(body))}) if body and meanwhile else (body, {})
+            )
+            response = self._request(endpoint, method, path, sent, {**(headers or {}), **more}, timeout_s=timeout_s)
             return _document(response), response.headers
 
         retry_s = self._retry_s if retry_s is None else retry_s
@@ -189,7 +195,7 @@ class Connection:
         endpoint: Endpoint,
         method: str,
         path: str,
-        body: bytes | None,
+        body: _Body,
         headers: Mapping[str, str],
         *,
         preload_content: bool = True,
@@ -208,7 +214,7 @@ class Connection:
         )
 
     def _last_request(
-        self, url: str, method: str, path: str, body: bytes | None, headers: dict[str, str]
+        self, url: str, method: str, path: str, body: _Body, headers: dict[str, str]
     ) -> urllib3.BaseHTTPResponse:
         """A request of a `__del__` at exit. Imports fail by then, and urllib3 has one in its code for responses."""
         parts = urlsplit(url)
@@ -238,6 +244,12 @@ class Connection:
                 pool = urllib3.PoolManager(**options)
             self._pools[key] = pool
         return pool
+
+
+def _then(body: bytes, work: Callable[[], object]) -> Iterator[bytes]:
+    """A body in one chunk. urllib3 asks for another one when it has sent that, which is the moment for `work`."""
+    yield body
+    work()
 
 
 def _document(response: urllib3.BaseHTTPResponse) -> dict[str, Any]:

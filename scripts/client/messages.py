@@ -112,3 +112,25 @@ def batches(lines: Iterable[bytes]) -> Iterator[bytes]:
             batch, size = [], 0
     if batch:
         yield b"".join(batch)
+
+
+class Lookahead(Iterator[bytes]):
+    """Some bodies, of which the next one can be made before it is needed."""
+
+    def __init__(self, bodies: Iterator[bytes]) -> None:
+        self._bodies = bodies
+        self._prepared: bytes | Exception | None = None
+
+    def prepare(self) -> None:
+        """Make the next body. An error, like the end, is raised only when its turn comes."""
+        if self._prepared is None:
+            try:
+                self._prepared = next(self._bodies)
+            except Exception as error:
+                self._prepared = error
+
+    def __next__(self) -> bytes:
+        prepared, self._prepared = self._prepared, None
+        if isinstance(prepared, Exception):
+            raise prepared
+        return prepared or next(self._bodies)

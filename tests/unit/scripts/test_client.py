@@ -130,6 +130,25 @@ def test_fields_may_have_any_value(serve):
         Client(NOBODY, "sec\nret")
 
 
+def test_a_list_is_sent_in_order_and_a_batch_with_a_defect_only_fails_in_its_turn(serve):
+    """The next batch is encoded while one is under way. That changes no retry, and nothing before an error."""
+    facade, texts = storing("503 Service Unavailable"), [str(number) for number in range(2_000)]
+    with Client(serve(facade), pause_s=0) as client:
+        assert len(client.send_many(texts)) == 2  # this facade has one result for each batch
+        with pytest.raises(TypeError):
+            client.send_many([*texts[:1_000], ()])
+    sent = [[json.loads(line)["msg"] for line in body.splitlines()] for body in facade.bodies]
+    assert [texts[:1_000], texts[:1_000], texts[1_000:], texts[:1_000]] == sent
+
+
+def test_an_iterator_keeps_the_messages_after_a_batch_that_fails(serve):
+    """A program can send the rest later."""
+    texts = map(str, range(2_000))
+    with Client(serve(Facade(("401 Unauthorized", "{}")))) as client, pytest.raises(RefusedError):
+        client.send_many(texts)
+    assert next(texts) == "1000"
+
+
 def test_a_refused_request_is_not_sent_again(serve):
     """A 4xx is final; the results of a batch in which some messages are wrong are no error."""
     facade = Facade(("413 Content Too Large", '{"message": "too long"}'))
