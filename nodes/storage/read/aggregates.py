@@ -1,20 +1,32 @@
 """Adds Arrow columns to the summaries of `common.query.summaries`."""
 
+import math
+
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.summaries import BUCKET_RATIO, EXACT_NUMBERS, VALUE_CHARACTERS, Summary, Tally
+from nodes.storage.segments import strings
 
+WAITING_NUMBERS = 100_000  # that are collected before the equal ones of each group are counted as points
 WAITING_POINTS = 40_000  # that are collected before they are merged
 BUCKETS = 80_000.0  # the logarithm of every positive float is within so many buckets of zero
 
 _POINTS = ["group", "sum", "min", "max", "count"]  # the columns for some close numbers; the group may be null
+_GROUPS = pa.dictionary(pa.int32(), pa.string())
 
 
 def first_of(columns: list[pa.Array]) -> pa.Array:
     """The first value that each message has in some columns, as a dictionary array."""
     first = columns[0] if len(columns) == 1 else pc.coalesce(*(column.cast(pa.string()) for column in columns))
     return first.dictionary_encode()
+
+
+def numbers_of(column: pa.Array) -> pa.Array:
+    """The numbers that a dictionary array spells, as another one; infinity stands for other values."""
+    numbers = strings.numbers(column.dictionary)
+    numbers = numbers.fill_null(math.inf) if numbers.null_count else numbers
+    return pa.DictionaryArray.from_arrays(column.indices, numbers, safe=False)
 
 
 def groups(column: pa.Array, *, keeps_empty: bool = False) -> pa.Array:
@@ -41,31 +53,36 @@ class NumberTable:
     """The numbers of one step with their groups, in Arrow: Python would need long for each of their many points."""
 
     def __init__(self) -> None:
+        self._numbers: list[pa.Array] = []  # dictionary arrays that are not yet among the points
+        self._groups: list[pa.Array] = []  # of those numbers
+        self._waiting = 0  # their total length
         self._tables: list[pa.Table] = []  # of _POINTS
         self._limit = WAITING_POINTS
 
     def __len__(self) -> int:
+        """The points, without up to WAITING_NUMBERS numbers."""
         return sum(map(len, self._tables))
 
     def add(self, numbers: pa.Array, groups: pa.Array | None) -> None:
-        """Add the finite ones of some numbers. Both are dictionary arrays."""
-        size, is_valid = pa.scalar(len(numbers.dictionary), pa.int64()), numbers.indices.is_valid()
-        indices = numbers.indices.filter(is_valid)
-        if groups is not None:
-            codes = groups.indices.filter(is_valid).fill_null(len(groups.dictionary))
-            indices = pc.add(pc.multiply(codes, size), indices)
-        pairs, counts = indices.value_counts().flatten()
-        codes = pc.divide(pairs, size)
-        values = numbers.dictionary.take(pc.subtract(pairs, pc.multiply(codes, size)))
-        names = pa.concat_arrays([*([] if groups is None else [groups.dictionary]), pa.nulls(1, pa.string())])
-        table = pa.table([names.take(codes), pc.multiply(values, counts), values, values, counts], names=_POINTS)
-        self._tables.append(table.filter(pc.is_finite(values)))
+        """Add the finite ones of some numbers. Both are dictionary arrays, without null in their dictionaries."""
+        if numbers.null_count == len(numbers):
+            return
+        if numbers.null_count:
+            rows = pc.indices_nonzero(numbers.indices.is_valid())
+            numbers, groups = numbers.take(rows), None if groups is None else groups.take(rows)
+        self._numbers.append(_compact(numbers))
+        self._groups.append(pa.nulls(len(numbers), _GROUPS) if groups is None else _compact(groups))
+        self._waiting += len(numbers)
+        if self._waiting > WAITING_NUMBERS:
+            self._count_waiting()
         if len(self) > self._limit:
             self._tables = [_merged(pa.concat_tables(self._tables))]
             self._limit = len(self) + WAITING_POINTS
 
     def add_to(self, summary: Summary) -> None:
         """Add the distribution of all numbers to a summary, and that of each group."""
+        if self._waiting:
+            self._count_waiting()
         if not len(self):
             return
         grouped = _merged(pa.concat_tables(self._tables))
@@ -75,6 +92,25 @@ class NumberTable:
         distributions = table.group_by("group", use_threads=False).aggregate(members)
         for value, *distribution in zip(*distributions.to_pydict().values(), strict=True):
             summary.numbers[value].add(*distribution)
+
+    def _count_waiting(self) -> None:
+        """Make one point of the equal numbers of each group. The more batches it covers, the fewer points remain."""
+        numbers, groups = pa.concat_arrays(self._numbers), pa.concat_arrays(self._groups)
+        self._numbers, self._groups, self._waiting = [], [], 0
+        size = pa.scalar(len(numbers.dictionary), pa.int64())
+        codes = groups.indices.fill_null(len(groups.dictionary)) if groups.null_count else groups.indices
+        pairs, counts = pc.add(pc.multiply(codes, size), numbers.indices).value_counts().flatten()
+        codes = pc.divide(pairs, size)
+        values = numbers.dictionary.take(pc.subtract(pairs, pc.multiply(codes, size)))
+        names = pa.concat_arrays([groups.dictionary, pa.nulls(1, pa.string())])
+        table = pa.table([names.take(codes), pc.multiply(values, counts), values, values, counts], names=_POINTS)
+        is_finite = pc.is_finite(values)
+        self._tables.append(table.filter(is_finite) if is_finite.false_count else table)
+
+
+def _compact(column: pa.Array) -> pa.Array:
+    """A dictionary array whose dictionary is no longer than itself, so that a short slice is cheap to concatenate."""
+    return column.dictionary_decode().dictionary_encode() if len(column.dictionary) > len(column) else column
 
 
 def _merged(points: pa.Table) -> pa.Table:

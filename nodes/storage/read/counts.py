@@ -20,7 +20,6 @@ from nodes.storage.log.snapshot import Log
 from nodes.storage.read import aggregates, filters
 from nodes.storage.read.cube_counts import CubeCounter, StepPart
 from nodes.storage.read.limits import ScanLimits
-from nodes.storage.segments import strings
 from nodes.storage.segments.batch import Batch
 
 POINT_BYTES = 12  # of one point of a distribution in a reply
@@ -119,10 +118,7 @@ def _slices(
     elif named := [column for name in request.by for column in filters.columns_named(batch, name)]:
         columns["group"] = aggregates.groups(aggregates.first_of(named))
     if request.of and (named := filters.columns_named(batch, request.of)):
-        spelled = aggregates.first_of(named)
-        columns["number"] = pa.DictionaryArray.from_arrays(
-            spelled.indices, strings.numbers(spelled.dictionary), safe=False
-        )
+        columns["number"] = aggregates.numbers_of(aggregates.first_of(named))
     if not columns:
         yield begin_ms, StepPart(mask.true_count, {})
         return
