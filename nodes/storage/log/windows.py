@@ -110,8 +110,13 @@ def _is_summarised(shortcuts: Shortcuts, bounds: tuple[str, str], reader: Reader
     return part.is_between(*bounds) and reader.shows_all(part.rows) and shortcuts.is_summarised(part)
 
 
+def _is_wanted(shortcuts: Shortcuts, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
+    """True if a part becomes a batch."""
+    return part.overlaps(*bounds) and (_is_summarised(shortcuts, bounds, reader, part) or shortcuts.may_match(part))
+
+
 def _needs_rows(shortcuts: Shortcuts, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
-    return part.overlaps(*bounds) and not _is_summarised(shortcuts, bounds, reader, part) and shortcuts.may_match(part)
+    return _is_wanted(shortcuts, bounds, reader, part) and not _is_summarised(shortcuts, bounds, reader, part)
 
 
 def _bounds(after: str, before: str, end: str | None, newest_first: bool) -> tuple[str, str]:
@@ -231,8 +236,8 @@ def _pieces(
     if not reader.indexes:
         return [(reader, reader.rows_between(after, before), None)]
     pieces: list[tuple[Reader, range, PartIndex | None]] = []
-    for part in (part for part in reader.indexes if part.overlaps(after, before)):
-        if _is_summarised(shortcuts, (after, before), reader, part) or shortcuts.may_match(part):
+    for part in reader.indexes:
+        if _is_wanted(shortcuts, (after, before), reader, part):
             rows = part.rows if part.is_between(after, before) else reader.rows_between(after, before)
             pieces.append((reader, range(max(rows.start, part.rows.start), min(rows.stop, part.rows.stop)), part))
     return pieces

@@ -12,8 +12,8 @@ WAITING_NUMBERS = 100_000  # that are collected before the equal ones of each gr
 WAITING_POINTS = 40_000  # that are collected before they are merged
 BUCKETS = 80_000.0  # the logarithm of every positive float is within so many buckets of zero
 
-_POINTS = ["group", "sum", "min", "max", "count"]  # the columns for some close numbers; the group may be null
-_GROUPS = pa.dictionary(pa.int32(), pa.string())
+_POINTS = ["group", "sum", "min", "max", "count"]  # the columns for some close numbers
+_GROUPS = pa.dictionary(pa.int32(), pa.string())  # the type of the first; it is null for numbers without a group
 
 
 def first_of(columns: list[pa.Array]) -> pa.Array:
@@ -59,9 +59,11 @@ class NumberTable:
         self._tables: list[pa.Table] = []  # of _POINTS
         self._limit = WAITING_POINTS
 
-    def __len__(self) -> int:
-        """The points, without up to WAITING_NUMBERS numbers."""
-        return sum(map(len, self._tables))
+    def exceeds(self, points: int) -> bool:
+        """True if it has more than so many points."""
+        if self._waiting and self._points() + self._waiting > points:
+            self._count_waiting()
+        return self._points() > points
 
     def add(self, numbers: pa.Array, groups: pa.Array | None) -> None:
         """Add the finite ones of some numbers. Both are dictionary arrays, without null in their dictionaries."""
@@ -75,23 +77,26 @@ class NumberTable:
         self._waiting += len(numbers)
         if self._waiting > WAITING_NUMBERS:
             self._count_waiting()
-        if len(self) > self._limit:
-            self._tables = [_merged(pa.concat_tables(self._tables))]
-            self._limit = len(self) + WAITING_POINTS
 
     def add_to(self, summary: Summary) -> None:
         """Add the distribution of all numbers to a summary, and that of each group."""
         if self._waiting:
             self._count_waiting()
-        if not len(self):
+        if not self._points():
             return
-        grouped = _merged(pa.concat_tables(self._tables))
-        together = _merged(grouped.set_column(0, "group", pa.repeat("", len(grouped))))
-        members = [("sum", "sum"), ("min", "min"), ("max", "list"), ("count", "list")]
-        table = pa.concat_tables([together, grouped.drop_null()]).sort_by("max")  # a facade sorts these faster
-        distributions = table.group_by("group", use_threads=False).aggregate(members)
-        for value, *distribution in zip(*distributions.to_pydict().values(), strict=True):
-            summary.numbers[value].add(*distribution)
+        grouped = together = _merged(pa.concat_tables(self._tables))
+        if grouped["group"].null_count < len(grouped):
+            together = _merged(grouped.set_column(0, "group", pa.nulls(len(grouped), _GROUPS)))
+            members = [("sum", "sum"), ("min", "min"), ("max", "list"), ("count", "list")]
+            table = grouped.drop_null().sort_by("max")  # a facade sorts these faster
+            distributions = table.group_by("group", use_threads=False).aggregate(members)
+            for value, *distribution in zip(*distributions.to_pydict().values(), strict=True):
+                summary.numbers[value].add(*distribution)
+        points, weights = together.select(["max", "count"]).sort_by("max").to_pydict().values()
+        summary.numbers[""].add(pc.sum(together["sum"]).as_py(), pc.min(together["min"]).as_py(), points, weights)
+
+    def _points(self) -> int:
+        return sum(map(len, self._tables))
 
     def _count_waiting(self) -> None:
         """Make one point of the equal numbers of each group. The more batches it covers, the fewer points remain."""
@@ -102,10 +107,15 @@ class NumberTable:
         pairs, counts = pc.add(pc.multiply(codes, size), numbers.indices).value_counts().flatten()
         codes = pc.divide(pairs, size)
         values = numbers.dictionary.take(pc.subtract(pairs, pc.multiply(codes, size)))
-        names = pa.concat_arrays([groups.dictionary, pa.nulls(1, pa.string())])
-        table = pa.table([names.take(codes), pc.multiply(values, counts), values, values, counts], names=_POINTS)
+        if groups.null_count:
+            codes = pc.if_else(pc.less(codes, len(groups.dictionary)), codes, None)
+        groups = pa.DictionaryArray.from_arrays(codes.cast(pa.int32()), groups.dictionary, safe=False)
+        table = pa.table([groups, pc.multiply(values, counts), values, values, counts], names=_POINTS)
         is_finite = pc.is_finite(values)
         self._tables.append(table.filter(is_finite) if is_finite.false_count else table)
+        if self._points() > self._limit:
+            self._tables = [_merged(pa.concat_tables(self._tables))]
+            self._limit = self._points() + WAITING_POINTS
 
 
 def _compact(column: pa.Array) -> pa.Array:
@@ -115,14 +125,16 @@ def _compact(column: pa.Array) -> pa.Array:
 
 def _merged(points: pa.Table) -> pa.Table:
     """Merge the equal points of each group, and in a group of over EXACT_NUMBERS numbers those of each bucket."""
-    names, numbers = points["group"].combine_chunks().dictionary_encode("encode"), points["max"]
+    names, numbers = points["group"].combine_chunks(), points["max"]
     table, keys = points.set_column(0, "group", names.indices), numbers
     if pc.sum(points["count"], min_count=0).as_py() > EXACT_NUMBERS:
-        sizes = table.group_by("group", use_threads=False).aggregate([("count", "sum")])
-        large = sizes["group"].filter(pc.greater(sizes["count_sum"], EXACT_NUMBERS))
         logarithms = pc.max_element_wise(pc.floor(pc.logb(pc.abs(numbers), BUCKET_RATIO)), -BUCKETS)  # also of 0
-        buckets = pc.multiply(pc.add(logarithms, 2 * BUCKETS), pc.sign(numbers))
-        keys = pc.if_else(pc.is_in(names.indices, large), buckets, numbers)
+        keys = pc.multiply(pc.add(logarithms, 2 * BUCKETS), pc.sign(numbers))
+        if names.null_count < len(names):
+            sizes = table.group_by("group", use_threads=False).aggregate([("count", "sum")])
+            large = sizes["group"].filter(pc.greater(sizes["count_sum"], EXACT_NUMBERS))
+            keys = keys if len(large) == len(sizes) else pc.if_else(pc.is_in(names.indices, large), keys, numbers)
     totals = [("sum", "sum"), ("min", "min"), ("max", "max"), ("count", "sum")]
     merged = table.append_column("key", keys).group_by(["group", "key"], use_threads=False).aggregate(totals)
-    return pa.table([names.dictionary.take(merged["group"]), *merged.columns[2:]], names=_POINTS)
+    groups = pa.DictionaryArray.from_arrays(merged["group"].combine_chunks(), names.dictionary, safe=False)
+    return pa.table([groups, *merged.columns[2:]], names=_POINTS)

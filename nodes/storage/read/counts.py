@@ -5,7 +5,7 @@ import heapq
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from operator import itemgetter
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 import pyarrow as pa
 
@@ -24,7 +24,15 @@ from nodes.storage.segments.batch import Batch
 
 POINT_BYTES = 12  # of one point of a distribution in a reply
 
-_Matches: TypeAlias = pa.RecordBatch | StepPart  # in one step
+
+class _CountedRows(NamedTuple):
+    """Matches that a cube has counted, so that only their numbers are taken from the rows."""
+
+    counted: StepPart
+    rows: pa.RecordBatch
+
+
+_Matches: TypeAlias = pa.RecordBatch | StepPart | _CountedRows  # in one step
 
 
 def scan(log: Log, request: Count, limits: ScanLimits) -> tuple[dict[int, SentSummary], str | None]:
@@ -37,7 +45,7 @@ def scan(log: Log, request: Count, limits: ScanLimits) -> tuple[dict[int, SentSu
 
     def by_step(batch: Batch) -> Iterable[tuple[int, _Matches]]:
         if batch.index and batch.is_whole_part and (counted := cubes.steps(batch.index)) is not None:
-            return counted
+            return _with_rows(counted, batch, request, limits) if request.of else counted
         return _slices(batch, request, limits, step_of)
 
     for window in filters.windows_of(
@@ -46,7 +54,7 @@ def scan(log: Log, request: Count, limits: ScanLimits) -> tuple[dict[int, SentSu
         limits,
         added_cost=len(request.by[1:]),
         reads_texts=filters.reads_texts(request.search),
-        is_summarised=lambda part: cubes.steps(part) is not None,
+        is_summarised=lambda part: not request.of and cubes.steps(part) is not None,
     ):
         for begin_ms, matches in heapq.merge(*map(by_step, window.batches), key=itemgetter(0)):
             if begin_ms != steps.begin_ms:
@@ -79,16 +87,22 @@ class _Steps:
         if isinstance(matches, StepPart):
             self.current.messages += matches.messages
             self.current.values.add(matches.groups.items(), has_more=False)
-            return
-        self.current.messages += len(matches)
-        if (groups := matches["group"] if "group" in matches.column_names else None) is not None:
-            aggregates.add_values(self.current.values, groups)
-        if "number" in matches.column_names:
-            self._numbers.add(matches["number"], groups)
+        elif isinstance(matches, _CountedRows):
+            self.add(matches.counted)
+            self._add_numbers(matches.rows)
+        else:
+            self.current.messages += len(matches)
+            if "group" in matches.column_names:
+                aggregates.add_values(self.current.values, matches["group"])
+            self._add_numbers(matches)
+
+    def _add_numbers(self, rows: pa.RecordBatch) -> None:
+        if "number" in rows.column_names:
+            self._numbers.add(rows["number"], rows["group"] if "group" in rows.column_names else None)
 
     def is_full(self) -> bool:
-        size = self._bytes + POINT_BYTES * len(self._numbers)
-        return len(self._finished) + 1 == PAGE_MESSAGES or size > PAGE_BYTES
+        room = (PAGE_BYTES - self._bytes) // POINT_BYTES
+        return len(self._finished) + 1 == PAGE_MESSAGES or self._numbers.exceeds(room)
 
     def result(self) -> dict[int, SentSummary]:
         self._finish(SENT_VALUES)
@@ -112,13 +126,7 @@ def _slices(
         return
     first_ms, last_ms = batch.time_bounds()
     begin_ms, end_ms = step_of(first_ms)
-    columns = {} if last_ms < end_ms else {"time": batch.times()}
-    if request.by_level:
-        columns["group"] = batch.levels()
-    elif named := [column for name in request.by for column in filters.columns_named(batch, name)]:
-        columns["group"] = aggregates.groups(aggregates.first_of(named))
-    if request.of and (named := filters.columns_named(batch, request.of)):
-        columns["number"] = aggregates.numbers_of(aggregates.first_of(named))
+    columns = _columns(batch, request) | ({} if last_ms < end_ms else {"time": batch.times()})
     if not columns:
         yield begin_ms, StepPart(mask.true_count, {})
         return
@@ -131,3 +139,28 @@ def _slices(
         length = bisect.bisect_left(times, end_ms, key=pa.Int64Scalar.as_py)
         yield begin_ms, rest[:length]
         rest = rest[length:]
+
+
+def _with_rows(
+    counted: list[tuple[int, StepPart]], batch: Batch, request: Count, limits: ScanLimits
+) -> Iterator[tuple[int, _Matches]]:
+    """The steps that a cube has counted, with their rows. The counts tell where a step ends, so no time is read."""
+    if not counted or "number" not in (columns := _columns(batch, request)):
+        yield from counted
+        return
+    mask = filters.matching(batch, request.search, limits)
+    rest = pa.record_batch(columns).filter(mask) if mask.false_count else pa.record_batch(columns)
+    for begin_ms, step in counted:
+        yield begin_ms, _CountedRows(step, rest[: step.messages])
+        rest = rest[step.messages :]
+
+
+def _columns(batch: Batch, request: Count) -> dict[str, pa.Array]:
+    columns = {}
+    if request.by_level:
+        columns["group"] = batch.levels()
+    elif named := [column for name in request.by for column in filters.columns_named(batch, name)]:
+        columns["group"] = aggregates.groups(aggregates.first_of(named))
+    if request.of and (named := filters.columns_named(batch, request.of)):
+        columns["number"] = aggregates.numbers_of(aggregates.first_of(named))
+    return columns

@@ -37,8 +37,7 @@ class CubeCounter:
         terms = [term for term, _ in tree.terms(self._condition)]
         self._fields = {term.subject for term in terms if isinstance(term.subject, str)}.union(request.by)
         self._is_possible = (
-            not request.of
-            and pruning.uses_indexes(request.search)
+            pruning.uses_indexes(request.search)
             and all(term.subject not in (Builtin.TEXT, Builtin.ANY_TEXT) and pruning.is_cheap(term) for term in terms)
             and all(map(str.isascii, self._fields))
         )

@@ -158,15 +158,21 @@ async def searched(journal, search, after="", before="", *, newest_first=False):
     return [message.id for message in page.entries]
 
 
-async def counted(journal, request):
-    """The messages and the groups of each step."""
+def numbers_of(step):
+    """All numbers of each group of a step that has few."""
+    pairs = {value: zip(numbers.points, numbers.weights, strict=True) for value, numbers in step.numbers.items()}
+    return {value: sorted(point for point, weight in pairs[value] for _ in range(weight)) for value in pairs}
+
+
+async def counted(journal, request, describe=lambda step: (step.messages, step.values.counts)):
+    """The messages and the groups of each step, or another description of it."""
     steps = defaultdict(Summary)
     while True:
         reply = await journal.count(request)
         for step, summary in zip(reply.steps, reply.summaries, strict=True):
             summary.add_to(steps[step.begin_ms])
         if reply.next is None:
-            return {begin_ms: (step.messages, step.values.counts) for begin_ms, step in steps.items()}
+            return {begin_ms: describe(step) for begin_ms, step in steps.items()}
         request = replace(request, after=reply.next)
 
 
@@ -230,8 +236,12 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         count = Count(step_ms=step_ms, search=search, by=by, by_level=by_level, top=1_000, **bounds)
         survey = Survey(search=search, name=rng.choice(NAMES if seed % 2 else ["", "", *NAMES]), **bounds)
         indexed = await counted(journal, count), await surveyed(journal, survey)
+        statistics = replace(count, of=rng.choice(["took", "took", "status", "never"]))
+        numbers = await counted(journal, statistics, numbers_of)
+        assert indexed[0] == await counted(journal, statistics), statistics
         with patched(FileReader, "indexes", ()):
             assert (await counted(journal, count), await surveyed(journal, survey)) == indexed, (count, survey)
+            assert await counted(journal, statistics, numbers_of) == numbers, statistics
 
 
 def test_a_value_that_matches_a_pattern_has_the_words_that_the_pattern_requires():
