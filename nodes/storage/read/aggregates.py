@@ -90,7 +90,8 @@ class NumberTable:
             members = [("sum", "sum"), ("min", "min"), ("max", "list"), ("count", "list")]
             table = grouped.drop_null().sort_by("max")  # a facade sorts these faster
             distributions = table.group_by("group", use_threads=False).aggregate(members)
-            for value, *distribution in zip(*distributions.to_pydict().values(), strict=True):
+            columns = distributions["group"].cast(pa.string()), *distributions.columns[1:]  # strings convert faster
+            for value, *distribution in zip(*(column.to_pylist() for column in columns), strict=True):
                 summary.numbers[value].add(*distribution)
         points, weights = together.select(["max", "count"]).sort_by("max").to_pydict().values()
         summary.numbers[""].add(pc.sum(together["sum"]).as_py(), pc.min(together["min"]).as_py(), points, weights)
