@@ -3,26 +3,22 @@
 import asyncio
 import contextlib
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
 
 import structlog
 
 from common.errors import StoreError
-from nodes.storage.log.writer import ChangedError, LogWriter
+from nodes.storage.log.writer import ChangedError
 from nodes.storage.maintenance import merge_policy, patrol, settling
 from nodes.storage.maintenance.indexing import Preloader, UnindexedSegments
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.maintenance.merge_planner import MergePlanner
-from nodes.storage.maintenance.merge_policy import Merge
-from nodes.storage.maintenance.pace import LargeMergePace, Pace
+from nodes.storage.maintenance.pace import Pace
+from nodes.storage.maintenance.replacing import LargeMerger, Replacement
 from nodes.storage.maintenance.sealer import Sealer
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Tier
-
-if TYPE_CHECKING:
-    from nodes.storage.maintenance.rewriting import NewSegment
 
 logger = structlog.get_logger()
 
@@ -32,15 +28,7 @@ BLOCKED_S = 1.0  # that pause while a segment cannot be read
 WASTE = 1 / 8  # share of expired rows at which a segment is rewritten,
 EXPIRED_S = 3_600.0  # and the interval in which all others with expired rows are
 HELD_BACK_S = 0.25  # pause after which a large merge looks again whether ingestion is still heavy
-RETRY_LARGE_S = 60.0  # pause before the next large merge after one has failed, as on a full disk
 RELEASE_S = 30.0  # time for which `compact` waits for reads that keep space in use
-
-
-class _LargeMerge(NamedTuple):
-    """A merge that is under way. Its result is only in memory."""
-
-    sources: Sequence[Segment]
-    steps: "Iterator[NewSegment | None]"
 
 
 class Compactor:
@@ -53,14 +41,12 @@ class Compactor:
 
     def __init__(self, journal: JobHost, sealer: Sealer) -> None:
         self._journal, self._segments, self._sealer = journal, journal.segments, sealer
-        self._rest = Pace(journal.last_arrival, journal.sleep).rest
+        self._prepare = partial(Replacement.prepare, journal, sealer, Pace(journal.last_arrival, journal.sleep).rest)
         self._woken = asyncio.Event()
         self._blocked_by = ""
         self.lock, self.error = asyncio.Lock(), ""
         self._planner = MergePlanner(journal, Tier.FILE, self._may_merge)
-        self._large_pace = LargeMergePace(journal.last_arrival, lambda: asyncio.get_running_loop().time())
-        self._large: _LargeMerge | None = None
-        self._large_due_s, self._was_interrupted = -math.inf, False
+        self._large = LargeMerger(journal, self._prepare)
         self._unindexed, self._indexed = UnindexedSegments(journal, Tier.FILE), 0
         self._preloader = Preloader()
         self._compactions: list[int] = []  # the last arrival that each running `compact` covers
@@ -175,30 +161,19 @@ class Compactor:
     async def merge(self, *, eager: bool = False) -> bool:
         """Do one merge, or one part of a large one; False if none is worth it. See `merge_policy`.
 
-        Other jobs run between the parts, and under heavy ingestion other merges. If one of them changes a source, the
-        large merge is given up, and the next one runs without pauses, as an eager one does.
+        While heavy ingestion holds a large merge back, it does other merges, or waits briefly.
         """
-        is_held_back = bool(self._large) and not eager and not self._large_pace.allows(1)
-        async with self.lock:
-            with contextlib.suppress(ChangedError):  # the sealer has just finished one of the sources
-                if self._large and not is_held_back:
-                    if not await self._continue_large(self._large):
-                        return True
-                elif not (merge := await self._planner.next(eager=eager, allows_large=not is_held_back)):
-                    await asyncio.sleep(HELD_BACK_S if is_held_back else 0)
-                    return is_held_back
-                elif merge.is_large:
-                    if not eager and asyncio.get_running_loop().time() < self._large_due_s:
-                        return False
-                    self._large = _LargeMerge(merge.sources, await self._steps(merge))
-                    if not (eager or self._was_interrupted):
-                        return True
-                    while self._large:  # with the lock, so that a trickle of erasures cannot undo it again and again
-                        await self._continue_large(self._large)
-                else:
-                    await self._replace(merge.sources, await self._steps(merge))
-        await self.sweep()
-        return True
+        is_held_back = not eager and self._large.must_wait()
+        try:
+            async with self.lock:
+                has_merged = await self._merge_next(eager=eager, allows_large=not is_held_back)
+        except ChangedError:  # the sealer has just finished one of the sources
+            has_merged = True
+        if not has_merged:
+            await asyncio.sleep(HELD_BACK_S if is_held_back else 0)
+        elif self._segments.needs_sweep:
+            await self.sweep()
+        return has_merged or is_held_back
 
     async def add_index(self) -> bool:
         """Rewrite a file of an earlier version, which gives it a search index; False if none is left."""
@@ -263,56 +238,15 @@ class Compactor:
             ]:
                 with contextlib.suppress(ChangedError):  # the sealer has just finished one of them
                     merge = merge_policy.rewrite_of(sources[0], self._journal.sizes)._replace(sources=sources)
-                    await self._replace(sources, await self._steps(merge))
+                    await (await self._prepare(merge)).finish()
 
-    async def _steps(self, merge: Merge) -> "Iterator[NewSegment | None]":
-        """The steps that encode the visible rows of some files, for a thread. They need no snapshot."""
-        journal = self._journal
-        await journal.require_checked_catalog()
-        if not (sources := [segment for segment in merge.sources if segment.messages]):
-            return iter(())
-        await self._sealer.load_pyarrow()
-        from nodes.storage.maintenance import rewriting  # noqa: PLC0415
-        from nodes.storage.segments import ordering  # noqa: PLC0415
-
-        for segment in sources:  # damage must not be copied under a new checksum
-            await journal.in_thread(partial(self._segments.verify, segment.name))
-        readers = await journal.in_background(lambda log: list(map(log.file_reader, sources)))
-        if merge.is_large:
-            return rewriting.encode_large(readers, journal.sizes, self._rest)
-        return rewriting.encode(ordering.in_segments(readers, journal.sizes), journal.sizes, self._rest)
-
-    async def _continue_large(self, large: "_LargeMerge") -> bool:
-        """Do the next step of the large merge; True if that has replaced its sources. Any error ends the merge."""
-        (sources, steps), self._large = large, None
-        entries = await self._journal.in_background(lambda log: [catalog.find(log.sql, old.name) for old in sources])
-        self._was_interrupted = any(not now or now.mask != old.mask for now, old in zip(entries, sources, strict=True))
-        if self._was_interrupted:
+    async def _merge_next(self, *, eager: bool, allows_large: bool) -> bool:
+        if allows_large and self._large.is_running:
+            await self._large.advance()
+            return True
+        if not (merge := await self._planner.next(eager=eager, allows_large=allows_large)):
             return False
-        try:
-            if new := await self._journal.in_thread(partial(next, steps)):
-                await self._replace(sources, iter([new]))
-            else:
-                self._large = large
-        except StoreError:
-            self._large_due_s = asyncio.get_running_loop().time() + RETRY_LARGE_S
-            raise
-        return bool(new)
-
-    async def _replace(self, old: Sequence[Segment], steps: "Iterator[NewSegment | None]") -> None:
-        """Replace files by the results of some steps. It holds one new file at a time."""
-        journal, written = self._journal, list["NewSegment"]()
-        while (new := await journal.in_thread(lambda: next(steps, False))) is not False:
-            if isinstance(new, tuple):
-                await journal.in_thread(partial(self._segments.write, new.segment.name, new.data))
-                written.append(new._replace(data=b""))
-        await journal.in_transaction(partial(_swap, old=old, written=written))
-
-
-def _swap(log: LogWriter, old: Sequence[Segment], written: Sequence["NewSegment"]) -> None:
-    entries = log.require_unchanged(old)
-    for segment in entries:
-        log.drop(segment.name)
-    stale, has_claims = max(segment.stale for segment in entries), all(segment.has_claims for segment in entries)
-    for _, segment, spans, sums in written:
-        log.add(segment._replace(stale=stale, has_claims=has_claims), spans, sums)
+        if merge.is_large:
+            return await self._large.start(merge, eager=eager)
+        await (await self._prepare(merge)).finish()
+        return True

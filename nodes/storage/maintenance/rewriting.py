@@ -39,21 +39,28 @@ def encode_large(
 ) -> Iterator[NewSegment | None]:
     """Encode the visible rows of some segments, at least one row, as one segment.
 
-    It yields None after each part, where the caller may pause or give up, and finally the segment. It holds one part,
-    the compressed file, and 8 bytes for each record. `change` may replace columns other than ids, keys and fields.
+    It yields None after each part, where the caller may pause or give up, and finally the segment. It holds a few row
+    groups, the input of one part's index, the compressed file, and 8 bytes for each record. `change` may replace
+    columns other than ids, keys and fields.
     """
-    file, sums = writer.FileWriter(_outline(readers, limits, rest), limits, rest), list[Sums]()
-    yield None
-    for records in map(change, ordering.in_segments(readers, limits)):
-        sums += _sums(records, limits, rest)
-        file.add_part(writer.row_groups(records, limits.group_rows, rest))
-        del records
-        pa.default_memory_pool().release_unused()  # it frees only this thread's memory, and the next part has another
+    sums = list[Sums]()
+
+    def counted(batch: pa.RecordBatch) -> pa.RecordBatch:
+        records = change(batch)
+        sums.extend(_sums(records, limits, rest))
         pa.default_memory_pool().release_unused()
+        return records
+
+    file = writer.FileWriter(_outline(readers, limits, rest), limits, rest)
+    _release_memory()
+    yield None
+    for part in ordering.in_parts(readers, limits):
+        file.add_part(writer.row_groups(map(counted, part), limits.group_rows, rest))
+        _release_memory()
         yield None
     new = NewSegment(*file.finish(), total(sums))
     del file
-    pa.default_memory_pool().release_unused()
+    _release_memory()
     yield new
 
 
@@ -77,3 +84,9 @@ def _sums(records: pa.RecordBatch, limits: SegmentLimits, rest: Callable[[], Non
         sums += sums_of(columns.checksums(records.slice(start, limits.group_rows)))
         rest()
     return sums
+
+
+def _release_memory() -> None:
+    """Allocators keep free memory for each thread, and the next step may run in another one."""
+    pa.default_memory_pool().release_unused()
+    pa.system_memory_pool().release_unused()  # that of zstd and of Python

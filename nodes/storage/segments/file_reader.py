@@ -174,7 +174,7 @@ class FileReader(Reader):
             return super().sums(rows)
 
         def checksums(group: int) -> pa.Array:
-            records = columns.decode(self._read_group(group), self.footer.fields)
+            records = columns.decode(self._read_group(group, self._ids(group)), self.footer.fields)
             return pa.array([crc for _, crc in columns.checksums(records)], pa.uint32())
 
         sums = []
@@ -194,7 +194,7 @@ class FileReader(Reader):
         """Yields one row group at a time, and skips those without a visible row."""
         for group, (start, stop) in enumerate(itertools.pairwise(self.footer.starts)):
             if 1 in self.visible[start:stop]:
-                rows = self._read_group(group)
+                rows = self._read_group(group, self.column("id", [group]))  # a merge must not fill the cache
                 yield columns.decode(
                     rows.filter(self.mask()[start:stop]) if self.segment.mask else rows, self.footer.fields
                 )
@@ -402,11 +402,10 @@ class FileReader(Reader):
         return self._cached(("id", group), lambda: self.column("id", [group]))
 
     def _whole_group(self, group: int) -> pa.RecordBatch:
-        return self._cached(group, lambda: self._read_group(group))
+        return self._cached(group, lambda: self._read_group(group, self._ids(group)))
 
-    def _read_group(self, group: int) -> pa.RecordBatch:
+    def _read_group(self, group: int, ids: pa.Array) -> pa.RecordBatch:
         """The columns that `columns.decode` needs. Even an empty one takes time to read."""
-        ids = self._ids(group)
         known = {"id": ids}
         if self._is_cached(("msg", group)):
             known["msg"] = self.texts(group)

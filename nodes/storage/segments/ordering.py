@@ -3,6 +3,7 @@
 import itertools
 import math
 from collections.abc import Callable, Iterator, Sequence
+from operator import itemgetter
 from typing import TypeVar
 
 import pyarrow as pa
@@ -42,24 +43,34 @@ def straggler_cuts(records: pa.RecordBatch) -> list[int]:
 
 
 def in_segments(readers: Sequence[Reader], limits: SegmentLimits) -> Iterator[pa.RecordBatch]:
+    """The result of `in_parts`, with each part as one batch."""
+    return (pa.concat_batches(list(part)) for part in in_parts(readers, limits))
+
+
+def in_parts(readers: Sequence[Reader], limits: SegmentLimits) -> Iterator[Iterator[pa.RecordBatch]]:
     """The visible records of some segments in id order, in about equal parts that fit a segment each.
 
-    It holds one part and one row group of each source. Of records with one id it keeps the last to arrive.
+    Each part must be read before the next. It holds one row group of each source that overlaps the current id. Of
+    records with one id it keeps the last to arrive.
     """
     rows = sum(reader.segment.messages for reader in readers)
     size = sum(reader.segment.share(reader.segment.content_bytes) for reader in readers)
     target = math.ceil(rows / math.ceil(max(rows / limits.segment_rows, size / limits.segment_bytes, 1)))
-    waiting, count, size = list[pa.RecordBatch](), 0, 0
-    for records in itertools.chain(ascending(readers, lambda reader: reader.records()), [None]):
-        if records is not None:
-            waiting.append(records)
-            count, size = count + len(records), size + pc.sum(content_sizes(records)).as_py()
-        while count and (records is None or count >= target or size > 1.25 * limits.segment_bytes):
-            joined = pa.concat_batches(waiting)
-            totals = pc.cumulative_sum(content_sizes(joined))
-            length = min(target, count, pc.search_sorted(totals, int(1.25 * limits.segment_bytes)).as_py() + 1)
-            waiting, count, size = [joined[length:]], count - length, size - totals[length - 1].as_py()
-            yield joined[:length]
+
+    def numbered() -> Iterator[tuple[int, pa.RecordBatch]]:
+        number = free_rows = free_bytes = 0
+        for records in ascending(readers, lambda reader: reader.records()):
+            start = 0
+            while start < len(records):
+                if not free_rows or free_bytes <= 0:
+                    number, free_rows, free_bytes = number + 1, target, int(1.25 * limits.segment_bytes)
+                totals = pc.cumulative_sum(content_sizes(records.slice(start, free_rows)))
+                length = min(len(totals), pc.search_sorted(totals, free_bytes).as_py() + 1)
+                yield number, records.slice(start, length)
+                start, free_rows = start + length, free_rows - length
+                free_bytes -= totals[length - 1].as_py()
+
+    return (map(itemgetter(1), part) for _, part in itertools.groupby(numbered(), itemgetter(0)))
 
 
 def ascending(readers: Sequence[R], read: Callable[[R], Iterator[pa.RecordBatch]]) -> Iterator[pa.RecordBatch]:

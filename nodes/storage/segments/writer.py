@@ -1,5 +1,6 @@
 """Encodes records as a segment file, one part at a time. A normal segment is one part, and a large one has several."""
 
+import io
 import itertools
 import zlib
 from collections import Counter, defaultdict
@@ -91,13 +92,20 @@ class _Group(Batch):
         )
 
 
+class _Sink(io.BytesIO):
+    """A file in memory. Unlike Arrow's, it grows without being copied, and becomes `bytes` without being copied."""
+
+    def close(self) -> None:
+        """Stay open: the garbage collector may finalise an abandoned ParquetWriter later, which then writes."""
+
+
 class FileWriter:
     """Writes a file into memory, part by part. `rest` is called between steps."""
 
     def __init__(self, outline: Outline, limits: SegmentLimits, rest: Callable[[], None]) -> None:
         self._outline, self._rest = outline, rest
         self._is_indexed = len(outline.hashes) >= limits.indexed_rows
-        self._sink = pa.BufferOutputStream()
+        self._sink = _Sink()
         self._parquet: pq.ParquetWriter = None
         self._footer = Footer(
             fields=outline.fields,
@@ -115,26 +123,28 @@ class FileWriter:
         self._keys: list[str] = []  # the lowest and the highest of each row group
         self._content_bytes = self._keyed = self._last_key_ms = 0
 
-    def add_part(self, groups: Sequence[_Group]) -> None:
+    def add_part(self, groups: Iterable[_Group]) -> None:
         """Write the result of `row_groups` for the next records. Every part of every file passes here."""
-        written = []
+        written, numbered = [], []
         for group in groups:
             self._rest()
-            written.append(self._add_group(group))
+            written.append(building.input_of(self._add_group(group)))
+            numbered.append(group.records.select(["origin", "sequence", "arrival"]))
+            del group  # before the next one is decoded
         if self._is_indexed:
             self._indexes.append(building.build(written, self._footer.fields, self._rest))
-        numbers = pa.concat_batches([group.records.select(["origin", "sequence", "arrival"]) for group in groups])
+        numbers = pa.concat_batches(numbered)
         spans, sequences = list(_spans(numbers)), dict[int, tuple[int, int]]()
         for origin, after, upto in spans:
             sequences[origin] = sequences.get(origin, (after + 1,))[0], upto
         first_arrival, last_arrival = pc.min_max(numbers["arrival"]).as_py().values()
-        self._parts.append(FilePart(len(groups), (first_arrival, last_arrival), sequences))
+        self._parts.append(FilePart(len(written), (first_arrival, last_arrival), sequences))
         self._spans += spans
 
     def finish(self) -> Encoded:
         """The file, after at least one part."""
         footer = self._footer
-        data = layout.attach(self._close(), self._indexes) if self._is_indexed else self._close()
+        data = self._close()
         first_arrival = min(part.arrivals[0] for part in self._parts)
         last_arrival = max(part.arrivals[1] for part in self._parts)
         segment = Segment(
@@ -196,17 +206,21 @@ class FileWriter:
             raise ValueError(f"a file has {footer.starts[-1]} rows, but hashes for {len(self._outline.hashes)}")
         self._parquet.add_key_value_metadata({FOOTER_KEY: msgspec.json.encode(footer)})
         self._parquet.close()
-        data = self._sink.getvalue()
-        if len(self._parts) == 1:
-            return bytes(data)
-        end = columns.footer_bytes(pa.BufferReader(data))
-        footer.parts, footer.offsets = self._parts, footers.row_group_offsets(end)
-        return b"".join([data[: len(data) - len(end)], footers.with_description(end, msgspec.json.encode(footer))])
+        end = columns.footer_bytes(pa.BufferReader(self._sink.getvalue()))
+        self._sink.seek(-len(end), io.SEEK_END)
+        if len(self._parts) > 1:
+            footer.parts, footer.offsets = self._parts, footers.row_group_offsets(end)
+            end = footers.with_description(end, msgspec.json.encode(footer))
+        if self._is_indexed:  # the footer has no offset that the index would move
+            self._sink.writelines(layout.serialised(self._indexes))
+        self._sink.write(end)
+        self._sink.truncate()
+        return self._sink.getvalue()
 
 
 def encode(records: pa.RecordBatch, limits: SegmentLimits, rest: Callable[[], None]) -> Encoded:
     """Encode RECORDS, at least one, with distinct and ascending ids, as one part; `rest` is called between steps."""
-    groups = row_groups(records, limits.group_rows, rest)
+    groups = list(row_groups([records], limits.group_rows, rest))
     names = frequent_fields(_field_counts(groups), len(records))
     repetitive = [name for name in names if _is_repetitive(groups, name)]
     hashes = sorted_hashes((group.records for group in groups), limits, rest)
@@ -215,13 +229,18 @@ def encode(records: pa.RecordBatch, limits: SegmentLimits, rest: Callable[[], No
     return file.finish()
 
 
-def row_groups(records: pa.RecordBatch, group_rows: int, rest: Callable[[], None]) -> list[_Group]:
-    """Cut the RECORDS of one part into row groups, and parse their fields."""
-    groups = []
-    for start, stop in itertools.pairwise(_group_starts(content_sizes(records), group_rows)):
-        rest()
-        groups.append(_Group(records[start:stop]))
-    return groups
+def row_groups(batches: Iterable[pa.RecordBatch], group_rows: int, rest: Callable[[], None]) -> Iterator[_Group]:
+    """Cut the RECORDS of one part into row groups, and parse their fields. It reads ahead by one batch."""
+    waiting = list[pa.RecordBatch]()
+    for batch in itertools.chain(batches, [None]):
+        table = pa.Table.from_batches(waiting if batch is None else [*waiting, batch])
+        starts = list(_group_starts(content_sizes(table).combine_chunks(), group_rows))
+        if batch is not None:
+            starts.pop()  # the last group may still grow
+        for start, stop in itertools.pairwise(starts):
+            rest()
+            yield _Group(*table[start:stop].combine_chunks().to_batches())
+        waiting = table[starts[-1] :].to_batches()
 
 
 def frequent_fields(counts: Mapping[str, int], part_rows: int) -> list[str]:
@@ -240,12 +259,17 @@ def sorted_hashes(batches: Iterable[pa.RecordBatch], limits: SegmentLimits, rest
     for batch, name in ((batch, name) for batch in batches for name in names):
         rest()
         hashes[f"{name}_hashes"] += columns.hashes(batch[name]), pa.nulls(batch[name].null_count, pa.uint32())
-    return pa.record_batch({name: pa.concat_arrays(arrays).sort() for name, arrays in hashes.items()})
+    return pa.record_batch({name: _sorted(pa.concat_arrays(arrays)) for name, arrays in hashes.items()})
 
 
 def content_sizes(records: pa.RecordBatch) -> pa.Array:
     """The bytes of text and fields of each record."""
     return pc.add(pc.binary_length(records["msg"]), pc.binary_length(records["fields"])).cast(pa.int64())
+
+
+def _sorted(hashes: pa.Array) -> pa.Array:
+    """Sorting takes 12 bytes for each value, even for nulls, and most logs have no keys."""
+    return hashes if hashes.null_count == len(hashes) else hashes.sort()
 
 
 def _group_starts(sizes: pa.Array, group_rows: int) -> Iterator[int]:

@@ -22,13 +22,20 @@ SINGLE_VALUES = 100  # limit on the values that occur once, in a field with more
 OVERFLOW_NAMES = 64
 
 
+def input_of(group: pa.RecordBatch) -> pa.RecordBatch:
+    """What `build` needs of a row group. Fields and levels become dictionary arrays, which take less memory."""
+    plain = {name: group[name] for name in ("id", "time", "layout", TEXT_COLUMN, OVERFLOW_COLUMN)}
+    names = [name for name in group.column_names if name == "level" or name.startswith(FIELD)]
+    return pa.record_batch(plain | {name: group[name].dictionary_encode() for name in names})
+
+
 def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable[[], None]) -> BuiltPart:
-    """The index of some row groups; `names` are the fields with a column, and `rest` is called between steps."""
+    """The index of some results of `input_of`; `names` are the fields with a column, and `rest` runs between steps."""
     table = pa.Table.from_batches(groups)
     fields = {}
     for name in names:
         if table[FIELD + name].null_count < len(table):
-            fields[name] = table[FIELD + name].dictionary_encode().combine_chunks()
+            fields[name] = table[FIELD + name].combine_chunks()
             rest()
     codes = set(b"".join(table["layout"].unique().to_pylist()))
     texts = {FIELD + name for number, name in enumerate(names) if 2 * number + 1 in codes}
@@ -57,7 +64,7 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
                 sections[layout.SHAPE_CODES] = found.indices.cast(pa.int16()).buffers()[1].to_pybytes()
     sections[layout.SHAPES] = msgspec.msgpack.encode(all_shapes)
 
-    levels = table["level"].dictionary_encode().combine_chunks()
+    levels = table["level"].combine_chunks()
     built = cubes.build(table["time"].combine_chunks().view(pa.int64()), levels, fields, rest)
     sections |= {f"{layout.CUBE}{number}": msgspec.msgpack.encode(cube) for number, (_, cube) in enumerate(built)}
     entry = PartEntry(

@@ -109,20 +109,12 @@ def pack(entry: PartEntry, sections: dict[str, bytes]) -> BuiltPart:
     return BuiltPart(msgspec.structs.replace(entry, sections=placed), bytes(data))
 
 
-def serialised(parts: Sequence[BuiltPart]) -> bytes:
-    """The whole index of a file."""
+def serialised(parts: Sequence[BuiltPart]) -> list[bytes]:
+    """The whole index of a file, in pieces."""
     entries, rest = [], sum(len(part.data) for part in parts)
     for entry, data in parts:
         sections = {name: msgspec.structs.replace(at, offset=rest - at.offset) for name, at in entry.sections.items()}
         entries.append(msgspec.structs.replace(entry, sections=sections))
         rest -= len(data)
     directory = msgspec.msgpack.encode(entries)
-    return b"".join(
-        [*(part.data for part in parts), directory, TRAILER.pack(len(directory), zlib.crc32(directory), MAGIC)]
-    )
-
-
-def attach(file: bytes, parts: Sequence[BuiltPart]) -> bytes:
-    """A Parquet file with the index of all of its parts. The footer has no offset that this would move."""
-    footer_start = len(file) - 8 - int.from_bytes(file[-8:-4], "little")
-    return b"".join([memoryview(file)[:footer_start], serialised(parts), file[footer_start:]])
+    return [*(part.data for part in parts), directory, TRAILER.pack(len(directory), zlib.crc32(directory), MAGIC)]

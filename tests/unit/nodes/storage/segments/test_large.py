@@ -1,5 +1,6 @@
 """History is merged into large segments, which behave like the normal ones that they replace."""
 
+import itertools
 import random
 import subprocess
 import sys
@@ -14,7 +15,7 @@ from common.protocol.content import Message, canonical
 from nodes.storage.maintenance import merge_planner
 from nodes.storage.maintenance.pace import HEAVY_PAUSE_S, HEAVY_RATE, LargeMergePace
 from nodes.storage.maintenance.repair import CompressedRecords
-from nodes.storage.segments import catalog
+from nodes.storage.segments import catalog, columns
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.values import Range
 from tests.support.nodes.entries import bare
@@ -128,6 +129,19 @@ async def test_short_reads_decode_one_part(path, monkeypatch):
         assert range_of(ALL[50:55], after=50) == await journal.load(ORIGIN, 50, 55)
         assert {8, 9, 10, 11} == groups
         assert ALL[:80] == bare(await journal.get([one.id for one in ALL]))
+
+
+async def test_a_large_merge_decodes_only_a_few_row_groups_ahead(path, monkeypatch):
+    """A whole part would take several times the memory."""
+    with sealing(path, LARGE._replace(group_rows=2)) as journal:
+        await seal_each(journal, [ALL[:80]])
+        steps, decode, write = [], columns.decode, pq.ParquetWriter.write_batch
+        monkeypatch.setattr(columns, "decode", lambda *arguments: steps.append(1) or decode(*arguments))
+        monkeypatch.setattr(pq.ParquetWriter, "write_batch", lambda *arguments: steps.append(-1) or write(*arguments))
+        await journal.compactor.merge(eager=True)
+
+        assert ([80], 40) == (await lengths(journal), steps.count(1))
+        assert max(itertools.accumulate(steps)) <= 3
 
 
 async def test_an_erasure_leaves_a_large_segment_large(path):
