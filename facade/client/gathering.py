@@ -11,13 +11,14 @@ from functools import partial
 from itertools import chain
 from typing import Generic, TypeVar
 
-from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES
+from common.protocol.messages import LIST_BYTES
 from common.protocol.packed import Packed
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
 from common.telemetry.request_context import RequestContext
 from facade.scheduler import Event, Scheduler, set_from_call
 
+GROUP_MESSAGES = 2_500  # limit on a group without keys; with their ids, they stay far below PACKED_BYTES
 IDLE_S = 0.025  # limit on the wait for an idle loop: about the time in which a facade parses a full group
 HOLD_S = 0.1  # limit on the wait of a group, so that one at a slow or hung node does not hold up the next ones
 
@@ -39,12 +40,13 @@ class _BatchGroup(Generic[T]):
 
 
 class Gathering(Generic[T]):
-    """Joins batches into groups that fit one list of messages. All of them have keys, or none.
+    """Joins batches into groups of at most LIST_BYTES. All of them have keys, or none.
 
     Args:
         scheduler: runs the requests.
         store: stores a group within its own deadline. It also gets the contexts of the group's requests.
         clock: seconds from any start.
+        most_messages: the limit on the messages of a group.
     """
 
     def __init__(
@@ -52,8 +54,10 @@ class Gathering(Generic[T]):
         scheduler: Scheduler,
         store: Callable[[Packed, list[RequestContext], Timing], T],
         clock: Callable[[], float],
+        most_messages: int,
     ) -> None:
         self._scheduler, self._store, self._clock = scheduler, store, clock
+        self._most_messages = most_messages
         self._filling: _BatchGroup[T] | None = None
         self._last_sent: asyncio.Future[T] | None = None
 
@@ -67,7 +71,7 @@ class Gathering(Generic[T]):
         group.count, group.size_bytes = rows.stop, group.size_bytes + size_bytes
         group.batches.append(batch)
         group.contexts += filter(None, [request_context.current()])
-        if group.count == PAGE_MESSAGES:
+        if group.count == self._most_messages:
             group.is_due.set()
         if not rows.start:
             self._send_when_due(group)
@@ -79,7 +83,7 @@ class Gathering(Generic[T]):
     def _group_for(self, count: int, size_bytes: int) -> _BatchGroup[T]:
         """The group that is filling if it has room; else that one leaves, and a new one begins."""
         if group := self._filling:
-            if group.count + count <= PAGE_MESSAGES and group.size_bytes + size_bytes <= LIST_BYTES:
+            if group.count + count <= self._most_messages and group.size_bytes + size_bytes <= LIST_BYTES:
                 return group
             group.is_due.set()
         self._filling = _BatchGroup(self._scheduler.event(), self._scheduler.create_future())

@@ -36,7 +36,7 @@ from common.protocol.versions import OLD_FIELDS_LIMIT, refuses_keys
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
 from common.telemetry.request_context import RequestContext
-from facade.client.gathering import Gathering
+from facade.client.gathering import GROUP_MESSAGES, Gathering
 from facade.scheduler import Scheduler
 
 log = structlog.get_logger()
@@ -159,7 +159,8 @@ class Posts:
         self._refusal, self._refusal_ends_s = "", 0.0
         self._single_s = self._packing_refused_s = self._keys_refused_s = float("-inf")
         # Batches with keys wait for the owners of these, which must not delay or fail the others.
-        self._plain, self._keyed = (Gathering(scheduler, self._store_group, clock) for _ in range(2))
+        self._plain = Gathering(scheduler, self._store_group, clock, GROUP_MESSAGES)
+        self._keyed = Gathering(scheduler, self._store_group, clock, PAGE_MESSAGES)
 
     @property
     def refusal(self) -> str:

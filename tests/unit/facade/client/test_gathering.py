@@ -76,17 +76,17 @@ def test_a_lone_batch_leaves_at_once_and_the_next_ones_together():
 
 
 def test_a_group_leaves_when_it_is_full_or_has_waited_for_a_hung_node():
-    """It fits a list, by messages and by bytes."""
+    """It has limits on messages and on bytes."""
     node = Node()
     node.post(batch(1))
-    node.post(batch(600), batch(400), batch(700), batch(301))
-    assert [1, 1_000, 700] == node.sizes
+    node.post(*map(batch, (1_000, 1_000, 500, 1_000, 1_000, 501)))
+    assert [1, 2_500, 2_000] == node.sizes
     node.post(batch(2), size_bytes=LIST_BYTES)
-    assert [1, 1_000, 700, 301] == node.sizes
+    assert [1, 2_500, 2_000, 501] == node.sizes
     node.scheduler.now_s += 1.1 * HOLD_S
     node.scheduler.sleep(1.1 * HOLD_S)
     node.turn()
-    assert [1, 1_000, 700, 301, 2] == node.sizes
+    assert [1, 2_500, 2_000, 501, 2] == node.sizes
 
 
 def test_a_conflict_and_a_replay_reach_only_their_own_clients():
