@@ -1,1 +1,6 @@
 """The journal of a logging node: its records on disk."""
+
+import os
+
+# Arrow's own allocator keeps what each thread has freed. It needs up to 200 MB more in a node, and is no faster.
+os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")
