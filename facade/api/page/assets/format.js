@@ -7,6 +7,11 @@ export function number(value) {
   return value.toLocaleString("en");
 }
 
+/** A measured number with about three significant digits; whole digits are never rounded away. */
+export function amount(value, digits = 3) {
+  return value.toLocaleString("en", { maximumSignificantDigits: Math.min(Math.max(digits, Math.abs(value).toFixed().length), 21) });
+}
+
 export function milliseconds(value) {
   return value === null ? "none" : `${value < 10 ? value.toFixed(1) : Math.round(value)} ms`;
 }

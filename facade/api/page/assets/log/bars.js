@@ -1,29 +1,43 @@
-// The bars over time, by level: drag over them to choose a range.
+// Draws series over time, counts as stacked bars and statistics as lines. Drag over them to choose a range.
 import { useRef, useState } from "preact/hooks";
 import { html } from "./elements.js";
-import { between, moment, number } from "./format.js";
-import { LEVELS } from "./levels.js";
+import { amount, between, moment, number } from "./format.js";
+import { Value } from "./text.js";
 
 const LEAST = 0.04; // of the height, for a bar that has a message: a single error has to be seen
 const GAP = 0.15; // of the width of a bar
 const TICK_PX = 110; // between two times below the bars
 const TICKS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400, 172800, 604800, 1209600, 2592000, 7776000]; // s
 
-/** One path for each level; a bar is 1 wide, and the highest one is 1 high. */
-function drawn(bars) {
-  const highest = Math.max(...bars.map((bar) => LEVELS.reduce((sum, level) => sum + (bar[level] || 0), 0)), 1);
-  const heights = bars.map((bar) => LEVELS.map((level) => (bar[level] ? Math.max(bar[level] / highest, LEAST) : 0)));
-  const scale = Math.max(...heights.map((parts) => parts.reduce((sum, part) => sum + part, 0)), 1);
-  const paths = LEVELS.map(() => "");
+/** One path for each series; a bar is 1 wide, and the highest one is 1 high. */
+function stacked(times, series) {
+  const bars = times.map((time) => series.map(({ points }) => points.get(time) ?? 0));
+  const sum = (parts) => parts.reduce((total, part) => total + part, 0);
+  const highest = Math.max(...bars.map(sum), 1);
+  const heights = bars.map((parts) => parts.map((part) => part && Math.max(part / highest, LEAST)));
+  const scale = Math.max(...heights.map(sum), 1);
+  const paths = series.map(() => "");
   heights.forEach((parts, at) => {
     let y = 1;
-    parts.forEach((part, level) => {
+    parts.forEach((part, index) => {
       if (!part) return;
       y -= part / scale;
-      paths[level] += `M${at + GAP / 2} ${y.toFixed(4)}h${1 - GAP}v${(part / scale).toFixed(4)}h${GAP - 1}z`;
+      paths[index] += `M${at + GAP / 2} ${y.toFixed(4)}h${1 - GAP}v${(part / scale).toFixed(4)}h${GAP - 1}z`;
     });
   });
-  return { paths, highest };
+  return { paths, highest, lowest: 0 };
+}
+
+/** The same as lines. A step without a number interrupts its line, and a lone point is a dash. */
+function lined(times, series) {
+  const values = series.flatMap(({ points }) => [...points.values()]);
+  const [lowest, highest] = [Math.min(...values, 0), Math.max(...values, 0)];
+  const paths = series.map(({ points }) => times.map((time, at) => {
+    if (!points.has(time)) return "";
+    const y = (1 - (points.get(time) - lowest) / (highest - lowest || 1)).toFixed(4);
+    return points.has(times[at - 1]) ? `L${at + 0.5} ${y}` : `M${at + 0.3} ${y}h.2`;
+  }).join(""));
+  return { paths, highest, lowest };
 }
 
 /** Round times between two others, in the time zone of the user, each with its place from 0 to 1. */
@@ -41,54 +55,64 @@ function ticksOf(begin, end, width) {
   return found.filter(({ place }) => place > 0.02 && place < 0.97);
 }
 
-function Tip({ bar, length, place }) {
-  const counts = LEVELS.filter((level) => bar[level]).map((level) => `${number(bar[level])} ${level}`);
-  return html`<div class="tip" style=${{ left: `${100 * place}%`, transform: `translateX(${-100 * place}%)` }}>
-    ${between({ from: bar.time, to: bar.time + length })}: ${counts.join(", ") || "none"}
+function Tip({ series, time, length, place, isNumber }) {
+  const shown = series.filter(({ points }) => (isNumber ? points.has(time) : points.get(time)));
+  return html`<div class="tip" role="status" style=${{ left: `${100 * place}%`, transform: `translateX(${-100 * place}%)` }}>
+    ${between({ from: time, to: time + length })}${shown.length ? " " : ": none"}
+    ${shown.map(({ name, kind, points }) => html`<div key=${kind} class=${kind}>${amount(points.get(time))} <${Value} value=${name} /></div>`)}
   </div>`;
 }
 
-/** `onRange` is called with `from` and `to` of the range that was chosen. */
-export function Bars({ counts, onRange }) {
+/**
+ * `times` are the begins of the steps, and `of` is the numeric field that the series are about, if any.
+ * `onRange` is called with `from` and `to` of the range that was chosen.
+ */
+export function Plot({ counts, times, series, of, isBusy, onRange }) {
   const place = useRef(null);
   const [pointer, setPointer] = useState(null); // bars at which it is, and at which it was pressed
-  if (!counts.scale || counts.error) {
-    return html`<div class="bars">
-      <div class="plot">${counts.error && html`<p class="wrong" role="alert">${counts.error} <button type="button" onClick=${() => counts.start()}>Count again</button></p>`}</div>
-      <div class="ticks"></div>
-    </div>`;
-  }
   const { view, scale } = counts;
-  const bars = counts.bars();
-  const { paths, highest } = drawn(bars);
-  const [begin, end] = [bars[0].time, bars.at(-1).time + scale.length];
+  const { paths, highest, lowest } = (of ? lined : stacked)(times, series);
+  const [begin, end] = [times[0], times.at(-1) + scale.length];
+  const within = (at) => Math.min(Math.max(at, 0), times.length - 1);
   const barAt = ({ clientX }) => {
     const { left, width } = place.current.getBoundingClientRect();
-    return Math.min(Math.max(Math.floor(((clientX - left) / width) * bars.length), 0), bars.length - 1);
+    return within(Math.floor(((clientX - left) / width) * times.length));
   };
   function press(event) {
     if (event.button) return;
     place.current.setPointerCapture(event.pointerId);
     setPointer({ at: barAt(event), from: barAt(event) });
   }
-  function release(event) {
-    if (pointer?.from === undefined) return;
-    const chosen = [pointer.from, barAt(event)].sort((one, other) => one - other);
+  function choose(...ends) {
+    const chosen = ends.sort((one, other) => one - other);
     setPointer(null);
     const [from, to] = [chosen[0], chosen[1] + 1].map((at) => new Date(begin + at * scale.length).toISOString());
     onRange({ from: from < view.from ? view.from : from, to: view.to && to > view.to ? view.to : to }); // the outer bars may be partial
   }
+  const release = (event) => pointer?.from !== undefined && choose(pointer.from, barAt(event));
+  function type(event) {
+    const last = times.length - 1;
+    const at = pointer?.at ?? last;
+    const next = { ArrowLeft: pointer ? at - 1 : at, ArrowRight: at + 1, Home: 0, End: last }[event.key];
+    if (next !== undefined) setPointer({ at: within(next), from: event.shiftKey ? pointer?.from ?? at : undefined });
+    else if (event.key === "Enter" && pointer) choose(pointer.from ?? at, at);
+    else if (event.key === "Escape") setPointer(null);
+    else return;
+    event.preventDefault();
+  }
   const chosen = pointer && [Math.min(pointer.at, pointer.from ?? pointer.at), Math.max(pointer.at, pointer.from ?? pointer.at)];
-  const total = bars.flatMap((bar) => LEVELS.map((level) => bar[level])).reduce((sum, part) => sum + part);
-  return html`<figure class="bars" aria-busy=${!counts.done} aria-label=${`${number(total)} messages from ${moment(begin)} to ${moment(end)}, at most ${number(highest)} in ${scale.step}`}>
-    <div class="plot" ref=${place} onPointerDown=${press} onPointerUp=${release} onPointerCancel=${() => setPointer(null)}
+  const top = of ? `${lowest < 0 ? `${amount(lowest)} to ` : ""}${amount(highest)}` : `${number(highest)} per ${scale.step}`;
+  const label = `${number(counts.total())} messages; the chart is from ${moment(begin)} to ${moment(end)}, and reaches ${top}`;
+  return html`<figure class="bars" aria-busy=${isBusy} aria-label=${label}>
+    <div class="plot" ref=${place} tabindex="0" role="group" aria-label="Steps: arrow keys move, Shift extends, Enter zooms in" onKeyDown=${type} onBlur=${() => setPointer(null)}
+      onPointerDown=${press} onPointerUp=${release} onPointerCancel=${() => setPointer(null)}
       onPointerMove=${(event) => setPointer({ ...pointer, at: barAt(event) })} onPointerLeave=${() => pointer?.from === undefined && setPointer(null)}>
-      <svg viewBox=${`0 0 ${bars.length} 1`} preserveAspectRatio="none" aria-hidden="true">
+      <svg class=${of ? "lined" : ""} viewBox=${`0 0 ${times.length} 1`} preserveAspectRatio="none" aria-hidden="true">
         ${chosen && html`<rect class="chosen" x=${chosen[0]} width=${chosen[1] - chosen[0] + 1} height="1" />`}
-        ${LEVELS.map((level, at) => html`<path key=${level} class=${level} d=${paths[at]} />`)}
+        ${series.map(({ kind }, at) => html`<path key=${kind} class=${kind} d=${paths[at]} />`)}
       </svg>
-      <span class="highest" aria-hidden="true">${number(highest)} per ${scale.step}</span>
-      ${pointer && bars[pointer.at] && html`<${Tip} bar=${bars[pointer.at]} length=${scale.length} place=${(pointer.at + 0.5) / bars.length} />`}
+      ${series.length > 0 && html`<span class="highest" aria-hidden="true">${top}</span>`}
+      ${pointer?.at < times.length && html`<${Tip} series=${series} time=${times[pointer.at]} length=${scale.length} place=${(pointer.at + 0.5) / times.length} isNumber=${Boolean(of)} />`}
     </div>
     <div class="ticks" aria-hidden="true">
       ${ticksOf(begin, end, place.current?.clientWidth || 800).map(({ time, text, place: left }) => html`<span key=${time} style=${{ left: `${100 * left}%` }}>${text}</span>`)}

@@ -1,7 +1,7 @@
 // Suggests field names and values for the end of a partly typed query.
 import { jsonOf } from "./access.js";
 import { LEVELS, NO_LEVEL } from "./levels.js";
-import { nameTerm, quoted, urlOf, valueTerm } from "./search.js";
+import { nameTerm, quoted, stagesOf, urlOf, valueTerm, withTerm } from "./search.js";
 
 const SUGGESTIONS = 10;
 const TERM = /(?:"(?:[^"\\]|\\.)*"?|[^\s()"])+/g; // its last quote may still be open
@@ -33,9 +33,9 @@ export class Completer {
   async suggest(query, signal) {
     const last = query.match(TERM)?.at(-1) ?? "";
     const term = query.endsWith(last) ? last.replace(/^-/, "") : "";
-    if (!term) return [];
+    if (!term || /\|\s*(extract|regexp)\s+$/.test(query.slice(0, -last.length))) return [];
     const [, name, operator, value] = term.match(COMPARISON) ?? [];
-    const suggestions = await (name ? this.values(name, operator, unquoted(value), signal) : this.names(unquoted(term)));
+    const suggestions = await (name ? this.values(name, operator, unquoted(value), stagesOf(query), signal) : this.names(unquoted(term)));
     const typed = value ?? term;
     return suggestions.filter((text) => text !== `${typed} `).slice(0, SUGGESTIONS).map((text) => ({ text, typed }));
   }
@@ -48,12 +48,12 @@ export class Completer {
     return namesWith(start).map((name) => `${name === "level" ? name : nameTerm(name)}=`);
   }
 
-  async values(name, operator, start, signal) {
+  async values(name, operator, start, stages, signal) {
     if (name === "level") {
       return LEVELS.filter((level) => level !== NO_LEVEL && level.startsWith(start.toLowerCase())).map((level) => `${level} `);
     }
     if (name === "msg" || /[<>]/.test(operator)) return [];
-    const search = start && `${quoted(unquoted(name))}=${quoted(start)}*`;
+    const search = start ? withTerm(stages, `${quoted(unquoted(name))}=${quoted(start)}*`) : stages;
     const { fields } = await jsonOf(urlOf("fields", { ...this.range, search }, { name: unquoted(name), top: SUGGESTIONS }), { signal });
     return (fields[0]?.values ?? []).map((top) => `${valueTerm(top)} `);
   }

@@ -5,9 +5,10 @@ import { useFeed } from "./feed.js";
 import { visible } from "./format.js";
 import { fieldsOf } from "./line.js";
 import { List } from "./list.js";
-import { narrowed } from "./search.js";
+import { fieldTerm, stagesOf, withTerm } from "./search.js";
 
-export function Context({ message, onNarrow, onClose }) {
+/** `found` is the query that found the message; its stages may have made some of the fields. */
+export function Context({ message, found, actions, onClose }) {
   const dialog = useRef(null);
   const [search, setSearch] = useState("");
   const feed = useFeed(useMemo(() => ({ id: message.id, search, levels: [] }), [message, search]));
@@ -17,10 +18,10 @@ export function Context({ message, onNarrow, onClose }) {
       <h2>Context</h2>
       <select aria-label="Messages to show" onChange=${(event) => setSearch(event.target.value)}>
         <option value="">All messages</option>
-        ${fieldsOf(message).map((field) => html`<option key=${field.name} value=${narrowed("", field)}>Same ${visible(field.name)}</option>`)}
+        ${fieldsOf(message).map((field) => html`<option key=${field.name} value=${withTerm(stagesOf(found), fieldTerm(field))}>Same ${visible(field.name)}</option>`)}
       </select>
       <button type="button" autofocus onClick=${() => dialog.current.close()}>Close</button>
     </div>
-    <${List} feed=${feed} onNarrow=${onNarrow} />
+    <${List} feed=${feed} actions=${actions} />
   </dialog>`;
 }

@@ -3,6 +3,7 @@ import { jsonOf } from "./access.js";
 import { timeOf } from "./format.js";
 import { LEVELS, NO_LEVEL } from "./levels.js";
 import { urlOf } from "./search.js";
+import { firstTime, isNear, iso, recentSpan } from "./span.js";
 
 const BARS = 100; // limit when the step is chosen; a live chart grows to twice as many before it gets a longer step
 const SHORTEST_MS = 3e5; // of a chart without a chosen range
@@ -13,7 +14,6 @@ const UNITS = { s: 1e3, m: 6e4, h: 36e5, d: 864e5 };
 const STEPS = "1s 2s 5s 10s 15s 30s 1m 2m 5m 10m 15m 30m 1h 2h 3h 6h 12h 1d 2d 7d 14d 30d 90d 365d 3650d 36500d".split(" ");
 
 const lengthOf = (step) => parseInt(step, 10) * UNITS[step.at(-1)];
-const iso = (time) => new Date(time).toISOString();
 
 /** Add to the number of a level in the step that begins at a time. */
 function add(steps, begin, level, number) {
@@ -53,6 +53,9 @@ export class Counts {
     this.until = 0;
     this.stored = new Map(); // numbers by level, by the begin of their step
     this.streamed = new Map(); // the same from `until` on
+    this.before = new Map(); // one step with the messages before the scale, which the chart leaves out
+    this.oldest = 0; // the time of the first of them
+    this.unmatched = 0; // messages that did not fit a stage of the query, when they were first counted
     this.seen = new Set();
     this.early = []; // messages that arrived while there was no scale
     this.staleFrom = Infinity; // the time from which the server has to count again
@@ -91,7 +94,12 @@ export class Counts {
   /** The number of messages of a level, or of all. */
   total(level) {
     if (!level) return LEVELS.reduce((sum, name) => sum + this.total(name), 0);
-    return [...this.stored.values(), ...this.streamed.values()].reduce((sum, step) => sum + step[level], 0);
+    return [...this.before.values(), ...this.stored.values(), ...this.streamed.values()].reduce((sum, step) => sum + step[level], 0);
+  }
+
+  /** The number of messages that are too old for the chart. */
+  omitted() {
+    return [...this.before.values()].flatMap(Object.values).reduce((sum, part) => sum + part, 0);
   }
 
   /** All steps, also empty ones, each with its `time` and a number for each level. */
@@ -128,44 +136,46 @@ export class Counts {
     this.isCounting = false;
   }
 
-  /** Forget all counts and choose the scale. Without a range, it reaches from the oldest match to the end of the log. */
+  /** Forget all counts and choose the scale. Without a range, it covers the recent matches up to the end of the log. */
   async reset() {
-    Object.assign(this, { scale: null, done: false, error: "", progress: 0, early: [] });
-    for (const collection of [this.stored, this.streamed, this.seen]) collection.clear();
-    const { from, to } = this.view;
-    const newest = await this.firstTime({ to }, "desc"); // by the server's clock: the browser's may be wrong
-    const oldest = from ? Date.parse(from) : await this.firstTime(this.view, "asc");
+    Object.assign(this, { scale: null, done: false, error: "", progress: 0, unmatched: 0, early: [] });
+    for (const collection of [this.before, this.stored, this.streamed, this.seen]) collection.clear();
+    const [{ from, to, chartsAll }, get] = [this.view, (url) => this.get(url)];
+    const newest = await firstTime(get, { to }, "desc"); // by the server's clock: the browser's may be wrong
+    this.oldest = from ? Date.parse(from) : await firstTime(get, this.view, "asc");
     this.until = (newest ?? 0) + 1;
-    const end = to ? Date.parse(to) : Math.max(this.until, from || !newest ? Date.now() : 0);
-    this.scale = new Scale(Math.max(from ? oldest : Math.min(oldest ?? end, end - SHORTEST_MS), 0), end);
+    const span = from || chartsAll || this.oldest === null ? { first: this.oldest } : await recentSpan(get, this.view, this.oldest, this.until - 1);
+    const isNearEnd = to && (from || chartsAll || !newest || isNear(this.until, Date.parse(to)));
+    const end = span.end ?? (isNearEnd ? Date.parse(to) : Math.max(this.until, from || !newest ? Date.now() : 0));
+    const begin = Math.max(from ? span.first : Math.min(span.first ?? end, end - SHORTEST_MS), 0);
+    if (begin > (this.oldest ?? begin)) await this.read({ step: "all", to: iso(begin) }, (level, number) => add(this.before, 0, level, number));
+    this.scale = new Scale(begin, end);
     this.arrived(this.early.splice(0));
-  }
-
-  /** The time of a view's first message in an order; null if it has none. */
-  async firstTime(view, order) {
-    for (let after = ""; after !== null;) {
-      const { messages, next } = await this.get(urlOf("messages", view, { order, after, limit: 1 }));
-      if (messages.length) return Date.parse(messages[0].time);
-      after = next;
-    }
-    return null;
   }
 
   /** Replace the stored counts from a time on. The first count is shown as it grows, later ones when complete. */
   async count(from) {
     const { scale, until } = this;
+    if (from >= until) return;
     const steps = new Map([...this.stored].filter(([begin]) => begin < scale.beginOf(from)));
-    const asked = { step: scale.step, tz: scale.tz, by: "@level", from: from && iso(from), to: iso(until) };
-    for (let after = ""; after !== null && from < until;) {
-      const { counts, next } = await this.get(urlOf("counts", this.view, { ...asked, after }));
-      for (const { time, messages, by = {} } of counts) {
-        const begin = scale.beginOf(Date.parse(time));
-        for (const [level, number] of Object.entries(by)) add(steps, begin, level, number);
-        add(steps, begin, NO_LEVEL, Object.values(by).reduce((rest, number) => rest - number, messages));
-      }
+    const asked = { step: scale.step, tz: scale.tz, from: from && iso(from), to: iso(until) };
+    await this.read(asked, (level, number, time) => add(steps, scale.beginOf(time), level, number), (next) => {
       if (!this.done || !next) this.stored = steps;
-      this.progress = next ? (Date.parse(timeOf(next)) - from) / (until - from) : 1;
+      this.progress = next ? Math.max(Date.parse(timeOf(next)) - from, 0) / (until - from) : 1;
       this.changed();
+    });
+  }
+
+  /** Request counts by level; `onCount` gets each level, number and time, and `onResponse` the cursor after them. */
+  async read(asked, onCount, onResponse) {
+    for (let after = ""; after !== null;) {
+      const { counts, next, unmatched = 0 } = await this.get(urlOf("counts", this.view, { ...asked, by: "@level", after }));
+      for (const { time, messages, by = {} } of counts) {
+        const rest = Object.values(by).reduce((left, number) => left - number, messages);
+        for (const [level, number] of [...Object.entries(by), [NO_LEVEL, rest]]) onCount(level, number, Date.parse(time));
+      }
+      if (!this.done) this.unmatched += unmatched;
+      onResponse?.(next);
       after = next;
     }
   }

@@ -1,18 +1,20 @@
-// The log: search, ranges and levels, bars over time, and the list of messages.
+// The log: search, ranges and levels, the chart, and the list of messages or of their patterns.
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
-import { Bars } from "./bars.js";
+import { Chart } from "./chart.js";
 import { Context } from "./context.js";
 import { Counts } from "./counts.js";
 import { Downloads } from "./download.js";
 import { Dialog, html, useRedraw } from "./elements.js";
+import { everywhere } from "./everywhere.js";
 import { useFeed } from "./feed.js";
-import { FieldList } from "./fields.js";
+import { FieldList, useFields } from "./fields.js";
 import { number } from "./format.js";
 import { Help, useKeys } from "./keys.js";
 import { Legend } from "./levels.js";
 import { List } from "./list.js";
+import { Patterns } from "./patterns.js";
 import { Range } from "./range.js";
-import { narrowed } from "./search.js";
+import { withTerm } from "./search.js";
 import { QueryError, SearchBox, Syntax } from "./searchbox.js";
 import { Send } from "./send.js";
 import { SignIn } from "./signin.js";
@@ -40,35 +42,62 @@ function Total({ counts }) {
   return html`<p class="total"><b>${number(total)}</b> ${total === 1 ? "message" : "messages"}</p>`;
 }
 
-/** The bars, legend, fields and list of one view; `go` changes the view. */
-function Results({ feed, counts, top, go }) {
+/** Chooses between messages and patterns, and has the option of each. */
+function Switch({ view, display: { patterns, onlyNew }, go }) {
+  return html`<div class="switch" role="group" aria-label="View">
+      <button type="button" aria-pressed=${!patterns} onClick=${() => go({ patterns: false })}>List</button>
+      <button type="button" aria-pressed=${patterns} onClick=${() => go({ patterns: true })}>Patterns</button>
+    </div>
+    ${patterns
+      ? html`<label class="option"><input type="checkbox" checked=${onlyNew} onChange=${() => go({ onlyNew: !onlyNew })} /> New in this range</label>`
+      : !view.id && html`<label class="option"><input type="checkbox" checked=${view.oldestFirst} onChange=${() => go({ oldestFirst: !view.oldestFirst })} /> Oldest first</label>`}`;
+}
+
+/** The chart, legend, fields and list of one view; `go` changes the view and its display. */
+function Results({ feed, counts, display, top, go }) {
   const { view } = feed;
   const [hasFields, setHasFields] = useState(!NARROW.matches && !localStorage.getItem(NO_FIELDS_KEY));
   const [context, setContext] = useState(null); // the message whose context is shown
+  const summary = useFields(counts);
   const hasFailed = Boolean(feed.error) && !feed.loaded;
   useLayoutEffect(() => setContext(null), [view]);
   function toggleFields() {
     localStorage.setItem(NO_FIELDS_KEY, hasFields ? "1" : "");
     setHasFields(!hasFields);
   }
-  function narrow(field, exclude) {
-    if (NARROW.matches) setHasFields(false);
-    go({ search: narrowed(view.search, field, exclude) });
+  const latest = useRef(null); // a line keeps its handlers until it is drawn again
+  latest.current = { view, display, go };
+  function leave(changes) {
+    if (NARROW.matches && !changes.expanded) setHasFields(false);
+    latest.current.go(changes);
   }
+  const onTerm = (term, exclude) => leave({ search: withTerm(latest.current.view.search, term, exclude) });
+  const onEverywhere = async (field) => leave({ search: await everywhere(field), levels: [], range: "", oldestFirst: true, patterns: false, by: "", of: "" });
+  function onColumn(name) {
+    const { columns } = latest.current.display;
+    latest.current.go({ columns: columns.includes(name) ? columns.filter((other) => other !== name) : [...columns, name] });
+  }
+  const actions = { onTerm, onEverywhere, onColumn, onContext: setContext, onAnyTime: () => go({ range: "" }) };
   if (hasFailed) return html`<section class="empty"><p class="wrong" role="alert">${feed.error}</p></section>`;
   return html`
-    <${Bars} counts=${counts} onRange=${go} />
+    <${Chart} counts=${counts} fields=${summary.answer?.fields ?? []} display=${display} go=${go} onTerm=${onTerm} />
     <div class="tools">
       <button type="button" class="toggle" aria-pressed=${hasFields} onClick=${toggleFields}>Fields</button>
+      <${Switch} view=${view} display=${display} go=${go} />
       <${Total} counts=${counts} />
       <${Legend} counts=${counts} levels=${view.levels} onLevels=${(levels) => go({ levels })} />
       <${Downloads} view=${view} />
     </div>
+    ${counts.done && counts.unmatched > 0 && html`<p class="notice unmatched">
+      ${number(counts.unmatched)} ${counts.unmatched === 1 ? "line does" : "lines do"} not fit the pattern of extract or regexp.
+    </p>`}
     <div class="panes">
-      ${hasFields && html`<${FieldList} counts=${counts} onNarrow=${narrow} />`}
-      <${List} feed=${feed} top=${top} isCovered=${Boolean(context)} onAnyTime=${() => go({ range: "" })} onNarrow=${narrow} onContext=${setContext} />
+      ${hasFields && html`<${FieldList} summary=${summary} counts=${counts} display=${display} go=${leave} actions=${actions} />`}
+      ${display.patterns
+        ? html`<${Patterns} counts=${counts} onlyNew=${display.onlyNew} hint=${feed.hint} onChoose=${(search) => go({ search, patterns: false })} />`
+        : html`<${List} feed=${feed} top=${top} columns=${display.columns} isCovered=${Boolean(context)} actions=${actions} />`}
     </div>
-    ${context && html`<${Context} message=${context} onNarrow=${narrow} onClose=${() => setContext(null)} />`}`;
+    ${context && html`<${Context} message=${context} found=${view.search} actions=${{ onTerm, onEverywhere }} onClose=${() => setContext(null)} />`}`;
 }
 
 /** Says whether new messages are shown, and changes it. */
@@ -83,11 +112,11 @@ function Live({ feed, onTurn }) {
 
 /** `state` is the word that says how the cluster is. */
 export function Explorer({ state }) {
-  const [view, go] = useView();
+  const [view, display, go] = useView();
   const [feed, counts] = useMessages(view);
   const [input, help, syntax, sending, top] = [useRef(null), useRef(null), useRef(null), useRef(null), useRef(null)];
   function turn() {
-    if (!feed.live) return go({ range: "" });
+    if (!feed.live) return go({ oldestFirst: false, ...((view.to || view.id) && { range: "" }) });
     if (!feed.paused && !feed.held) return feed.pause(true);
     feed.pause(false);
     return top.current?.();
@@ -98,7 +127,7 @@ export function Explorer({ state }) {
     "?": () => help.current.showModal(),
   });
   const isPlain = !view.search && !view.levels.length && !view.from && !view.to && !view.id;
-  const isEmpty = feed.loaded && isPlain && !feed.pages.count && !feed.older;
+  const isEmpty = feed.loaded && isPlain && !feed.pages.count && !feed.below;
   return html`
     <header>
       <a class="name" href="./">Threefold</a>
@@ -119,7 +148,7 @@ export function Explorer({ state }) {
         ? html`<section class="empty"><h1>No messages yet</h1><p>Send the first one. It appears here at once.</p><${Send} /></section>`
         : feed.locked ? html`<${SignIn} error=${feed.error} />`
         : feed.errorPosition !== undefined ? html`<${QueryError} search=${view.search} message=${feed.error} position=${feed.errorPosition} />`
-        : html`<${Results} feed=${feed} counts=${counts} top=${top} go=${go} />`}
+        : html`<${Results} feed=${feed} counts=${counts} display=${display} top=${top} go=${go} />`}
     </main>
     <${Dialog} dialog=${sending} title="Send a message"><${Send} /><//>
     <${Dialog} dialog=${syntax} title="Query syntax"><${Syntax} /><//>

@@ -1,11 +1,11 @@
-// Reads the messages of a view: the newest ones, older ones as the list asks for them, and new ones as they arrive.
+// Reads the messages of a view: the first ones, further ones as the list asks for them, and new ones as they arrive.
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { decoded, follow, isFinal, isLocked, jsonOf } from "./access.js";
 import { useRedraw } from "./elements.js";
 import { Pages } from "./pages.js";
 import { urlOf } from "./search.js";
 
-const ANNOTATED = { with: "level,matches" };
+const ANNOTATED = { with: "level,matches,text" };
 const FIRST = 100; // messages of the first request, which are shown soonest
 const PAGE = 1000; // of all others
 const NEIGHBOURS = 20; // newer messages above a linked one
@@ -36,12 +36,12 @@ export function useFeed(view, onArrived) {
 
 /**
  * view: `search` is the query, `levels` those that are shown (all if there are none), `from` and `to`
- * bounds in RFC 3339 ("" for none). With `id`, the messages around that one.
+ * bounds in RFC 3339 ("" for none). With `id`, the messages around that one. With `oldestFirst`, it is not live.
  * changed: called after each change of the attributes.
  * onArrived: called with new messages.
  * pages: those of the view before, which are shown until the first answer.
  *
- * older, newer: parameters of the next request in that direction; null at the end.
+ * below, above: parameters of the next request at that end of the list; null at the end.
  * waiting: number of new messages that are not shown, because the user reads.
  */
 class Feed {
@@ -50,9 +50,10 @@ class Feed {
     this.changed = changed;
     this.onArrived = onArrived;
     this.pages = pages;
-    this.older = null;
-    this.newer = null;
-    this.live = !view.id && !view.to;
+    this.below = null;
+    this.above = null;
+    this.live = !view.id && !view.to && !view.oldestFirst;
+    this.order = view.oldestFirst ? "asc" : "desc";
     this.position = ""; // from which the stream continues
     this.truncated = false; // retention has overtaken the position
     this.connected = false;
@@ -63,7 +64,7 @@ class Feed {
     this.loaded = false;
     this.error = "";
     this.errorPosition = undefined; // in the query
-    this.hint = ""; // why nothing matches
+    this.hint = ""; // about a likely mistake in the query
     this.locked = false;
     this.arrived = []; // not shown yet
     this.waiting = 0;
@@ -75,7 +76,7 @@ class Feed {
   start() {
     this.load(async () => {
       if (this.live) await this.locate(); // before the first page, so that nothing falls between the two
-      await (this.view.id ? this.around(this.view.id) : this.newest());
+      await (this.view.id ? this.around(this.view.id) : this.first());
       if (this.live) this.connect();
     });
   }
@@ -118,15 +119,15 @@ class Feed {
 
   async page(params) {
     const page = await jsonOf(urlOf("messages", this.view, { ...ANNOTATED, limit: PAGE, ...params }), { signal: this.stopped.signal }, decoded);
-    this.hint = page.hint ?? "";
+    this.hint = page.hint ?? this.hint;
     return page;
   }
 
-  /** Replace the list with the newest messages. */
-  async newest() {
-    const { messages, next } = await this.page({ order: "desc", limit: FIRST });
-    this.pages = new Pages(messages);
-    this.older = next && { after: next };
+  /** Replace the list with its first messages. */
+  async first() {
+    const { messages, next } = await this.page({ order: this.order, limit: FIRST });
+    this.pages = new Pages(messages, this.view.oldestFirst);
+    this.below = next && { after: next };
     this.loaded = true;
   }
 
@@ -137,20 +138,20 @@ class Feed {
       this.page({ order: "asc", after: message.id, limit: NEIGHBOURS }),
     ]);
     this.pages = new Pages([...newer.messages.reverse(), ...older.messages]);
-    this.older = older.next && { after: older.next };
-    this.newer = newer.next && { after: newer.next };
+    this.below = older.next && { after: older.next };
+    this.above = newer.next && { after: newer.next };
     this.loaded = true;
   }
 
-  /** Load the next messages in a direction, "older" or "newer"; `asked` is true if the user asked for them. */
+  /** Load the next messages in a direction, "below" or "above"; `asked` is true if the user asked for them. */
   async more(direction, asked) {
     if (!this[direction] || this.loading || ((this.isTired || this.error) && !asked)) return;
     if (asked) this.idle = 0;
     const [next, pages] = [this[direction], this.pages];
     await this.load(async () => {
-      const page = await this.page({ order: direction === "older" ? "desc" : "asc", ...next });
+      const page = await this.page({ order: direction === "below" ? this.order : "asc", ...next });
       if (this.pages !== pages || this[direction] !== next) return; // they were replaced meanwhile
-      if (direction === "older") pages.append(page.messages);
+      if (direction === "below") pages.append(page.messages);
       else pages.insert(page.messages);
       this[direction] = page.next && { after: page.next };
       this.idle = page.messages.length ? 0 : this.idle || Date.now();
@@ -180,12 +181,12 @@ class Feed {
   }
 
   async refill(page) {
-    const { first, last } = page;
-    const bounds = { order: "desc", from: last.time, to: new Date(Date.parse(first.time) + 1).toISOString() };
+    const [oldest, newest] = this.view.oldestFirst ? [page.first, page.last] : [page.last, page.first];
+    const bounds = { order: this.order, from: oldest.time, to: new Date(Date.parse(newest.time) + 1).toISOString() };
     const found = [];
     for (let next; next !== null;) {
       const part = await this.page({ ...bounds, after: next });
-      found.push(...part.messages.filter(({ id }) => id <= first.id && id >= last.id));
+      found.push(...part.messages.filter(({ id }) => id <= newest.id && id >= oldest.id));
       next = part.next;
     }
     this.pages.fill(page, found);
@@ -248,9 +249,9 @@ class Feed {
       if (this.missed) {
         this.replace();
       } else {
-        const cursor = this.older?.after ?? ""; // what is older still, such as an import, comes with its page
+        const cursor = this.below?.after ?? ""; // what is older still, such as an import, comes with its page
         this.pages.insert(this.arrived.filter(({ id }) => id >= cursor));
-        if (this.pages.shorten(LIVE)) this.older = { after: this.pages.oldest.id };
+        if (this.pages.shorten(LIVE)) this.below = { after: this.pages.oldest.id };
       }
       this.arrived = [];
       this.waiting = 0;
@@ -262,7 +263,7 @@ class Feed {
   async replace() {
     this.missed = false;
     const before = this.pages;
-    await this.load(() => this.newest());
+    await this.load(() => this.first());
     this.missed ||= this.pages === before;
     if (!this.stopped.signal.aborted) this.flushing ??= setTimeout(() => this.flush(), this.error ? RETRY_MS : FLUSH_MS);
   }

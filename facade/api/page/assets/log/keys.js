@@ -9,6 +9,7 @@ const KEYS = [
   ["j, k", "next or previous line; the arrow keys also work in the list"],
   ["Enter, Space", "on a line: open or close it"],
   ["c", "show the context of the line"],
+  ["←, →, Enter", "in the chart: move between steps, and zoom in; Shift extends the range"],
   ["Escape", "close the line, or leave the search"],
   ["p", "pause or resume live updates"],
   ["?", "show these shortcuts"],

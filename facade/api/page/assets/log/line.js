@@ -1,8 +1,10 @@
 // One message of the list: a line, which opens to show all that the message has.
 import { Component } from "preact";
 import { html } from "./elements.js";
+import { idsIn } from "./everywhere.js";
 import { full, number, stamp, visible } from "./format.js";
 import { NO_LEVEL } from "./levels.js";
+import { fieldTerm } from "./search.js";
 import { Text, Value, linesOf, summaryOf } from "./text.js";
 
 const LINE_FIELDS = 12; // more do not fit into a closed line
@@ -14,51 +16,74 @@ export function fieldsOf(message) {
   return Object.entries(message.fields ?? {}).map(([name, value]) => ({ name, value: String(value), matches: matches.get(name) }));
 }
 
-function Field({ field, onNarrow }) {
-  const label = `${field.name}=${field.value.slice(0, 60)}`;
-  const click = (event) => (event.shiftKey || getSelection().isCollapsed) && onNarrow(field, event.shiftKey);
+function Field({ field, isColumn, actions: { onTerm, onEverywhere, onColumn } }) {
+  const [label, term] = [`${field.name}=${field.value.slice(0, 60)}`, fieldTerm(field)];
+  const click = (event) => (event.shiftKey || getSelection().isCollapsed) && onTerm(term, event.shiftKey);
   return html`<div>
     <dt><bdi>${visible(field.name)}</bdi></dt>
     <dd>
-      <button type="button" aria-label=${`Only ${label}`} title="Only messages with this value" onClick=${() => onNarrow(field, false)}>=</button>
-      <button type="button" aria-label=${`Without ${label}`} title="Exclude messages with this value" onClick=${() => onNarrow(field, true)}>≠</button>
+      <button type="button" aria-label=${`Only ${label}`} title="Only messages with this value" onClick=${() => onTerm(term, false)}>=</button>
+      <button type="button" aria-label=${`Without ${label}`} title="Exclude messages with this value" onClick=${() => onTerm(term, true)}>≠</button>
       <bdi class="value" onClick=${click}><${Text} lines=${linesOf(field.value, field.matches)} /></bdi>
+      <span class="uses">
+        ${field.value.trim() && html`<button type="button" aria-label=${`Find everywhere: ${label}`} title="This value in any field or text, the oldest first" onClick=${() => onEverywhere(field)}>Find everywhere</button>`}
+        ${onColumn && html`<button type="button" aria-label=${`Column ${field.name}`} aria-pressed=${isColumn} onClick=${() => onColumn(field.name)}>Column</button>`}
+      </span>
     </dd>
   </div>`;
 }
 
-function Details({ message, onNarrow, onContext }) {
+function Details({ message, columns, actions }) {
+  const { onContext, onEverywhere } = actions;
   const fields = fieldsOf(message);
+  const ids = idsIn(message.text ?? message.msg).filter((id) => !fields.some(({ value }) => value === id));
   const facts = { id: message.id, time: message.time, "local time": full(message.time), node: message.node || "unknown" };
   return html`<div class="details">
     <p class="actions">
       ${onContext && html`<button type="button" aria-keyshortcuts="c" onClick=${() => onContext(message)}>Show context</button>`}
+      ${ids.map((value) => html`<button key=${value} type="button" onClick=${() => onEverywhere({ value })}>Find everywhere: <code>${value}</code></button>`)}
       <a href=${`?id=${message.id}`}>Link to this message</a>
     </p>
-    ${fields.length > 0 && html`<dl class="fields">${fields.map((field) => html`<${Field} key=${field.name} field=${field} onNarrow=${onNarrow} />`)}</dl>`}
+    ${message.text !== undefined && html`<dl class="stored"><div><dt>stored text</dt><dd><bdi><${Text} lines=${linesOf(message.msg, message.matches?.msg)} /></bdi></dd></div></dl>`}
+    ${fields.length > 0 && html`<dl class="fields">
+      ${fields.map((field) => html`<${Field} key=${field.name} field=${field} isColumn=${columns.includes(field.name)} actions=${actions} />`)}
+    </dl>`}
     <dl class="facts">${Object.entries(facts).map(([name, value]) => html`<div key=${name}><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>
   </div>`;
 }
 
-/** The fields of a closed line: those that match first, and none that only repeats the level. */
-function Values({ message, onNarrow }) {
+/** The values of the chosen columns. Their widths are variables of the list. */
+function Cells({ message, columns, onTerm }) {
+  const fields = fieldsOf(message);
+  return columns.map((name, at) => {
+    const field = fields.find((candidate) => candidate.name === name);
+    return html`<span key=${name} class="cell" style=${{ width: `var(--column-${at})` }}>
+      ${field && html`<span class="value" title=${visible(field.value.slice(0, 500))} onClick=${(event) => onTerm(fieldTerm(field), event.shiftKey)}><${Value} ...${field} /></span>`}
+    </span>`;
+  });
+}
+
+/** The fields of a closed line: columns (which a phone shows here) and matches first, and none that only repeats the level. */
+function Values({ message, columns, onTerm }) {
   const isLevel = ({ name, value }) => /level|severity/i.test(name) && value.toLowerCase() === message.level;
-  const fields = fieldsOf(message).filter((field) => !isLevel(field)).sort((one, other) => !one.matches - !other.matches);
+  const rank = ({ name, matches }) => (columns.includes(name) ? columns.indexOf(name) : columns.length + !matches);
+  const fields = fieldsOf(message).filter((field) => !isLevel(field)).sort((one, other) => rank(one) - rank(other));
   return fields.length > 0 && html`<span class="values" title="Click: only this value. Shift and click: exclude it">
-    ${fields.slice(0, LINE_FIELDS).map((field) => html`<span key=${field.name} class="value" onClick=${(event) => onNarrow(field, event.shiftKey)}>
+    ${fields.slice(0, LINE_FIELDS + columns.length).map((field) => html`<span key=${field.name} class=${columns.includes(field.name) ? "value in-column" : "value"}
+      onClick=${(event) => onTerm(fieldTerm(field), event.shiftKey)}>
       <i><bdi>${visible(field.name)}</bdi>=</i><${Value} ...${field} />
     </span>`)}
   </span>`;
 }
 
-/** `current` is the line that the keyboard is on, and `target` the one whose neighbours are shown. */
+/** `current` is the line that the keyboard is on, and `target` the one whose neighbours are shown. For `actions`, see List. */
 export class Line extends Component {
   shouldComponentUpdate(next) {
-    return ["message", "open", "current", "target"].some((name) => next[name] !== this.props[name]);
+    return ["message", "open", "current", "target", "columns"].some((name) => next[name] !== this.props[name]);
   }
 
-  render({ message, open, current, target, onToggle, onNarrow, onContext }) {
-    const lines = linesOf(message.msg, message.matches?.msg);
+  render({ message, open, current, target, columns, onToggle, actions }) {
+    const lines = message.text === undefined ? linesOf(message.msg, message.matches?.msg) : linesOf(message.text, message.matches?.text);
     const more = open ? 0 : lines.length - 1;
     const click = (event) => !event.target.closest(".value") && getSelection().isCollapsed && onToggle(message.id);
     return html`<li class="row ${message.level ?? NO_LEVEL} ${open ? "open" : ""} ${target ? "target" : ""}" aria-current=${current ? "true" : undefined}>
@@ -66,13 +91,14 @@ export class Line extends Component {
         <div data-id=${message.id} class="what" role="button" tabindex=${current ? 0 : -1} aria-expanded=${open}>
           <time datetime=${message.time}>${stamp(message.time)}</time>
           <span class="level">${message.level?.toUpperCase()}</span>
+          <${Cells} message=${message} columns=${columns} onTerm=${actions.onTerm} />
           <bdi class="text"><${Text} lines=${open ? lines : summaryOf(lines, innerWidth / CHARACTER_PX)} /></bdi>
           ${more > 0 && html`<span class="more">+${number(more)} ${more === 1 ? "line" : "lines"}</span>`}
           ${message.matches?.incomplete && html`<span class="more" title="Finding the matches of this query took too long">not fully highlighted</span>`}
         </div>
-        ${!open && html`<${Values} message=${message} onNarrow=${onNarrow} />`}
+        ${!open && html`<${Values} message=${message} columns=${columns} onTerm=${actions.onTerm} />`}
       </div>
-      ${open && html`<${Details} message=${message} onNarrow=${onNarrow} onContext=${onContext} />`}
+      ${open && html`<${Details} message=${message} columns=${columns} actions=${actions} />`}
     </li>`;
   }
 }

@@ -1,13 +1,15 @@
 // The list of messages. Only the rows that can be seen are in the document; all closed ones are equally high.
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { html } from "./elements.js";
-import { dayOf, moment, timeOf } from "./format.js";
+import { dayOf, moment, timeOf, visible } from "./format.js";
 import { useKeys } from "./keys.js";
-import { Line } from "./line.js";
+import { Line, fieldsOf } from "./line.js";
 
 const BEYOND = 12; // rows above and below what is seen
-const NEAR = 40; // rows before the end, where older messages are loaded
+const NEAR = 40; // rows before the end, where further messages are loaded
 const READING = 2; // rows from the top, where new messages no longer move the list
+const COLUMN_CHARACTERS = 36; // longer values are cut off
+const NO_COLUMNS = [];
 
 /** Where rows are, in pixels. `open` is the place of the open row, -1 if there is none; `extra` what it is higher. */
 class Layout {
@@ -26,24 +28,47 @@ class Layout {
   }
 }
 
-/** What stands below the oldest message. */
+/** The widths of the columns as CSS variables. They fit the values seen so far, and only grow, so scrolling is calm. */
+function useWidths(columns, rows) {
+  const { current: widths } = useRef(new Map());
+  for (const { name, value } of columns.length ? rows.flatMap((row) => (row?.time ? fieldsOf(row) : [])) : []) {
+    if (columns.includes(name)) widths.set(name, Math.max(widths.get(name) ?? 0, value.length));
+  }
+  const width = (name) => Math.min(Math.max(widths.get(name) ?? 0, name.length + 2) + 1, COLUMN_CHARACTERS);
+  return Object.fromEntries(columns.map((name, at) => [`--column-${at}`, `${width(name)}ch`]));
+}
+
+function Headings({ columns, onColumn }) {
+  return columns.length > 0 && html`<div class="headings" role="group" aria-label="Columns">
+    ${columns.map((name, at) => html`<button key=${name} type="button" style=${{ width: `var(--column-${at})` }} aria-label=${`Remove the column ${name}`}
+      title="Remove this column" onClick=${() => onColumn(name)}><bdi>${visible(name)}</bdi> ×</button>`)}
+  </div>`;
+}
+
+/** What stands below the last message. */
 function End({ feed, onAnyTime }) {
-  const { search, levels, from } = feed.view;
+  const { search, levels, from, oldestFirst } = feed.view;
+  const [further, towards] = oldestFirst ? ["newer", "up to"] : ["older", "back to"];
   const isSearch = search || levels.length > 0;
-  if (feed.error) return html`<p class="wrong">${feed.error} ${feed.older && html`<button type="button" onClick=${() => feed.more("older", true)}>Try again</button>`}</p>`;
-  if (feed.older && feed.isTired) {
-    return html`<p>Nothing found back to ${moment(timeOf(feed.older.after))}. <button type="button" onClick=${() => feed.more("older", true)}>Search older messages</button></p>`;
+  if (feed.error) return html`<p class="wrong">${feed.error} ${feed.below && html`<button type="button" onClick=${() => feed.more("below", true)}>Try again</button>`}</p>`;
+  if (feed.below && feed.isTired) {
+    return html`<p>Nothing found ${towards} ${moment(timeOf(feed.below.after))}. <button type="button" onClick=${() => feed.more("below", true)}>Search ${further} messages</button></p>`;
   }
-  if (feed.older || !feed.loaded) {
-    return html`<p>${isSearch ? "Searching" : "Loading"} …${isSearch && feed.older ? ` back to ${moment(timeOf(feed.older.after))}` : ""}</p>`;
+  if (feed.below || !feed.loaded) {
+    return html`<p>${isSearch ? "Searching" : "Loading"} …${isSearch && feed.below ? ` ${towards} ${moment(timeOf(feed.below.after))}` : ""}</p>`;
   }
+  if (oldestFirst && feed.pages.count) return html`<p>No newer message ${isSearch ? "found" : "was stored"}${from || feed.view.to ? " in this range" : ""}.</p>`;
   const what = feed.pages.count ? "No older message" : "No message";
   if (from) return html`<p>${what} ${isSearch ? "found " : ""}since ${moment(from)}. <button type="button" onClick=${onAnyTime}>${isSearch ? "Search" : "Show"} any time</button></p>`;
   return html`<p>${isSearch ? `${what} found.` : "This is the start of the log."}</p>`;
 }
 
-/** `top` is a reference through which the caller scrolls to the newest message. Nothing moves while it `isCovered`. */
-export function List({ feed, top = {}, isCovered, onNarrow, onContext, onAnyTime }) {
+/**
+ * `top` is a reference through which the caller scrolls to the first message. Nothing moves while it `isCovered`.
+ * `actions` has onTerm(term, exclude), onEverywhere(field), and optionally onColumn(name), onContext(message), onAnyTime().
+ */
+export function List({ feed, top = {}, columns = NO_COLUMNS, isCovered, actions }) {
+  const { onContext, onColumn, onAnyTime } = actions;
   const box = useRef(null);
   const [seen, setSeen] = useState({ top: 0, height: 800, row: 26 });
   const [open, setOpen] = useState("");
@@ -58,6 +83,7 @@ export function List({ feed, top = {}, isCovered, onNarrow, onContext, onAnyTime
   const begin = Math.max(first - BEYOND, 0);
   const end = Math.min(layout.rowAt(seen.top + seen.height) + BEYOND, pages.size);
   const rows = pages.between(begin, end);
+  const widths = useWidths(columns, rows);
 
   const measure = () => {
     const row = parseFloat(getComputedStyle(box.current).getPropertyValue("--row"));
@@ -90,7 +116,7 @@ export function List({ feed, top = {}, isCovered, onNarrow, onContext, onAnyTime
   });
   useLayoutEffect(() => feed.hold(isCovered || Boolean(open) || seen.top > READING * seen.row)); // at once: the next key depends on it
   useEffect(() => {
-    if (end + NEAR >= pages.size) feed.more("older");
+    if (end + NEAR >= pages.size) feed.more("below");
     feed.see(first);
   });
   useLayoutEffect(() => { // a new list begins at its top, or with the linked message open
@@ -151,22 +177,25 @@ export function List({ feed, top = {}, isCovered, onNarrow, onContext, onAnyTime
 
   const tabbed = rows.some((row) => row?.id === current) ? current : rows.find((row) => row?.time)?.id; // Tab goes there
   const day = pages.between(first, first + 1)[0];
-  return html`<div class="list ${feed.loaded ? "" : "stale"}" ref=${box} onScroll=${measure} aria-busy=${feed.loading}>
-    <p class="day">${day ? day.day || dayOf(day.time) : " "}</p>
-    ${feed.view.id && html`<p class="newer">
-      ${feed.newer ? html`<button type="button" onClick=${() => feed.more("newer", true)}>Newer messages</button>` : feed.loaded && "No newer message."}
-    </p>`}
-    <ol aria-label="Messages, the newest first" style=${{ paddingTop: `${layout.top(begin)}px`, paddingBottom: `${layout.top(pages.size) - layout.top(end)}px` }}>
-      ${rows.map((row, at) => {
-        if (!row) return html`<li key=${begin + at} class="row">…</li>`;
-        if (row.day) return html`<li key=${row.id} class="row heading">${row.day}</li>`;
-        return html`<${Line} key=${row.id} message=${row} open=${row.id === open} current=${row.id === tabbed} target=${row.id === feed.view.id}
-          onToggle=${toggle} onNarrow=${onNarrow} onContext=${onContext} />`;
-      })}
-    </ol>
-    <div class="end" role="status">
-      <${End} feed=${feed} onAnyTime=${onAnyTime} />
-      ${feed.hint && !pages.count && html`<p class="notice hint">${feed.hint}</p>`}
+  return html`<div class="listed" style=${widths}>
+    ${feed.hint && html`<p class="notice hint" role="status">${feed.hint}</p>`}
+    <${Headings} columns=${columns} onColumn=${onColumn} />
+    <div class="list ${feed.loaded ? "" : "stale"}" ref=${box} onScroll=${measure} aria-busy=${feed.loading}>
+      <p class="day">${day ? day.day || dayOf(day.time) : " "}</p>
+      ${feed.view.id && html`<p class="newer">
+        ${feed.above ? html`<button type="button" onClick=${() => feed.more("above", true)}>Newer messages</button>` : feed.loaded && "No newer message."}
+      </p>`}
+      <ol aria-label="Messages, the ${feed.view.oldestFirst ? "oldest" : "newest"} first" style=${{ paddingTop: `${layout.top(begin)}px`, paddingBottom: `${layout.top(pages.size) - layout.top(end)}px` }}>
+        ${rows.map((row, at) => {
+          if (!row) return html`<li key=${begin + at} class="row">…</li>`;
+          if (row.day) return html`<li key=${row.id} class="row heading">${row.day}</li>`;
+          return html`<${Line} key=${row.id} message=${row} open=${row.id === open} current=${row.id === tabbed} target=${row.id === feed.view.id}
+            onToggle=${toggle} columns=${columns} actions=${actions} />`;
+        })}
+      </ol>
+      <div class="end" role="status">
+        <${End} feed=${feed} onAnyTime=${onAnyTime} />
+      </div>
     </div>
   </div>`;
 }

@@ -1,4 +1,4 @@
-// The messages that the list can show, the newest first, in pages. Pages that are far away keep only their size, so that
+// The messages that the list can show, in pages. Pages that are far away keep only their size, so that
 // the scroll bar stays as it is, and are read again when they come near.
 import { dayOf } from "./format.js";
 
@@ -14,7 +14,9 @@ function merged(messages, added) {
 }
 
 export class Pages {
-  constructor(messages = []) {
+  /** Only a list that has the newest message first can `insert`. */
+  constructor(messages = [], oldestFirst = false) {
+    this.oldestFirst = oldestFirst;
     this.list = [];
     this.size = 0; // rows of all pages: their messages, and a heading wherever the day changes
     this.append(messages);
@@ -32,7 +34,7 @@ export class Pages {
     return this.list.reduce((sum, page) => sum + page.count, 0);
   }
 
-  /** Add a page of older messages. */
+  /** Add a page at the end. */
   append(messages) {
     if (messages.length) this.list.push(this.page(messages));
     this.lay();
@@ -110,7 +112,7 @@ export class Pages {
 
   /** The place of a message, -1 if it is not here. */
   indexOf(id) {
-    const page = this.list.find(({ first, last }) => id <= first.id && id >= last.id);
+    const page = this.list.find(({ first, last }) => (this.oldestFirst ? id >= first.id && id <= last.id : id <= first.id && id >= last.id));
     const place = page?.rows?.findIndex((row) => row.id === id) ?? -1;
     return place < 0 ? -1 : page.top + place;
   }

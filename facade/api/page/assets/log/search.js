@@ -3,6 +3,8 @@ import { NO_LEVEL } from "./levels.js";
 
 const VALUE_CHARACTERS = 500; // a longer value is searched for by its start
 const TOKEN = /(?:"(?:[^"\\]|\\.)*"|\S)+/g;
+const PART = /"(?:[^"\\]|\\.)*"|(?<!\S)\|(?!\S)/g; // a quoted text, or a bar between spaces
+const STAGE = /^\s*(?:extract|regexp)\s*"(?:[^"\\]|\\.)*"(?:\s*(?:from|FROM)\s+(?:"(?:[^"\\]|\\.)*"|\S+))?/;
 const ESCAPES = { '"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
 /** The URL of a request about the messages of a view. The list, bars, fields and downloads all use it. */
@@ -30,13 +32,48 @@ export function valueTerm({ value, truncated }) {
   return /^[\w.:/@-]+$/.test(text) && !/^(AND|OR|NOT)$/.test(text) ? text : quoted(text);
 }
 
-/** The query that also requires, or excludes, the value of a field. The opposite term is dropped where that is safe. */
-export function narrowed(search, field, exclude) {
-  const term = `${nameTerm(field.name)}=${valueTerm(field)}`;
+/** The term for the value of a field. */
+export function fieldTerm(field) {
+  return `${nameTerm(field.name)}=${valueTerm(field)}`;
+}
+
+/** The term for a group of a count: the dimension is the name of a field, `@level` or `@shape(NAME)`. */
+export function dimensionTerm(dimension, group) {
+  if (dimension === "@level") return `level=${group.value}`;
+  const shaped = dimension.match(/^@shape\((.+)\)$/s);
+  return shaped ? `${dimension}=${quoted(group.value)}${group.truncated ? "*" : ""}` : fieldTerm({ ...group, name: dimension });
+}
+
+/** The filters and stages of a query. Before the first stage, a bar is an ordinary word. */
+function partsOf(search) {
+  const [parts, bars] = [[], [...search.matchAll(PART)].filter(([text]) => text === "|").map(({ index }) => index)];
+  let begin = 0;
+  for (const bar of bars) {
+    if (!parts.length && !STAGE.test(search.slice(bar + 1))) continue;
+    parts.push(search.slice(begin, bar).trim());
+    begin = bar + 1;
+  }
+  return [...parts, search.slice(begin).trim()];
+}
+
+/** The stages of a query without its filters: they make the same fields for other messages. */
+export function stagesOf(search) {
+  return partsOf(search).slice(1).filter((part) => STAGE.test(part)).map((part) => `| ${part.match(STAGE)[0]}`).join(" ");
+}
+
+/** The query that also requires, or excludes, a term. It goes after all stages, which may make its field. */
+export function withTerm(search, term, exclude) {
+  const parts = partsOf(search);
+  const filter = parts.length > 1 && STAGE.test(parts.at(-1)) ? "" : parts.pop();
+  return [...parts, narrowed(parts.length ? filter.replace(/^(filter|where)\s+/, "") : filter, term, exclude)].join(" | ").trim();
+}
+
+/** The same for one filter. The opposite term is dropped where that is safe. */
+function narrowed(filter, term, exclude) {
   const added = exclude ? `-${term}` : term;
-  const syntax = search.replace(/"(?:[^"\\]|\\.)*"/g, '""');
-  if (/\bOR\b/.test(syntax.replace(/^\([^()]*\)/, ""))) return `(${search}) ${added}`;
-  if (/\b(AND|NOT)\b|[()]/.test(syntax)) return `${search} ${added}`;
-  const others = (search.match(TOKEN) || []).filter((token) => token !== term && token !== `-${term}`);
+  const syntax = filter.replace(/"(?:[^"\\]|\\.)*"/g, '""').replace(/@shape\([^()]*\)/g, "shape");
+  if (/\bOR\b/.test(syntax.replace(/^\([^()]*\)/, ""))) return `(${filter}) ${added}`;
+  if (/\b(AND|NOT)\b|[()]/.test(syntax)) return `${filter} ${added}`;
+  const others = (filter.match(TOKEN) || []).filter((token) => token !== term && token !== `-${term}`);
   return [...others, added].join(" ");
 }

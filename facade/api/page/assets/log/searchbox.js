@@ -14,6 +14,9 @@ const SYNTAX = [
   ["status>=500", "numbers; also >, < and <="],
   ["path~^/api", "a regular expression; msg~ for the text"],
   ["level>=warn", "trace, debug, info, warn, error or fatal"],
+  ["timeo*", "a wildcard in a word"],
+  ['| extract "took <ms>ms"', "makes the field ms from the text; | ms>100 then filters by it"],
+  ['| regexp "rt=(?P<rt>\\S+)"', "the same with a regular expression"],
 ];
 
 /** The suggestions for the text before the caret; none while they are being requested. */

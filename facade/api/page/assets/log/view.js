@@ -3,39 +3,84 @@ import { useEffect, useState } from "preact/hooks";
 import { LEVELS } from "./levels.js";
 
 export const RANGES = { "15m": ["Last 15 minutes", 9e5], "1h": ["Last hour", 36e5], "1d": ["Last day", 864e5], "7d": ["Last 7 days", 6048e5] };
+export const STATISTICS = ["p50", "p90", "p95", "p99", "mean", "max", "sum"];
+const USUAL_STATISTIC = "p95";
 const INCLUDED = { error: "fatal", debug: "trace" }; // by `level`, the parameter in links of earlier releases
 
-/** search: the query; levels: those that are shown; range: a key of RANGES, or from and to in RFC 3339; id: of a linked message. */
+/**
+ * The view chooses the messages. search: the query; levels: those that are shown; range: a key of RANGES, or from and
+ * to in RFC 3339; id: of a linked message; oldestFirst; chartsAll: the chart includes messages before a long gap.
+ *
+ * The display presents them. patterns: instead of the list; onlyNew: of the patterns; by: the dimension that splits the
+ * chart; of, stat: the numeric field that is charted, and its statistic; columns; expanded: in the field list, null
+ * until the user has chosen.
+ */
 function read() {
   const given = new URLSearchParams(location.search);
   const text = (name) => given.get(name) || "";
+  const list = (name) => [...new Set(given.getAll(name).filter(Boolean))];
   const time = (name) => (Number.isNaN(Date.parse(text(name))) ? "" : new Date(text(name)).toISOString());
   const range = Object.hasOwn(RANGES, text("range")) ? text("range") : "";
   const levels = [...text("levels").split(","), ...text("level").split(",").flatMap((level) => [level, INCLUDED[level]])];
-  return {
+  const view = {
     search: text("q"),
     levels: LEVELS.filter((level) => levels.includes(level)),
     range,
     from: range ? new Date(Date.now() - RANGES[range][1]).toISOString() : time("from"),
     to: range ? "" : time("to"),
     id: text("id").toLowerCase(),
+    oldestFirst: text("order") === "asc" && !text("id"),
+    chartsAll: text("span") === "all",
   };
+  const display = {
+    patterns: text("view") === "patterns",
+    onlyNew: text("new") === "1",
+    by: text("by"),
+    of: text("of"),
+    stat: STATISTICS.includes(text("stat")) ? text("stat") : USUAL_STATISTIC,
+    columns: list("column"),
+    expanded: given.has("field") ? list("field") : null,
+  };
+  return { view, display };
 }
 
-/** The view, and a function that changes parts of it: `search`, `levels`, and either `range`, or `from` and `to`. */
+function write(next) {
+  const single = {
+    q: next.search,
+    levels: next.levels.join(),
+    ...(next.range ? { range: next.range } : { from: next.from, to: next.to }),
+    id: next.id,
+    order: next.oldestFirst && "asc",
+    span: next.chartsAll && "all",
+    view: next.patterns && "patterns",
+    new: next.patterns && next.onlyNew && "1",
+    by: next.by,
+    of: next.of,
+    stat: next.of && next.stat,
+  };
+  const query = new URLSearchParams(Object.entries(single).filter(([, value]) => value));
+  for (const name of next.columns) query.append("column", name);
+  for (const name of next.expanded?.length === 0 ? [""] : next.expanded ?? []) query.append("field", name);
+  return query.size ? `?${query}` : location.pathname;
+}
+
+/**
+ * The view, the display, and a function that changes attributes of both; a time is either `range`, or `from` and `to`.
+ * If only the display changes, the view stays the same object, so that its messages are not read again.
+ */
 export function useView() {
-  const [view, setView] = useState(read);
+  const [{ view, display }, setState] = useState(read);
   useEffect(() => {
-    const back = () => setView(read());
+    const back = () => setState(read());
     addEventListener("popstate", back);
     return () => removeEventListener("popstate", back);
   }, []);
   function go(changes) {
-    const next = { ...view, id: "", ...(changes.from || changes.to || changes.range !== undefined ? { range: "", from: "", to: "" } : {}), ...changes };
-    const bounds = next.range ? { range: next.range } : { from: next.from, to: next.to };
-    const query = new URLSearchParams(Object.entries({ q: next.search, levels: next.levels.join(), ...bounds }).filter(([, value]) => value));
-    history.pushState(null, "", query.size ? `?${query}` : location.pathname);
-    setView(read());
+    const keepsView = Object.keys(changes).every((name) => name in display);
+    const noTime = changes.from || changes.to || changes.range !== undefined ? { range: "", from: "", to: "", chartsAll: false } : {};
+    const url = write({ ...view, ...display, ...(!keepsView && { id: "" }), ...noTime, ...changes });
+    history["expanded" in changes ? "replaceState" : "pushState"](null, "", url);
+    setState({ ...read(), ...(keepsView && { view }) });
   }
-  return [view, go];
+  return [view, display, go];
 }

@@ -1,0 +1,52 @@
+// The Patterns view: the kinds of messages in a view. Click one to see its messages.
+import { html } from "./elements.js";
+import { moment, number, visible } from "./format.js";
+import { NO_LEVEL } from "./levels.js";
+import { useAnswer } from "./refresh.js";
+import { urlOf } from "./search.js";
+
+const TOP = 200;
+const VARIABLE = "<*>";
+
+/** The numbers of messages over time, as small bars. */
+function Trend({ trend }) {
+  const highest = Math.max(...trend, 1);
+  const path = trend.map((count, at) => (count ? `M${at} 1h.8v-${Math.max(count / highest, 0.12).toFixed(3)}h-.8z` : "")).join("");
+  return html`<svg class="trend" viewBox=${`0 0 ${trend.length} 1`} preserveAspectRatio="none" aria-hidden="true"><path d=${path} /></svg>`;
+}
+
+function Pattern({ pattern: { pattern, messages, level, trend, first, example }, onChoose }) {
+  const parts = visible(pattern).split(VARIABLE);
+  return html`<li class="pattern ${level ?? NO_LEVEL}">
+    <button type="button" title=${`For example: ${visible((example.text ?? example.msg).slice(0, 500))}`} onClick=${onChoose}>
+      <b>${number(messages)}</b>
+      <${Trend} trend=${trend} />
+      <span class="level">${level?.toUpperCase()}</span>
+      <bdi>${parts.map((part, at) => [at > 0 && html`<i>${VARIABLE}</i>`, part])}</bdi>
+      <span class="since">since <time datetime=${first}>${moment(first, true)}</time></span>
+    </button>
+  </li>`;
+}
+
+/** `onChoose` is called with the query of a pattern. */
+export function Patterns({ counts, onlyNew, hint, onChoose }) {
+  const { view } = counts;
+  const lacksRange = onlyNew && !view.from;
+  const url = urlOf("patterns", view, { top: TOP, ...(onlyNew && { from: "", new_since: view.from }) });
+  const loaded = useAnswer(counts, lacksRange ? "" : url, (get) => get(url));
+  const { answer, error } = loaded.stale ? {} : loaded;
+  const status = lacksRange ? "Choose a range, or drag across the chart, to see the kinds of messages that did not occur before it."
+    : !answer ? !error && "Grouping …"
+    : answer.more_patterns ? `These are the ${number(answer.patterns.length)} most frequent patterns. Narrow the search to see others.`
+    : onlyNew ? `${answer.patterns.length ? "These kinds did not occur" : "Every kind of message in this range also occurred"} before ${moment(view.from)}.`
+    : !answer.patterns.length && "No message found.";
+  return html`<div class="patterns" aria-busy=${!lacksRange && loaded.stale}>
+    ${hint && html`<p class="notice hint">${hint}</p>`}
+    ${answer?.approximate && html`<p class="notice">Approximate: patterns may be missing, and counts too low. Narrow the search or the range.</p>`}
+    <ol aria-label="Patterns, the most frequent first">
+      ${answer?.patterns.map((pattern) => html`<${Pattern} key=${pattern.query} pattern=${pattern} onChoose=${() => onChoose(pattern.query)} />`)}
+    </ol>
+    ${error && html`<p class="end wrong" role="alert">${error}</p>`}
+    <p class="end" role="status">${status}</p>
+  </div>`;
+}

@@ -1,0 +1,211 @@
+"""Charts, patterns, columns and order on the page, in a real Chromium."""
+
+import json
+import re
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.support import page_cases as cases
+from tests.support.page import CHROMIUM, line_of, live, post, post_at, search, texts, url, violations
+
+pytestmark = pytest.mark.needs(CHROMIUM)
+NOW = datetime.now(UTC)
+RT = '| extract "rt=<rt>"'
+
+
+@pytest.fixture(scope="module")
+def log(module_cluster):
+    """A cluster with three incidents, and a file that is 21 years old."""
+    for store in (cases.store_slow_endpoint, cases.store_deploy, cases.store_requests):
+        store(url(module_cluster, ""), NOW)
+    old = datetime(NOW.year - 21, 6, 14, 12, tzinfo=UTC)
+    post_at(module_cluster, *((old + timedelta(seconds=at), {"msg": f"ancient {at}"}) for at in range(250)))
+    return module_cluster
+
+
+def series(page):
+    """The entries of the chart's legend."""
+    return page.get_by_role("list", name="Series").get_by_role("listitem")
+
+
+def total(page):
+    """The number of messages that match."""
+    return page.locator(".total b")
+
+
+def test_which_endpoint_became_slow_and_since_when(browser, log):
+    """Three steps: extract the number, chart it, split by the shape of the path. A link shows the same."""
+    with browser.new_context(timezone_id="UTC") as context:
+        page = context.new_page()
+        page.goto(url(log))
+        search(page, RT)
+        page.get_by_label("Chart", exact=True).select_option("rt")
+        page.get_by_label("Split by").select_option("shape of path")
+
+        expect(series(page)).to_contain_text(["/api/report", "/api/orders/*", "/api/cart", "/api/users/*", "/health"])
+        page.reload()
+        changed = series(page).filter(has_text="since")
+        expect(changed).to_contain_text(["/api/orders/*"])
+        ratio, since = re.search(r"(\d+). higher since about .* (\d\d:\d\d)", changed.text_content()).groups()
+        assert 22 <= int(ratio) <= 28
+        assert since in [f"{NOW - cases.SLOW_SINCE - timedelta(minutes=off):%H:%M}" for off in range(-6, 7)]
+        changed.get_by_role("button").click()
+        expect(series(page)).to_have_count(1)
+        expect(texts(page).filter(has_not_text="/api/orders/")).to_have_count(0)
+
+
+def test_which_kinds_of_errors_are_new(strict_page, log):
+    """Three steps: patterns, a range, only new ones. A click shows the messages of one."""
+    strict_page.goto(url(log))
+    strict_page.get_by_role("button", name="Patterns").click()
+    strict_page.get_by_label("Range", exact=True).select_option("Last hour")
+    strict_page.get_by_label("New in this range").check()
+
+    patterns = strict_page.locator(".pattern")
+    expect(patterns).to_contain_text([re.compile(r"34\s*ERROR\s*column discount_code"), "cannot parse the price list"])
+    strict_page.reload()
+    expect(patterns.locator("b")).to_have_text(["34", "5"])
+    patterns.last.get_by_role("button").press("Enter")
+    expect(texts(strict_page)).to_have_text([re.compile("cannot parse the price list")] * 5)
+
+
+def test_one_request_is_followed_through_four_services(strict_page, log):
+    """Three steps: search for the symptom, open it, find its id everywhere."""
+    strict_page.goto(url(log, levels="error", range="1d"))
+    search(strict_page, "declined")
+    line_of(strict_page, "card declined").click()
+    strict_page.get_by_role("button", name="Find everywhere: X-Request-ID").click()
+
+    expect(texts(strict_page)).to_have_text(cases.REQUEST_STEPS)
+    strict_page.reload()
+    expect(texts(strict_page)).to_have_text(cases.REQUEST_STEPS)
+
+
+def test_numbers_and_ids_in_a_text_are_found_everywhere(strict_page, log):
+    """A word alone would miss the fields that store the id as a number."""
+    spelled = [{"job": 7700123}, {"jobId": 7700123}, {"task": "7700123"}, {"job": 7700124}]
+    post(log, *({"msg": f"queued {at} by req-4f9a2", "fields": fields} for at, fields in enumerate(spelled)))
+    strict_page.goto(url(log, q="job=7700123"))
+    line_of(strict_page, "queued 0").click()
+    strict_page.get_by_role("button", name="Find everywhere: job=").click()
+    expect(texts(strict_page)).to_have_text([f"queued {at} by req-4f9a2" for at in range(3)])
+    line_of(strict_page, "queued 1").click()
+    strict_page.get_by_role("button", name="Find everywhere: req-4f9a2").click()
+    expect(texts(strict_page)).to_have_count(4)
+
+
+def test_an_old_file_does_not_stretch_the_chart(strict_page, log):
+    """The page says what the chart leaves out; the total and the list have it. Old matches alone are charted."""
+    chart, old_year = strict_page.locator(".bars"), re.compile(f"from .* {NOW.year - 21}")
+    strict_page.goto(url(log, q="ancient OR declined"))
+    expect(strict_page.locator(".omitted")).to_contain_text(f"250 older messages, from 14 Jun {NOW.year - 21}")
+    expect(total(strict_page)).to_have_text("251")
+    expect(chart).not_to_have_attribute("aria-label", old_year)
+    strict_page.get_by_role("button", name="Include").click()
+    strict_page.reload()
+    expect(chart).to_have_attribute("aria-label", old_year)
+    strict_page.go_back()
+    strict_page.get_by_role("button", name="Show only these").click()
+    expect(total(strict_page)).to_have_text("250")
+    expect(chart).to_have_attribute("aria-label", re.compile("per 5s"))
+    strict_page.goto(url(log, q="ancient"))
+    expect(chart).to_have_attribute("aria-label", re.compile("^250 messages.*per 5s"))
+
+
+def test_a_split_adds_up_and_keeps_values_as_text(strict_page, log):
+    """Further values and messages without one are a series too. The keyboard reads a step, and zooms in."""
+    values = ["<b>x</b>"] * 4 + ["__proto__"] * 3 + ['a "b" | c'] * 2 + [f"v{at}" for at in range(9)]
+    post(log, {"msg": "divided"}, *({"msg": "divided", "fields": {"part": value}} for value in values))
+    strict_page.goto(url(log, q="divided", by="part"))
+    expect(series(strict_page)).to_contain_text(["<b>x</b> 4", "__proto__ 3", 'a "b" | c 2', "all others 5"])
+    strict_page.locator(".plot").press("End")
+    expect(strict_page.locator(".tip")).to_contain_text("4 <b>x</b>")
+    strict_page.keyboard.press("Enter")
+    expect(strict_page).to_have_url(re.compile("from=.*by=part"))
+    series(strict_page).nth(2).get_by_role("button").click()
+    expect(total(strict_page)).to_have_text("2")
+
+
+def test_a_numeric_field_has_a_distribution_whose_ranges_filter(strict_page, log):
+    """Also an extracted one. Lines that do not fit are reported, and a click adds its term after the stage."""
+    post(log, {"msg": "lap skipped"}, *({"msg": f"lap took {at}ms on h{at % 2}"} for at in range(101)))
+    strict_page.goto(url(log, q='lap OR lapse | extract "took <ms>ms on <host>"'))
+    expect(strict_page.locator(".unmatched")).to_contain_text("1 line does not fit")
+    strict_page.get_by_role("group", name="Field ms").get_by_role("button").click()
+    strict_page.reload()
+    ranges = strict_page.get_by_role("list", name="Distribution of ms").get_by_role("button")
+    expect(ranges.first).to_be_visible()
+    counts = ranges.locator("span").all_text_contents()
+    assert 101 == sum(map(int, counts))
+    for at in (0, -1):
+        ranges.nth(at).click()
+        expect(total(strict_page)).to_have_text(counts[at])
+        strict_page.go_back()
+        expect(ranges.locator("span")).to_have_text(counts)
+
+    search(strict_page, 'lap | extract "took <ms>ms on <host>" | where ms<4 OR ms>98')
+    expect(total(strict_page)).to_have_text("6")
+    strict_page.locator(".values .value", has_text="host=h1").first.click()
+    expect(texts(strict_page)).to_have_text([f"lap took {at}ms on h1" for at in (99, 3, 1)])
+
+
+def test_columns_and_the_order_are_in_the_url(strict_page, log):
+    """Oldest first reads on beyond its first page, and is not live."""
+    post(log, *({"msg": f"ordered {at}", "fields": {"seat": f"s{at}", "row": at // 10}} for at in range(150)))
+    strict_page.goto(url(log, q="ordered seat=*"))
+    line_of(strict_page, "ordered 149").click()
+    strict_page.locator(".details").get_by_role("button", name="Column seat").click()
+    strict_page.get_by_label("Oldest first").check()
+    strict_page.reload()
+    expect(strict_page.locator(".cell")).to_contain_text(["s0", "s1", "s2"])
+    expect(strict_page.locator(".end")).not_to_contain_text("Searching")
+    while not line_of(strict_page, "ordered 149").count():
+        strict_page.locator(".list").evaluate("list => list.scrollTo(0, list.scrollHeight)")
+    expect(texts(strict_page).last).to_have_text("ordered 149")
+    strict_page.get_by_role("button", name="Remove the column seat").click()
+    expect(strict_page.locator(".cell")).to_have_count(0)
+    live(strict_page).click()
+    expect(texts(strict_page).first).to_have_text("ordered 149")
+
+
+def test_a_wrapped_message_shows_its_text_and_opens_to_the_stored_one(strict_page, log):
+    """Matches are highlighted in the text."""
+    stored = json.dumps({"level": "info", "msg": "unwrapped <i>gift</i>"})
+    post(log, {"msg": stored})
+    strict_page.goto(url(log, q="unwrapped"))
+    expect(texts(strict_page)).to_have_text(["unwrapped <i>gift</i>"])
+    expect(texts(strict_page).locator("mark")).to_have_text(["unwrapped"])
+    line_of(strict_page, "unwrapped").click()
+    expect(strict_page.locator(".stored dd")).to_have_text(stored)
+
+
+def test_a_hint_is_shown_beside_results(strict_page, log):
+    """One alternative finds something, while the other is written for another tool."""
+    strict_page.goto(url(log, q="declined OR level:error"))
+    expect(texts(strict_page)).to_have_text(["card declined"])
+    expect(strict_page.locator(".hint")).to_contain_text("level=error")
+
+
+def test_refusals_and_partial_answers_are_shown(page, log):
+    """Neither looks like a complete, empty answer."""
+    partial = {"messages": 0, "patterns": [], "more_patterns": False, "approximate": True}
+    page.route("**/v1/patterns?*", lambda route: route.fulfill(json=partial))
+    page.goto(url(log, q="declined", view="patterns", by="@nonsense(", of="x" * 500))
+    expect(page.locator(".patterns .notice")).to_contain_text("Approximate")
+    expect(page.locator(".chart").get_by_role("alert")).to_be_visible()
+
+
+@pytest.mark.parametrize(("scheme", "width"), [("light", 390), ("dark", 1_280)])
+def test_charts_patterns_and_columns_are_accessible_and_fit(browser, log, scheme, width):
+    """No view is larger than the window."""
+    with browser.new_context(color_scheme=scheme, viewport={"width": width, "height": 800}) as context:
+        page = context.new_page()
+        for place, shown in (
+            ({"q": f"status=502 {RT}", "of": "rt", "by": "@shape(path)", "column": "rt", "field": "rt"}, ".keys b"),
+            ({"q": "service=shop OR ancient", "view": "patterns"}, ".pattern"),
+        ):
+            page.goto(url(log, **place))
+            expect(page.locator(shown).first).to_be_visible()
+            assert ([], width) == (violations(page), page.evaluate("document.documentElement.scrollWidth"))
