@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import stat
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -15,6 +16,7 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 
 from common.files import chunks_of
+from common.lines.wrappers import TIME_NAMES, unwrapped
 from common.process import discard_output, printable
 
 Format = Literal["table", "json", "ndjson"]
@@ -56,17 +58,35 @@ def _line(message: dict[str, Any]) -> str:
         text = printable(text, sys.stdout)
         return click.style(text, **style) if is_coloured and style else text
 
-    line, text, done = styled(message["time"], dim=True) + "  ", message["msg"], 0
+    line, done = styled(message["time"], dim=True) + "  ", 0
     matches = message.get("matches", {})
-    for start, end in matches.get("msg", ()):
+    text, spans, fields = _shown(message)
+    for start, end in spans:
         line += styled(text[done:start]) + styled(text[start:end], **_MATCH)
         done = end
     line += styled(text[done:])
-    for name, value in message.get("fields", {}).items():  # as JSON, but a single word without quotes
+    for name, value in fields.items():  # as JSON, but a single word without quotes
         is_word = isinstance(value, str) and value.isprintable() and " " not in value
         style = _MATCH if name in matches.get("fields", ()) else {"dim": True}
         line += styled(f"  {name}={value if is_word else json.dumps(value)}", **style)
     return line + styled("  (not fully highlighted)", dim=True) if matches.get("incomplete") else line
+
+
+def _shown(message: dict[str, Any]) -> tuple[str, list[tuple[int, int]], dict[str, Any]]:
+    """The message inside a wrapper, its matches, and the fields. These include what only the wrapper has.
+
+    It is unwrapped here, because a facade of an earlier release refuses `with=text`.
+    """
+    stored, fields = message["msg"], message.get("fields", {})
+    spans = message.get("matches", {}).get("msg", [])
+    text, members = unwrapped(stored)
+    if text == stored:
+        return text, spans, fields
+    if words := sorted({stored[start:end] for start, end in spans}, key=len, reverse=True):
+        spans = [match.span() for match in re.finditer("|".join(map(re.escape, words)), text)]
+    known = {*fields, *(name.partition(".")[0] for name in fields)}
+    others = {name: value for name, value in members.items() if name not in known and value is not None}
+    return text, spans, fields | {name: value for name, value in others.items() if name not in TIME_NAMES}
 
 
 def listing(document: dict[str, Any], member: str, form: Format) -> None:

@@ -19,7 +19,7 @@ from facade.api.ingest.records import RecordShape
 
 LIMIT = 100  # messages in a page by default
 SEARCH = ("q", "contains", "field.NAME")  # the parameters that select messages; each may be repeated
-EXTRAS = ("level", "matches")  # what the parameter `with` can add to each message
+EXTRAS = ("level", "matches", "text")  # what the parameter `with` can add to each message
 QUERIES = 4  # limit on the repetitions of `q`
 PARSE_S = 0.25  # of processor time after which no further `q` is parsed; compiling the patterns of one may take 0.2 s
 PARAMETERS = ("after", "limit", "from", "to", "order", "position", "since", "wait", "with", *SEARCH)
@@ -140,8 +140,15 @@ def extras(given: Mapping[str, str]) -> frozenset[str]:
     """What the parameter `with` adds to each message; raises RequestError."""
     names = frozenset(given.get("with", "").split(",")) - {""}
     if not names.issubset(EXTRAS):
-        raise RequestError(f"with must be level, matches or level,matches, not {given['with'][:40]!r}")
+        raise RequestError(f"with takes level, matches and text, such as level,text, not {given['with'][:40]!r}")
     return names
+
+
+def parses(given: Parameters) -> bool:
+    """False if the lines of a POST are to be stored verbatim; raises RequestError."""
+    if (value := given.get("parse", "auto")) not in ("auto", "none"):
+        raise RequestError(f"parse must be auto, or none to store lines verbatim, not {str(value)[:40]!r}")
+    return value == "auto"
 
 
 def field_name(given: Mapping[str, str], parameter: str) -> str:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from common import ids
 from common.errors import CostlyQueryError, ServiceError
+from common.lines.wrappers import unwrapped
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, Page
 from common.protocol.search import Search
@@ -60,8 +61,14 @@ class Presenter:
         body, message = message_body(entry), DecodedMessage(entry.msg, entry.fields)
         if "level" in self.extras:
             body = replace(body, level=message.level or UNSET)
+        if "text" in self.extras and (text := unwrapped(entry.msg)[0]) != entry.msg:
+            body = replace(body, text=text)
         if "matches" in self.extras:
-            body = replace(body, matches=highlighter.highlights(message))
+            matches = highlighter.highlights(message)
+            if body.text is not UNSET:
+                inner = highlighter.highlights(DecodedMessage(body.text, ""))
+                matches = replace(matches, text=inner.msg, incomplete=inner.incomplete or matches.incomplete)
+            body = replace(body, matches=matches)
         return body
 
 

@@ -71,6 +71,8 @@ _Moment = Annotated[  # other forms are taken, too: common.times
 _Cursor = Annotated[str, Meta(pattern=f"^({UUID})?$")]
 _Position = Annotated[str, Meta(pattern=r"^\s*(now|p1\.[A-Za-z0-9_-]+)?\s*$")]
 _Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
+_Extras = Literal["level", "matches", "text", "level,matches", "level,text", "matches,text", "level,matches,text"]
+_PARSE = {"parse": (Literal["auto", "none"], "`none` stores each line verbatim, without the fields that it holds")}
 _Name = Annotated[str, Meta(max_length=NAME_CHARACTERS)]
 _Batch = Annotated[list[NewRecord], Meta(min_length=1, max_length=Limits().batch_messages)]
 _NewLines = Annotated[NewRecord, Meta(description="One such object in each line")]
@@ -155,7 +157,10 @@ ROUTES: Mapping[str, Route] = {
             query={
                 "after": (_Cursor, "Only messages after this id; also for server-sent events"),
                 **_SELECTION,
-                "with": (Literal["level", "matches", "level,matches"], "Add these members to each message"),
+                "with": (
+                    _Extras,
+                    "Add these members to each message: any of level, matches and text, separated by commas",
+                ),
                 "position": (
                     _Position,
                     "Read in arrival order from this position: empty for the start, `now`, or an earlier `next`",
@@ -241,6 +246,7 @@ ROUTES: Mapping[str, Route] = {
             {200: {JSON: OtlpResponse, PROTOBUF: bytes}},
             _WRITE_FAILS,
             {JSON: OtlpRequest, PROTOBUF: bytes},
+            query=_PARSE,
             response_headers=_NODE,
         ),
     ),
@@ -260,6 +266,7 @@ ROUTES: Mapping[str, Route] = {
                 "tz": (str, "The zone of times without an offset, such as Europe/Berlin; by default UTC"),
                 "msg_field": (_Name, "The member with the text, if it has an unusual name"),
                 "time_field": (_Name, "The member with the time, if it has an unusual name"),
+                **_PARSE,
             },
             response_headers=_NODE,
         ),
@@ -276,6 +283,7 @@ ROUTES: Mapping[str, Route] = {
             {204: {}},
             _WRITE_FAILS,
             {JSON: loki.LokiPush, PROTOBUF: bytes},
+            query=_PARSE,
             response_headers=_NODE,
         ),
     ),

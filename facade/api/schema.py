@@ -93,6 +93,7 @@ class Highlights(Struct, frozen=True):
     incomplete: Annotated[bool, Meta(description="Matches may be missing: finding them took too long")] | UnsetType = (
         UNSET
     )
+    text: Spans | UnsetType = UNSET
 
 
 class MessageBody(Struct, frozen=True):
@@ -111,6 +112,7 @@ class MessageBody(Struct, frozen=True):
     truncated: Truncated | UnsetType = UNSET
     level: Annotated[str, Meta(description="For `with=level`: the normalised level, if any")] | UnsetType = UNSET
     matches: Annotated[Highlights, Meta(description="For `with=matches`: what to highlight")] | UnsetType = UNSET
+    text: Annotated[str, Meta(description="For `with=text`: the message inside `msg`, if any")] | UnsetType = UNSET
 
 
 class MessagePage(Struct, frozen=True):

@@ -10,6 +10,7 @@ from common.lines.decoding import text_lines
 from common.lines.timestamps import Timestamps
 from common.lines.traces import EntryJoiner, LogEntry
 from facade.api.ingest.inference import Inference
+from facade.api.ingest.lines import LineReader
 from facade.api.ingest.records import LogRecord
 from scripts.api import ApiError
 from scripts.client import Client
@@ -31,6 +32,7 @@ class ParsingSender:
         self._client = client
         self._fields = fields
         self._inference = Inference(Timestamps(zone))
+        self._reader = LineReader(self._inference.timestamps)
         self._may_repeat = may_repeat
 
     def send(self, chunks: Iterable[bytes], has_paused: Callable[[], bool]) -> Iterator[dict[str, Any]]:
@@ -48,7 +50,7 @@ class ParsingSender:
         yield from self._store(joiner.flush())
 
     def _store(self, entries: Iterable[LogEntry]) -> Iterator[dict[str, Any]]:
-        records = [record for record in self._inference.of_entries(entries) if record]
+        records = [record for record in self._reader.read_all(self._inference.of_entries(entries)) if record]
         lines = (self._line(record) for record in records if isinstance(record, LogRecord))
         results = self._client.store(lines, are_records=True, may_repeat=self._may_repeat)
         for record in records:
@@ -57,6 +59,7 @@ class ParsingSender:
 
     def _line(self, record: LogRecord) -> bytes:
         own = {MSG: record.text, TIME: record.time, KEY: new_key() if self._may_repeat else None}
-        fields = {**self._fields, **record.shared, **record.fields}
+        given = {name: value for name, value in record.fields.items() if value is not None}
+        fields = {**self._fields, **record.shared, **given}
         renamed = {f"extra.{name}": fields[name] for name in own if name in fields}  # as in the logging handler
         return json.dumps(fields | renamed | own).encode() + b"\n"

@@ -25,12 +25,12 @@ from facade.api.ingest import forms, jsontext
 from facade.api.ingest.inference import BATCH_NAMES, WRAPPER_NAMES, WRAPPERS, Inference, pop_path
 from facade.api.ingest.jsontext import CHUNK_BYTES, LENIENT, Raw
 from facade.api.ingest.pipeline import Format
-from facade.api.ingest.records import Item
+from facade.api.ingest.records import Item, LogRecord
 from facade.api.ingest.turns import checkpoint
 from facade.api.services import Services
 from facade.auth.access import is_of_browser
 
-PARAMETERS = ("field.NAME", "tz", "msg_field", "time_field")
+PARAMETERS = ("field.NAME", "tz", "msg_field", "time_field", "parse")
 LINES = 1_000_000  # limit for a log file; its stack traces make it longer than its number of records
 SYSLOG_NG = ("host", "program", "facility", "level")  # by default it sends these as headers, such as X-Syslog-Level
 
@@ -59,8 +59,8 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     except ValueError as error:
         raise RequestError(f"tz must be a time zone like Europe/Berlin or -05:00, not {params['tz'][:40]!r}") from error
     inference = Inference(timestamps, query.field_name(params, "msg_field"), query.field_name(params, "time_field"))
-    records = partial(parse, request.content_type, inference)
-    _store(services, request, response, records)
+    records = partial(parse if query.parses(params) else parse_none, request.content_type, inference)
+    _store(services, request, response, records, timestamps)
 
 
 def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -91,6 +91,15 @@ def parse(content_type: str | None, inference: Inference, body: bytes) -> Iterat
         yield from _of_objects(body, inference)
     else:
         yield from inference.of_entries(_entries(body, inference.timestamps))
+
+
+def parse_none(content_type: str | None, inference: Inference, body: bytes) -> Iterator[Item]:
+    """Each line as it is. A body that is labelled as JSON is that of a shipper, whose records have the lines."""
+    media_type, charset = type_and_charset(content_type)
+    if "json" in media_type or media_type.startswith("multipart/") or media_type.endswith(("msgpack", "protobuf")):
+        yield from parse(content_type, inference, body)
+    else:
+        yield from (LogRecord(line, {}) for line in _lines(jsontext.as_utf8(body, charset)) if line.strip())
 
 
 def _is_objects(body: bytes, media_type: str) -> bool:
@@ -142,14 +151,19 @@ def _large_array(body: bytes) -> tuple[tuple[str, ...], Raw]:
 
 
 def _entries(body: bytes, timestamps: Timestamps) -> Iterator[LogEntry]:
+    joiner = EntryJoiner(timestamps)
+    for line in _lines(body):
+        yield from joiner.add(line)
+    yield from joiner.flush()
+
+
+def _lines(body: bytes) -> Iterator[str]:
     if body.count(b"\n") > LINES:
         raise TooLargeError(f"the body is over the limit of {LINES} lines; use `threefold send --parse`")
-    joiner = EntryJoiner(timestamps)
     for lines in text_lines(body[start : start + CHUNK_BYTES] for start in range(0, len(body), CHUNK_BYTES)):
         for line in lines:
             checkpoint()
-            yield from joiner.add(line)
-    yield from joiner.flush()
+            yield line
 
 
 def _added_fields(request: falcon.Request) -> dict[str, object]:
@@ -162,9 +176,15 @@ def _added_fields(request: falcon.Request) -> dict[str, object]:
     }
 
 
-def _store(services: Services, request: falcon.Request, response: falcon.Response, records: Format) -> None:
+def _store(
+    services: Services,
+    request: falcon.Request,
+    response: falcon.Response,
+    records: Format,
+    timestamps: Timestamps | None = None,
+) -> None:
     """A partly valid batch is a 200 that says so: after an error, shippers would send its stored records again."""
-    batch = services.pipeline.store(request, response, records, defaults=_added_fields(request))
+    batch = services.pipeline.store(request, response, records, defaults=_added_fields(request), timestamps=timestamps)
     if isinstance(error := batch.error, ServiceError):
         if not batch.stored:
             raise error

@@ -81,7 +81,7 @@ def bulk(services: Services, request: falcon.Request, response: falcon.Response,
     began_s = time.monotonic()
     actions: list[_Action] = []
     with services.pipeline.open(request, response) as upload:
-        batch = upload.store_all(_parse(jsontext.as_utf8(upload.body, ""), index, actions))
+        batch = upload.store_lines(_parse(jsontext.as_utf8(upload.body, ""), index, actions))
         if isinstance(error := batch.error, ServiceError) and not batch.stored:
             raise error
         items, has_errors = io.BytesIO(), False

@@ -2,31 +2,30 @@
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
-from datetime import UTC
 from functools import lru_cache, reduce
 from operator import getitem
 from typing import Any
 
-from common import times
 from common.errors import RequestError, TooLargeError
+from common.lines import wrappers
 from common.lines.decoding import LINE_BYTES
 from common.lines.timestamps import Timestamps
 from common.lines.traces import LogEntry
+from facade.api.ingest.dating import as_time, time_in
 from facade.api.ingest.jsontext import LENIENT, SAFE_BYTES
-from facade.api.ingest.records import NO_FIELDS, VALUES, LogRecord, RecordShape, line_of, pop_member, record_of
+from facade.api.ingest.records import (
+    NO_FIELDS,
+    VALUES,
+    Dated,
+    LogRecord,
+    Reading,
+    RecordShape,
+    line_of,
+    pop_member,
+    record_of,
+)
 
-# The usual names of members, in the order of precedence.
-TEXT_NAMES = (
-    *("message", "msg", "_msg", "log", "MESSAGE", "Message", "MSG", "Msg", "@message", "RenderedMessage", "@m"),
-    *("short_message", "textPayload", "text", "line", "event", "body", "Body", "@mt", "MessageTemplate"),
-)
-TIME_NAMES = (
-    *("@timestamp", "timestamp", "time", "ts", "_time", "Timestamp", "TimeStamp", "TIMESTAMP", "Time", "TIME", "@t"),
-    *("timereported", "__REALTIME_TIMESTAMP", "ISODATE", "timeMillis", "eventTime", "time_iso8601", "time_local"),
-    *("datetime", "date", "DATE", "Date", "created", "asctime", "dt", "t"),
-)
 BATCH_NAMES = ("logs", "records", "Records", "events", "logEvents", "entries", "messages", "lines", "batch")
 WRAPPER_NAMES = ("data", "payload", "body", "result", "response")  # of an object that may wrap a batch
 WRAPPERS = 3  # limit on the objects around a batch, such as the two of {"data":{"logs":[]}}
@@ -34,14 +33,12 @@ WRAPPERS = 3  # limit on the objects around a batch, such as the two of {"data":
 Inferred = LogRecord | RequestError | None
 
 _BATCH = re.compile(rf'\{{\s*"(?:{"|".join(BATCH_NAMES)})"\s*:\s*\[')
-_USUAL_TIME = re.compile(r"20\d\d-\d\d-\d\d[T ]\d\d:")  # the pipeline converts these by column, and assumes UTC
-_SINCE_NS = times.SINCE_S * 10**9
 _shape = lru_cache(maxsize=256)(RecordShape)
 
 
 @dataclass(frozen=True, slots=True)
 class Inference:
-    """Finds the text and the time of records.
+    """Finds the text and the time of records. What the text itself holds is left to `lines`.
 
     Attributes:
         timestamps: reads times without an offset or a year.
@@ -64,7 +61,7 @@ class Inference:
             elif _BATCH.match(text):
                 yield RequestError('a batch is not valid JSON like {"logs":[{"msg":"disk full"}]}')
             else:
-                yield LogRecord(text, {}, time_ns)
+                yield LogRecord(text, {}, time_ns, reading=Reading.ENTRY, dated=Dated.GUESSED)
 
     def of_value(self, value: object) -> Iterator[Inferred]:
         """The records of a JSON value: one record, an array, or an object that wraps an array.
@@ -95,21 +92,25 @@ class Inference:
         """The record of a JSON object; an error for any other value."""
         if not isinstance(value, dict):
             return record_of(value, _shape(""))
-        record, text_name = self._record(value)
-        if isinstance(record, LogRecord) and text_name == "log" and self.msg_field != "log":  # as Docker writes it
-            record = self._expanded(record)
-        if isinstance(record, LogRecord):
-            record.time = record.time or self.timestamps.leading(record.text)
+        time_names, time = self._time(wrappers.hoisted(value))
+        text_name = self.text_name(value)
+        if isinstance(record := record_of(value, _shape(text_name, *time_names[:1])), LogRecord):
+            record.time = time
+            if time_names:
+                record.dated = Dated.LOGGED if self.time_field else Dated.by(time_names[0])
+            if time_names[1:]:
+                record.fields = {name: member for name, member in record.fields.items() if name not in time_names}
+            if text_name in ("", self.msg_field) or text_name in wrappers.DATA_NAMES or not value[text_name]:
+                record.reading = Reading.VERBATIM
+            elif text_name == "log":
+                record.reading = Reading.DOCKER
         return record
 
     def text_name(self, members: Mapping[str, object]) -> str:
         """The name of the member that holds the text; "" if there is none."""
         if self.msg_field and pop_member(dict(members), self.msg_field) is not None:
             return self.msg_field
-        for name in TEXT_NAMES:
-            if isinstance(members.get(name), str):
-                return name
-        return ""
+        return wrappers.text_name(members)
 
     def batch_path(self, members: Mapping[str, object], depth: int = 1, *, is_strict: bool = False) -> tuple[str, ...]:
         """The names that lead to the array of records that an object wraps; none if the object is itself a record.
@@ -120,7 +121,7 @@ class Inference:
             return ()
         if name := self._batch_name(members, is_strict=is_strict or "level" in members):
             return (name,)
-        if depth < WRAPPERS and members.keys().isdisjoint(("level", *TIME_NAMES)):
+        if depth < WRAPPERS and members.keys().isdisjoint(("level", *wrappers.TIME_NAMES)):
             for name, inner in members.items():
                 if name in WRAPPER_NAMES and isinstance(inner, dict):
                     path = self.batch_path(inner, depth + 1, is_strict=is_strict or len(members) > 1)
@@ -142,52 +143,12 @@ class Inference:
                         return name
         return ""
 
-    def _record(self, members: dict[str, Any], *, finds_time: bool = True) -> tuple[Inferred, str]:
-        """The record of an object with the time that a member holds, and the name of its text."""
-        if isinstance(fields := members.get("fields"), dict) and members.keys().isdisjoint(fields):
-            members |= members.pop("fields")  # as in Threefold's own messages, Filebeat and Rust's tracing
-        (time_name, time), text_name = self._time(members) if finds_time else ("", None), self.text_name(members)
-        record = record_of(members, _shape(text_name, time_name))
-        if isinstance(record, LogRecord):
-            record.time = time
-        return record, text_name
-
-    def _expanded(self, outer: LogRecord) -> Inferred:
-        """If a record's text is a JSON object, parse it and merge its fields; otherwise return the record as it is.
-
-        The outer time wins, because an inner one may lack its zone, or be the date of something else.
-        """
-        if not isinstance(members := json_in(outer.text), dict) or not members:
-            return outer
-        if not isinstance(record := self._record(members, finds_time=not outer.time)[0], LogRecord):
-            return outer
-        record.fields = with_extracted(dict(outer.fields), record.fields)
-        if outer.time:
-            record.time, record.time_field = outer.time, outer.time_field
-        return record
-
-    def _time(self, members: dict[str, Any]) -> tuple[str, object]:
-        """The name and the time of the first member that holds one. A duration or a date of birth stays a field."""
+    def _time(self, members: dict[str, Any]) -> tuple[tuple[str, ...], object]:
+        """The names of the members that hold the time, and the time."""
         if self.time_field:
             given = pop_member(members.copy(), self.time_field)
-            return self.time_field, self._as_time(given) or given
-        for name in filter(members.get, TIME_NAMES):
-            if time := self._as_time(members[name]):
-                return name, time
-        return "", None
-
-    def _as_time(self, value: object) -> object:
-        """A time as `LogRecord` takes it; None if the value is not a plausible one."""
-        with suppress(ValueError, OverflowError):
-            if isinstance(value, str):
-                if self.timestamps.zone is UTC and _USUAL_TIME.match(value):
-                    return value
-                if leading_ns := self.timestamps.leading(value):
-                    return leading_ns
-                return time_ns if (time_ns := times.ns_of_text(value, self.timestamps.zone)) >= _SINCE_NS else None
-            if isinstance(value, int | float) and times.ns_of_number(value) >= _SINCE_NS:
-                return value
-        return None
+            return (self.time_field,), as_time(given, self.timestamps) or given
+        return time_in(members, self.timestamps)[:2]
 
 
 def _other_protocol(value: object) -> RequestError | None:
@@ -204,16 +165,6 @@ def _other_protocol(value: object) -> RequestError | None:
 def pop_path(members: dict[str, Any], path: tuple[str, ...]) -> Any:
     """Remove and return the nested member that these names lead to."""
     return reduce(getitem, path[:-1], members).pop(path[-1])
-
-
-def with_extracted(
-    fields: dict[str, Any], members: Mapping[str, Any], labels: Mapping[str, Any] = NO_FIELDS
-) -> dict[str, Any]:
-    """Add the members of a JSON line to the fields. One that contradicts a field or a label is named NAME_extracted."""
-    for name, value in members.items():
-        is_taken = fields.get(name, labels.get(name, value)) != value
-        fields[f"{name}_extracted" if is_taken else name] = value
-    return fields
 
 
 def json_in(line: str) -> Any:

@@ -11,9 +11,8 @@ from msgspec import Meta, Struct
 from common.errors import RequestError, ServiceError, TooLargeError
 from facade.api.coding import JSON, SNAPPY, type_and_charset
 from facade.api.ingest import jsontext, protobuf
-from facade.api.ingest.inference import Inference, json_in, with_extracted
 from facade.api.ingest.jsontext import LENIENT
-from facade.api.ingest.records import Item, LogRecord, line_of
+from facade.api.ingest.records import Item, LogRecord, Reading, line_of
 from facade.api.ingest.turns import checkpoint
 from facade.api.services import Services
 
@@ -36,7 +35,6 @@ message_type { name: "Pair"
 """  # strings are declared as bytes, because shippers pass on lines that are not UTF-8
 _ENTRY = message_factory.GetMessages([text_format.Parse(_SCHEMA, descriptor_pb2.FileDescriptorProto())])["Entry"]
 _LABEL = re.compile(r'\s*+("[^"]*+"|[^\s=,"]++)\s*+=\s*+("(?:[^"\\]++|\\.)*+")\s*+(?:,\s*+|\Z)', re.DOTALL)
-_INFERENCE = Inference()
 
 
 class LokiPush(Struct, frozen=True):
@@ -101,14 +99,9 @@ def parse_protobuf(body: bytes) -> Iterator[Item]:
 
 
 def _record(time: object, line: str, metadata: dict[str, Any], labels: dict[str, Any]) -> LogRecord | None:
-    """The members of a JSON line become fields. As in Loki, one that contradicts a label is named NAME_extracted."""
     if not line.strip():
         return None
-    if isinstance(members := json_in(line), dict):
-        if (text_name := _INFERENCE.text_name(members)) and members[text_name].strip():
-            line = members.pop(text_name)
-        metadata = with_extracted(metadata, members, labels)
-    return LogRecord(line_of(line), metadata, time, "timestamp", shared=labels)
+    return LogRecord(line_of(line), metadata, time, "timestamp", "", labels, Reading.SPLIT)
 
 
 def _labels(text: str) -> dict[str, str]:

@@ -118,14 +118,22 @@ class MessageMaker:
             else:
                 yield from group
 
+    def storable_ns(self) -> range:
+        """The times that are now neither older than retention nor in the future."""
+        return self._storable_ns(self._now_ms())
+
+    def _storable_ns(self, now_ms: int) -> range:
+        future_ns = (now_ms + FUTURE_MS + 1) * 1_000_000
+        oldest_ns = (now_ms - self._retention_ms + MARGIN_MS) * 1_000_000 if self._retention_ms else 0
+        return range(min(max(oldest_ns, 1), future_ns), future_ns)
+
     def _of_records(
         self, records: RecordRun, encoder: FieldEncoder, new_ids: Iterator[str], client: str
     ) -> Iterator[MessageRun | RequestError]:
         now_ms, times_ns = self._now_ms(), _times_ns(records.times)
-        future_ns = (now_ms + FUTURE_MS + 1) * 1_000_000
-        oldest_ns = (now_ms - self._retention_ms + MARGIN_MS) * 1_000_000 if self._retention_ms else 0
+        storable_ns = self._storable_ns(now_ms)
         # The times fall into five ranges, and those of a run usually into the same one.
-        range_of = partial(bisect, (0, 1, min(max(oldest_ns, 1), future_ns), future_ns))
+        range_of = partial(bisect, (0, 1, storable_ns.start, storable_ns.stop))
         end = 0
         is_uniform = (lowest := range_of(min(times_ns))) == range_of(max(times_ns))
         for kind, group in [(lowest, times_ns)] if is_uniform else groupby(times_ns, range_of):
@@ -178,7 +186,7 @@ def _key(key: str, client: str) -> str:
 
 
 def _times_ns(given: list[Any]) -> list[int]:
-    """`_ns_of` each time, with shortcuts for what most shippers send: nanoseconds, seconds, and RFC 3339."""
+    """`ns_of` each time, with shortcuts for what most shippers send: nanoseconds, seconds, and RFC 3339."""
     kinds = set() if type(given[0]) is str else set(map(type, given))
     if kinds == {int} and min(given) >= SMALLEST_NS:
         return given
@@ -192,14 +200,14 @@ def _times_ns(given: list[Any]) -> list[int]:
     except (TypeError, ValueError, OverflowError):
         is_usual = False
     if not is_usual:
-        return list(map(_ns_of, given))
+        return list(map(ns_of, given))
     if max(map(len, given)) > len("2026-11-24T08:00:00.123456Z"):
         rests = zip(times_ns, map(_NANOSECONDS.search, given), strict=True)
         times_ns = [time_ns + int(rest[1].ljust(3, "0")) if rest else time_ns for time_ns, rest in rests]
     return times_ns
 
 
-def _ns_of(time: object) -> int:
+def ns_of(time: object) -> int:
     """Nanoseconds since 1970, in UTC unless the time has an offset; 0 for no time, -1 for an unreadable one."""
     try:
         if time and isinstance(time, str):

@@ -22,7 +22,7 @@ from facade.api.coding import JSON, PROTOBUF, type_and_charset
 from facade.api.ingest import jsontext, protobuf
 from facade.api.ingest.flattening import FEWEST_ROWS, TOO_DEEP
 from facade.api.ingest.jsontext import LENIENT, Raw
-from facade.api.ingest.records import Item, LogRecord, RecordRun, is_blank, json_type, line_of, lines_of
+from facade.api.ingest.records import Item, LogRecord, Reading, RecordRun, is_blank, json_type, line_of, lines_of
 from facade.api.ingest.turns import checkpoint
 
 DEPTH = 32  # limit on nested values
@@ -100,9 +100,10 @@ def _record(
             f"attributes.{name}" if name in fields or name in resource else name: value
             for name, value in attributes.items()
         }
+    reading = Reading.KEEP
     if body is None or body == "":
-        body = built_in["event"] or attributes or fields
-    return LogRecord(text, fields, time, "time", "", resource) if (text := line_of(body)) else None
+        body, reading = built_in["event"] or attributes or fields, Reading.VERBATIM
+    return LogRecord(text, fields, time, "time", "", resource, reading) if (text := line_of(body)) else None
 
 
 def _resource(attributes: dict[str, Any]) -> dict[str, Any]:

@@ -1,8 +1,8 @@
 """The one way from a request body to the logging nodes, for every format.
 
-A body is read and decompressed, its format yields records, and these become messages. Only when the whole body has
-proved to be within the limits are the messages sent, in parts: a refused request stores nothing. Meanwhile the request
-holds a reservation (`memory`), and lets other requests run (`turns`).
+A body is read and decompressed, its format yields records, their `lines` are read, and they become messages. Only when
+the whole body has proved to be within the limits are the messages sent, in parts: a refused request stores nothing.
+Meanwhile the request holds a reservation (`memory`), and lets other requests run (`turns`).
 """
 
 import itertools
@@ -16,12 +16,15 @@ from typing import Any
 import falcon
 
 from common.errors import RequestError, ServiceError, ThreefoldError, TooLargeError
+from common.lines.timestamps import Timestamps
 from common.protocol.content import OLD_FIELDS_BYTES, Message, has_large_fields, text_bytes
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.packed import WORTH_PACKING, Packed
 from common.telemetry import request_context
 from facade.api import coding as codings
+from facade.api import query
 from facade.api.ingest import upgrade
+from facade.api.ingest.lines import LineReader
 from facade.api.ingest.maker import MessageMaker, MessageRun
 from facade.api.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, MemoryBudget, Reservation
 from facade.api.ingest.records import NO_FIELDS, RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord
@@ -192,10 +195,11 @@ class IngestPipeline:
         *,
         defaults: Mapping[str, Any] = NO_FIELDS,
         coding: str | None = None,
+        timestamps: Timestamps | None = None,
     ) -> BatchOutcome:
-        """Store the records that a format finds in the body; see `open` and `Upload.store_all`."""
+        """Store the records that a format finds in the body; see `open` and `Upload.store_lines`."""
         with self.open(request, response, coding=coding) as upload:
-            return upload.store_all(parse(upload.body), defaults)
+            return upload.store_lines(parse(upload.body), defaults, timestamps)
 
     @contextmanager
     def open(
@@ -217,7 +221,7 @@ class IngestPipeline:
         try:
             body = _read(request, memory, limit_bytes or self.maker.limits.batch_bytes, coding)
             with Turns(self.client.scheduler, self.client.posts.has_single_posts):
-                yield Upload(body, self, memory, request.context, response)
+                yield Upload(body, self, memory, request, response)
         finally:
             memory.release()
 
@@ -226,14 +230,20 @@ class Upload:
     """A request whose decompressed `body` is in memory."""
 
     def __init__(
-        self, body: bytes, pipeline: IngestPipeline, memory: Reservation, context: Any, response: falcon.Response
+        self,
+        body: bytes,
+        pipeline: IngestPipeline,
+        memory: Reservation,
+        request: falcon.Request,
+        response: falcon.Response,
     ) -> None:
         self.body = body
         self._client, self._maker = pipeline.client, pipeline.maker
         self._memory = memory
-        self._context = context
+        self._context, self._params = request.context, request.params
         self._response = response
         self._has_failed = False  # nothing more is sent then, because each attempt would take a whole deadline
+        self._reads_lines = False
         self._exact: set[str] = set()  # the ids of large messages that must not be truncated
 
     def store_one(self, record: LogRecord | ExactRecord, reconcile: upgrade.Reconcile | None = None) -> Acknowledgement:
@@ -249,6 +259,15 @@ class Upload:
         if stored.replayed:
             self._response.set_header("Idempotent-Replayed", "true")
         return stored
+
+    def store_lines(
+        self, items: Iterable[Item], defaults: Mapping[str, Any] = NO_FIELDS, timestamps: Timestamps | None = None
+    ) -> BatchOutcome:
+        """As `store_all`, with the fields and the times that the lines hold, unless the request has `parse=none`."""
+        self._reads_lines = query.parses(self._params)
+        if self._reads_lines:
+            items = LineReader(timestamps, self._maker.storable_ns()).read_all(items)
+        return self.store_all(items, defaults)
 
     def store_all(self, items: Iterable[Item], defaults: Mapping[str, Any] = NO_FIELDS) -> BatchOutcome:
         """Store the valid records, with the `defaults` that they lack, and report the others.
@@ -315,6 +334,8 @@ class Upload:
             if isinstance(outcome, OldLimitError) and message.id not in self._exact:
                 message = upgrade.within_old_limit(message, self._maker.limits)
                 outcome = posts.outcome_of(message, timing)
+            if self._reads_lines:
+                reconcile = partial(upgrade.same_document, limits=self._maker.limits)
             if isinstance(outcome, KeyTakenError) and (reconcile or upgrade.may_have_been_truncated(message)):
                 stored, _ = self._client.find(outcome.message_id, timing)
                 if retry := (reconcile or upgrade.same_record)(message, stored):

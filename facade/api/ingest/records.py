@@ -1,5 +1,6 @@
 """What a format turns a body into, and how a JSON object of any shape becomes such a record."""
 
+import enum
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -32,6 +33,29 @@ _METADATA = re.compile(
 )
 
 
+class Reading(enum.Enum):
+    """What `lines` may do with the text of a record."""
+
+    VERBATIM = enum.auto()  # it is not searched for fields
+    KEEP = enum.auto()  # it gives fields, and is stored as it is
+    SPLIT = enum.auto()  # also, if it is a JSON object, the text inside it is stored in its place
+    DOCKER = enum.auto()  # also, an object without a text is stored compactly, like a line of JSON in a file
+    ENTRY = enum.auto()  # it is an entry of a log file, which loses the prefix of a container runtime
+
+
+class Dated(enum.Enum):
+    """Where the time of a record comes from, which decides whether a time inside its line replaces it."""
+
+    GUESSED = enum.auto()  # from the start of the line, or from its neighbours in a file
+    SHIPPED = enum.auto()  # it may be when a shipper has read the line
+    LOGGED = enum.auto()  # from the application or its runtime, or the user has named it
+
+    @staticmethod
+    def by(name: str) -> "Dated":
+        """That of a time in the member with this name. Beats, Logstash, Vector and Fluent Bit add the listed ones."""
+        return Dated.SHIPPED if name in ("@timestamp", "timestamp", "date") else Dated.LOGGED
+
+
 class LogRecord(Struct, gc=False):
     """A record of a shipper. Invalid values are converted or truncated; the record is kept.
 
@@ -48,10 +72,12 @@ class LogRecord(Struct, gc=False):
     time_field: str = "time"
     key: str = ""
     shared: Mapping[str, Any] = NO_FIELDS
+    reading: Reading = Reading.KEEP
+    dated: Dated = Dated.SHIPPED
 
 
 class RecordRun(Struct, gc=False):
-    """Consecutive records with the same `shared` fields, as a column for each other attribute of LogRecord.
+    """Consecutive records with the same `shared` fields, as a column for each attribute of LogRecord before it.
 
     A run is converted in one step, so it has at most a few hundred records.
     """
@@ -74,6 +100,10 @@ class RecordRun(Struct, gc=False):
             [record.key for record in records],
             records[0].shared,
         )
+
+    def records(self) -> Iterator[LogRecord]:
+        """Each record on its own."""
+        return map(LogRecord, self.texts, self.fields, self.times, self.time_fields, self.keys, repeat(self.shared))
 
     def part(self, start: int, end: int) -> "RecordRun":
         """The records from index `start` to before `end`."""

@@ -1,20 +1,26 @@
 """Amends messages that nodes have refused because of an earlier release, so that they can be sent again.
 
 Earlier releases have lower limits. While one of them runs, nodes refuse large fields. And a record that one of them has
-truncated differs from its own retry, although both have the same idempotency key.
+truncated, or of whose line it has read less, differs from its own retry, although both have the same idempotency key.
 """
 
 import json
+import re
 from collections.abc import Callable
 
 from msgspec import structs
 
 from common.config import Limits
+from common.lines.wrappers import TIME_NAMES, unwrapped
 from common.protocol.content import MESSAGE_BYTES, OLD_FIELDS_BYTES, Message, text_bytes
+from common.times import SINCE_S
+from facade.api.ingest.dating import CLOCK_NAMES
 from facade.api.ingest.fields import CUT, DROPPED, GAP, FieldEncoder
-from facade.api.ingest.records import line_of
+from facade.api.ingest.lines import LineReader
+from facade.api.ingest.records import LogRecord, Reading, line_of
 
 OLD_DEFAULTS = Limits(fields=32, fields_bytes=4_096)
+_SUFFIX = re.compile(r"_extracted(?=\.|\Z)")
 
 # Takes a retry and the message that owns its key, None if that cannot be read. If both stem from the same record,
 # returns the retry with the content that was stored.
@@ -58,9 +64,41 @@ def same_line(retry: Message, stored: Message | None) -> Message | None:
     return same_record(retry, stored)
 
 
+def same_document(retry: Message, stored: Message | None, limits: Limits) -> Message | None:
+    """Like `same_record`; the stored message may also lack what its line holds, which 4a33425 did not read.
+
+    Times are not compared, as in any retry: a member that was a field then may be the time of the record now.
+    """
+    if stored is None:
+        return None
+    encoder, kept = FieldEncoder(limits), json.loads(stored.fields or "{}")
+    if stored.msg != retry.msg:
+        if "MESSAGE" not in kept or unwrapped(stored.msg)[0] != unwrapped(retry.msg)[0]:
+            return same_record(retry, stored)
+        del kept["MESSAGE"]  # it was an array of bytes, so the whole record became the text
+    for reading in (Reading.KEEP, Reading.VERBATIM):
+        record = LineReader().read(LogRecord(retry.msg, kept, reading=reading))
+        if _undated(encoder.encode_one(record.text, record.fields)[1]) == _undated(retry.fields):
+            return retry._replace(msg=stored.msg, fields=stored.fields)
+    return same_record(retry, stored)
+
+
 def same_text(retry: Message, stored: Message | None) -> Message:
     """Reconcile whatever the fields are: in 0.0.2, `/facade` stored none."""
     return retry._replace(fields=stored.fields if stored else "")
+
+
+def _undated(fields: str) -> set[tuple[str, str]]:
+    """The fields that are no times, without the suffixes that tell equal names apart."""
+    named = ((_SUFFIX.sub("", name), value) for name, value in json.loads(fields or "{}").items())
+    return {(name, line_of(value)) for name, value in named if not _is_time(name, value)}
+
+
+def _is_time(name: str, value: object) -> bool:
+    """False also for a number that is too small, such as a duration that is named `time`."""
+    outer, dot, _ = name.partition(".")
+    is_small = isinstance(value, int | float) and value < SINCE_S and not dot
+    return outer in (*TIME_NAMES, *CLOCK_NAMES) and not is_small
 
 
 def _same_start(first: object, second: object) -> bool:

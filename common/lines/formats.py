@@ -1,0 +1,130 @@
+"""The formats of log lines that have fields without being JSON: access logs of web servers, and logfmt.
+
+A line must fit a format from its start to its end. So a `name=value` that a visitor has put into a URL, a header or a
+sentence is never taken for a field.
+"""
+
+import re
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any
+
+from common import times
+
+LINE_CHARACTERS = 65_536  # a longer line is only text, which bounds the time that one line takes
+CACHED_PAIRS, CACHED_CHARACTERS = 4_096, 100  # most pairs are short, and repeat from line to line
+
+_QUOTED = r'[^"\\]*+(?:\\.[^"\\]*+)*+'
+_ACCESS = re.compile(
+    r"(?:(?P<vhost>[\w.:*\[\]-]++) )?(?P<client>[\w.:%-]++) (?:-|\w++(?= \S+ \[)) "
+    r'(?P<user>-|""|[^"]{1,256}?) '  # the visitor chooses it, but cannot write a quote: the last time is the server's
+    r"\[(?:(?P<minute>\d\d/\w{3}/\d{4}:\d\d:\d\d):(?P<second>[0-5]\d)(?P<offset> [+-]\d{4})"
+    r"|(?P<time>\d[\w/:.,+ -]{15,40}))\] "
+    rf'"(?:(?P<method>[A-Z][A-Z_-]*+) (?P<path>[^"\\? ]*+(?:\\.[^"\\? ]*+)*+))?{_QUOTED}" '
+    r"(?P<status>\d{3}) (?P<bytes>\d{1,15}|-)"
+    rf'(?: "(?P<referer>{_QUOTED})" "(?P<agent>{_QUOTED})")?(?P<rest>[ \t].*)?',
+    re.ASCII,
+)
+_NAME = r"[A-Za-z_@][\w.@/-]{0,99}+"
+_PAIR = rf'{_NAME}=(?:"{_QUOTED}"|(?!")\S*+)'
+_PAIRS = re.compile(rf"({_PAIR})(?:\s++|\Z)|.++", re.ASCII | re.DOTALL)  # anything else gives an empty text
+_TRAILING = re.compile(rf'({_PAIR})|(?:[^\s"]++|"{_QUOTED}"?)++', re.ASCII)
+_STARTS_WITH_PAIR = re.compile(f"{_NAME}=", re.ASCII)
+_NUMBER = re.compile(r"-?(?:0|[1-9]\d{0,14})(\.\d{1,15})?", re.ASCII)
+_NOT_A_QUANTITY = re.compile(r"(?:version|(?<![a-z])(?:v|ver|release|id))\Z", re.IGNORECASE)  # 1.10 is not 1.1
+_LEVEL_NAME = re.compile("level|lvl|severity|priority|@l", re.IGNORECASE)
+_ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
+_ESCAPED = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\"}
+_BOOLEANS = {"true": True, "false": False}
+
+
+def access_line(line: str) -> tuple[dict[str, Any], int | str] | None:
+    """The fields and the time of a line in the common, combined or vhost format; None for any other line.
+
+    The time is in nanoseconds since 1970, or a text if its format is unusual. `path` has no query string.
+    """
+    if '] "' not in line or len(line) > LINE_CHARACTERS or not (match := _ACCESS.fullmatch(line)):
+        return None
+    vhost, client, user, minute, second, offset, time, method, path, status, size, referer, agent, rest = match.groups()
+    fields: dict[str, Any] = {  # None is not stored; lines that have the same names are encoded faster
+        "vhost": vhost,
+        "client": client,
+        "user": None if user in ("-", '""') else user,
+        "method": method,
+        "path": path or None,
+        "status": int(status),
+        "bytes": 0 if size == "-" else int(size),
+        "referer": None if referer == "-" else referer or None,
+        "agent": None if agent == "-" else agent or None,
+    }
+    if rest:
+        for name, value in map(_pairs.__getitem__, filter(None, _TRAILING.findall(rest))):
+            # A server may log a header without quotes, so a pair neither replaces a field nor sets the level.
+            if name not in fields and value != "-" and not _is_level_name(name):
+                fields[name] = value
+    if minute:
+        time = start_ns + int(second) * 10**9 if (start_ns := _minute_ns(minute, offset)) else ""
+    return fields, time
+
+
+def logfmt_line(line: str) -> dict[str, Any] | None:
+    """The fields of a line that consists of two or more `name=value`; None for any other line."""
+    if len(line) > LINE_CHARACTERS or not _STARTS_WITH_PAIR.match(line):
+        return None
+    pairs = _PAIRS.findall(line)
+    if len(pairs) == 1 or not pairs[-1]:
+        return None
+    fields = dict(map(_pairs.__getitem__, pairs))
+    if len(fields) < len(pairs):  # the first of equal names wins: a later one may be part of an unquoted value
+        fields.update(map(_pairs.__getitem__, reversed(pairs)))
+    return fields
+
+
+class _PairCache(dict[str, tuple[str, Any]]):
+    """The name and the value of a `name=value`. Numbers and booleans without quotes get their type."""
+
+    def __missing__(self, text: str) -> tuple[str, Any]:
+        name, _, written = text.partition("=")
+        value: Any
+        if written[:1] == '"':
+            value = _ESCAPE.sub(_unescaped, written[1:-1]) if "\\" in written else written[1:-1]
+        elif not (number := _NUMBER.fullmatch(written)):
+            value = _BOOLEANS.get(written, written)
+        elif number[1]:
+            value = float(written) if _is_quantity(name) else written
+        else:
+            value = int(written)
+        pair = name, value
+        if len(text) <= CACHED_CHARACTERS:
+            if len(self) >= CACHED_PAIRS:
+                self.clear()
+            self[text] = pair
+        return pair
+
+
+_pairs = _PairCache()
+
+
+def _unescaped(escape: re.Match[str]) -> str:
+    if len(code := escape[1]) > 1:
+        return escape[0] if "d800" <= code[1:].lower() <= "dfff" else chr(int(code[1:], 16))
+    return _ESCAPED.get(code, escape[0])
+
+
+@lru_cache(maxsize=256)
+def _is_quantity(name: str) -> bool:
+    return not _NOT_A_QUANTITY.search(name)
+
+
+@lru_cache(maxsize=256)
+def _is_level_name(name: str) -> bool:
+    return bool(_LEVEL_NAME.search(re.sub("[._-]", "", name)))
+
+
+@lru_cache(maxsize=64)
+def _minute_ns(minute: str, offset: str) -> int:
+    """0 for a date that does not exist, or that comes from a clock that was never set."""
+    with suppress(ValueError, OverflowError):
+        if (time_ns := times.ns_of_text(f"{minute}:00{offset}")) >= 10**17:
+            return time_ns
+    return 0

@@ -1,0 +1,174 @@
+"""The step after every protocol's decoder: gives a record the fields, the level and the time that its line holds.
+
+A line is read from the outside in: the prefix of a container runtime, JSON objects whose text may be a line again, and
+at last an access line or logfmt. An outer field wins, and an inner one that contradicts it is named NAME_extracted.
+
+The time is that of the outermost layer, but a shipper only knows when it has read a line. So its time gives way to an
+inner one, unless that lacks its offset, or could not be stored.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+from common.lines.formats import access_line, logfmt_line
+from common.lines.timestamps import Timestamps
+from common.lines.wrappers import DATA_NAMES, LAYERS, PREFIX, hoisted, logfmt_text_name, text_name
+from common.protocol.search import NAME_CHARACTERS
+from common.query import levels
+from facade.api.ingest.dating import as_time, is_exact, time_in
+from facade.api.ingest.inference import json_in
+from facade.api.ingest.maker import ns_of
+from facade.api.ingest.records import Dated, Item, LogRecord, Reading, RecordRun, line_of
+from facade.api.ingest.turns import checkpoint
+
+ANY_TIME = range(1, 2**63)
+SAME_TIME_NS = 1_000_000  # a member that is closer to the time of its record says nothing more, and is not stored
+CHECKPOINT_CHARACTERS = 1_000  # a longer line may take long, so others get a turn after it
+
+_MAY_HAVE_FIELDS = re.compile(r'\s*+\{|[\w.@/-]++=|\d{4}-\d\d-\d\dT\S++ (?:std|\{|[\w.@/-]++=)|[^"]*+(?<=\] )"|.*- ""')
+_MONGODB = {"F": levels.FATAL, "E": levels.ERROR, "W": levels.WARN, "I": levels.INFO, "D": levels.DEBUG}
+_POSTGRESQL = levels.NAMES | {"log": levels.INFO}
+_DATADOG = ("emergency", "alert", "critical", "error", "warn", "warning", "notice", "info", "debug")
+_LEVEL_HINTS = frozenset(("s", "error_severity", "status", "PRIORITY"))
+
+
+class LineReader:
+    """Reads the lines of records.
+
+    Args:
+        timestamps: reads times without an offset or a year.
+        storable_ns: the times that are neither older than retention nor in the future.
+    """
+
+    def __init__(self, timestamps: Timestamps | None = None, storable_ns: range = ANY_TIME) -> None:
+        self._timestamps = timestamps or Timestamps()
+        self._storable_ns = storable_ns
+
+    def read_all(self, items: Iterable[Item]) -> Iterator[Item]:
+        """The same items, with each record read. A run of plain texts passes as it is."""
+        for item in items:
+            if type(item) is LogRecord:
+                self.read(item)
+            elif type(item) is RecordRun and (
+                any(map(_MAY_HAVE_FIELDS.match, item.texts))
+                or not all(item.times)
+                or not all(map(_LEVEL_HINTS.isdisjoint, item.fields))
+            ):
+                yield from map(self.read, item.records())
+                continue
+            yield item
+
+    def read(self, record: LogRecord) -> LogRecord:
+        """Change a record by what its line holds, and return it."""
+        text = record.text
+        if record.reading is not Reading.VERBATIM and _MAY_HAVE_FIELDS.match(text):
+            text = self._unwrap(record)
+            if len(record.text) > CHECKPOINT_CHARACTERS:
+                checkpoint()
+        if not record.time and (time_ns := self._timestamps.leading(text)):
+            record.time = time_ns
+        if not _LEVEL_HINTS.isdisjoint(record.fields) and (level := _level_in(record, text)):
+            record.fields = {**record.fields, "level": level}
+        return record
+
+    def _unwrap(self, record: LogRecord) -> str:
+        """Take the fields and the time of each layer, and return the innermost text."""
+        text, reading = record.text, record.reading
+        for _ in range(LAYERS):
+            rest = text
+            if prefix := PREFIX.match(text):
+                rest = text[prefix.end() :]
+                self._take_time(record, as_time(prefix["time"], self._timestamps), prefix["time"], Dated.LOGGED)
+                if prefix["stream"] and rest.strip():
+                    _add(record, {"stream": prefix["stream"]})
+                    text = rest
+                    if reading is Reading.ENTRY:  # a runtime's file is read alike, whether it is CRI's or Docker's
+                        record.text, reading = text, Reading.DOCKER
+                    continue
+            first = rest.partition("\n")[0]
+            if access := access_line(first):
+                fields, written = access
+                time = written if type(written) is int else as_time(written, self._timestamps)
+                self._take_time(record, time, written, Dated.LOGGED)
+                _add(record, fields)
+            elif pairs := logfmt_line(first):
+                text = pairs.pop(name) if (name := logfmt_text_name(pairs)) else text
+                self._take_members(record, pairs)
+            elif isinstance(members := json_in(rest), dict):
+                name = text_name(hoisted(members))
+                inner = line_of(members.pop(name)) if name and members[name].strip() else ""
+                if reading in (Reading.SPLIT, Reading.DOCKER) and not prefix:
+                    record.text = inner or (line_of(json_in(rest)) if reading is Reading.DOCKER else text)
+                self._take_members(record, members)
+                text, reading = inner or text, Reading.KEEP
+                if inner and name not in DATA_NAMES:
+                    continue
+            break
+        return text
+
+    def _take_members(self, record: LogRecord, members: dict[str, Any]) -> None:
+        names, time, written = time_in(members, self._timestamps)
+        if names:
+            may_be_other_event = names[0] == "created" and record.time
+            is_taken = not may_be_other_event and self._take_time(record, time, written, Dated.by(names[0]))
+            if is_taken or abs(ns_of(time) - ns_of(record.time)) < SAME_TIME_NS:
+                for name in names:
+                    del members[name]
+            if is_taken:
+                record.time_field = names[0]
+        _add(record, members)
+
+    def _take_time(self, record: LogRecord, time: object, written: object, dated: Dated) -> bool:
+        """Give the record the time of an inner layer if that is the better one; True if so."""
+        if not time or (record.time and record.dated is Dated.LOGGED):
+            return False
+        is_shipped = record.time and record.dated is Dated.SHIPPED
+        if is_shipped and (not is_exact(written) or (time := ns_of(time)) not in self._storable_ns):
+            return False
+        record.time, record.dated = time, dated
+        return True
+
+
+def _add(record: LogRecord, members: dict[str, Any]) -> None:
+    """Add the members of a line to the fields. One that contradicts a field or a label is named NAME_extracted."""
+    outer, labels = record.fields, record.shared
+    if not outer and not labels:
+        record.fields = members
+    elif members.keys().isdisjoint([*outer, *labels]) and dict not in map(type, members.values()):
+        record.fields = {**outer, **members}
+    else:
+        record.fields = fields = dict(_leaves(outer))
+        for name, value in _leaves(members):
+            if (known := fields.get(name)) is None:
+                known = labels.get(name)
+            if known is None:
+                fields[name] = value
+            elif value is not None and known not in (value, line_of(value)):  # a label is always a text
+                fields[f"{name}_extracted"] = value
+
+
+def _leaves(members: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """The members with the dotted names that they will have as fields, because only those can contradict each other."""
+    for name, value in members.items():
+        if type(value) is dict and len(prefix) + len(name) < NAME_CHARACTERS:
+            yield from _leaves(value, f"{prefix}{name}.")
+        else:
+            yield prefix + name, value
+
+
+def _level_in(record: LogRecord, text: str) -> str:
+    """The level of a record that has it under an unusual name; "" if it has none, or a usual one."""
+    fields: Mapping[str, Any] = record.fields
+    level = ""
+    if isinstance(status := fields.get("status"), str) and status.lower() in _DATADOG:
+        if "method" not in fields and ("service" in fields or "ddsource" in fields):  # else it is any status
+            level = levels.NAMES[status.lower()]
+    elif isinstance(severity := fields.get("error_severity"), str):
+        level = _POSTGRESQL.get(severity.lower().rstrip("12345"), "")
+    elif isinstance(letter := fields.get("s"), str) and "c" in fields and "ctx" in fields:
+        level = _MONGODB.get(letter.rstrip("12345"), "")
+    elif fields.get("PRIORITY") == "6":  # the journal gives it to all that a service prints
+        fields = {name: value for name, value in fields.items() if name != "PRIORITY"}
+        level = levels.level_of(text, {}).replace(levels.INFO, "")
+    return level if level and "level" not in fields and not levels.level_of("", {**record.shared, **fields}) else ""
