@@ -460,6 +460,7 @@ class LoggingNode:
             took_ms=ms_since(began_s),
             vector=vector,
             truncated=page.truncated,
+            unmatched=page.unmatched,
         )
 
     async def _count(self, request: Count) -> Counted:

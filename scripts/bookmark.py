@@ -1,10 +1,12 @@
 """`--position-file`: prints the messages that have arrived after the position in a file, and saves the next one."""
 
 import contextlib
+import itertools
 import os
 import re
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -26,9 +28,11 @@ def print_new(
     *,
     limit: int | None = None,
     follow: bool = False,
+    report: Callable[[str, int], object] = lambda _hint, _unmatched: None,
 ) -> bool:
     """Print at most `limit` messages, or `follow` without an end. The file is replaced after each page was written.
 
+    `report` gets the hint of the first page, and at the end the number of messages that did not fit a stage.
     Returns whether more messages may be waiting.
 
     Raises:
@@ -36,10 +40,13 @@ def print_new(
     """
     position = saved = _load(file)
     left, unwritten = limit or sys.maxsize, list[dict[str, Any]]()
-    while True:
+    unmatched = 0
+    for number in itertools.count():
         wait_s = WAIT_S if follow and position != NOW else 0  # a request that is sent again would have a later "now"
         query = {**search, "limit": str(min(left, PAGE_MESSAGES)), "wait": str(wait_s)}
         page = client.page_since(position, query)
+        report("" if number else page.get("hint", ""), 0)
+        unmatched += page.get("unmatched", 0)
         position, left = page["next"], left - len(page["messages"])
         unwritten += page["messages"]
         is_last = not left or not (follow or page["more"])
@@ -49,7 +56,9 @@ def print_new(
             if position != saved:
                 _save(file, saved := position)
         if is_last:
-            return bool(page["more"])
+            break
+    report("", unmatched)
+    return bool(page["more"])
 
 
 def _load(file: Path) -> str:

@@ -58,6 +58,9 @@ Timestamp = Annotated[int, Meta(ge=0, lt=2**48)]  # milliseconds since 1970, as 
 Ticket = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 Scanners = Annotated[int, Meta(ge=0, le=SCANNERS)]
 Cuts = Annotated[tuple[MessageId, ...], Meta(max_length=CUT_ROUNDS * SCANNERS)]
+# Messages that did not fit a stage of the search: their number up to each of some cursors, from the one before it on.
+# The cursor "" is the end of the request's range.
+Unmatched = Annotated[tuple[tuple[Cursor, Annotated[int, Meta(ge=0)]], ...], Meta(max_length=PAGE_MESSAGES + 2)]
 ClusterIdText = Annotated[str, Meta(pattern=r"^[0-9a-z.]{0,64}\Z")]  # empty: the process has none yet
 PackedKeys = Annotated[tuple[str, ...], Meta(max_length=PAGE_MESSAGES)]  # see `check_packed_keys`
 REASON_CHARACTERS = 1_000  # two sentences with a path and an address; `failure` cuts longer ones
@@ -397,9 +400,10 @@ class Page(WireReply, frozen=True, kw_only=True):
         vector: the version vector of the node at the time of the read; only entries that changed since it started.
         cuts: ids that divide the rest of the range into parts of similar work; each is the last one of its part. If
             there are CUT_ROUNDS for each of the request's `scanners`, the last part may be much longer.
+        unmatched: the messages up to `next` that did not fit a stage of the search.
     """
 
-    ADDED = ("cuts",)
+    ADDED = ("cuts", "unmatched")
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     next: Cursor | None
@@ -407,6 +411,7 @@ class Page(WireReply, frozen=True, kw_only=True):
     took_ms: Milliseconds = 0.0
     vector: Vector = ()
     cuts: Cuts = ()
+    unmatched: Unmatched = ()
 
 
 class Arrived(WireReply, frozen=True, kw_only=True):
@@ -419,9 +424,10 @@ class Arrived(WireReply, frozen=True, kw_only=True):
         more: the node has further records already.
         node, took_ms, vector: as in Page.
         truncated: retention has removed records that the position had not read.
+        unmatched: the number of messages up to `next` that did not fit a stage of the search.
     """
 
-    ADDED = ("truncated",)
+    ADDED = ("truncated", "unmatched")
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     positions: Annotated[tuple[PositionText, ...], Meta(max_length=PAGE_MESSAGES)]
@@ -431,6 +437,7 @@ class Arrived(WireReply, frozen=True, kw_only=True):
     took_ms: Milliseconds = 0.0
     vector: Vector = ()
     truncated: bool = False
+    unmatched: Annotated[int, Meta(ge=0)] = 0
 
 
 class Tailed(WireReply, frozen=True, kw_only=True):
@@ -472,11 +479,11 @@ class Counted(WireReply, frozen=True, kw_only=True):
     """The steps that have messages, in the order of time; `next` as in Page. A step may go on in the next answer.
 
     Attributes:
-        vector, cuts: as in Page.
+        vector, cuts, unmatched: as in Page.
         summaries: for each step, all that a scan has found; `steps` has only what version 5 understands.
     """
 
-    ADDED = ("vector", "summaries", "cuts")
+    ADDED = ("vector", "summaries", "cuts", "unmatched")
 
     steps: Annotated[tuple[StepCount, ...], Meta(max_length=PAGE_MESSAGES)]
     next: Cursor | None
@@ -484,6 +491,7 @@ class Counted(WireReply, frozen=True, kw_only=True):
     vector: Vector = ()
     summaries: Annotated[tuple[SentSummary, ...], Meta(max_length=PAGE_MESSAGES)] = ()
     cuts: Cuts = ()
+    unmatched: Unmatched = ()
 
 
 class Surveyed(WireReply, frozen=True, kw_only=True):
@@ -494,10 +502,10 @@ class Surveyed(WireReply, frozen=True, kw_only=True):
         fields: the most frequent names, each with a summary of its values.
         has_more: less frequent names were left out.
         next: the `before` with which to continue; None if everything was scanned.
-        vector, node, cuts: as in Page; version 6 does not name its node.
+        vector, node, cuts, unmatched: as in Page; version 6 does not name its node.
     """
 
-    ADDED = ("cuts",)
+    ADDED = ("cuts", "unmatched")
 
     messages: Annotated[int, Meta(ge=0)]
     fields: Annotated[tuple[tuple[Wanted, SentSummary], ...], Meta(max_length=FIELD_NAMES)]
@@ -506,6 +514,7 @@ class Surveyed(WireReply, frozen=True, kw_only=True):
     vector: Vector = ()
     node: Annotated[str, Meta(max_length=64)] = ""
     cuts: Cuts = ()
+    unmatched: Unmatched = ()
 
 
 class Description(WireReply, frozen=True, kw_only=True):

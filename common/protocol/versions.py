@@ -113,4 +113,6 @@ def for_sender(request: Request, reply: Reply) -> Reply:
     """The reply without its added fields, unless the sender of the request tolerates them."""
     if not reply.ADDED or getattr(request, "wire", None) or getattr(request, "scanners", 0):
         return reply
+    if getattr(reply, "unmatched", None):  # the sender knows stages
+        return reply
     return structs.replace(reply, **ADDED_DEFAULTS[type(reply)])

@@ -9,7 +9,8 @@ import time
 from collections import Counter
 
 from common.errors import OverrunError
-from common.query.tree import Condition, Regex, Subject, Term, Wildcard, compiled, terms
+from common.query.stages import Stage
+from common.query.tree import Condition, Regex, Subject, Term, Wildcard, WildWord, compiled, terms
 
 FIELDS_PER_TEXT = 4  # reading so many fields takes about as long as searching the texts
 # Work is a cost times the bytes that are searched.
@@ -54,4 +55,9 @@ def cost_of(condition: Condition) -> int:
 
 def term_cost(term: Term) -> int:
     """The same for one term."""
-    return max(1, compiled(term.expression).programsize // 2) if isinstance(term, Regex | Wildcard) else 1
+    return max(1, compiled(term.expression).programsize // 2) if isinstance(term, Regex | Wildcard | WildWord) else 1
+
+
+def stage_cost(stage: Stage) -> int:
+    """The same for the pattern of a stage."""
+    return max(1, int(compiled(stage.expression, captures=True).programsize) // 2)

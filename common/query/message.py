@@ -5,12 +5,13 @@ Stored messages are never searched this way; nodes scan them by column.
 
 import itertools
 import unicodedata
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 
 from common.query.levels import level_of
+from common.query.stages import Pipeline, Stage
 from common.query.text import FieldValue, as_text, composed, fields_of, folded
-from common.query.tree import And, Builtin, Condition, Contains, Not, Or, Regex, Subject, Term, compiled
+from common.query.tree import And, Builtin, Condition, Contains, Not, Or, Regex, Subject, Term, WildWord, compiled
 
 SPANS = 50  # limit on the highlighted matches of one term in one value
 
@@ -32,21 +33,50 @@ class DecodedMessage:
         """The normalised level, or ""."""
         return level_of(self._text, self._fields)
 
-    def satisfies(self, condition: Condition) -> bool:
-        """True if the message matches."""
+    def passes(self, pipeline: Pipeline) -> bool:
+        """True if the message meets the conditions before and after each stage."""
+        if not self.satisfies(pipeline.condition):
+            return False
+        extracted: dict[str, str] = {}
+        for stage in pipeline.stages:
+            extracted |= self._extract(stage, extracted)
+            if not self.satisfies(stage.condition, extracted):
+                return False
+        return True
+
+    def fields_after(self, stages: Iterable[Stage]) -> dict[str, FieldValue]:
+        """The stored fields, with those that some stages add or replace."""
+        extracted: dict[str, str] = {}
+        for stage in stages:
+            extracted |= self._extract(stage, extracted)
+        return {name: value for name, value in self._fields.items() if composed(name) not in extracted} | extracted
+
+    def _extract(self, stage: Stage, extracted: Mapping[str, str]) -> dict[str, str]:
+        if isinstance(stage.source, str) and stage.source in extracted:
+            return stage.fields(extracted[stage.source])
+        return next(map(stage.fields, self._values(stage.source).values()), {})
+
+    def satisfies(self, condition: Condition, extracted: Mapping[str, str] | None = None) -> bool:
+        """True if the message matches, with some `extracted` fields in place of the stored ones."""
         match condition:
             case And(operands):
-                return all(map(self.satisfies, operands))
+                return all(self.satisfies(operand, extracted) for operand in operands)
             case Or(operands):
-                return any(map(self.satisfies, operands))
+                return any(self.satisfies(operand, extracted) for operand in operands)
             case Not(operand):
-                return not self.satisfies(operand)
+                return not self.satisfies(operand, extracted)
+            case Term(str(name)) if extracted and name in extracted:
+                return condition.accepts(extracted[name])
+        return self._passes_term(condition)
+
+    def _passes_term(self, term: Term) -> bool:
+        match term:
             case Contains(Builtin.ANY_TEXT, text) if text not in self._all_text:
                 return False
             case Contains(subject, text):
                 return any(text in self._folded(value) for value in self._values(subject).values())
             case _:
-                return any(map(condition.accepts, self._values(condition.subject).values()))
+                return any(map(term.accepts, self._values(term.subject).values()))
 
     def matches(self, terms: Iterable[Term]) -> Iterator[dict[Subject, list[Span]]]:
         """Where some terms match. Spans may overlap.
@@ -56,9 +86,9 @@ class DecodedMessage:
         """
         for term in terms:
             values = self._values(term.subject)
-            if isinstance(term, Regex):
+            if isinstance(term, Regex | WildWord):
                 for subject, value in values.items():
-                    form = self._normalised(value, composed)
+                    form = self._normalised(value, composed if isinstance(term, Regex) else folded)
                     for found in itertools.islice(compiled(term.expression).finditer(form.text), SPANS):
                         start, end = found.span()
                         yield {subject: [form.source(start, end)] if start < end else []}

@@ -1,18 +1,23 @@
 """Parses the query language of docs/search.md by recursive descent.
 
-    query   = all ("OR" all)*
+    query   = any? ("|" ("extract" | "regexp") phrase ("from" name)? ("|"? any)*)*
+    any     = all ("OR" all)*
     all     = operand ("AND"? operand)*
-    operand = ("NOT" | "-") operand | "(" query ")" | name operator value | phrase | word
+    operand = ("NOT" | "-") operand | "(" any ")" | name operator value | phrase | word
 
-What ends a word depends on its context, so that pasted URLs and calls stay words; there is no separate lexer.
+What ends a word depends on its context, so that pasted URLs and calls stay words; there is no separate lexer. A `|`
+is a word too, unless it stands alone before a stage, or anywhere after one.
 """
 
 import json
 import re
 from typing import Any, NoReturn
 
+from msgspec.structs import replace
+
 from common.errors import QueryError
-from common.query import levels
+from common.query import levels, stages
+from common.query.stages import Pipeline, Stage
 from common.query.text import composed, folded
 from common.query.tree import (
     EVERYTHING,
@@ -29,6 +34,7 @@ from common.query.tree import (
     Regex,
     Subject,
     Wildcard,
+    WildWord,
 )
 
 QUERY_CHARACTERS = 4_000
@@ -43,10 +49,13 @@ _NAME = rf"{_LETTER}(?:[./-]*{_LETTER})*(?={_OPERATOR})"
 _KEYWORD_END = r'(?![^\s()"])'
 _WORD_END = r"(?![^\s)])"
 _LOOSE_OPERATOR = rf"(?:{_OPERATOR}|==)(?:{NUMBER})?{_WORD_END}|[!<>]?=[\w\"]"  # as in `status >= 500`
+_STAGE = r'\|\s+(?:extract|regexp)\s*"'
+_PIPE = r"\|(?!\S)"
+_FOREIGN_STAGE = r"(?:stats|sort|limit|head|top|uniq|count|fields|json|logfmt|pattern|parse|rex|grep)(?![^\s(])"
 _ESCAPES = re.compile(r'(?:\\["\\nrt]|\\u[0-9a-fA-F]{4})+')  # any other backslash stands for itself
 
 
-def parse(query: str) -> Condition:
+def parse(query: str) -> Condition | Pipeline:
     """The tree of a query; EVERYTHING for a blank one.
 
     Raises:
@@ -60,14 +69,47 @@ class _QueryParser:
         self._query = query
         self._position = 0
         self._terms = 0
+        self._pipe = _STAGE  # what ends a filter
 
-    def parse(self) -> Condition:
+    def parse(self) -> Condition | Pipeline:
         if len(self._query) > QUERY_CHARACTERS:
             self._fail(f"a query has at most {QUERY_CHARACTERS} characters", "disk full", QUERY_CHARACTERS)
-        condition = self._any(0)
+        condition, found = self._filter(), list[Stage]()
+        self._pipe = rf"{_PIPE}|\|(?:extract|regexp)\b"
+        while self._take(r"\|\s*"):
+            if kind := self._take(r"(extract|regexp)(?![^\s\"'])\s*"):
+                if len(found) == stages.STAGES:
+                    self._fail(f"a query has at most {stages.STAGES} stages", '| extract "<method> <path> <status>"')
+                found.append(self._stage(kind[1]))
+            elif self._take(rf"(?=\Z|{_FOREIGN_STAGE})"):
+                self._fail("expected extract, regexp or a filter; quote a word to search for it", "| ms>100")
+            else:
+                self._take(r"(?:filter|where)\s+(?=[^\s|])")  # as other tools write it
+            found[-1] = replace(found[-1], condition=And((found[-1].condition, self._filter())))
         if self._position < len(self._query):
             self._fail("this parenthesis was not opened", "(disk OR memory) full")
-        return condition
+        return Pipeline(condition, tuple(found)) if found else condition
+
+    def _filter(self) -> Condition:
+        return EVERYTHING if self._take(rf"\s*(?=\Z|{self._pipe})") else self._any(0)
+
+    def _stage(self, kind: str) -> Stage:
+        start, is_template = self._position, kind == "extract"
+        example = '| extract "took <ms>ms on <host>"' if is_template else '| regexp "took (?P<ms>[0-9]+)ms"'
+        if (pattern := self._quoted(is_raw=not is_template)) is None:
+            self._fail("expected a pattern in double quotes", example)
+        if len(pattern) > PATTERN_CHARACTERS:
+            self._fail(f"a pattern has at most {PATTERN_CHARACTERS} characters", example, start)
+        source: Subject = Builtin.TEXT
+        if self._take(rf"\s*(?i:from){_KEYWORD_END}\s*"):
+            if bare := self._take(rf"{_LETTER}(?:[./-]*{_LETTER})*(?!\S)"):
+                source = Builtin.TEXT if bare[0] == "msg" else composed(bare[0])
+            elif not (source := composed(self._quoted() or "")):
+                self._fail("expected the name of a field after from", '| extract "/orders/<order>" from path')
+        try:
+            return (stages.from_template if is_template else stages.from_regexp)(source, composed(pattern))
+        except ValueError as error:
+            self._fail(f"this pattern is not valid ({error})", example, start)
 
     def _any(self, depth: int) -> Condition:
         operands = [self._all(depth)]
@@ -77,7 +119,7 @@ class _QueryParser:
 
     def _all(self, depth: int) -> Condition:
         operands = [self._operand(depth)]
-        while not self._take(rf"\s*(?=\Z|\)|OR{_KEYWORD_END})"):
+        while not self._take(rf"\s*(?=\Z|\)|OR{_KEYWORD_END}|{self._pipe})"):
             self._take(rf"\s*AND{_KEYWORD_END}")
             operands.append(self._operand(depth))
         return And(tuple(operands)) if len(operands) > 1 else operands[0]
@@ -87,12 +129,14 @@ class _QueryParser:
         start = self._position
         if depth > DEPTH:
             self._fail(f"parentheses and negations nest at most {DEPTH} deep", "(disk OR memory) -cron")
-        if self._take(rf"\Z|\)|(?:AND|OR){_KEYWORD_END}"):
+        if self._take(rf"\Z|\)|(?:AND|OR){_KEYWORD_END}|{self._pipe}"):
             self._fail("expected a word or a condition", "timeout OR status>=500", start)
         if self._take(rf"NOT{_KEYWORD_END}|-(?![\s>-])"):  # `a - b`, `->` and `--force` are words
             return Not(self._operand(depth + 1))
         if self._take(r"\("):
             condition = self._any(depth + 1)
+            if self._take(r"(?=\|)"):
+                self._fail("a stage cannot be inside parentheses", '(disk OR memory) | extract "took <ms>ms"')
             if not self._take(r"\)"):
                 self._fail("this parenthesis is not closed", "(disk OR memory) full", start)
             return condition
@@ -111,8 +155,7 @@ class _QueryParser:
         elif (phrase := self._quoted()) is not None:
             subject = composed(phrase)
         else:
-            word = self._word()
-            return EVERYTHING if word == "*" else Contains(Builtin.ANY_TEXT, folded(word))
+            return self._bare_word()
         if not (operator := self._take(_OPERATOR)):
             return Contains(Builtin.ANY_TEXT, folded(str(subject)))
         if self._take(f"(?=[=~<>])|{_WORD_END}"):
@@ -127,6 +170,19 @@ class _QueryParser:
         if not self._take(_WORD_END):
             self._fail("expected a space after the closing quote", r'msg="say \"hello\"" host=web-1')
         return Not(condition) if operator[0].startswith("!") else condition
+
+    def _bare_word(self) -> Condition:
+        """A word matches any part of a text, so a `*` at its start or end changes nothing."""
+        start = self._position
+        parts = tuple(folded(part) for part in self._word().split("*") if part)
+        if len(parts) <= 1:
+            return Contains(Builtin.ANY_TEXT, parts[0]) if parts else EVERYTHING
+        try:
+            return WildWord(Builtin.ANY_TEXT, parts)
+        except ValueError:
+            self._fail(
+                "this word is too long for its wildcards; in quotes, * is an ordinary character", "time*t", start
+            )
 
     def _equality(self, subject: Subject) -> Condition:
         start = self._position

@@ -91,6 +91,28 @@ class Wildcard(Term, frozen=True):
         return True
 
 
+class WildWord(Term, frozen=True):
+    """The value contains `parts`, which are folded, with anything but blanks between them: a word with a `*` inside.
+
+    The constructor raises ValueError for a large one.
+    """
+
+    parts: Annotated[tuple[str, ...], Meta(min_length=2)]
+
+    def __post_init__(self) -> None:
+        if compiled(self.expression).programsize > PATTERN_INSTRUCTIONS:
+            raise ValueError("pattern too large")
+
+    @property
+    def expression(self) -> str:
+        """The equivalent regular expression."""
+        return r"\S*?".join(map(re2.escape, self.parts))
+
+    def accepts(self, value: str) -> bool:
+        """Search the folded value."""
+        return bool(compiled(self.expression).search(folded(value)))
+
+
 class Regex(Term, frozen=True):
     """The value contains a match of an RE2 pattern. The constructor raises ValueError for an invalid or large one."""
 
@@ -140,7 +162,7 @@ class Or(Expression, frozen=True):
     operands: "tuple[Condition, ...]"
 
 
-Condition = Contains | Equals | Wildcard | Regex | Compare | Not | And | Or
+Condition = Contains | Equals | Wildcard | WildWord | Regex | Compare | Not | And | Or
 EVERYTHING = And(())
 
 
@@ -157,10 +179,10 @@ def terms(condition: Condition, *, is_positive: bool = True) -> Iterator[tuple[T
 
 
 @functools.lru_cache(maxsize=128)
-def compiled(expression: str) -> Any:
+def compiled(expression: str, *, captures: bool = False) -> Any:
     """A compiled RE2 expression; raises ValueError with the reason if it is invalid."""
     options = re2.Options()
-    options.log_errors, options.never_capture, options.max_mem = False, True, 1 << 20
+    options.log_errors, options.never_capture, options.max_mem = False, not captures, 1 << 20
     try:
         return re2.compile(expression, options)
     except re2.error as error:

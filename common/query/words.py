@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from common.query.tree import Contains, Equals, Regex, Term, Wildcard
+from common.query.tree import Contains, Equals, Regex, Term, Wildcard, WildWord
 
 MOST_WORDS = 16  # limit on the words of one term
 DEEPEST = 20  # limit on the groups around a word
@@ -44,7 +44,7 @@ def required_by(term: Term) -> Words:
     match term:
         case Contains(text=text) | Equals(text=text):
             return Words(needs_all=True, items=(text,) if text else ())
-        case Wildcard(parts=parts):
+        case Wildcard(parts=parts) | WildWord(parts=parts):
             return Words(needs_all=True, items=tuple(sorted(filter(None, parts), key=len)[-MOST_WORDS:]))
         case Regex(pattern=pattern):
             tokens = [token for token in _TOKEN.finditer(pattern) if token.lastgroup != "flags"]

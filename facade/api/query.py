@@ -11,10 +11,10 @@ from common.errors import CostlyQueryError, OverrunError, RequestError
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES, Read
 from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NAME_CHARACTERS, NO_SEARCH, TREE_CHARACTERS, Search
-from common.query import parser
+from common.query import parser, stages
 from common.query.cost import TimeBudget
 from common.query.text import composed, folded
-from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Equals, Or
+from common.query.tree import EVERYTHING, Builtin, Condition, Contains, Equals, Or
 from facade.api.ingest.records import RecordShape
 
 LIMIT = 100  # messages in a page by default
@@ -112,13 +112,16 @@ def search(parameters: Parameters, *, parse_s: float = PARSE_S) -> Search:
         return Search(texts[0], pairs)  # nodes of earlier releases understand this form, too
     conditions += [Or(tuple(Equals(composed(name), folded(value)) for value in fields[name])) for name in fields]
     conditions += [Contains(Builtin.TEXT, folded(text)) for text in texts if text]
-    combined = Search.of(And(tuple(conditions)))
+    whole = stages.combined(conditions)
+    if isinstance(whole, stages.Pipeline) and len(whole.stages) > stages.STAGES:
+        raise RequestError(f"the queries have at most {stages.STAGES} stages together")
+    combined = Search.of(whole)
     if len(combined.tree) > TREE_CHARACTERS:
         raise RequestError("the conditions are too long together; a wildcard can replace many, such as q=host=web-*")
     return combined
 
 
-def _parsed(queries: Sequence[str], budget: TimeBudget) -> list[Condition]:
+def _parsed(queries: Sequence[str], budget: TimeBudget) -> list[Condition | stages.Pipeline]:
     conditions = []
     try:
         for text in queries:

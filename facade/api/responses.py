@@ -15,9 +15,10 @@ from common import ids
 from common.errors import CostlyQueryError, ServiceError
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, Page
-from common.protocol.search import Search
+from common.protocol.search import Search, stages_of
 from common.query.message import DecodedMessage
 from common.query.text import fields_of
+from facade.api.extraction import with_extracted
 from facade.api.highlights import Highlighter
 from facade.api.schema import MessageBody
 from facade.client.client import Client
@@ -51,17 +52,22 @@ class Presenter:
 
     def bodies(self, entries: Sequence[Message]) -> Iterator[MessageBody]:
         """The body of each message."""
-        if not self.extras:
+        if not (self.extras or stages_of(self.search)):
             return map(message_body, entries)
         highlighter = Highlighter(self.scheduler, self.search)
         return (self._with_extras(entry, highlighter) for entry in self.scheduler.paced(entries))
 
     def _with_extras(self, entry: Message, highlighter: Highlighter) -> MessageBody:
-        body, message = message_body(entry), DecodedMessage(entry.msg, entry.fields)
+        message = DecodedMessage(entry.msg, entry.fields)
+        shown = with_extracted(entry, self.search, self.scheduler)
+        body = message_body(shown)
         if "level" in self.extras:
             body = replace(body, level=message.level or UNSET)
         if "matches" in self.extras:
-            body = replace(body, matches=highlighter.highlights(message))
+            body = replace(
+                body,
+                matches=highlighter.highlights(message if shown is entry else DecodedMessage(shown.msg, shown.fields)),
+            )
         return body
 
 

@@ -46,7 +46,8 @@ Key = Annotated[
     Meta(description="Idempotency key: a message with the same key is stored once", pattern="^[!-~]{1,255}$"),
 ]
 Truncated = Annotated[bool, Meta(description="With `position`: retention removed unread messages before this point")]
-Hint = Annotated[str, Meta(description="Why a query may have found nothing")]
+Hint = Annotated[str, Meta(description="Why a query may not mean what was intended")]
+Unmatched = Annotated[int, Meta(description="Messages that did not fit an `extract` or `regexp` stage of the query")]
 Statistics = Annotated[dict[str, float], Meta(description="count, sum, mean, min, max, and percentiles such as p99")]
 Spans = Annotated[list[tuple[int, int]], Meta(description="Start and end of each match, in code points")]
 
@@ -124,6 +125,7 @@ class MessagePage(Struct, frozen=True):
     more: Annotated[bool, Meta(description="With `position`: false if everything was read")] | UnsetType = UNSET
     truncated: Truncated | UnsetType = UNSET
     hint: Hint | UnsetType = UNSET
+    unmatched: Unmatched | UnsetType = UNSET
 
 
 class CountedStep(Struct, frozen=True):
@@ -149,6 +151,7 @@ class Counts(Struct, frozen=True):
         str | None, Meta(description="Cursor to continue from, for `after`; null if everything was counted")
     ]
     hint: Hint | UnsetType = UNSET
+    unmatched: Unmatched | UnsetType = UNSET
 
 
 class ListedValue(Struct, frozen=True):
@@ -175,6 +178,7 @@ class FieldList(Struct, frozen=True):
     fields: Annotated[list[ListedField], Meta(description="At most 200 fields, the most frequent first")]
     approximate: Annotated[bool, Meta(description="Older messages or rare fields were left out")]
     hint: Hint | UnsetType = UNSET
+    unmatched: Unmatched | UnsetType = UNSET
 
 
 class BatchResult(Struct, frozen=True):

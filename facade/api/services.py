@@ -1,7 +1,7 @@
 """What the handlers of requests work with."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from facade.api.documents import MakeDocument
 from facade.api.ingest.maker import MessageMaker
@@ -20,6 +20,7 @@ class Services:
         client, subscriptions, streams, documents, metrics, maker: see `facade.app.create_app`.
         pipeline: stores what clients post.
         check_interval_s: how often an idle event stream checks whether it must end.
+        seen_fields: for hints: by the name of a field, the id of a message that has it.
     """
 
     client: Client
@@ -30,3 +31,4 @@ class Services:
     maker: MessageMaker
     pipeline: IngestPipeline
     check_interval_s: float
+    seen_fields: dict[str, str] = field(default_factory=dict)

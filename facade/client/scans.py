@@ -10,13 +10,16 @@ The first part runs as an undivided scan does. The others run *ahead*, only on n
 import asyncio
 import contextvars
 import math
+import operator
 from dataclasses import dataclass
 from typing import Generic, Self, TypeVar
 
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from common import ids
 from common.protocol.messages import CUT_ROUNDS, SCANNERS, Counted, Page, Read, ScanRequest, Surveyed
+from common.protocol.search import stages_of
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.scheduler import connection_closed, set_from_call
@@ -99,6 +102,8 @@ class DividedScan(Generic[ScanReply]):
         self._work = 0.0  # of all replies
         self._runs_ahead = self._needs_scan
         self.was_brief = False
+        self._newest_first = request.newest_first
+        self._unmatched: list[tuple[str | None, int]] | None = [] if stages_of(request.search) else None
         self._abandoned = client.scheduler.event()
 
     def __enter__(self) -> Self:
@@ -130,10 +135,19 @@ class DividedScan(Generic[ScanReply]):
             reply = outcome.result()
         self._release(self._parts.pop(0))
         self._returned += _length(reply)
-        if not self._parts:
-            return reply
-        following = self._parts[0].request
-        return replace(reply, next=following.before if following.newest_first else following.after)
+        if self._parts:
+            following = self._parts[0].request
+            reply = replace(reply, next=following.before if following.newest_first else following.after)
+        if self._unmatched is not None:
+            self._unmatched += [(cursor or reply.next, count) for cursor, count in reply.unmatched]
+        return reply
+
+    def unmatched(self, end: str | None = None) -> int | UnsetType:
+        """The messages that did not fit a stage, in the replies so far or up to a cursor; UNSET without stages."""
+        if self._unmatched is None:
+            return UNSET
+        is_covered = operator.ge if self._newest_first else operator.le
+        return sum(count for cursor, count in self._unmatched if not end or (cursor and is_covered(cursor, end)))
 
     def wind_down(self) -> bool:
         """Start no further part ahead. Returns True if the next one has started: stopping now would waste it."""

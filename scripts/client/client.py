@@ -215,7 +215,7 @@ class Client:
         fields: Mapping[str, Value] | None = None,
         **more: Value,
     ) -> Results:
-        """Iterate over the matching messages, the oldest first. A query that matches none may issue a HintWarning.
+        """Iterate over the matching messages, the oldest first. A query with a likely mistake issues a HintWarning.
 
         Args:
             query: such as `status>=500 -host=web-1`.
@@ -254,10 +254,13 @@ class Client:
         matches = self.find(search, limit, on_progress)
 
         def messages() -> Iterator[dict[str, Any]]:
-            yield from stored_context(self.find, matches, context_lines, newest_first=newest_first)
-            if query and matches.hint:
-                warnings.warn(matches.hint, HintWarning, stacklevel=3)
-            elif not matches.count and limit != 0 and more.keys() & {"q", "query"}:
+            found = stored_context(self.find, matches, context_lines, newest_first=newest_first)
+            first = list(itertools.islice(found, 1))
+            if hint := query and matches.hint:  # before the first message, because the caller may stop there
+                warnings.warn(hint, HintWarning, stacklevel=3)
+            yield from first
+            yield from found
+            if not hint and not matches.count and limit != 0 and more.keys() & {"q", "query"}:
                 warnings.warn('pass the query without a name: read("status>=500")', HintWarning, stacklevel=3)
 
         return Results(messages(), matches)

@@ -23,7 +23,8 @@ class Search(Iterator[dict[str, Any]]):
 
     Attributes:
         count: the number of messages in the pages that have been read.
-        hint: after a search without a match, the facade's explanation, if it has one.
+        hint: the facade's warning about the query, if it has one.
+        unmatched: the number of messages that did not fit an `extract` or `regexp` stage, in the same pages.
     """
 
     def __init__(
@@ -31,6 +32,7 @@ class Search(Iterator[dict[str, Any]]):
     ) -> None:
         self.count = 0
         self.hint = ""
+        self.unmatched = 0
         self._connection = connection
         self._next: Parameters | None = parameters  # of the next page; None at the end
         self._messages = self._read(math.inf if limit is None else limit, on_progress)
@@ -52,9 +54,10 @@ class Search(Iterator[dict[str, Any]]):
     def _read(self, limit: float, on_progress: OnProgress | None) -> Generator[dict[str, Any], None, None]:
         while self._next is not None and self.count < limit:
             page, self._next = self._page(self._next, int(min(limit - self.count, PAGE_MESSAGES)))
+            self.hint = self.hint or page.get("hint", "")
+            self.unmatched += page.get("unmatched", 0)
             yield from page["messages"]
             self.count += len(page["messages"])
-            self.hint = "" if self.count else page.get("hint", "")
             if on_progress and page["next"] and self.count < limit:
                 on_progress(self.count, time_of(page["next"]))
 
@@ -76,8 +79,13 @@ class Results(Iterator[Message]):
 
     @property
     def hint(self) -> str:
-        """Why nothing matched, if the facade can tell; else ""."""
+        """Why the query may not mean what was intended, if the facade can tell; else ""."""
         return self._search.hint if self._search else ""
+
+    @property
+    def unmatched(self) -> int:
+        """The messages so far that did not fit an `extract` or `regexp` stage; 0 when reading by position."""
+        return self._search.unmatched if self._search else 0
 
     def has_more(self) -> bool:
         """Whether more messages may match than the limit allowed; always true when reading by position."""

@@ -39,11 +39,17 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Counts:
-    """The result of `Client.count`: the number of matches, the steps that have any, and a hint if there are none."""
+    """The result of `Client.count`: the number of matches, and the steps that have any.
+
+    Attributes:
+        hint: why the query may not mean what was intended, if the facade can tell.
+        unmatched: the number of messages that did not fit an `extract` or `regexp` stage.
+    """
 
     messages: int
     steps: Sequence[Step]
     hint: str
+    unmatched: int = 0
 
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
@@ -60,7 +66,7 @@ class Counts:
             )
             for step in document["counts"]
         ]
-        return cls(sum(step.messages for step in steps), steps, document.get("hint", ""))
+        return cls(sum(step.messages for step in steps), steps, document.get("hint", ""), document.get("unmatched", 0))
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,13 +86,14 @@ class Fields:
         messages: the number of matches that were examined.
         fields: by name, the most frequent first.
         approximate: only the newest matches or the most frequent names are covered.
-        hint: why nothing matched, if the facade can tell.
+        hint, unmatched: as in Counts.
     """
 
     messages: int
     fields: Mapping[str, Field]
     approximate: bool
     hint: str
+    unmatched: int = 0
 
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
@@ -99,7 +106,13 @@ class Fields:
             )
             for field in document["fields"]
         }
-        return cls(document["messages"], fields, document.get("approximate", False), document.get("hint", ""))
+        return cls(
+            document["messages"],
+            fields,
+            document.get("approximate", False),
+            document.get("hint", ""),
+            document.get("unmatched", 0),
+        )
 
 
 def count_parameters(*, by: str, of: str, percentiles: str, step: str, tz: str, top: int) -> dict[str, str]:
@@ -114,16 +127,22 @@ def read_counts(connection: Connection, parameters: Parameters, on_progress: OnP
     steps: dict[str, dict[str, Any]] = {}
     top = int(str(parameters.get("top", GROUPS)))
     remaining: Parameters | None = parameters
+    notes: dict[str, Any] = {}
     while remaining is not None:
         part, headers = connection.answer("GET", path_of("counts", remaining), timeout_s=COUNT_TIMEOUT_S)
         for step in part["counts"]:
             steps[step["time"]] = _added(steps[step["time"]], step, top) if step["time"] in steps else step
+        # A later part may lack numbers or matches that an earlier one had, so only the first hint is about all of them.
+        if "hint" in part and remaining is parameters:
+            notes["hint"] = part["hint"]
+        if "unmatched" in part:
+            notes["unmatched"] = notes.get("unmatched", 0) + part["unmatched"]
         remaining = following(remaining, part["next"], headers)
         if remaining and on_progress:
             on_progress(sum(step["messages"] for step in steps.values()), time_of(part["next"]))
     if steps:
         part.pop("hint", None)
-    return part | {"counts": list(steps.values())}
+    return part | notes | {"counts": list(steps.values())}
 
 
 def _added(first: dict[str, Any], second: dict[str, Any], top: int) -> dict[str, Any]:

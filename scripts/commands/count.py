@@ -17,7 +17,7 @@ from scripts import output
 from scripts.client import Counts, Fields, Step
 from scripts.client.search import Parameters
 from scripts.client.summaries import GROUPS, VALUES, WHOLE_RANGE, count_parameters
-from scripts.commands.search import SearchCommand, SearchProgress, notify, query, time_options
+from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
 from scripts.commands.terminal import Terminal, form_option
 
 
@@ -45,7 +45,7 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, *
         _print_steps(counts.steps, given["by"], zone_of(tz))
     else:
         click.echo(counts.messages)
-    notify("hint", counts.hint)
+    notify_about_query(counts.hint, counts.unmatched)
     if any(step.more_values for step in counts.steps):
         notify("note", f"only the {top} most frequent values are listed; --top raises the limit")
     if any(step.approximate for step in counts.steps):
@@ -75,7 +75,7 @@ def fields(terminal: Terminal, /, search: Parameters, top: int, **given: str | N
         output.rows(("field", "messages", "top values"), cells)
     else:
         output.listing(document, "fields", terminal.form)
-    notify("hint", summary.hint)
+    notify_about_query(summary.hint, summary.unmatched)
     if summary.approximate:
         notify("note", f"approximate: these are the most frequent fields of the newest {summary.messages:,} matches")
 

@@ -13,7 +13,7 @@ from common.config import expanded
 from scripts import bookmark, output
 from scripts.client.context import arriving_context, stored_context
 from scripts.client.search import Parameters
-from scripts.commands.search import SearchCommand, SearchProgress, notify, query, time_options
+from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
 from scripts.commands.terminal import Terminal, form_option
 
 FOLLOW_S = 10.0  # for which `tail -f` waits for a facade: as long as a restart may take
@@ -60,14 +60,14 @@ def read(
     if file:
         _refuse_beside_position("--after", "--from", "--to", "--order", "-C")
         most = limit if _is_given("limit") and not everything else None
-        if bookmark.print_new(client, expanded(file), search, terminal.form, limit=most):
+        if bookmark.print_new(client, expanded(file), search, terminal.form, limit=most, report=notify_about_query):
             notify("note", f"output was cut at the limit of {limit}; run the command again for more")
         return
     with SearchProgress() as progress:
         matches = client.find({**search, **query((), **given)}, None if everything else limit, progress.update)
         messages = stored_context(client.find, matches, context, newest_first=given["order"] == "desc")
         output.messages(progress.before_each(messages), terminal.form, with_context=context > 0)
-    notify("hint", matches.hint)
+    notify_about_query(matches.hint, matches.unmatched)
     if matches.has_more():
         notify("note", f"output was cut at the limit of {limit}; use --all or --limit for more")
 
@@ -89,14 +89,16 @@ def tail(terminal: Terminal, *, search: Parameters, count: int, follow: bool, co
     if file:
         _refuse_beside_position("-n", "-C")
         with contextlib.suppress(KeyboardInterrupt):
-            bookmark.print_new(terminal.client(FOLLOW_S), expanded(file), search, form, follow=follow)
+            bookmark.print_new(
+                terminal.client(FOLLOW_S), expanded(file), search, form, follow=follow, report=notify_about_query
+            )
         return
     client = terminal.client()
     position = client.position() if follow else ""  # before the search, which may take long
     with SearchProgress() as progress:
         matches = client.find({"order": "desc", **search}, count if follow else max(count, 1), progress.update)
         newest = list(stored_context(client.find, list(matches)[:count][::-1], context, newest_first=False))
-    notify("hint", matches.hint)
+    notify_about_query(matches.hint, matches.unmatched)
     arriving: Iterable[dict[str, Any]] = ()
     if follow and context:
         arriving = arriving_context(terminal.client(FOLLOW_S).page_since, position, search, context)

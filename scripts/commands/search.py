@@ -141,6 +141,13 @@ def notify(kind: str, text: str) -> None:
         click.secho(f"{kind}: {printable(text, sys.stderr)}", fg="yellow", err=True)
 
 
+def notify_about_query(hint: str, unmatched: int) -> None:
+    """Print the hint of a response, and how many messages did not fit a stage."""
+    notify("hint", hint)
+    if unmatched:
+        notify("note", f"{unmatched:,} message{'s' * (unmatched > 1)} did not fit the pattern of extract or regexp")
+
+
 def _parameters(text: str, contains: Sequence[str], fields: Sequence[str]) -> Parameters:
     parameters = {"q": [text] if text else [], "contains": list(contains)}
     for field in fields:

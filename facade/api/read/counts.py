@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from common import ids
 from common.errors import RequestError
@@ -137,7 +138,8 @@ def _count(
                     raise RequestError(f"one step takes over {STATISTICS_S:.0f} s; use a shorter one, such as step=1h")
             elif must_end() or (clock() - began_s >= SEARCH_S and not scan.wind_down()):
                 break
-    return _answer(question, complete, unfinished, cursor)
+    answer = _answer(question, complete, unfinished, cursor)
+    return replace(answer, unmatched=scan.unmatched(answer.next))
 
 
 def _answer(

@@ -62,6 +62,7 @@ class Feed:
         self.must_end = must_end
         self._closed = closed
         self._timing = timing
+        self.unmatched = 0  # messages that nodes have read for this request, and that did not fit a stage
         self.presenter = Presenter(client.scheduler, extras, search)
 
     def page(self, limit: int) -> Arrived:
@@ -155,6 +156,7 @@ class Feed:
     def _read(self, limit: int, *, each: bool = False) -> Arrived:
         page = self.client.since(self._position, limit, self.search, each=each, timing=self._timing, first=self._node)
         self._position, self._node = page.next, page.node if page.more else ""
+        self.unmatched += page.unmatched
         return page
 
     @contextmanager

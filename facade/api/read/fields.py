@@ -59,7 +59,9 @@ def survey(
         _field(name, summary, top, is_partial=is_sample or (lacks_names and name not in listed_always))
         for name, summary in most_common(fields).items()
     ]
-    return FieldList(messages, listed, approximate=is_sample or lacks_names or len(fields) > FIELD_NAMES)
+    return FieldList(
+        messages, listed, approximate=is_sample or lacks_names or len(fields) > FIELD_NAMES, unmatched=scan.unmatched()
+    )
 
 
 def _field(name: str, summary: Summary, top: int, *, is_partial: bool) -> ListedField:

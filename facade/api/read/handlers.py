@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from common.errors import MissingError, OverloadError, RequestError
 from common.protocol.messages import Page
 from common.protocol.position import BEGINNING, NOW, PREFIX
+from common.protocol.search import stages_of
 from facade.api import coding, query, responses, schema
 from facade.api.read import counts, events, feed, fields, hints
 from facade.api.schema import EVENTS
@@ -60,24 +61,28 @@ def count_messages(services: Services, request: falcon.Request, response: falcon
     """Answer with the number of messages in each step of time."""
     question, context = counts.parse(request.params), request.context
     answer = counts.count(services.client, question, context.timing, context.must_end)
-    if answer.next is None and not answer.counts:
-        answer = replace(answer, hint=_hint(services, request, question.messages))
-    elif answer.next is None and question.request.of and not any(step.stats for step in answer.counts):
-        answer = replace(answer, hint=f"None of these messages has a number in the field {question.request.of}.")
-    response.data = msgspec.json.encode(answer)
+    hint = _hint(services, request, question.messages, has_matches=bool(answer.counts), has_next=bool(answer.next))
+    lacks_numbers = answer.counts and question.request.of and not any(step.stats for step in answer.counts)
+    if lacks_numbers and not (hint or answer.next):
+        hint = f"None of these messages has a number in the field {question.request.of}."
+    response.data = msgspec.json.encode(replace(answer, hint=hint))
 
 
 def list_fields(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Answer with the fields of the matching messages, and their most frequent values."""
     wanted, survey, top = fields.parse(request.params)
     answer = fields.survey(services.client, survey, top, request.context.timing, request.context.must_end)
-    if not answer.messages:
-        answer = replace(answer, hint=_hint(services, request, wanted))
-    response.data = msgspec.json.encode(answer)
+    hint = _hint(services, request, wanted, has_matches=answer.messages > 0)
+    response.data = msgspec.json.encode(replace(answer, hint=hint))
 
 
-def _hint(services: Services, request: falcon.Request, wanted: query.Query) -> str | msgspec.UnsetType:
-    return hints.for_search(services.client, wanted, request.context.must_end) or msgspec.UNSET
+def _hint(
+    services: Services, request: falcon.Request, wanted: query.Query, *, has_matches: bool, has_next: bool = False
+) -> str | msgspec.UnsetType:
+    """The hint of a response. Those between the first and the last one of a search do not look for fields again."""
+    if has_next and "after" in wanted.given:
+        return hints.for_text(wanted) or msgspec.UNSET
+    return hints.for_search(services, wanted, request.context.must_end, has_matches=has_matches) or msgspec.UNSET
 
 
 def _since(
@@ -119,9 +124,13 @@ def _since(
     response.set_header("X-Logging-Node", page.node)
     response.append_link(f"/v1/messages?{urlencode({**request.params, name: page.next}, doseq=True)}", "next")
     messages = list(reader.presenter.bodies(page.entries))
-    answer = schema.MessagePage(messages, page.next, page.more, page.truncated or msgspec.UNSET)
-    if position == BEGINNING and not (messages or page.more):  # later pages are empty whenever nothing has arrived
-        answer = replace(answer, hint=_hint(services, request, query.Query(search=reader.search, given=request.params)))
+    wanted = query.Query(search=reader.search, given=request.params)
+    if position in (BEGINNING, NOW):  # a reader that polls does not look for fields again
+        hint = _hint(services, request, wanted, has_matches=bool(messages))
+    else:
+        hint = hints.for_text(wanted) or msgspec.UNSET
+    unmatched = reader.unmatched if stages_of(reader.search) else msgspec.UNSET
+    answer = schema.MessagePage(messages, page.next, page.more, page.truncated or msgspec.UNSET, hint, unmatched)
     response.data = msgspec.json.encode(answer)
 
 
@@ -144,8 +153,9 @@ def _page(services: Services, request: falcon.Request, response: falcon.Response
         page = responses.fill_page(scan, limit, context.must_end) if wanted.search else next(scan)
     response.set_header("X-Logging-Node", page.node)
     messages = list(responses.Presenter(services.client.scheduler, wanted.extras, wanted.search).bodies(page.entries))
-    hint = msgspec.UNSET if messages or page.next else _hint(services, request, wanted)
-    response.data = msgspec.json.encode(schema.MessagePage(messages, page.next, hint=hint))
+    hint = _hint(services, request, wanted, has_matches=bool(messages), has_next=bool(page.next))
+    answer = schema.MessagePage(messages, page.next, hint=hint, unmatched=scan.unmatched(page.next))
+    response.data = msgspec.json.encode(answer)
     if page.next:
         response.append_link(f"/v1/messages?{wanted.following(page.next)}", "next")
 

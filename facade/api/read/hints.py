@@ -1,21 +1,33 @@
-"""Explains an empty result: the query looks like another tool's syntax, or names a field that no message has."""
+"""Warns of a query that looks like another tool's syntax, or names a field that no message has.
+
+A hint does not depend on the result: under OR or a negation, a mistake changes the result without making it empty.
+"""
 
 import re
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
 from common import ids
 from common.errors import ServiceError
 from common.protocol.messages import Page, Survey, Surveyed
-from common.protocol.search import Search, condition_of
-from common.query.tree import Builtin, Contains, Equals, Term, terms
+from common.protocol.search import Search, pipeline_of
+from common.query.stages import Pipeline
+from common.query.tree import And, Builtin, Condition, Contains, Equals, Not, Or, Subject, Term, WildWord, terms
 from facade.api import query
+from facade.api.services import Services
 from facade.client.client import Client
 from facade.client.scans import DividedScan
 
 CHECK_S = 2.0  # limit on looking for the fields; without a definite answer there is no hint
+SEEN_FIELDS = 1_000  # limit on the fields of which a facade remembers one message
+
+_QUOTED = re.compile(r'(?P<owner>~|\|\s*(?:extract|regexp)\s*)?"(?:[^"\\]|\\.)*"', re.DOTALL)
+_STAGE_AS_WORDS = (
+    r"\A[^|]*(?:\|(?:extract|regexp)\b|[^\s\")]\|\s+(?:extract|regexp)\b|\|\s+(?:extract|regexp)\s+[^\s\"])"
+)
+_ESCAPE_IN_PATH = r'"[^"]*(?<!\\)\\[nrt]\w'
 
 # Words that mean something else in other tools, with the templates of their hints.
 _FOREIGN = (
@@ -28,17 +40,15 @@ _FOREIGN = (
     (r"@?([^\W\d][\w.-]*):(?![/\\:])(\S+)", r"To filter by a field, write \1=\2."),
     (r"\{\w+[=!].*", "Write conditions without braces or commas, such as app=web env=production."),
     (r"and|or|not|&&|\|\|", "The operators are AND, OR and NOT, in capitals."),
-    (r"\|[=~]?", 'There are no pipes. Write conditions side by side, such as app=web timeout msg~"fail(ed|ure)".'),
+    (r"\|[=~]?", 'Write conditions side by side, such as app=web timeout. Pipes are for | extract "took <ms>ms".'),
     (r"!(\w\S*)", r"To exclude a word, write -\1."),
     (r"\+(\w\S*)", r"Every word is required anyway: write \1 without the plus."),
     (r"['`\u2018-\u201f«].*", 'Put a phrase in straight double quotes, such as "disk full".'),
     (r"/.*[|*+\\].*/|.*\.\*.*|\w+\|\w.*", 'For a regular expression, write msg~"fail(ed|ure)".'),
-    (r".*\*.*", "A word matches any part of a text, and needs no *. Wildcards are for values, such as host=web-*."),
 )
 # The same for whole conditions, which are valid, but rarely mean what they say.
 _NAME = r"(?<![^\s(])([^\W\d][\w.-]*)"
 _FOREIGN_CONDITIONS = (
-    (r'"[^"]*(?<!\\)\\[nrt]\w', r'Inside quotes, double each backslash of a path, such as "C:\\\\temp\\\\new".'),
     (rf'{_NAME}=[^\s"]*(?:[&;,] ?|&&)[\w.-]+[=<>~]', "Separate conditions by spaces, such as app=web env=production."),
     (rf"{_NAME}=([\w.-]+)[,|]+([\w.-]+)", r"For any of several values, use OR: (\1=\2 OR \1=\3)."),
     (rf"{_NAME} (?i:in) ?[(\[]([\w.-]+), ?([\w.-]+)", r"For any of several values, use OR: (\1=\2 OR \1=\3)."),
@@ -53,35 +63,93 @@ _FOREIGN_CONDITIONS = (
 )
 
 
-def for_search(client: Client, wanted: query.Query, must_end: Callable[[], bool]) -> str:
-    """Why a search may have found nothing; "" if it looks right."""
-    whole = query.parse({name: wanted.given[name] for name in ("from", "to") if name in wanted.given})
+def for_text(wanted: query.Query) -> str:
+    """The hint that the parameters alone suggest; "" if they look right."""
+    whole = _range(wanted)
     if whole.before and ids.time_ms(whole.before) <= ids.time_ms(whole.after or ids.first_id(0)):
         return "The range ends before it starts. Relative times count backwards, such as from=2h and to=1h."
-    if not (queries := wanted.given.get("q")):
+    if not (typed := _typed(wanted)):
         return ""
-    typed = queries if isinstance(queries, str) else "\n".join(queries)
-    used = [term for term, _ in terms(condition_of(wanted.search))]
-    if hint := next(filter(None, (_for_syntax(term, typed) for term in used)), ""):
+    if re.search(_STAGE_AS_WORDS, _unquoted(typed)):
+        return 'A stage has spaces around its | and a pattern in double quotes, such as slow | extract "took <ms>ms".'
+    used = (term for term, _ in terms(pipeline_of(wanted.search).conditions))
+    return next(filter(None, (_for_syntax(term, typed) for term in used)), "")
+
+
+def for_search(services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool) -> str:
+    """The same, or that the query names a field which no message has. `has_matches` only saves looking for some."""
+    if (hint := for_text(wanted)) or not (typed := _typed(wanted)):
         return hint
+    whole, pipeline = _range(wanted), pipeline_of(wanted.search)
+    proven = _required_fields(pipeline.condition) if has_matches else set()
     if name := _missing_field(
-        client, whole, (term.subject for term in used if isinstance(term.subject, str)), must_end
+        services, whole, (one for one in _stored_fields(pipeline) if one not in proven), must_end
     ):
-        return f"No message has a field {name}. {_alternative(client, whole, name)}To search the text, quote it."
-    return _expanded((re.search(pattern, typed), template) for pattern, template in _FOREIGN_CONDITIONS)
+        alternative = _alternative(services.client, whole, name)
+        return f"No message has a field {name}. {alternative}To search the text, quote it."
+    if re.search(_ESCAPE_IN_PATH, typed):
+        return r'Inside quotes, double each backslash of a path, such as "C:\\temp\\new".'
+    outside = _unquoted(typed)
+    return _expanded((re.search(pattern, outside), template) for pattern, template in _FOREIGN_CONDITIONS)
 
 
-def _missing_field(client: Client, whole: query.Query, names: Iterable[str], must_end: Callable[[], bool]) -> str:
-    """The first of the names that no message in a range has; "" if none."""
-    ends_s = time.monotonic() + CHECK_S
+def _range(wanted: query.Query) -> query.Query:
+    return query.parse({name: wanted.given[name] for name in ("from", "to") if name in wanted.given})
+
+
+def _typed(wanted: query.Query) -> str:
+    """The queries as they were typed, without the patterns of stages and regular expressions."""
+    queries = wanted.given.get("q", "")
+    typed = queries if isinstance(queries, str) else "\n".join(queries)
+    return _QUOTED.sub(lambda quoted: f'{quoted["owner"]}""' if quoted["owner"] else quoted[0], typed)
+
+
+def _unquoted(typed: str) -> str:
+    """A query without the text inside its quotes, except for one `*`."""
+    return _QUOTED.sub(lambda quoted: (quoted["owner"] or "") + ('"*"' if "*" in quoted[0] else '""'), typed)
+
+
+def _stored_fields(pipeline: Pipeline) -> Iterator[str]:
+    """The fields that a search reads from stored messages."""
+    yield from (term.subject for term, _ in terms(pipeline.condition) if isinstance(term.subject, str))
+    extracted: set[str] = set()
+    for stage in pipeline.stages:
+        if isinstance(stage.source, str) and stage.source not in extracted:
+            yield stage.source
+        extracted.update(stage.names)
+        subjects = (term.subject for term, _ in terms(stage.condition))
+        yield from (name for name in subjects if isinstance(name, str) and name not in extracted)
+
+
+def _required_fields(condition: Condition) -> set[Subject]:
+    """What every match has."""
+    match condition:
+        case And(operands):
+            return set[Subject]().union(*map(_required_fields, operands))
+        case Or(operands):
+            return set.intersection(*map(_required_fields, operands)) if operands else set()
+        case Not():
+            return set()
+    return {condition.subject}
+
+
+def _missing_field(services: Services, whole: query.Query, names: Iterable[str], must_end: Callable[[], bool]) -> str:
+    """The first of the names that no message in a range has; "" if none. A field that was seen needs no request."""
+    ends_s, seen = time.monotonic() + CHECK_S, services.seen_fields
     with suppress(ServiceError):  # the result stands without a hint
         for name in dict.fromkeys(names):
+            if name in seen and whole.after < seen[name] and (not whole.before or seen[name] < whole.before):
+                continue
             if time.monotonic() >= ends_s or must_end():
                 break
             exists = replace(whole, newest_first=True, search=Search.of(Contains(name, ""))).request(1)
-            with DividedScan(client, exists, Page, wanted=1) as scan:
+            with DividedScan(services.client, exists, Page, wanted=1) as scan:
                 for page in scan:
-                    if not page.entries and page.next is None:
+                    if page.entries:
+                        if len(seen) >= SEEN_FIELDS:
+                            seen.clear()
+                        seen[name] = page.entries[0].id
+                    elif page.next is None:
                         return name
                     if page.entries or time.monotonic() >= ends_s or must_end():
                         break
@@ -105,11 +173,17 @@ def _expanded(matches: Iterable[tuple[re.Match[str] | None, str]]) -> str:
 
 def _for_syntax(term: Term, typed: str) -> str:
     match term:
-        case Contains(Builtin.ANY_TEXT, folded):
-            found = re.search(re.escape(folded[:100]), typed, re.IGNORECASE)  # field names are case-sensitive
-            word = found[0] if found and ":" in folded else folded[:100]
-            return _expanded((re.fullmatch(pattern, word), template) for pattern, template in _FOREIGN)
+        case Contains(Builtin.ANY_TEXT, text):
+            parts: Sequence[str] = [text]
+        case WildWord(parts=parts):
+            pass
         case Equals(Builtin.TEXT):
             return 'msg= compares the whole text. To find a part of it, write a phrase, such as "disk full".'
         case _:
             return ""
+    spelling = r"\*+".join(map(re.escape, parts))
+    found = re.search(rf"(?<![^\s(-])\**{spelling}\**", typed, re.IGNORECASE)
+    if not found or re.search(f'"{spelling}"', typed, re.IGNORECASE):  # a phrase is meant as it is
+        return ""
+    word = (found[0] if ":" in found[0] else found[0].lower())[:100]  # field names are case-sensitive
+    return _expanded((re.fullmatch(pattern, word), template) for pattern, template in _FOREIGN)

@@ -50,6 +50,7 @@ class FeedPage(NamedTuple):
     next: str
     more: bool
     truncated: bool = False
+    unmatched: int = 0
 
 
 def read(
@@ -91,9 +92,9 @@ def _page(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence
     merged = heapq.merge(*(_records(log, origin, got.get(origin, 0), stored[origin], ahead) for origin in origins))
     tested, most, most_bytes = _tested(log, merged, wanted.search, limits)
     has_aliases = bool(origins) and aliases.exist(log)
-    begun_at = dict(got)
+    begun_at, unmatched = dict(got), 0
     with log.ending_early(lambda: got != begun_at):
-        for scanned, ((arrival, is_alias, origin, sequence, holder), is_match) in enumerate(tested):
+        for scanned, ((arrival, is_alias, origin, sequence, holder), is_match, is_unmatched) in enumerate(tested):
             if len(entries) == wanted.limit or used_bytes >= most_bytes or scanned == most or arrival > last_arrival:
                 break
             is_repeat = is_alias and holder.record.sequence <= got.get(holder.origin, 0)
@@ -101,6 +102,7 @@ def _page(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence
             got[origin] = position.named[origin] = sequence
             message = log.message(holder)
             used_bytes += content_bytes(message)
+            unmatched += is_unmatched and not is_repeat
             if is_match and not is_repeat:
                 entries.append(message)
                 if wanted.each:
@@ -109,7 +111,8 @@ def _page(log: Log, wanted: ReadSince, stored: Mapping[int, int], live: Sequence
         else:
             for origin in origins:  # its last numbers may have no messages
                 got[origin] = position.named[origin] = stored[origin]
-    return FeedPage(entries, positions, text(), any(got.get(one, 0) < stored[one] for one in lacking), truncated)
+    has_more = any(got.get(origin, 0) < stored[origin] for origin in lacking)
+    return FeedPage(entries, positions, text(), has_more, truncated, unmatched)
 
 
 def _was_read_as_alias(log: Log, message_id: str, got: Mapping[int, int]) -> bool:
@@ -125,16 +128,16 @@ def _was_read_as_alias(log: Log, message_id: str, got: Mapping[int, int]) -> boo
 
 def _tested(
     log: Log, records: Iterator[_Arrival], search: Search, limits: ScanLimits
-) -> tuple[Iterator[tuple[_Arrival, bool]], int, int]:
-    """Each record with whether a search finds it, and how many records and bytes one page has time for."""
+) -> tuple[Iterator[tuple[_Arrival, bool, bool]], int, int]:
+    """Each record, whether it is found, and whether it misses a stage; the records and bytes that a page may test."""
     if not search:
-        return ((record, True) for record in records), SCANNED, PAGE_BYTES
+        return ((record, True, False) for record in records), SCANNED, PAGE_BYTES
     from nodes.storage.read import filters  # noqa: PLC0415
     from nodes.storage.segments.batch import MessageBatch  # noqa: PLC0415 (imports pyarrow)
 
-    def test(part: Sequence[_Arrival]) -> Iterator[tuple[_Arrival, bool]]:
-        batch = MessageBatch([log.message(record[-1]) for record in part])
-        return zip(part, filters.matching(batch, search, limits).to_pylist(), strict=True)
+    def test(part: Sequence[_Arrival]) -> Iterator[tuple[_Arrival, bool, bool]]:
+        batch = filters.extracted(MessageBatch([log.message(record[-1]) for record in part]), search, limits)
+        return zip(part, batch.mask.to_pylist(), batch.unmatched.to_pylist(), strict=True)
 
     cost = limits.admit(search_cost(search))
     most, most_bytes = min(SCANNED, 1 + SCANNED_COST // cost), min(PAGE_BYTES, 1 + STEP_WORK // cost)

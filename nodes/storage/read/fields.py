@@ -7,8 +7,10 @@ import pyarrow as pa
 from common.protocol.messages import Survey, Surveyed
 from common.protocol.summaries import SENT_VALUES, SentSummary
 from common.query.summaries import FIELD_NAMES, KEPT_VALUES, Summary, Tally, most_common
+from common.query.text import composed
 from nodes.storage.log.snapshot import Log
-from nodes.storage.read import aggregates, filters
+from nodes.storage.read import aggregates, filters, unmatched
+from nodes.storage.read.extraction import ExtractedBatch
 from nodes.storage.read.limits import ScanLimits
 from nodes.storage.segments.batch import Batch
 from nodes.storage.segments.index.layout import Values
@@ -53,6 +55,7 @@ def scan(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
         fields=tuple((name, SentSummary.of(summary, REPLY_VALUES // len(listed))) for name, summary in listed.items()),
         has_more=bool(skipped) or len(fields) > len(listed),
         next=cursor,
+        unmatched=unmatched.of_windows(cursor, limits),
     )
 
 
@@ -80,4 +83,5 @@ def _names(batch: Batch, mask: pa.Array) -> list[str]:
     """The names that the selected messages may have, the frequent ones first."""
     members = batch.overflow()
     counted = members.names.indices.filter(mask.take(members.rows)).value_counts().sort("descending", by="counts")
-    return [*batch.columns, *members.names.dictionary.take(counted.field("values")).to_pylist()]
+    names = [*batch.columns, *members.names.dictionary.take(counted.field("values")).to_pylist()]
+    return list(dict.fromkeys(map(composed, names))) if isinstance(batch, ExtractedBatch) else names

@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 import re2
 
 from common.protocol.messages import Count, Read, Survey
-from common.protocol.search import Search, condition_of, search_cost
+from common.protocol.search import Search, condition_of, pipeline_of, search_cost, stages_of
 from common.query import tree
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
 from common.query.text import composed
@@ -21,6 +21,7 @@ from common.query.tree import Builtin
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.windows import ScanWindow, Shortcuts, windows
 from nodes.storage.read import pruning
+from nodes.storage.read.extraction import ExtractedBatch
 from nodes.storage.read.limits import UNLIMITED_COST, ScanLimits
 from nodes.storage.segments import strings
 from nodes.storage.segments.batch import Batch
@@ -40,7 +41,24 @@ _RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.great
 
 def matching(batch: Batch, search: Search, limits: ScanLimits | None = None) -> pa.Array:
     """Whether the search finds each message, as booleans without nulls; raises OverrunError beyond the limits."""
+    if isinstance(batch, ExtractedBatch):  # `windows_of` has searched it
+        return batch.mask
     limits = limits or ScanLimits(math.inf)
+    return extracted(batch, search, limits).mask if stages_of(search) else _matching_stored(batch, search, limits)
+
+
+def extracted(batch: Batch, search: Search, limits: ScanLimits) -> ExtractedBatch:
+    """A batch after the conditions and stages of a search; raises OverrunError beyond the limits."""
+    result = ExtractedBatch(batch, _matching_stored(batch, search, limits))
+    for stage in stages_of(search):
+        if result.mask.true_count:
+            result.extract(stage, limits.budget)
+            evaluator = _Evaluator(batch, None, limits.budget, FOLDED_SLICES, fields=result)
+            result.mask = pc.and_(result.mask, evaluator.evaluate(stage.condition))
+    return result
+
+
+def _matching_stored(batch: Batch, search: Search, limits: ScanLimits) -> pa.Array:
     limits.start_batch(len(batch))
     kept_slices = FOLDED_SLICES if search_cost(search) > UNLIMITED_COST else 0
     index = batch.index if pruning.uses_indexes(search) else None
@@ -59,18 +77,32 @@ def windows_of(
 ) -> Iterator[ScanWindow]:
     """The windows of a request, without the parts that their indexes rule out.
 
-    They shrink by the cost of the search, and by `added_cost` for what the caller does with the matches.
+    They shrink by the cost of the search, and by `added_cost` for what the caller does with the matches. If the search
+    has stages, the batches have its extracted fields and no index, and `limits.unmatched` grows with each.
     """
     cost = limits.admit(search_cost(request.search)) + added_cost
     condition = condition_of(request.search) if pruning.uses_indexes(request.search) else tree.EVERYTHING
-    shortcuts = Shortcuts(partial(pruning.may_match, condition), is_summarised)
+    stages = stages_of(request.search)
+    shortcuts = Shortcuts(partial(pruning.may_match, condition), lambda part: not stages and is_summarised(part))
     bounds = request.after, request.before or ABOVE_ALL
-    return windows(log, *bounds, newest_first=newest_first, cost=cost, reads_texts=reads_texts, shortcuts=shortcuts)
+    stored = windows(log, *bounds, newest_first=newest_first, cost=cost, reads_texts=reads_texts, shortcuts=shortcuts)
+
+    def with_fields(batch: Batch) -> Batch:
+        result = extracted(batch, request.search, limits)
+        if result.unmatched.true_count:
+            keys = batch.ids() if isinstance(request, Read) else batch.times()
+            limits.unmatched.append(keys.filter(result.unmatched))
+        return result
+
+    return (ScanWindow(map(with_fields, window.batches), window.end) for window in stored) if stages else stored
 
 
 def reads_texts(search: Search) -> bool:
     """True if a search reads the texts of messages, which are most of a segment."""
-    subjects = (term.subject for term, _ in tree.terms(condition_of(search)))
+    pipeline = pipeline_of(search)
+    subjects = [term.subject for term, _ in tree.terms(pipeline.conditions)] + [
+        stage.source for stage in pipeline.stages
+    ]
     return any(isinstance(subject, Builtin) and subject is not Builtin.LEVEL for subject in subjects)
 
 
@@ -81,10 +113,16 @@ def columns_named(batch: Batch, name: str) -> list[pa.Array]:
 
 
 class _Evaluator:
-    """Evaluates conditions on one batch, in steps of bounded work that a budget pays for."""
+    """Evaluates conditions on one batch, in steps of bounded work that a budget pays for.
 
-    def __init__(self, batch: Batch, index: PartIndex | None, budget: TimeBudget, kept_slices: int) -> None:
+    Terms that name a field read it from `fields`, if that is given.
+    """
+
+    def __init__(
+        self, batch: Batch, index: PartIndex | None, budget: TimeBudget, kept_slices: int, fields: Batch | None = None
+    ) -> None:
         self._batch = batch
+        self._fields = batch if fields is None else fields
         self._index = index
         self._budget = budget
         self._kept_slices = kept_slices
@@ -116,7 +154,7 @@ class _Evaluator:
 
         if isinstance(term.subject, str):
             if not index or pruning.may_pass_field(term, term.subject, index):
-                yield from (self._test_column(term, column) for column in columns_named(batch, term.subject))
+                yield from (self._test_column(term, column) for column in columns_named(self._fields, term.subject))
         elif term.subject is Builtin.LEVEL:
             yield self._test_column(term, self._levels)
         elif may_pass(TEXT_COLUMN):
@@ -175,7 +213,7 @@ class _Evaluator:
                     results = pc.equal(self._fold(values), text)
                 case tree.Wildcard() if 2 * term_cost(term) > tree.PATTERN_INSTRUCTIONS:  # RE2 may take seconds
                     results = pa.array(value is not None and term.accepts(value) for value in values.to_pylist())
-                case tree.Wildcard():
+                case tree.Wildcard() | tree.WildWord():
                     results = pc.match_substring_regex(self._fold(values), term.expression)
                 case tree.Regex():
                     results = pc.match_substring_regex(strings.composed(values), term.expression)

@@ -9,7 +9,7 @@ import asyncio
 import math
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from common.errors import InvalidMessageError, OverrunError
 from common.protocol.search import TOO_COSTLY
@@ -42,10 +42,12 @@ class ScanLimits:
         budget: for the tests of the current batch.
         messages: the length of that batch.
         part_s: the seconds that a part of a divided scan should take.
+        unmatched: Arrow arrays with the messages that did not fit a stage: their ids in a search, else their times.
     """
 
     def __init__(self, scan_s: float, *, is_queued: bool = True, narrowing: int = 1, is_brief: bool = False) -> None:
         self.budget, self.messages = TimeBudget(math.inf), 0
+        self.unmatched: list[Any] = []
         self.part_s = PART_SHARE * scan_s
         self._ends_s = time.monotonic() + scan_s * (BRIEF_SHARE if is_brief else 1)
         self._is_queued = is_queued

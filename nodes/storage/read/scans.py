@@ -21,7 +21,7 @@ from common.protocol.messages import (
 from common.protocol.summaries import SentSummary
 from nodes.storage.log import totals
 from nodes.storage.log.snapshot import Log
-from nodes.storage.read import cuts
+from nodes.storage.read import cuts, unmatched
 from nodes.storage.read.limits import ScanLimits
 from nodes.storage.values import ABOVE_ALL, HOUR_MS
 
@@ -32,7 +32,8 @@ def search(log: Log, request: Read, limits: ScanLimits) -> Page:
 
     began_s = time.perf_counter()
     entries, cursor = pages.scan(log, request, limits)
-    return Page(entries=tuple(entries), next=cursor, node="", cuts=_cuts(log, request, limits, cursor, began_s))
+    page = Page(entries=tuple(entries), next=cursor, node="", cuts=_cuts(log, request, limits, cursor, began_s))
+    return replace(page, unmatched=unmatched.of_page(request, page, limits))
 
 
 def survey(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
@@ -56,7 +57,8 @@ def count(log: Log, request: Count, limits: ScanLimits) -> Counted:
         (by_step, cursor), suggested = _precomputed(log, request), ()
         summaries = {begin_ms: SentSummary(messages) for begin_ms, messages in by_step.items() if messages}
     steps = (StepCount(begin_ms, step.messages, step.values[:COUNTED_VALUES]) for begin_ms, step in summaries.items())
-    return Counted(steps=tuple(steps), summaries=tuple(summaries.values()), next=cursor, node="", cuts=suggested)
+    reply = Counted(steps=tuple(steps), summaries=tuple(summaries.values()), next=cursor, node="", cuts=suggested)
+    return replace(reply, unmatched=unmatched.of_steps(request, summaries, cursor, limits))
 
 
 def _cuts(log: Log, request: ScanRequest, limits: ScanLimits, cursor: str | None, began_s: float) -> tuple[str, ...]:

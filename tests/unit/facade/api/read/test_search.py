@@ -65,12 +65,13 @@ def test_the_documented_mistakes_and_questions_are_answered(http, get):
     ("q", "advice"),
     [
         *(("@status:>=500", "status>=500"), ("status:[400 TO 499]", "status>=400"), ('{app="web"}', "braces")),
-        *(("disk or route", "capitals"), ("fail*", "needs no *"), ("msg=disk", "whole text"), ("a |= b", "pipes")),
+        *(("disk or route", "capitals"), ("host:web-*", "host=web-*"), ("msg=disk", "whole text"), ("a |= b", "Pipes")),
         *(("statusCode:500", "statusCode=500"), ("_msg:disk", "no field name"), ("_time:5m", "from=1h")),
         *(("status=500,503", "status=500 OR status=503"), ("status in (500, 503)", "status=500 OR status=503")),
         *(("host=web-1 host=web-2", "host=web-1 OR host=web-2"), ("host=web-1&level=error", "by spaces")),
         *(("status=5xx", "status=5*"), ('host="web-*"', "outside"), ("“disk full”", "straight")),
         *((r'"C:\temp"', "backslash"), ("exit code -9", '"-9"'), ("Host=web-1", "mean host?")),
+        *(("disk.*full", "regular"), ('a|extract "<b>"', "spaces around"), ("a | extract <b>", "double quotes")),
         *(("type=TimeoutError", "mean exception.type?"), ("message~disk", "mean msg?")),
     ],
 )
@@ -84,10 +85,26 @@ def test_a_hint_judges_the_whole_range_and_nothing_else(get):
     last = get("messages")["messages"][-1]
 
     assert "hint" not in get("messages", q="host=db http://a.example 08:15", after=last["id"])
-    assert "hint" not in get("messages", q="cron: OR rhost=1")
+    assert "hint" not in get("messages", q='cron: OR "level:error" OR "x a=1, b=2" OR fail*')
     assert "hint" not in get("messages", q="java.io.IOException:")
     assert "ends before it starts" in get("counts", **{"from": "1h", "to": "2h"})["hint"]
     assert "field host" in get("messages", q="host=db", **{"from": last["time"]})["hint"]
+
+
+@pytest.mark.parametrize(
+    ("q", "advice"),
+    [
+        *(("disk OR level:error", "level=error"), ("-host:web-1", "host=web-1"), ("-status=5xx", "status=5*")),
+        *(("disk OR rhost=1", "field rhost"), ("rhost!=1", "field rhost"), ('| extract "/<a>" from url', "field url")),
+    ],
+)
+def test_a_hint_does_not_need_an_empty_result(get, q, advice):
+    """Under OR or a negation, a mistake changes the result silently."""
+    pages = [get("messages", q=q), get("messages", q=q, limit=1), get("messages", q=q, position="")]
+
+    assert all(page["messages"] for page in pages)
+    for answer in (*pages, get("counts", q=q), get("fields", q=q)):
+        assert advice in answer["hint"]
 
 
 def test_repeated_parameters_are_combined(http, get):

@@ -1,0 +1,122 @@
+"""Runs the stages of a query (`common.query.stages`) on the columns of a batch."""
+
+from collections.abc import Sequence
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.protocol.content import Message
+from common.query.cost import STEP_WORK, TimeBudget, stage_cost
+from common.query.stages import Stage
+from common.query.text import composed
+from nodes.storage.segments import strings
+from nodes.storage.segments.batch import Batch
+from nodes.storage.segments.fields import FieldArrays
+
+_NO_TEXT = pa.scalar(None, pa.string())
+
+
+class ExtractedBatch(Batch):
+    """A batch with extracted fields. It has no index, because an index knows only what is stored.
+
+    `overflow` and `messages` are those of the stored batch; a facade adds the fields to the messages that it shows.
+
+    Attributes:
+        stored: the batch without them.
+        mask: the messages that have met all conditions so far. Only these get fields.
+        unmatched: the messages that have reached a stage which they do not fit.
+    """
+
+    def __init__(self, stored: Batch, mask: pa.Array) -> None:
+        self.stored, self.mask = stored, mask
+        self.unmatched = pc.and_not(mask, mask)
+        self.columns = stored.columns
+        self._extracted: dict[str, pa.Array] = {}
+
+    def extract(self, stage: Stage, budget: TimeBudget) -> None:
+        """Add the fields of a stage."""
+        source = self.field(stage.source) if isinstance(stage.source, str) else None
+        if not isinstance(stage.source, str):
+            values = self.stored.texts_where(self.mask) if self.mask.false_count else self.stored.texts()
+        elif source is None:
+            values = pa.nulls(self.mask.true_count, pa.string())
+        else:
+            values = source.filter(self.mask)
+        groups = _groups(stage, values, budget)
+        rows = None  # for each message, its index among the selected ones
+        if self.mask.false_count:
+            rows = pc.if_else(self.mask, pc.subtract(pc.cumulative_sum(self.mask.cast(pa.int32())), 1), None)
+        fits = groups.is_valid() if rows is None else groups.is_valid().take(rows).fill_null(fill_value=False)
+        self.unmatched = pc.or_(self.unmatched, pc.and_not(self.mask, fits))
+        for name, column in zip(stage.names, groups.flatten(), strict=True):
+            found = pc.if_else(pc.equal(column, ""), _NO_TEXT, column)
+            has_gaps = found.null_count > 0
+            found = found if rows is None else found.take(rows)
+            if has_gaps and (earlier := self.field(name)) is not None:
+                found = pc.coalesce(found, earlier.cast(pa.string()))
+            self._extracted[name] = found
+            self.columns = dict.fromkeys([name, *self.columns])
+
+    def field(self, name: str) -> pa.Array | None:
+        """The values of a field. A message in which no stage has found one keeps its stored value."""
+        if (extracted := self._extracted.get(composed(name))) is not None:
+            return extracted
+        spellings = (
+            [name] if name.isascii() else [one for one in self.stored.names() if composed(one) == composed(name)]
+        )
+        columns = [column for column in map(self.stored.field, spellings) if column is not None]
+        if len(columns) > 1:
+            return pc.coalesce(*(column.cast(pa.string()) for column in columns))
+        return columns[0] if columns else None
+
+    def names(self) -> list[str]:
+        """The names of all fields, each in one spelling."""
+        return list(dict.fromkeys(map(composed, super().names())))
+
+    def __len__(self) -> int:
+        return len(self.mask)
+
+    def ids(self) -> pa.Array:
+        """The ids, as strings."""
+        return self.stored.ids()
+
+    def times(self) -> pa.Array:
+        """The times in the ids."""
+        return self.stored.times()
+
+    def time_bounds(self) -> tuple[int, int]:
+        """Times between which all messages lie."""
+        return self.stored.time_bounds()
+
+    def texts(self) -> pa.Array:
+        """The texts."""
+        return self.stored.texts()
+
+    def texts_where(self, mask: pa.Array) -> pa.Array:
+        """The texts for which a mask is true."""
+        return self.stored.texts_where(mask)
+
+    def levels(self) -> pa.Array:
+        """The levels of the stored messages."""
+        return self.stored.levels()
+
+    def overflow(self) -> FieldArrays:
+        """The stored fields that have no column."""
+        return self.stored.overflow()
+
+    def messages(self, rows: Sequence[int]) -> list[Message]:
+        """The stored messages at some indices."""
+        return self.stored.messages(rows)
+
+
+def _groups(stage: Stage, values: pa.Array, budget: TimeBudget) -> pa.Array:
+    """For each of some values, at least one, a struct with the groups of its match; null if it does not fit."""
+    if isinstance(values, pa.DictionaryArray):
+        if 0 < len(values.dictionary) < len(values):
+            return _groups(stage, values.dictionary, budget).take(values.indices)
+        values = values.dictionary_decode()
+    parts = []
+    for some in strings.slices(values, STEP_WORK // stage_cost(stage)):
+        with budget:
+            parts.append(pc.extract_regex(strings.composed(some), stage.expression))
+    return pa.concat_arrays(parts)
