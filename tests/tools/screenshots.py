@@ -1,7 +1,7 @@
 """`python -m tests.tools.screenshots [FOLDER]` (`make screenshots`): takes the pictures of the page in docs/.
 
-They show an empty log, a thousand messages of a shop, a search, an opened trace, its context, a phone, and a cluster
-with two dead nodes. Prints how long the page took to show the warning.
+They show an empty log, a thousand messages of a shop, a search, an opened trace, its context, a phone, a chart of a
+number, new patterns, one request in order, and a cluster with two dead nodes. Prints how long the page took to show the warning.
 """
 
 import contextlib
@@ -13,8 +13,10 @@ import time
 import urllib.request
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from urllib.parse import urlencode
 
 from scripts.launcher.processes import ROOT
+from tests.support import page_cases
 from tests.support.clusters import running_cluster
 from tests.support.page import chromium
 
@@ -108,6 +110,20 @@ def take(browser, cluster, folder, prepare=lambda _context: None):
         page.locator(".target").wait_for()
     with opened("phone", size=PHONE) as page:
         page.locator(".total b").wait_for()
+    for store in (page_cases.store_slow_endpoint, page_cases.store_deploy, page_cases.store_requests):
+        store(url, datetime.now(UTC))
+    slow = {"q": 'service=nginx | extract "rt=<rt>"', "of": "rt", "by": "@shape(path)", "column": ["rt", "path"]}
+    with opened("chart", f"/?{urlencode(slow | {'field': 'rt'}, doseq=True)}") as page:
+        page.locator(".keys em").wait_for()
+        page.locator(".distribution .rest").scroll_into_view_if_needed()
+    with opened("patterns", "/?q=service=shop&range=1h&view=patterns", scheme="dark") as page:
+        page.locator(".pattern").first.wait_for()
+        page.locator("aside .top").first.wait_for()
+    with opened("request", "/?q=declined&column=service") as page:
+        page.locator(".what").click()
+        page.get_by_role("button", name="Find everywhere: X-Request-ID").click()
+        page.locator(".what", has_text="checkout answered").click()
+        page.locator("aside[aria-busy=false] .top").first.wait_for()
     with opened("two-dead", "/cluster") as page:
         cluster.kill([1, 2])
         began_s = time.monotonic()

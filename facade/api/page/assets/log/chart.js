@@ -34,11 +34,11 @@ function Menus({ fields, display: { by, of, stat }, go }) {
   </div>`;
 }
 
-/** Says which messages are before the chart. */
-function Omitted({ counts, go }) {
+/** Says which messages are before the chart, and so not in the patterns either. */
+function Omitted({ counts, patterns, go }) {
   const count = counts.omitted();
   return counts.done && count > 0 && html`<p class="omitted">
-    Not in the chart: ${number(count)} older ${count === 1 ? "message" : "messages"}, from ${moment(counts.oldest, false).split(",")[0]}.
+    Not in the chart${patterns && " or the patterns"}: ${number(count)} older ${count === 1 ? "message" : "messages"}, from ${moment(counts.oldest, false).split(",")[0]}.
     <button type="button" onClick=${() => go({ chartsAll: true })}>Include</button>
     <button type="button" onClick=${() => go({ to: iso(counts.scale.from) })}>Show only these</button>
   </p>`;
@@ -63,7 +63,7 @@ export function Chart({ counts, fields, display, go, onTerm }) {
   const series = key ? answer?.series ?? [] : LEVELS.map((name) => ({ name, kind: name, points: new Map(bars.map((bar) => [bar.time, bar[name]])) }));
   const problem = counts.error ? html`${counts.error} <button type="button" onClick=${() => counts.start()}>Count again</button>` : error;
   return html`<section class="chart ${key && "split"}" aria-label="Over time">
-    <div class="above"><${Menus} fields=${fields} display=${display} go=${go} /><${Omitted} counts=${counts} go=${go} /></div>
+    <div class="above"><${Menus} fields=${fields} display=${display} go=${go} /><${Omitted} counts=${counts} patterns=${display.patterns} go=${go} /></div>
     ${problem || !bars.length
       ? html`<div class="bars"><div class="plot">${problem && html`<p class="wrong" role="alert">${problem}</p>`}</div><div class="ticks"></div></div>`
       : html`<${Plot} counts=${counts} times=${bars.map(({ time }) => time)} series=${series} of=${of} isBusy=${!counts.done || Boolean(key && !answer)} onRange=${go} />`}

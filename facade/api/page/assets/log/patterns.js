@@ -4,8 +4,9 @@ import { moment, number, visible } from "./format.js";
 import { NO_LEVEL } from "./levels.js";
 import { useAnswer } from "./refresh.js";
 import { urlOf } from "./search.js";
+import { iso } from "./span.js";
 
-const TOP = 200;
+const TOP = 100;
 const VARIABLE = "<*>";
 
 /** The numbers of messages over time, as small bars. */
@@ -18,7 +19,7 @@ function Trend({ trend }) {
 function Pattern({ pattern: { pattern, messages, level, trend, first, example }, onChoose }) {
   const parts = visible(pattern).split(VARIABLE);
   return html`<li class="pattern ${level ?? NO_LEVEL}">
-    <button type="button" title=${`For example: ${visible((example.text ?? example.msg).slice(0, 500))}`} onClick=${onChoose}>
+    <button type="button" title=${example && `For example: ${visible(example.msg.slice(0, 500))}`} onClick=${onChoose}>
       <b>${number(messages)}</b>
       <${Trend} trend=${trend} />
       <span class="level">${level?.toUpperCase()}</span>
@@ -32,17 +33,19 @@ function Pattern({ pattern: { pattern, messages, level, trend, first, example },
 export function Patterns({ counts, onlyNew, hint, onChoose }) {
   const { view } = counts;
   const lacksRange = onlyNew && !view.from;
-  const url = urlOf("patterns", view, { top: TOP, ...(onlyNew && { from: "", new_since: view.from }) });
+  const url = urlOf("patterns", view, { top: TOP, new_since: onlyNew && view.from, ...(counts.scale && counts.omitted() && { from: iso(counts.scale.from) }) });
   const loaded = useAnswer(counts, lacksRange ? "" : url, (get) => get(url));
   const { answer, error } = loaded.stale ? {} : loaded;
   const status = lacksRange ? "Choose a range, or drag across the chart, to see the kinds of messages that did not occur before it."
     : !answer ? !error && "Grouping …"
-    : answer.more_patterns ? `These are the ${number(answer.patterns.length)} most frequent patterns. Narrow the search to see others.`
+    : answer.more_patterns ? `There are more than these ${number(answer.patterns.length)} patterns. Narrow the search to see the others.`
+    : answer.approximate ? ""
+    : onlyNew && !counts.total() ? "No message found."
     : onlyNew ? `${answer.patterns.length ? "These kinds did not occur" : "Every kind of message in this range also occurred"} before ${moment(view.from)}.`
     : !answer.patterns.length && "No message found.";
   return html`<div class="patterns" aria-busy=${!lacksRange && loaded.stale}>
     ${hint && html`<p class="notice hint">${hint}</p>`}
-    ${answer?.approximate && html`<p class="notice">Approximate: patterns may be missing, and counts too low. Narrow the search or the range.</p>`}
+    ${answer?.approximate && html`<p class="notice">Approximate: ${answer.note ?? "patterns may be missing, and counts too low."}</p>`}
     <ol aria-label="Patterns, the most frequent first">
       ${answer?.patterns.map((pattern) => html`<${Pattern} key=${pattern.query} pattern=${pattern} onChoose=${() => onChoose(pattern.query)} />`)}
     </ol>
