@@ -25,9 +25,11 @@ from common.protocol.content import (
 from common.protocol.packed import Packed
 from common.protocol.position import PositionText
 from common.protocol.search import NAME_CHARACTERS, NO_SEARCH, FieldName, Search, Wanted
-from common.protocol.summaries import SentSummary
+from common.protocol.summaries import SentHistogram, SentSummary
+from common.query.dimensions import DIMENSIONS
+from common.query.histograms import MOST_BINS
 from common.query.steps import HOUR_MS
-from common.query.summaries import FIELD_NAMES
+from common.query.summaries import FIELD_NAMES, STATISTIC
 from common.telemetry.request_context import RequestContext
 
 OLDEST_WIRE = 4  # the lowest version of the protocol that this process runs beside; it stands in each frame
@@ -278,9 +280,12 @@ class Count(WireMessage, frozen=True, kw_only=True):
         top: the number of values that the client wants for each step.
         of: the name of a field whose numbers are summarised, or "".
         tz: the time zone whose clocks the steps follow; "" for UTC.
+        group: group by all of these dimensions instead of `by`; the values in the reply are their keys.
+        sort: the statistic of `of` that chooses the `top` values; "" for their frequency.
+        bins: the reply has histograms of `of` for this many bins; 0 for none.
     """
 
-    ADDED = ("session", "by_level", "top", "of", "tz", "ticket", "scanners", "brief")
+    ADDED = ("session", "by_level", "top", "of", "tz", "ticket", "scanners", "brief", "group", "sort", "bins")
     newest_first: ClassVar[bool] = False
 
     step_ms: Annotated[int, Meta(ge=1_000)]
@@ -297,11 +302,19 @@ class Count(WireMessage, frozen=True, kw_only=True):
     ticket: Ticket = 0
     scanners: Scanners = 0
     brief: bool = False
+    group: Annotated[tuple[FieldName, ...], Meta(max_length=DIMENSIONS)] = ()
+    sort: Annotated[str, Meta(pattern=rf"^({STATISTIC})?\Z")] = ""
+    bins: Annotated[int, Meta(ge=0, le=MOST_BINS)] = 0
+
+    @property
+    def is_grouped(self) -> bool:
+        """True if values are counted."""
+        return bool(self.by or self.by_level or self.group)
 
     @property
     def needs_scan(self) -> bool:
         """False for unfiltered counts of whole hours, which are precomputed."""
-        return bool(self.search or self.by or self.by_level or self.of or self.tz or self.step_ms % HOUR_MS)
+        return bool(self.search or self.is_grouped or self.of or self.tz or self.step_ms % HOUR_MS)
 
 
 class Survey(WireMessage, frozen=True, kw_only=True):
@@ -474,9 +487,10 @@ class Counted(WireReply, frozen=True, kw_only=True):
     Attributes:
         vector, cuts: as in Page.
         summaries: for each step, all that a scan has found; `steps` has only what version 5 understands.
+        histograms: for each step, if the request has `bins`.
     """
 
-    ADDED = ("vector", "summaries", "cuts")
+    ADDED = ("vector", "summaries", "cuts", "histograms")
 
     steps: Annotated[tuple[StepCount, ...], Meta(max_length=PAGE_MESSAGES)]
     next: Cursor | None
@@ -484,6 +498,7 @@ class Counted(WireReply, frozen=True, kw_only=True):
     vector: Vector = ()
     summaries: Annotated[tuple[SentSummary, ...], Meta(max_length=PAGE_MESSAGES)] = ()
     cuts: Cuts = ()
+    histograms: Annotated[tuple[SentHistogram, ...], Meta(max_length=PAGE_MESSAGES)] = ()
 
 
 class Surveyed(WireReply, frozen=True, kw_only=True):

@@ -1,21 +1,33 @@
 """The summaries of `common.query.summaries` as they travel from a node to a facade."""
 
+import bisect
+import itertools
 from typing import Annotated, NamedTuple
 
 from msgspec import Meta
 
-from common.protocol.search import Wanted
+from common.query.dimensions import KEY_CHARACTERS
+from common.query.histograms import CELLS_PER_BIN, HIGHEST_EXPONENT, LOWEST_EXPONENT, MOST_BINS
 from common.query.summaries import KEPT_POINTS, Summary
 
 SENT_VALUES = 2_000  # limit on the values of one summary
+SENT_BYTES = 400_000  # limit on the keys of one summary, which may be much longer than plain values
 
 _Number = Annotated[int, Meta(ge=0)]
+_Value = Annotated[str, Meta(max_length=KEY_CHARACTERS)]
+
+
+class SentHistogram(NamedTuple):
+    """The exponent of a Histogram, and each of its cells with its count."""
+
+    exponent: Annotated[int, Meta(ge=LOWEST_EXPONENT, le=HIGHEST_EXPONENT)]
+    cells: Annotated[tuple[tuple[int, _Number], ...], Meta(max_length=CELLS_PER_BIN * MOST_BINS)]
 
 
 class SentNumbers(NamedTuple):
     """The members of a Distribution, or of a part of it, after the value whose messages it describes."""
 
-    value: Wanted
+    value: _Value
     total: float
     lowest: float
     points: Annotated[tuple[float, ...], Meta(max_length=KEPT_POINTS)]
@@ -26,16 +38,20 @@ class SentSummary(NamedTuple):
     """The members of a Summary and of its Tally."""
 
     messages: _Number
-    values: Annotated[tuple[tuple[Wanted, _Number], ...], Meta(max_length=SENT_VALUES)] = ()
+    values: Annotated[tuple[tuple[_Value, _Number], ...], Meta(max_length=SENT_VALUES)] = ()
     has_more: bool = False
     is_approximate: bool = False
     numbers: Annotated[tuple[SentNumbers, ...], Meta(max_length=2 * SENT_VALUES)] = ()
 
     @classmethod
-    def of(cls, summary: Summary, limit: int) -> "SentSummary":
-        """Reduce a summary to its `limit` most frequent values, and convert it."""
+    def of(cls, summary: Summary, limit: int, *, has_keys: bool = False) -> "SentSummary":
+        """Reduce a summary to its `limit` first values, and convert it."""
         summary.keep(min(limit, SENT_VALUES))
         tally = summary.values
+        if has_keys:
+            sizes = list(itertools.accumulate(len(key.encode()) for key in tally.counts))
+            if (fitting := bisect.bisect(sizes, SENT_BYTES)) < len(sizes):
+                summary.keep(fitting)
         parts = tuple(
             SentNumbers(
                 value,

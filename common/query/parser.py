@@ -24,6 +24,7 @@ from common.query.tree import (
     Condition,
     Contains,
     Equals,
+    HasShape,
     Not,
     Or,
     Regex,
@@ -96,13 +97,15 @@ class _QueryParser:
             if not self._take(r"\)"):
                 self._fail("this parenthesis is not closed", "(disk OR memory) full", start)
             return condition
+        self._terms += 1
+        if self._terms > TERMS:
+            self._fail(f"a query has at most {TERMS} terms", 'host~"^web-(1|2|3)$"')
+        if shaped := self._take(rf'@shape\(([^"()]+)\)({_OPERATOR})'):
+            return self._shape(shaped[1], shaped[2])
         return self._term()
 
     def _term(self) -> Condition:
         start = self._position
-        self._terms += 1
-        if self._terms > TERMS:
-            self._fail(f"a query has at most {TERMS} terms", 'host~"^web-(1|2|3)$"')
         if self._take(_LOOSE_OPERATOR):
             self._fail("an operator follows a field name without a space", "status>=500", start)
         subject: Subject
@@ -140,6 +143,15 @@ class _QueryParser:
         if len(parts) == 1:
             return Equals(subject, self._level(parts[0], start) if subject is Builtin.LEVEL else folded(parts[0]))
         return Wildcard(subject, tuple(map(folded, parts))) if any(parts) else Contains(subject, "")
+
+    def _shape(self, name: str, operator: str) -> Condition:
+        start = self._position
+        shape = self._quoted()
+        shape = (self._word() or None) if shape is None else shape
+        if shape is None or operator not in ("=", "!=") or not self._take(_WORD_END):
+            self._fail("expected = or != and one shape", '@shape(path)="/api/orders/*"', start)
+        term = HasShape(Builtin.TEXT if name == "msg" else composed(name), shape)
+        return term if operator == "=" else Not(term)
 
     def _regex(self, subject: Subject) -> Condition:
         start, example = self._position, 'msg~"fail(ed|ure)"'

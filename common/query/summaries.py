@@ -3,10 +3,13 @@
 import bisect
 import itertools
 import math
+import sys
 from collections import Counter, defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
+
+from common.query.histograms import Histogram
 
 VALUE_CHARACTERS = 100  # values are counted by this many of their first characters
 KEPT_VALUES = 10_000  # distinct values that are counted exactly
@@ -14,6 +17,9 @@ EXACT_NUMBERS = 1_000  # percentiles of up to this many numbers are exact
 BUCKET_RATIO = 1.01  # beyond that, a number may stand for others that differ by less than this factor
 KEPT_POINTS = 4_000  # of one distribution, before neighbours are merged
 FIELD_NAMES = 200  # limit on the fields in a survey
+REST = "." * (VALUE_CHARACTERS + 1)  # stands for the messages in no listed group; no value or key looks like it
+PERCENT = r"(100|[0-9]{1,2}(\.[0-9]{1,4})?)"
+STATISTIC = f"sum|mean|min|max|p{PERCENT}"  # by which groups can be sorted
 
 
 @dataclass
@@ -65,8 +71,17 @@ class Distribution:
         if len(self.points) > KEPT_POINTS:
             self._merge_buckets()
 
+    def statistics(self, percents: Sequence[str]) -> dict[str, float]:
+        """The count, sum, mean, minimum and maximum, and some percentiles."""
+        size = sum(self.weights)
+        ranked = zip(percents, self.percentiles(percents), strict=True) if percents else ()
+        usual = {"count": size, "sum": self.total, "mean": self.total / size, "min": self.lowest}
+        return usual | {"max": max(self.points)} | {f"p{percent}": value for percent, value in ranked}
+
     def percentiles(self, percents: Sequence[str]) -> list[float]:
         """For each percentage, the lowest number that this share of all numbers does not exceed (nearest rank)."""
+        if len(self.points) == 1:  # as in most of very many groups
+            return self.points * len(percents)
         points, weights = zip(*sorted(zip(self.points, self.weights, strict=True)), strict=True)
         ranks = list(itertools.accumulate(weights))
         return [points[bisect.bisect_left(ranks, math.ceil(Fraction(share) * ranks[-1] / 100))] for share in percents]
@@ -88,18 +103,62 @@ class Summary:
     Attributes:
         messages: their number.
         values: the values by which they are grouped.
-        numbers: the distribution of a numeric field for each of these values, and under "" for all messages.
+        numbers: the distribution of a numeric field for each of these values, under REST for the messages that have
+            none of them, and under "" for all messages.
+        sort: the STATISTIC by which values are kept; "" for their frequency.
+        histogram: of all numbers, if one is wanted.
     """
 
     messages: int = 0
     values: Tally = field(default_factory=Tally)
     numbers: defaultdict[str, Distribution] = field(default_factory=lambda: defaultdict(Distribution))
+    sort: str = ""
+    histogram: Histogram | None = None
+
+    @classmethod
+    def for_count(cls, sort: str, bins: int) -> "Summary":
+        """An empty summary. With `sort`, a rare value may be the first, so only `keep` drops values."""
+        values = Tally(sys.maxsize if sort else KEPT_VALUES)
+        return cls(values=values, sort=sort, histogram=Histogram(bins) if bins else None)
 
     def keep(self, limit: int) -> None:
-        """Keep only the most frequent values, and their numbers."""
-        self.values.keep(limit)
-        for value in self.numbers.keys() - self.values.counts.keys() - {""}:
-            del self.numbers[value]
+        """Keep only the first values, in descending order. Ties are ordered by frequency."""
+        tally = self.values
+        if self.sort:
+            tally.keep(len(tally.counts))
+            tally.has_more |= len(tally.counts) > limit
+            ordered = sorted(tally.counts, key=self._statistic, reverse=True)
+            tally.counts = Counter({value: tally.counts[value] for value in ordered[:limit]})
+        else:
+            tally.keep(limit)
+        self.drop(self.numbers.keys() - tally.counts.keys() - {"", REST})
+
+    def drop(self, values: Iterable[str]) -> None:
+        """Move some values to the rest."""
+        dropped = Distribution()
+        for value in sorted(values):  # the order of a sum must not depend on hashes
+            del self.values.counts[value]
+            if numbers := self.numbers.pop(value, None):
+                dropped.total += numbers.total
+                dropped.lowest = min(dropped.lowest, numbers.lowest)
+                dropped.points += numbers.points
+                dropped.weights += numbers.weights
+        if dropped.points:
+            self.numbers[REST].add(dropped.total, dropped.lowest, dropped.points, dropped.weights)
+
+    def rename(self, names: Mapping[str, str]) -> None:
+        """Give each value a new name, and add up those that get the same."""
+        counts, self.values.counts = self.values.counts, Counter()
+        for value, count in counts.items():
+            self.values.counts[names[value]] += count
+        numbers, self.numbers = self.numbers, defaultdict(Distribution)
+        for value, part in numbers.items():
+            self.numbers[names.get(value, value)].add(part.total, part.lowest, part.points, part.weights)
+
+    def _statistic(self, value: str) -> float:
+        if value not in self.numbers:
+            return -math.inf
+        return self.numbers[value].statistics([self.sort[1:]] if self.sort.startswith("p") else [])[self.sort]
 
 
 def most_common(fields: dict[str, Summary], limit: int = FIELD_NAMES) -> dict[str, Summary]:

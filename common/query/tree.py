@@ -16,6 +16,7 @@ import re2
 from msgspec import Meta, Struct
 
 from common.query.text import composed, folded
+from common.query.value_shapes import shape_of
 
 NUMBER = r"[-+]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][-+]?[0-9]{1,3})?"  # a text that counts as a number
 EXACT_FLOATS = 2**53  # from here on, different integers may be equal as floats
@@ -122,6 +123,16 @@ class Compare(Term, frozen=True):
         return bool(re.fullmatch(NUMBER, value) and RELATIONS[self.relation](convert(value), convert(self.number)))
 
 
+class HasShape(Term, frozen=True):
+    """The value has a shape of `common.query.value_shapes`. Case matters, as it does for the groups of a count."""
+
+    shape: str
+
+    def accepts(self, value: str) -> bool:
+        """Compare the shape."""
+        return shape_of(value) == self.shape
+
+
 class Not(Expression, frozen=True):
     """The operand is false."""
 
@@ -140,7 +151,7 @@ class Or(Expression, frozen=True):
     operands: "tuple[Condition, ...]"
 
 
-Condition = Contains | Equals | Wildcard | Regex | Compare | Not | And | Or
+Condition = Contains | Equals | Wildcard | Regex | Compare | HasShape | Not | And | Or
 EVERYTHING = And(())
 
 

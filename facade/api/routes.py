@@ -14,6 +14,7 @@ from common.config import Limits
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
+from common.query.histograms import MOST_BINS
 from common.query.parser import QUERY_CHARACTERS
 from facade import problem
 from facade.api import resources
@@ -23,7 +24,7 @@ from facade.api.ingest import handlers as ingest
 from facade.api.page.files import PAGES
 from facade.api.query import LIMIT
 from facade.api.read import handlers as read
-from facade.api.read.counts import PERCENTILES
+from facade.api.read.counts import PERCENTILES, SORT
 from facade.api.read.feed import WAIT_S
 from facade.api.route import ErrorFormat, Named, Operation, Route
 from facade.api.schema import (
@@ -184,9 +185,12 @@ ROUTES: Mapping[str, Route] = {
             (400, 414, 503),
             query={
                 "step": (Annotated[str, Meta(pattern="^([1-9][0-9]{0,4}[smhd]|all)$")], "Step length, by default 1h"),
-                "by": (str, "Group by the first of up to 4 fields that a message has, or by `@level`"),
+                "by": (str, "Group by the first of up to 4 fields that a message has, or by one dimension"),
+                "group": (str, "Group by up to 4 dimensions at once: fields, `@level` or `@shape(NAME)`"),
+                "sort": (Annotated[str, Meta(pattern=f"^({SORT})$")], "Choose the groups by this statistic of `of`"),
+                "bins": (Annotated[int, Meta(ge=2, le=MOST_BINS)], "With `of`: a distribution in at most so many bins"),
                 "after": (_Cursor, "Continue after this cursor"),
-                "top": (_Top, "Maximum number of values in `by`, by default 20"),
+                "top": (_Top, "Maximum number of groups, by default 20"),
                 "of": (_Name, "Add statistics of the numbers in this field"),
                 "percentiles": (Annotated[str, Meta(pattern=f"^{PERCENTILES}$")], "With `of`; by default 50,90,95,99"),
                 "tz": (str, "Align steps to the clocks of this time zone, such as Europe/Berlin"),

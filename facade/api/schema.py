@@ -126,6 +126,29 @@ class MessagePage(Struct, frozen=True):
     hint: Hint | UnsetType = UNSET
 
 
+class CountedGroup(Struct, frozen=True):
+    """The messages that have the same value in each dimension."""
+
+    values: Annotated[list[str | None], Meta(description="The value of each dimension in `group`; null if absent")]
+    messages: Annotated[int, Meta(description="Number of messages")]
+    stats: Statistics | UnsetType = UNSET
+
+
+class CountedRest(Struct, frozen=True):
+    """The messages of a step that are in no listed group."""
+
+    messages: Annotated[int, Meta(description="Number of messages")]
+    stats: Statistics | UnsetType = UNSET
+
+
+class Bin(Struct, frozen=True, rename={"start": "from", "end": "to"}):
+    """The messages whose number is in a range."""
+
+    start: Annotated[float, Meta(description="Start of the range")]
+    end: Annotated[float, Meta(description="End of the range, which is not included")]
+    messages: Annotated[int, Meta(description="Number of messages")]
+
+
 class CountedStep(Struct, frozen=True):
     """The messages of one step of time."""
 
@@ -134,10 +157,13 @@ class CountedStep(Struct, frozen=True):
     by: Annotated[dict[str, int], Meta(description="Number of messages by the value of a field; at most `top`")] | (
         UnsetType
     ) = UNSET
-    more_values: Annotated[bool, Meta(description="`by` leaves out less frequent values")] | UnsetType = UNSET
-    approximate: Annotated[bool, Meta(description="`by` and `stats_by` may be inexact")] | UnsetType = UNSET
+    more_values: Annotated[bool, Meta(description="Groups beyond `top` are left out")] | UnsetType = UNSET
+    approximate: Annotated[bool, Meta(description="The groups and `rest` may be inexact")] | UnsetType = UNSET
     stats: Statistics | UnsetType = UNSET
     stats_by: Annotated[dict[str, Statistics], Meta(description="`stats` for each value in `by`")] | UnsetType = UNSET
+    groups: Annotated[list[CountedGroup], Meta(description="With `group`: at most `top`")] | UnsetType = UNSET
+    rest: CountedRest | UnsetType = UNSET
+    distribution: Annotated[list[Bin], Meta(description="With `bins`: bins of equal width")] | UnsetType = UNSET
 
 
 class Counts(Struct, frozen=True):
@@ -149,6 +175,7 @@ class Counts(Struct, frozen=True):
         str | None, Meta(description="Cursor to continue from, for `after`; null if everything was counted")
     ]
     hint: Hint | UnsetType = UNSET
+    sort: Annotated[str, Meta(description="The statistic by which the groups are sorted")] | UnsetType = UNSET
 
 
 class ListedValue(Struct, frozen=True):

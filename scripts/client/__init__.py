@@ -15,14 +15,16 @@ from .errors import Error, HintWarning, RefusedError, TruncatedWarning, Unavaila
 from .handler import Handler
 from .messages import Message, Sent
 from .search import Results
-from .summaries import Counts, Field, Fields, Step
+from .summaries import Bin, Counts, Field, Fields, Group, Step
 
 __all__ = [
+    "Bin",
     "Client",
     "Counts",
     "Error",
     "Field",
     "Fields",
+    "Group",
     "Handler",
     "HintWarning",
     "Message",

@@ -274,6 +274,9 @@ class Client:
         tz: str = "",
         of: str = "",
         percentiles: Sequence[float] = (),
+        group: str | Sequence[str] = (),
+        sort: str = "",
+        bins: int = 0,
         on_progress: OnProgress | None = None,
     ) -> Counts:
         """Count the matching messages.
@@ -282,15 +285,22 @@ class Client:
             query: such as `level>=warn`.
             since: the start, as for `read`.
             until: the end, which is not included.
-            by: a field whose values are counted, such as `service`; `level` is the normalised level.
-            top: how many of its most frequent values are returned.
+            by: a field whose values are counted, such as `service` or `@shape(path)`; `level` is the normalised level.
+            top: how many groups are returned.
             step: the length of a step, such as `5m` or `1d`; by default the whole range is one step.
             tz: the time zone in which days begin, such as `Europe/Berlin`; by default UTC.
             of: a numeric field whose sum, mean, maximum and percentiles are returned.
             percentiles: such as `[50, 99.9]`.
+            group: instead of `by`, up to 4 dimensions at once, such as `["host", "status"]`.
+            sort: the statistic that chooses and orders the groups, such as `p95`; by default their size.
+            bins: also the distribution of the field `of`, in at most so many bins.
             on_progress: as for `read`.
         """
-        asked = count_parameters(by=by, top=top, step=step, tz=tz, of=of, percentiles=",".join(map(str, percentiles)))
+        names = group if isinstance(group, str) else ",".join(group)
+        percents = ",".join(map(str, percentiles))
+        asked = count_parameters(
+            by=by, group=names, top=top, sort=sort, step=step, tz=tz, of=of, percentiles=percents, bins=bins
+        )
         return Counts.of(self.find_counts({"q": query, **time_parameters(since, until), **asked}, on_progress))
 
     def fields(

@@ -15,17 +15,43 @@ GROUPS, VALUES = 20, 10  # default numbers of the most frequent groups of a coun
 
 
 @dataclass(frozen=True, slots=True)
+class Group:
+    """Some matches of a step: their value in each dimension (None if it is absent), their number and statistics."""
+
+    values: tuple[str | None, ...]
+    messages: int
+    stats: Mapping[str, float]
+
+    @classmethod
+    def of(cls, document: Mapping[str, Any]) -> Self:
+        """Convert a group or the rest of a step."""
+        return cls(tuple(document.get("values", ())), document["messages"], document.get("stats", {}))
+
+
+@dataclass(frozen=True, slots=True)
+class Bin:
+    """The number of matches whose number is at least `start`, and less than `end`."""
+
+    start: float
+    end: float
+    messages: int
+
+
+@dataclass(frozen=True, slots=True)
 class Step:
     """The matches in one step of time.
 
     Attributes:
         time: its start; None if it is the whole range.
         messages: their number.
-        by: their number for each of the most frequent values of the field `by`, in descending order.
+        by: their number for each of the first values of `by`, in the order of `sort`.
         stats: `count`, `sum`, `mean`, `min`, `max` and percentiles such as `p99` of the field `of`.
         stats_by: the same for each value in `by`.
-        approximate: the numbers in `by` may be inexact.
-        more_values: less frequent values were left out of `by`.
+        approximate: the groups may be inexact.
+        more_values: groups beyond `top` were left out.
+        groups: the first groups of `group`, in the order of `sort`.
+        rest: the matches in no listed group, if groups were left out or there are statistics; it has no values.
+        distribution: the bins of the field `of`.
     """
 
     time: datetime | None
@@ -35,6 +61,9 @@ class Step:
     stats_by: Mapping[str, Mapping[str, float]]
     approximate: bool
     more_values: bool
+    groups: Sequence[Group] = ()
+    rest: Group | None = None
+    distribution: Sequence[Bin] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,11 +81,14 @@ class Counts:
             Step(
                 time=None if document["step"] == WHOLE_RANGE else datetime.fromisoformat(step["time"]),
                 messages=step["messages"],
-                by=dict(Counter(step.get("by", {})).most_common()),
+                by=step.get("by", {}) if "sort" in document else dict(Counter(step.get("by", {})).most_common()),
                 stats=step.get("stats", {}),
                 stats_by=step.get("stats_by", {}),
                 approximate=step.get("approximate", False),
                 more_values=step.get("more_values", False),
+                groups=tuple(map(Group.of, step.get("groups", ()))),
+                rest=Group.of(step["rest"]) if "rest" in step else None,
+                distribution=tuple(Bin(it["from"], it["to"], it["messages"]) for it in step.get("distribution", ())),
             )
             for step in document["counts"]
         ]
@@ -102,10 +134,25 @@ class Fields:
         return cls(document["messages"], fields, document.get("approximate", False), document.get("hint", ""))
 
 
-def count_parameters(*, by: str, of: str, percentiles: str, step: str, tz: str, top: int) -> dict[str, str]:
+def count_parameters(
+    *, by: str, of: str, percentiles: str, step: str, tz: str, top: int, group: str = "", sort: str = "", bins: int = 0
+) -> dict[str, str]:
     """The parameters of a count. As in a query, `level` is the normalised level, and `"level"` the stored field."""
-    group = "@level" if by == "level" else by.strip('"')
-    given = {"by": group, "top": by and str(top), "of": of, "percentiles": percentiles, "step": step, "tz": tz}
+
+    def dimension(name: str) -> str:
+        return "@level" if name == "level" else name.strip('"')
+
+    given = {
+        "by": dimension(by),
+        "group": ",".join(dimension(name.strip()) for name in group.split(",")),
+        "top": (by or group) and str(top),
+        "sort": sort,
+        "of": of,
+        "percentiles": percentiles,
+        "bins": str(bins or ""),
+        "step": step,
+        "tz": tz,
+    }
     return {name: value for name, value in given.items() if value}
 
 
@@ -131,8 +178,17 @@ def _added(first: dict[str, Any], second: dict[str, Any], top: int) -> dict[str,
     step = first | {"messages": first["messages"] + second["messages"]}
     if "by" in step:
         groups = Counter(first["by"]) + Counter(second["by"])
-        was_cut = any(part.get("more_values") for part in (first, second))
         step["by"] = dict(groups.most_common(top))
-        step["more_values"] = was_cut or len(groups) > top
-        step["approximate"] = was_cut or any(part.get("approximate") for part in (first, second))
+    elif "groups" in step:
+        groups = Counter()
+        for group in (*first["groups"], *second["groups"]):
+            groups[tuple(group["values"])] += group["messages"]
+        step["groups"] = [{"values": list(values), "messages": count} for values, count in groups.most_common(top)]
+    else:
+        return step
+    was_cut = any(part.get("more_values") for part in (first, second))
+    step["more_values"] = was_cut or len(groups) > top
+    step["approximate"] = was_cut or any(part.get("approximate") for part in (first, second))
+    if step["more_values"]:
+        step["rest"] = {"messages": step["messages"] - sum(count for _, count in groups.most_common(top))}
     return step

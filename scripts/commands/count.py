@@ -18,36 +18,49 @@ from scripts.client import Counts, Fields, Step
 from scripts.client.search import Parameters
 from scripts.client.summaries import GROUPS, VALUES, WHOLE_RANGE, count_parameters
 from scripts.commands.search import SearchCommand, SearchProgress, notify, query, time_options
+from scripts.commands.shifts import groups_of, shifts
 from scripts.commands.terminal import Terminal, form_option
+
+NAMED_SHIFTS = 5  # limit on the notes about changes
 
 
 @click.command(cls=SearchCommand)
-@click.option("--by", metavar="FIELD", default="", help="Count each value of this field, such as service or level.")
-@click.option("--top", type=click.IntRange(1, 1_000), default=GROUPS, show_default=True, help="Number of values.")
+@click.option("--by", metavar="FIELD", default="", help="Count each value of a field, such as level or '@shape(path)'.")
+@click.option("--group", metavar="LIST", default="", help="Count each combination of values, such as host,status.")
+@click.option("--top", type=click.IntRange(1, 1_000), default=GROUPS, show_default=True, help="Number of groups.")
+@click.option("--sort", metavar="NAME", default="", help="Choose the groups by sum, mean, min, max or p95 of --of.")
 @click.option("--step", metavar="LENGTH", default=WHOLE_RANGE, help="Count each step of time, such as 5m, 1h or 1d.")
 @click.option("--tz", metavar="ZONE", help="Time zone of the steps, such as Europe/Berlin; by default the local one.")
 @click.option("--of", metavar="FIELD", default="", help="Also the sum, mean, maximum and percentiles of this field.")
 @click.option("--percentiles", metavar="LIST", default="", help="Percentiles for --of, such as 50,99.9.")
+@click.option("--bins", type=click.IntRange(2, 100), help="Also the distribution of --of, in up to so many bins.")
 @time_options
 @form_option
 @click.pass_obj
-def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, **given: str) -> None:
-    """Count the messages that match QUERY."""
+def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, bins: int | None, **given: str) -> None:
+    """Count the messages that match QUERY.
+
+    To see which endpoint has become slow, and when: count --by '@shape(path)' --of rt --step 10m
+    """
     tz = tz or _local_zone()
     bounds = query(since=given.pop("since"), until=given.pop("until"))
-    parameters = {**search, **bounds, **count_parameters(top=top, tz=tz, **given)}
+    parameters = {**search, **bounds, **count_parameters(top=top, tz=tz, bins=bins or 0, **given)}
     with SearchProgress() as progress:
         document = terminal.client().find_counts(parameters, progress.update)
     counts = Counts.of(document)
+    labels = [given["by"]] if given["by"] else given["group"].split(",") if given["group"] else []
     if terminal.form != "table":
         output.listing(document, "counts", terminal.form)
-    elif given["by"] or given["of"] or given["step"] != WHOLE_RANGE:
-        _print_steps(counts.steps, given["by"], zone_of(tz))
+    elif labels or given["of"] or given["step"] != WHOLE_RANGE:
+        _print_steps(counts.steps, labels, document.get("sort", ""), zone_of(tz))
+        _print_distributions(counts.steps, given["of"], zone_of(tz))
+        _report_shifts(counts.steps, given["of"], zone_of(tz))
     else:
         click.echo(counts.messages)
     notify("hint", counts.hint)
     if any(step.more_values for step in counts.steps):
-        notify("note", f"only the {top} most frequent values are listed; --top raises the limit")
+        chosen = f"values with the highest {document['sort']}" if "sort" in document else "most frequent values"
+        notify("note", f"only the {top} {chosen} are listed; --top raises the limit")
     if any(step.approximate for step in counts.steps):
         notify("note", "the counts of the values are approximate; narrow the query or the time range")
     if given["of"] and counts.messages and not any(step.stats for step in counts.steps):
@@ -80,35 +93,76 @@ def fields(terminal: Terminal, /, search: Parameters, top: int, **given: str | N
         notify("note", f"approximate: these are the most frequent fields of the newest {summary.messages:,} matches")
 
 
-def _print_steps(steps: Sequence[Step], by: str, zone: tzinfo) -> None:
-    """Print a row for each step and group; on a terminal, with a bar."""
-    labels = [*(["time"] if any(step.time for step in steps) else []), *([_cell(by)] if by else [])]
+def _print_steps(steps: Sequence[Step], dimensions: Sequence[str], sort: str, zone: tzinfo) -> None:
+    """Print a row for each step and group, with a bar for what they are sorted by."""
+    labels = [*(["time"] if any(step.time for step in steps) else []), *map(_cell, dimensions)]
     statistics = list(dict.fromkeys(name for step in steps for name in step.stats if name != "count"))
-    cells, numbers = [], []
+    cells, lengths = [], []
     for step in steps:
         time = [step.time.astimezone(zone).isoformat()] if step.time else []
-        for group, number, stats in _groups(step) if by else [("", step.messages, step.stats)]:
-            figures = [_figure(stats.get(name)) for name in statistics]
-            cells.append([*time, *([group] if by else []), str(number), *figures])
-            numbers.append(number)
+        for values, number, stats in _rows(step, len(dimensions)):
+            cells.append([*time, *values, str(number), *(_figure(stats.get(name)) for name in statistics)])
+            lengths.append(stats.get(sort, 0) if sort else number)
+    _print_table(labels, ["messages", *statistics], cells, lengths)
+
+
+def _print_distributions(steps: Sequence[Step], field: str, zone: tzinfo) -> None:
+    """Print a row for each step and bin."""
+    cells, lengths = [], []
+    for step in steps:
+        time = [step.time.astimezone(zone).isoformat()] if step.time else []
+        cells += [[*time, f"{it.start:.15g}", f"{it.end:.15g}", str(it.messages)] for it in step.distribution]
+        lengths += [it.messages for it in step.distribution]
+    if cells:
+        click.echo()
+        _print_table(["time"] if steps[0].time else [], [f"{_cell(field)} from", "below", "messages"], cells, lengths)
+
+
+def _print_table(
+    labels: Sequence[str], figures: Sequence[str], cells: Sequence[Sequence[str]], lengths: Sequence[float]
+) -> None:
+    """Print columns of labels and figures; on a terminal, with a bar of some length in each row."""
     if not sys.stdout.isatty():
-        output.rows([*labels, "messages", *statistics], cells)
+        output.rows([*labels, *figures], cells)
         return
     columns = [Column(name, overflow="fold") for name in labels]
-    columns += [Column(name, justify="right", overflow="fold") for name in ("messages", *statistics)]
+    columns += [Column(name, justify="right", overflow="fold") for name in figures]
     table = Table(*columns, Column(ratio=1), box=None, pad_edge=False, expand=True)
-    highest = max(numbers, default=0)
-    for row, number in zip(cells, numbers, strict=True):
-        table.add_row(*row, Bar(highest, 0, number, width=output.BAR_COLUMNS, color="blue"))
+    longest = max(lengths, default=0)
+    for row, length in zip(cells, lengths, strict=True):
+        table.add_row(*row, Bar(longest, 0, length, width=output.BAR_COLUMNS, color="blue"))
     output.PlainConsole().print(table)
 
 
-def _groups(step: Step) -> Iterator[tuple[str, int, Mapping[str, float]]]:
-    """Yield the label, count and statistics of each group, and last the remaining messages."""
-    for value, number in step.by.items():
-        yield _cell(value), number, step.stats_by.get(value, {})
-    if (rest := step.messages - sum(step.by.values())) > 0:
-        yield "(other)" if step.more_values or step.approximate else "(none)", rest, {}
+def _report_shifts(steps: Sequence[Step], field: str, zone: tzinfo) -> None:
+    """Name the groups whose numbers changed much at some time, which is hard to see in a long table."""
+    found = shifts(steps)
+    for shift in found[:NAMED_SHIFTS]:
+        group = f" of {', '.join(map(_label, shift.values))}" if shift.values else ""
+        times = f"{shift.factor:.0f} times {'higher' if shift.after > shift.before else 'lower'}"
+        since = shift.time.astimezone(zone).isoformat()
+        until = f" until {shift.until.astimezone(zone).isoformat()}" if shift.until else ""
+        figures = f"{shift.statistic} {_figure(shift.after)}, before {_figure(shift.before)}"
+        notify("note", f"{field}{group} is {times} from the step at {since}{until} ({figures})")
+    if len(found) > NAMED_SHIFTS:
+        notify("note", f"{len(found) - NAMED_SHIFTS} smaller changes are not named")
+
+
+def _rows(step: Step, dimensions: int) -> Iterator[tuple[list[str], int, Mapping[str, float]]]:
+    """Yield the labels, count and statistics of each group, and last those of the remaining messages."""
+    if not dimensions:
+        yield [], step.messages, step.stats
+        return
+    groups = groups_of(step)
+    for group in groups:
+        yield list(map(_label, group.values)), group.messages, group.stats
+    if (rest := step.messages - sum(group.messages for group in groups)) > 0:
+        label = "(other)" if step.more_values or step.approximate else "(none)"
+        yield [label] * dimensions, rest, step.rest.stats if step.rest else {}
+
+
+def _label(value: str | None) -> str:
+    return "(none)" if value is None else _cell(value)
 
 
 def _figure(number: float | None) -> str:

@@ -1,9 +1,9 @@
-"""`GET /v1/counts`: the messages in each step of time, grouped by a field, with statistics of a numeric field."""
+"""`GET /v1/counts`: the messages in each step of time, in groups, with statistics of a numeric field."""
 
 import re
 import time
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from msgspec import UNSET
@@ -13,21 +13,23 @@ from common.errors import RequestError
 from common.protocol.messages import COUNTED_VALUES, PAGE_MESSAGES, Count, Counted
 from common.protocol.search import NAME_CHARACTERS
 from common.protocol.summaries import SentSummary
+from common.query import dimensions
+from common.query.histograms import MOST_BINS
 from common.query.steps import ALL_MS, step_at
-from common.query.summaries import VALUE_CHARACTERS, Distribution, Summary
+from common.query.summaries import KEPT_VALUES, PERCENT, STATISTIC, Summary
 from common.telemetry.metrics import Timing
 from common.zones import zone_of
 from facade.api import query
+from facade.api.read.groups import Listing, merge_similar, step_of
 from facade.api.responses import SEARCH_S
 from facade.api.schema import CountedStep, Counts
 from facade.client.client import Client
 from facade.client.scans import DividedScan
 
-OWN_PARAMETERS = ("step", "by", "top", "tz", "of", "percentiles")
+OWN_PARAMETERS = ("step", "by", "top", "tz", "of", "percentiles", "group", "sort", "bins")
 PARAMETERS = (*OWN_PARAMETERS, "after", "from", "to", *query.SEARCH)
-FIELDS = 4  # limit on the names in `by`
-LEVEL_GROUP = "@level"  # in `by`, the normalised level; plain `level` is the field as it is stored
-PERCENTILES = r"(100|[0-9]{1,2}(\.[0-9]{1,4})?)(,(100|[0-9]{1,2}(\.[0-9]{1,4})?)){0,9}"
+PERCENTILES = f"{PERCENT}(,{PERCENT}){{0,9}}"
+SORT = f"messages|{STATISTIC}"
 STATISTICS_S = 50.0  # limit on the scan of one step with statistics; proxies close a connection that is silent for 60 s
 UNDIVIDED_S = 0.25  # a node answers a scan of up to this time in one reply
 
@@ -39,12 +41,12 @@ class _LossyDivisionError(Exception):
 
 
 class Question(NamedTuple):
-    """What a client asks: which messages, the request to the nodes, and `step` and `percentiles` as they were given."""
+    """What a client asks: which messages, the request to the nodes, `step` as it was given, and how to list groups."""
 
     messages: query.Query
     request: Count
     step: str
-    percentiles: Sequence[str]
+    listing: Listing
 
 
 def parse(parameters: query.Parameters) -> Question:
@@ -57,9 +59,23 @@ def parse(parameters: query.Parameters) -> Question:
     given = query.options(parameters)
     if not (step := re.fullmatch("([1-9][0-9]{0,4})([smhd])|all", given.get("step", "1h"))):
         raise RequestError(f"step must be a number of s, m, h or d, such as 5m, or all, not {given['step'][:40]!r}")
-    by = tuple(given["by"].split(",")) if given.get("by") else ()
-    if len(by) > FIELDS or not all(0 < len(name) <= NAME_CHARACTERS and '"' not in name for name in by):
-        raise RequestError(f"by must be the name of a field, or up to {FIELDS} with commas, such as level,severity")
+    by, group = _names(given, "by", "level,severity"), _names(given, "group", "host,@shape(path)")
+    if by and group:
+        raise RequestError("give either by or group; group=host,status groups by both fields")
+    form = "by" if by else "group" if group else ""
+    if len(by) == 1 and by != (dimensions.LEVEL,) and not dimensions.is_field(by[0]):
+        by, group = (), by
+    elif not all(dimensions.is_field(name) or name == dimensions.LEVEL for name in by):
+        raise RequestError("by takes the first of several fields; to group by all, use group=host,@shape(path)")
+    sort = given.get("sort", "messages")
+    if not re.fullmatch(SORT, sort) or (sort != "messages" and not (form and given.get("of"))):
+        raise RequestError(
+            "sort must be messages, or with groups and a field sum, mean, min, max or a percentile, "
+            "such as by=path&of=took_ms&sort=p95"
+        )
+    bins = int(given["bins"]) if re.fullmatch("[0-9]{1,3}", given.get("bins", "")) else 0
+    if "bins" in given and not (1 < bins <= MOST_BINS and given.get("of")):
+        raise RequestError(f"bins needs a field and a number from 2 to {MOST_BINS}, such as of=took_ms&bins=20")
     percentiles = given.get("percentiles", "50,90,95,99")
     if not re.fullmatch(PERCENTILES, percentiles) or ("percentiles" in given and not given.get("of")):
         raise RequestError("percentiles needs a field and up to 10 percentages, such as of=took_ms&percentiles=50,99.9")
@@ -69,18 +85,33 @@ def parse(parameters: query.Parameters) -> Question:
         except ValueError as error:
             raise RequestError(f"tz must be a time zone, such as Europe/Berlin or -05:00, not {tz!r}") from error
     wanted = query.parse({name: value for name, value in parameters.items() if name not in OWN_PARAMETERS})
+    percents = [*percentiles.split(","), *([sort[1:]] if sort.startswith("p") else [])] if given.get("of") else []
+    listing = Listing(form, group, query.number(given, "top", COUNTED_VALUES), percents)
+    unlisted = 2 if form == "by" and group else 0  # the keys of the absent and the empty value
     request = Count(
         step_ms=int(step[1]) * _UNITS_MS[step[2]] if step[1] else ALL_MS,
         after=wanted.after,
         before=wanted.before,
         search=wanted.search,
-        by=() if by == (LEVEL_GROUP,) else by,
-        by_level=by == (LEVEL_GROUP,),
-        top=query.number(given, "top", COUNTED_VALUES),
+        by=() if by == (dimensions.LEVEL,) else by,
+        by_level=by == (dimensions.LEVEL,),
+        top=PAGE_MESSAGES if listing.merges else min(listing.top + unlisted, PAGE_MESSAGES),
         of=query.field_name(given, "of"),
         tz=tz,
+        group=group,
+        sort="" if sort == "messages" else sort,
+        bins=bins,
     )
-    return Question(wanted, request, step[0], percentiles.split(","))
+    return Question(wanted, request, step[0], listing)
+
+
+def _names(given: Mapping[str, str], parameter: str, example: str) -> tuple[str, ...]:
+    names, most = tuple(given[parameter].split(",")) if given.get(parameter) else (), dimensions.DIMENSIONS
+    if len(names) > most or not all(0 < len(name) <= NAME_CHARACTERS and '"' not in name for name in names):
+        raise RequestError(f"{parameter} must be the name of a field, or up to {most} with commas, such as {example}")
+    if any(name.startswith("@shape(") and dimensions.is_field(name) for name in names):
+        raise RequestError("@shape needs the name of one field, such as @shape(path)")
+    return names
 
 
 def count(
@@ -116,8 +147,10 @@ def _count(
     starts_brief: bool,
 ) -> Counts:
     request, began_s = question.request, clock()
-    complete: dict[int, CountedStep] = {}
-    unfinished: dict[int, Summary] = defaultdict(Summary)  # at most one step
+    complete: dict[int, CountedStep | Summary] = {}  # groups that are merged wait for all steps
+    unfinished: dict[int, Summary] = defaultdict(
+        lambda: Summary.for_count(request.sort, request.bins)
+    )  # at most one step
     most_steps = PAGE_MESSAGES + request.needs_scan  # the start of one more step is the cursor
     with DividedScan(client, request, Counted, timing, wanted=most_steps, starts_brief=starts_brief) as scan:
         for reply in scan:
@@ -126,10 +159,10 @@ def _count(
             is_lossy = starts_brief and scan.was_brief and _loses_values(summaries, unfinished, split_ms)
             if is_lossy and clock() - began_s < UNDIVIDED_S:
                 raise _LossyDivisionError
-            for begin_ms, summary in summaries:
-                summary.add_to(unfinished[begin_ms])
+            _add(reply, summaries, unfinished)
             for begin_ms in client.scheduler.paced(sorted(unfinished.keys() - {split_ms})):
-                complete[begin_ms] = _step(question, begin_ms, unfinished.pop(begin_ms))
+                summary = unfinished.pop(begin_ms)
+                complete[begin_ms] = summary if question.listing.merges else _step(question, begin_ms, summary)
             if cursor is None or len(complete) + len(unfinished) >= most_steps:
                 break
             if unfinished and request.of and not complete:
@@ -137,19 +170,37 @@ def _count(
                     raise RequestError(f"one step takes over {STATISTICS_S:.0f} s; use a shorter one, such as step=1h")
             elif must_end() or (clock() - began_s >= SEARCH_S and not scan.wind_down()):
                 break
-    return _answer(question, complete, unfinished, cursor)
+    return _answer(client, question, complete, unfinished, cursor)
+
+
+def _add(reply: Counted, summaries: list[tuple[int, SentSummary]], steps: Mapping[int, Summary]) -> None:
+    for index, (begin_ms, sent) in enumerate(summaries):
+        step = steps[begin_ms]
+        if len(step.values.counts) + len(sent.values) > 2 * KEPT_VALUES:  # a Tally would drop values, not their numbers
+            step.keep(KEPT_VALUES)
+        sent.add_to(step)
+        if step.histogram:
+            step.histogram.add(*reply.histograms[index])
 
 
 def _answer(
-    question: Question, complete: dict[int, CountedStep], unfinished: dict[int, Summary], cursor: str | None
+    client: Client,
+    question: Question,
+    complete: dict[int, CountedStep | Summary],
+    unfinished: dict[int, Summary],
+    cursor: str | None,
 ) -> Counts:
     """The first complete steps, or a part of a step if there are none."""
-    steps = list(complete.values())[:PAGE_MESSAGES]
-    if steps and (omitted := [*complete, *unfinished][len(steps) :]):
+    chosen = list((complete or unfinished).items())[:PAGE_MESSAGES]
+    if omitted := [*complete, *unfinished][len(chosen) :]:
         cursor = ids.last_id(omitted[0] - 1)
-    elif unfinished:
-        steps.append(_step(question, *unfinished.popitem(), is_part=True))
-    return Counts(question.step, steps, cursor)
+    if question.listing.merges:
+        merge_similar([step for _, step in chosen if isinstance(step, Summary)], question.listing.dimensions)
+    steps = [
+        _step(question, begin_ms, step, is_part=not complete) if isinstance(step, Summary) else step
+        for begin_ms, step in client.scheduler.paced(chosen)
+    ]
+    return Counts(question.step, steps, cursor, sort=question.request.sort or UNSET)
 
 
 def _loses_values(
@@ -177,31 +228,7 @@ def _step_split_by(cursor: str | None, request: Count) -> int | None:
 
 
 def _step(question: Question, begin_ms: int, summary: Summary, *, is_part: bool = False) -> CountedStep:
-    request, values = question.request, summary.values
-    summary.keep(request.top)
-    is_grouped = bool(request.by or request.by_level)
+    request = question.request
     if request.after == question.messages.given.get("after"):  # an earlier answer may have had the start of the step
         is_part |= begin_ms == _step_split_by(request.after, request)
-    is_truncated = any(len(value) == VALUE_CHARACTERS for value in values.counts)
-    statistics = {value: _statistics(numbers, question.percentiles) for value, numbers in summary.numbers.items()}
-    return CountedStep(
-        ids.text_of_ms(begin_ms),
-        summary.messages,
-        by=dict(values.counts) if is_grouped else UNSET,
-        more_values=values.has_more or UNSET,
-        approximate=values.is_approximate or is_truncated or (is_part and values.has_more) or UNSET,
-        stats=statistics.pop("", UNSET),
-        stats_by=statistics if request.of and is_grouped else UNSET,
-    )
-
-
-def _statistics(numbers: Distribution, percents: Sequence[str]) -> dict[str, float]:
-    size = sum(numbers.weights)
-    return {
-        "count": size,
-        "sum": numbers.total,
-        "mean": numbers.total / size,
-        "min": numbers.lowest,
-        "max": max(numbers.points),
-        **{f"p{percent}": value for percent, value in zip(percents, numbers.percentiles(percents), strict=True)},
-    }
+    return step_of(question.listing, begin_ms, summary, is_part=is_part)

@@ -1,16 +1,20 @@
 """Adds Arrow columns to the summaries of `common.query.summaries`."""
 
 import math
+from collections.abc import Collection
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query.summaries import BUCKET_RATIO, EXACT_NUMBERS, VALUE_CHARACTERS, Summary, Tally
+from common.query.histograms import Histogram
+from common.query.summaries import BUCKET_RATIO, EXACT_NUMBERS, REST, VALUE_CHARACTERS, Summary, Tally
 from nodes.storage.segments import strings
 
 WAITING_NUMBERS = 100_000  # that are collected before the equal ones of each group are counted as points
 WAITING_POINTS = 40_000  # that are collected before they are merged
 BUCKETS = 80_000.0  # the logarithm of every positive float is within so many buckets of zero
+CELL_DIGITS = 13  # significant digits that the cells of a histogram tell apart
+ROUNDING = 1e-15  # relative error of a division, by which 0.3 / 0.1 would fall into cell 2
 
 _POINTS = ["group", "sum", "min", "max", "count"]  # the columns for some close numbers
 _GROUPS = pa.dictionary(pa.int32(), pa.string())  # the type of the first; it is null for numbers without a group
@@ -49,6 +53,30 @@ def add_values(tally: Tally, column: pa.Array) -> None:
     tally.add(list(zip(values, counted.field("counts").to_pylist(), strict=True)), has_more=has_more)
 
 
+def add_cells(histogram: Histogram, column: pa.Array) -> None:
+    """Count the finite numbers of a dictionary array."""
+    indices, counts = column.indices.drop_null().value_counts().flatten()
+    numbers = column.dictionary.take(indices)
+    is_finite = pc.is_finite(numbers)
+    if not is_finite.true_count:
+        return
+    numbers, counts = numbers.filter(is_finite), counts.filter(is_finite)
+    lowest, highest = pc.min_max(numbers).as_py().values()
+    narrowest = max((highest / 2 - lowest / 2) / histogram.bins, max(-lowest, highest) / 10**CELL_DIGITS)
+    exponent = max(histogram.exponent, math.floor(math.log10(narrowest))) if narrowest else histogram.exponent
+    scaled = pc.divide(numbers, float(f"1e{min(exponent, 308)}"))
+    cells = pc.floor(pc.add(scaled, pc.multiply(pc.abs(scaled), ROUNDING))).cast(pa.int64())
+    totals = (
+        pa.table({"cell": cells, "count": counts}).group_by("cell", use_threads=False).aggregate([("count", "sum")])
+    )
+    histogram.add(exponent, zip(totals["cell"].to_pylist(), totals["count_sum"].to_pylist(), strict=True))
+
+
+def compact(column: pa.Array) -> pa.Array:
+    """A dictionary array whose dictionary is no longer than itself, so that a short slice is cheap to work on."""
+    return column.dictionary_decode().dictionary_encode() if len(column.dictionary) > len(column) else column
+
+
 class NumberTable:
     """The numbers of one step with their groups, in Arrow: Python would need long for each of their many points."""
 
@@ -72,23 +100,24 @@ class NumberTable:
         if numbers.null_count:
             rows = pc.indices_nonzero(numbers.indices.is_valid())
             numbers, groups = numbers.take(rows), None if groups is None else groups.take(rows)
-        self._numbers.append(_compact(numbers))
-        self._groups.append(pa.nulls(len(numbers), _GROUPS) if groups is None else _compact(groups))
+        self._numbers.append(compact(numbers))
+        self._groups.append(pa.nulls(len(numbers), _GROUPS) if groups is None else compact(groups))
         self._waiting += len(numbers)
         if self._waiting > WAITING_NUMBERS:
             self._count_waiting()
 
-    def add_to(self, summary: Summary) -> None:
-        """Add the distribution of all numbers to a summary, and that of each group."""
+    def add_to(self, summary: Summary, *, is_grouped: bool = False) -> None:
+        """Add the distribution of all numbers to a summary, and those of its values and of the rest."""
         if self._waiting:
             self._count_waiting()
         if not self._points():
             return
-        grouped = together = _merged(pa.concat_tables(self._tables))
-        if grouped["group"].null_count < len(grouped):
+        table = pa.concat_tables(self._tables)
+        grouped = together = _merged(_with_rest(table, summary.values.counts) if is_grouped else table)
+        if is_grouped:
             together = _merged(grouped.set_column(0, "group", pa.nulls(len(grouped), _GROUPS)))
             members = [("sum", "sum"), ("min", "min"), ("max", "list"), ("count", "list")]
-            table = grouped.drop_null().sort_by("max")  # a facade sorts these faster
+            table = grouped.sort_by("max")  # a facade sorts these faster
             distributions = table.group_by("group", use_threads=False).aggregate(members)
             columns = distributions["group"].cast(pa.string()), *distributions.columns[1:]  # strings convert faster
             for value, *distribution in zip(*(column.to_pylist() for column in columns), strict=True):
@@ -119,9 +148,12 @@ class NumberTable:
             self._limit = self._points() + WAITING_POINTS
 
 
-def _compact(column: pa.Array) -> pa.Array:
-    """A dictionary array whose dictionary is no longer than itself, so that a short slice is cheap to concatenate."""
-    return column.dictionary_decode().dictionary_encode() if len(column.dictionary) > len(column) else column
+def _with_rest(points: pa.Table, listed: Collection[str]) -> pa.Table:
+    """The same points, with REST as the group of those that are in no listed one."""
+    names = points["group"].combine_chunks()
+    known = pa.array([*listed, REST], pa.string())
+    indices = pc.index_in(names.dictionary, known).take(names.indices).fill_null(len(listed))
+    return points.set_column(0, "group", pa.DictionaryArray.from_arrays(indices, known, safe=False))
 
 
 def _merged(points: pa.Table) -> pa.Table:

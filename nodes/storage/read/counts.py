@@ -12,17 +12,18 @@ import pyarrow as pa
 from common import ids
 from common.errors import InvalidMessageError
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, Count
-from common.protocol.summaries import SENT_VALUES, SentSummary
+from common.protocol.summaries import SENT_VALUES, SentHistogram, SentSummary
 from common.query.steps import step_at
 from common.query.summaries import Summary
 from common.zones import zone_of
 from nodes.storage.log.snapshot import Log
-from nodes.storage.read import aggregates, filters
+from nodes.storage.read import aggregates, dimensions, filters
 from nodes.storage.read.cube_counts import CubeCounter, StepPart
 from nodes.storage.read.limits import ScanLimits
 from nodes.storage.segments.batch import Batch
 
 POINT_BYTES = 12  # of one point of a distribution in a reply
+SORTED_VALUES = 100_000  # a reply ends when a step has more values to sort by a statistic
 
 
 class _CountedRows(NamedTuple):
@@ -32,16 +33,24 @@ class _CountedRows(NamedTuple):
     rows: pa.RecordBatch
 
 
+class Scanned(NamedTuple):
+    """The summary of each step that has matches by its start, their histograms, and the cursor to continue from."""
+
+    summaries: dict[int, SentSummary]
+    histograms: list[SentHistogram]
+    cursor: str | None
+
+
 _Matches: TypeAlias = pa.RecordBatch | StepPart | _CountedRows  # in one step
 
 
-def scan(log: Log, request: Count, limits: ScanLimits) -> tuple[dict[int, SentSummary], str | None]:
-    """The summary of each step that has matches, by its start, and the cursor from which to continue."""
+def scan(log: Log, request: Count, limits: ScanLimits) -> Scanned:
+    """Count as many steps as the limits allow."""
     try:
         step_of = partial(step_at, step_ms=request.step_ms, zone=zone_of(request.tz) if request.tz else None)
     except ValueError as error:
         raise InvalidMessageError(str(error)) from error
-    steps, cursor, cubes = _Steps(request.top), None, CubeCounter(request, step_of)
+    steps, cursor, cubes = _Steps(request), None, CubeCounter(request, step_of)
 
     def by_step(batch: Batch) -> Iterable[tuple[int, _Matches]]:
         if batch.index and batch.is_whole_part and (counted := cubes.steps(batch.index)) is not None:
@@ -52,36 +61,38 @@ def scan(log: Log, request: Count, limits: ScanLimits) -> tuple[dict[int, SentSu
         log,
         request,
         limits,
-        added_cost=len(request.by[1:]),
-        reads_texts=filters.reads_texts(request.search),
+        added_cost=len(request.by[1:]) + dimensions.cost_of(request.group),
+        reads_texts=filters.reads_texts(request.search) or dimensions.reads_texts(request.group),
         is_summarised=lambda part: not request.of and cubes.steps(part) is not None,
     ):
         for begin_ms, matches in heapq.merge(*map(by_step, window.batches), key=itemgetter(0)):
             if begin_ms != steps.begin_ms:
                 if steps.begin_ms is not None and (steps.is_full() or limits.is_late()):
-                    return steps.result(), ids.last_id(begin_ms - 1)
+                    return steps.result(ids.last_id(begin_ms - 1))
                 steps.start(begin_ms)
             steps.add(matches)
         cursor = window.end
         if steps.is_full() or limits.is_late():
             break
-    return steps.result(), cursor
+    return steps.result(cursor)
 
 
 class _Steps:
     """The steps of one reply. The first and last may continue in other replies, so they keep more than `top` values."""
 
-    def __init__(self, top: int) -> None:
+    def __init__(self, request: Count) -> None:
         self.begin_ms: int | None = None
         self.current = Summary()
-        self._top = top
+        self._request = request
+        self._histograms: list[SentHistogram] = []
         self._finished: dict[int, SentSummary] = {}
         self._bytes = 0
         self._numbers = aggregates.NumberTable()  # of the current step; not in its summary yet
 
     def start(self, begin_ms: int) -> None:
-        self._finish(self._top if self._finished else SENT_VALUES)
-        self.begin_ms, self.current, self._numbers = begin_ms, Summary(), aggregates.NumberTable()
+        self._finish(self._request.top if self._finished else SENT_VALUES)
+        self.begin_ms, self._numbers = begin_ms, aggregates.NumberTable()
+        self.current = Summary.for_count(self._request.sort, self._request.bins)
 
     def add(self, matches: _Matches) -> None:
         if isinstance(matches, StepPart):
@@ -99,19 +110,28 @@ class _Steps:
     def _add_numbers(self, rows: pa.RecordBatch) -> None:
         if "number" in rows.column_names:
             self._numbers.add(rows["number"], rows["group"] if "group" in rows.column_names else None)
+            if self.current.histogram:
+                aggregates.add_cells(self.current.histogram, rows["number"])
 
     def is_full(self) -> bool:
         room = (PAGE_BYTES - self._bytes) // POINT_BYTES
-        return len(self._finished) + 1 == PAGE_MESSAGES or self._numbers.exceeds(room)
+        is_crowded = len(self.current.values.counts) > SORTED_VALUES
+        return len(self._finished) + 1 == PAGE_MESSAGES or is_crowded or self._numbers.exceeds(room)
 
-    def result(self) -> dict[int, SentSummary]:
+    def result(self, cursor: str | None) -> Scanned:
         self._finish(SENT_VALUES)
-        return self._finished
+        return Scanned(self._finished, self._histograms, cursor)
 
     def _finish(self, limit: int) -> None:
         if self.begin_ms is not None:
-            self._numbers.add_to(self.current)
-            self._finished[self.begin_ms] = sent = SentSummary.of(self.current, limit)
+            if not self._request.sort:  # Arrow then adds up the rest
+                self.current.values.keep(limit)
+            self._numbers.add_to(self.current, is_grouped=self._request.is_grouped)
+            sent = SentSummary.of(self.current, limit, has_keys=bool(self._request.group))
+            self._finished[self.begin_ms] = sent
+            if histogram := self.current.histogram:
+                self._histograms.append(SentHistogram(histogram.exponent, tuple(histogram.cells.items())))
+                self._bytes += POINT_BYTES * len(histogram.cells)
             # A reply has a value up to three times: in `steps`, in the summary, and with its numbers.
             self._bytes += sum(3 * (len(value.encode()) + 12) for value, _ in sent.values)
             self._bytes += POINT_BYTES * sum(len(numbers.points) for numbers in sent.numbers)
@@ -127,10 +147,10 @@ def _slices(
     first_ms, last_ms = batch.time_bounds()
     begin_ms, end_ms = step_of(first_ms)
     columns = _columns(batch, request) | ({} if last_ms < end_ms else {"time": batch.times()})
-    if not columns:
+    if not columns and not request.group:
         yield begin_ms, StepPart(mask.true_count, {})
         return
-    rest = pa.record_batch(columns).filter(mask) if mask.false_count else pa.record_batch(columns)
+    rest = _matching_rows(batch, request, columns, mask)
     if last_ms < end_ms:
         yield begin_ms, rest
         return
@@ -148,11 +168,17 @@ def _with_rows(
     if not counted or "number" not in (columns := _columns(batch, request)):
         yield from counted
         return
-    mask = filters.matching(batch, request.search, limits)
-    rest = pa.record_batch(columns).filter(mask) if mask.false_count else pa.record_batch(columns)
+    rest = _matching_rows(batch, request, columns, filters.matching(batch, request.search, limits))
     for begin_ms, step in counted:
         yield begin_ms, _CountedRows(step, rest[: step.messages])
         rest = rest[step.messages :]
+
+
+def _matching_rows(batch: Batch, request: Count, columns: dict[str, pa.Array], mask: pa.Array) -> pa.RecordBatch:
+    """The matches in some columns, and their keys, which are computed for matches only."""
+    if mask.false_count:
+        columns = {name: column.filter(mask) for name, column in columns.items()}
+    return pa.record_batch(columns | ({"group": dimensions.keys(batch, request.group, mask)} if request.group else {}))
 
 
 def _columns(batch: Batch, request: Count) -> dict[str, pa.Array]:

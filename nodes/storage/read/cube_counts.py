@@ -8,14 +8,16 @@ import functools
 import itertools
 import operator
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from common.protocol.messages import Count
 from common.protocol.search import condition_of
 from common.query import tree
+from common.query.dimensions import LEVEL, TEXT, characters_of, is_field, key_of, shaped_field
 from common.query.summaries import VALUE_CHARACTERS
 from common.query.tree import Builtin
+from common.query.value_shapes import shape_of
 from nodes.storage.read import pruning
 from nodes.storage.segments.index.layout import Cube
 from nodes.storage.segments.index.parts import PartIndex
@@ -36,9 +38,12 @@ class CubeCounter:
         self._condition = condition_of(request.search)
         terms = [term for term, _ in tree.terms(self._condition)]
         self._fields = {term.subject for term in terms if isinstance(term.subject, str)}.union(request.by)
+        self._subjects = [_subject_of(name) for name in request.group]
+        self._fields.update(subject for subject in self._subjects if isinstance(subject, str))
         self._is_possible = (
             pruning.uses_indexes(request.search)
             and all(term.subject not in (Builtin.TEXT, Builtin.ANY_TEXT) and pruning.is_cheap(term) for term in terms)
+            and Builtin.TEXT not in self._subjects
             and all(map(str.isascii, self._fields))
         )
         self._counted: dict[PartIndex, list[tuple[int, StepPart]] | None] = {}
@@ -62,14 +67,40 @@ class CubeCounter:
         by: list[tree.Subject] = [Builtin.LEVEL] if self._request.by_level else [*self._request.by]
         by_axes = [axes.index(subject) for subject in dict.fromkeys(by) if subject in axes]
         matches = _select(self._condition, axes, cube).to_bytes(len(cube.counts))
+        keys = _keys(cube, axes, self._request.group)
         steps, start = [], 0
         for begin_ms, stop in stops.items():
             within = matches[start:stop]
             if messages := sum(itertools.compress(cube.counts[start:stop], within)):
                 groups = _groups(cube, list(itertools.compress(range(start, stop), within)), by_axes) if by_axes else {}
+                for index in itertools.compress(range(start, stop), within) if keys else ():
+                    groups[keys[index]] = groups.get(keys[index], 0) + cube.counts[index]
                 steps.append((begin_ms, StepPart(messages, groups)))
             start = stop
         return steps
+
+
+def _subject_of(dimension: str) -> tree.Subject:
+    """What the values of a dimension are made of."""
+    if is_field(dimension):
+        return dimension
+    if dimension == LEVEL:
+        return Builtin.LEVEL
+    return name if (name := shaped_field(dimension)) not in ("", TEXT) else Builtin.TEXT
+
+
+def _keys(cube: Cube, axes: list[tree.Subject], dimensions: Sequence[str]) -> list[str]:
+    """The key of the group of each combination; none without dimensions."""
+    columns = []
+    for name in dimensions:
+        if (subject := _subject_of(name)) in axes:
+            axis, length = axes.index(subject), characters_of(name)
+            values = map(shape_of, cube.values[axis]) if shaped_field(name) else cube.values[axis]
+            parts = [*(key_of([value[:length]]) for value in values), key_of([None])]
+            columns.append([parts[code] for code in cube.codes[axis]])
+        else:
+            columns.append([key_of([None])] * len(cube.counts))
+    return list(map("".join, zip(*columns, strict=True)))
 
 
 def _select(condition: tree.Condition, axes: list[tree.Subject], cube: Cube) -> int:

@@ -159,7 +159,7 @@ class _Evaluator:
             return self._test_column(term, column.dictionary_decode())
         return _by_row(self._test_column(term, column.dictionary), column.indices)
 
-    def _test(self, term: tree.Term, values: pa.Array) -> pa.Array:
+    def _test(self, term: tree.Term, values: pa.Array) -> pa.Array:  # noqa: C901 (a case for each term)
         """`term.accepts` for each of some strings; null counts as false."""
         with self._budget:
             match term:
@@ -179,6 +179,8 @@ class _Evaluator:
                     results = pc.match_substring_regex(self._fold(values), term.expression)
                 case tree.Regex():
                     results = pc.match_substring_regex(strings.composed(values), term.expression)
+                case tree.HasShape(shape=shape):
+                    results = pc.equal(strings.value_shapes(values), shape)
                 case tree.Compare():
                     results = _compare(term, values)
         return results

@@ -50,13 +50,15 @@ def count(log: Log, request: Count, limits: ScanLimits) -> Counted:
         from nodes.storage.read import counts  # noqa: PLC0415 (imports pyarrow)
 
         began_s = time.perf_counter()
-        summaries, cursor = counts.scan(log, request, limits)
+        summaries, histograms, cursor = counts.scan(log, request, limits)
         suggested = _cuts(log, request, limits, cursor, began_s)
     else:
-        (by_step, cursor), suggested = _precomputed(log, request), ()
+        (by_step, cursor), suggested, histograms = _precomputed(log, request), (), []
         summaries = {begin_ms: SentSummary(messages) for begin_ms, messages in by_step.items() if messages}
-    steps = (StepCount(begin_ms, step.messages, step.values[:COUNTED_VALUES]) for begin_ms, step in summaries.items())
-    return Counted(steps=tuple(steps), summaries=tuple(summaries.values()), next=cursor, node="", cuts=suggested)
+    listed = 0 if request.group else COUNTED_VALUES
+    steps = tuple(StepCount(begin_ms, step.messages, step.values[:listed]) for begin_ms, step in summaries.items())
+    sent = tuple(summaries.values())
+    return Counted(steps=steps, summaries=sent, histograms=tuple(histograms), next=cursor, node="", cuts=suggested)
 
 
 def _cuts(log: Log, request: ScanRequest, limits: ScanLimits, cursor: str | None, began_s: float) -> tuple[str, ...]:

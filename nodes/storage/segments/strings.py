@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 
 from common.query.text import TURKISH_I
 from common.query.tree import NUMBER
+from common.query.value_shapes import RULES, SHAPE_CHARACTERS
 
 _CASED = range(0x80, 0x10000)  # beyond this, case folding equals lower case
 
@@ -29,6 +30,15 @@ def folded(values: pa.Array) -> pa.Array:
     texts = _fold_special(pc.utf8_lower(lowered.filter(is_unicode)))
     texts = pc.utf8_normalize(pc.replace_substring_regex(texts, TURKISH_I, "i"), "NFC")
     return pc.replace_with_mask(lowered, is_unicode, texts)
+
+
+def value_shapes(values: pa.Array) -> pa.Array:
+    """`shape_of` for each of some strings."""
+    values = pc.utf8_slice_codeunits(values, 0, SHAPE_CHARACTERS)
+    for expression, replacement in RULES:
+        distinct = values.dictionary_encode()  # each rule makes more of them equal
+        values = pc.replace_substring_regex(distinct.dictionary, expression, replacement).take(distinct.indices)
+    return values
 
 
 def numbers(values: pa.Array) -> pa.Array:

@@ -7,7 +7,7 @@ from collections import defaultdict
 import pyarrow as pa
 import pytest
 
-from common.query.summaries import EXACT_NUMBERS, Summary
+from common.query.summaries import EXACT_NUMBERS, REST, Summary
 from nodes.storage.read import aggregates
 
 
@@ -30,11 +30,12 @@ def test_statistics_equal_those_of_a_sorted_list(monkeypatch, waiting):
         rows = slice(rng.choice([0, 7, 290, 300]), None)
         table.add(aggregates.numbers_of(encoded(spelled))[rows], encoded(groups)[rows] if batch % 10 else None)
         for number, text, group in zip(numbers[rows], spelled[rows], groups[rows], strict=True):
-            for value in {"", group or ""} if text not in odd else ():
+            for value in {"", group or REST} if text not in odd else ():
                 expected[value].append(number)
-    table.add_to(summary)
+    summary.values.counts.update(["web", "db", "rare"])
+    table.add_to(summary, is_grouped=True)
 
-    assert {"", "web", "db", "rare"} == summary.numbers.keys()
+    assert {"", "web", "db", "rare", REST} == summary.numbers.keys()
     assert len(expected["rare"]) < EXACT_NUMBERS < len(expected["db"])
     for value, found in summary.numbers.items():
         numbers, error = sorted(expected[value]), 0 if value == "rare" else 0.01

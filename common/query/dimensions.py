@@ -1,0 +1,55 @@
+"""Dimensions are what counts group by: a field, `@level`, `@shape(NAME)`, or one of COMPUTED.
+
+A group has one value for each dimension. Nodes and facades add groups up by a *key*, one string for all these values.
+
+To add a dimension, name it in COMPUTED, and give its column in `nodes.storage.read.dimensions.COLUMNS`. If similar
+values of it are one group, also name a function in `facade.api.read.groups.MERGERS`.
+"""
+
+import re
+from collections.abc import Iterable
+
+from common.query.summaries import VALUE_CHARACTERS
+
+DIMENSIONS = 4  # limit on the dimensions of one count
+LEVEL = "@level"  # the normalised level; plain `level` is the field as it is stored
+COMPUTED: tuple[str, ...] = (LEVEL,)
+TEXT = "msg"  # in `@shape(msg)`, the text of a message
+COMPUTED_CHARACTERS = 1_000  # values that are not those of a field are counted by this many of their first characters
+KEY_CHARACTERS = DIMENSIONS * (2 * COMPUTED_CHARACTERS + 2)
+
+# In a key, each value is PRESENT, its text with ESCAPES, and END. An absent value is END alone.
+PRESENT, END = "=", "\x1f"
+ESCAPES = (("\x1e", "\x1e0"), (END, "\x1e1"))
+
+
+def shaped_field(dimension: str) -> str:
+    """The NAME of `@shape(NAME)`; "" for any other dimension."""
+    return found[1] if (found := re.fullmatch(r"(?s)@shape\((.+)\)", dimension)) else ""
+
+
+def is_field(dimension: str) -> bool:
+    """True if a dimension is the name of a field."""
+    return dimension not in COMPUTED and not shaped_field(dimension)
+
+
+def characters_of(dimension: str) -> int:
+    """The length to which the values of a dimension are truncated."""
+    return VALUE_CHARACTERS if is_field(dimension) else COMPUTED_CHARACTERS
+
+
+def key_of(values: Iterable[str | None]) -> str:
+    """The key of the group with some values."""
+    return "".join(END if value is None else PRESENT + _replaced(value, ESCAPES) + END for value in values)
+
+
+def values_of(key: str) -> list[str | None]:
+    """The values of a group."""
+    unescapes = [(escaped, plain) for plain, escaped in reversed(ESCAPES)]
+    return [_replaced(part[1:], unescapes) if part else None for part in key.split(END)[:-1]]
+
+
+def _replaced(text: str, replacements: Iterable[tuple[str, str]]) -> str:
+    for old, new in replacements:
+        text = text.replace(old, new)
+    return text

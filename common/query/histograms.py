@@ -1,0 +1,59 @@
+"""Exact histograms that can be merged before the range of all numbers is known.
+
+Numbers are counted in cells whose width is a power of ten, so ten cells always make one wider cell. Bins are 1, 2 or 5
+cells wide.
+"""
+
+import itertools
+import sys
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+MOST_BINS = 100
+CELLS_PER_BIN = 10  # beyond this, bins are at least ten cells wide, so wider cells lose nothing
+LOWEST_EXPONENT, HIGHEST_EXPONENT = -300, 310
+
+
+@dataclass
+class Histogram:
+    """Numbers for at most `bins` bins. `cells[i]` counts those from i to i + 1 times 10 to the power of `exponent`."""
+
+    bins: int = MOST_BINS
+    exponent: int = LOWEST_EXPONENT
+    cells: Counter[int] = field(default_factory=Counter)
+
+    def add(self, exponent: int, cells: Iterable[tuple[int, int]]) -> None:
+        """Add the cells of further numbers."""
+        if exponent > self.exponent:
+            self._widen(exponent - self.exponent)
+        factor = 10 ** (self.exponent - exponent)
+        for cell, count in cells:
+            self.cells[cell // factor] += count
+        while self.cells and max(self.cells) - min(self.cells) >= CELLS_PER_BIN * self.bins:
+            self._widen(1)
+
+    def to_bins(self) -> list[tuple[float, float, int]]:
+        """The start, the exclusive end and the count of each bin from the lowest number to the highest."""
+        if not self.cells:
+            return []
+        first, last = min(self.cells), max(self.cells)
+        # Bins need not be narrower than the last decimal of the numbers.
+        decimals = range(max(0, -self.exponent), -1, -1)
+        narrowest = next(power for power in decimals if not any(cell % 10**power for cell in self.cells))
+        widths = (digit * 10**power for power in itertools.count(narrowest) for digit in (1, 2, 5))
+        width = next(width for width in widths if last // width - first // width < self.bins)
+        counts = Counter[int]()
+        for cell, count in self.cells.items():
+            counts[cell // width] += count
+        indices = range(first // width, last // width + 1)
+        return [(self._edge(index * width), self._edge((index + 1) * width), counts[index]) for index in indices]
+
+    def _edge(self, cell: int) -> float:
+        return max(-sys.float_info.max, min(float(f"{cell}e{self.exponent}"), sys.float_info.max))
+
+    def _widen(self, digits: int) -> None:
+        narrow, self.cells = self.cells, Counter()
+        self.exponent += digits
+        for cell, count in narrow.items():
+            self.cells[cell // 10**digits] += count

@@ -1,0 +1,101 @@
+"""Turns the summary of a step of `GET /v1/counts` into its groups, their statistics and the rest."""
+
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from common import ids
+from common.query.dimensions import characters_of, key_of, values_of
+from common.query.summaries import REST, VALUE_CHARACTERS, Summary
+from facade.api.schema import Bin, CountedGroup, CountedRest, CountedStep
+
+# For the dimensions whose similar values are one group. A function gets the messages by value in all steps of a
+# response, and returns the value under which each is counted.
+MERGERS: dict[str, Callable[[Mapping[str, int]], Mapping[str, str]]] = {}
+
+
+class Listing(NamedTuple):
+    """How a client wants the groups of each step.
+
+    Attributes:
+        form: the parameter that names the groups, "by" or "group"; "" for none.
+        dimensions: those in the keys of the summaries; none if the keys are plain values.
+        top: limit on the groups.
+        percentiles: as they were given; none without statistics.
+    """
+
+    form: str
+    dimensions: Sequence[str]
+    top: int
+    percentiles: Sequence[str]
+
+    @property
+    def merges(self) -> bool:
+        """True if the steps must pass `merge_similar`."""
+        return any(name in MERGERS for name in self.dimensions)
+
+
+def merge_similar(summaries: Collection[Summary], dimensions: Sequence[str]) -> None:
+    """Merge the groups whose values are similar, in the same way in all steps."""
+    messages = Counter[str]()
+    for summary in summaries:
+        messages.update(summary.values.counts)
+    values = {key: values_of(key) for key in messages}
+    for index, name in enumerate(dimensions):
+        if name in MERGERS:
+            by_value = Counter[str]()
+            for key, count in messages.items():
+                if (value := values[key][index]) is not None:
+                    by_value[value] += count
+            merged = MERGERS[name](by_value)
+            for group in values.values():
+                if (value := group[index]) is not None:
+                    group[index] = merged[value]
+    keys = {key: key_of(group) for key, group in values.items()}
+    for summary in summaries:
+        summary.values.is_approximate |= summary.values.has_more  # a dropped value may belong to a listed group
+        summary.rename(keys)
+
+
+def step_of(listing: Listing, begin_ms: int, summary: Summary, *, is_part: bool = False) -> CountedStep:
+    """A step as clients get it; `is_part` means that other responses have more of it. The summary is used up."""
+    if listing.form == "by" and listing.dimensions:  # as for a field, an absent or empty value forms no group
+        summary.drop([key_of([None]), key_of([""])])
+    summary.keep(listing.top)
+    tally = summary.values
+    statistics = {key: numbers.statistics(listing.percentiles) for key, numbers in summary.numbers.items()}
+    values = {key: values_of(key) if listing.dimensions else [key] for key in tally.counts}
+    lengths = [characters_of(name) for name in listing.dimensions] or [VALUE_CHARACTERS]
+    is_truncated = any(
+        len(value or "") == length for group in values.values() for value, length in zip(group, lengths, strict=True)
+    )
+    step = CountedStep(
+        ids.text_of_ms(begin_ms),
+        summary.messages,
+        more_values=tally.has_more or UNSET,
+        approximate=tally.is_approximate or is_truncated or (is_part and tally.has_more) or UNSET,
+        stats=statistics.get("", UNSET),
+        rest=_rest(summary, statistics) if listing.form else UNSET,
+        distribution=[Bin(*members) for members in summary.histogram.to_bins()] if summary.histogram else UNSET,
+    )
+    if listing.form == "group":
+        groups = [CountedGroup(values[key], count, statistics.get(key, UNSET)) for key, count in tally.counts.items()]
+        return replace(step, groups=groups)
+    if listing.form == "by":
+        names = {key: str(value) for key, (value,) in values.items()}
+        stats_by = {name: statistics[key] for key, name in names.items() if key in statistics}
+        by = {name: tally.counts[key] for key, name in names.items()}
+        return replace(step, by=by, stats_by=stats_by if listing.percentiles else UNSET)
+    return step
+
+
+def _rest(summary: Summary, statistics: Mapping[str, dict[str, float]]) -> CountedRest | UnsetType:
+    """The messages in no listed group. Nodes of earlier releases do not send their numbers."""
+    messages = summary.messages - summary.values.counts.total()
+    is_complete = sum(stats["count"] if key else -stats["count"] for key, stats in statistics.items()) == 0
+    if not (messages and (summary.values.has_more or statistics)):
+        return UNSET
+    return CountedRest(messages, statistics.get(REST, UNSET) if is_complete else UNSET)

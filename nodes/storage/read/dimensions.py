@@ -1,0 +1,65 @@
+"""The columns by which counts group a batch; see `common.query.dimensions`."""
+
+from collections.abc import Callable, Sequence
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.dimensions import END, ESCAPES, LEVEL, PRESENT, TEXT, characters_of, is_field, shaped_field
+from nodes.storage.read import aggregates, filters
+from nodes.storage.segments import strings
+from nodes.storage.segments.batch import Batch
+
+COMPUTED_COST = 8  # of a dimension that is computed from each value, in the unit of `common.query.cost`
+
+# For each of `common.query.dimensions.COMPUTED`: its plain or dictionary-encoded strings, with null for no value.
+COLUMNS: dict[str, Callable[[Batch], pa.Array]] = {LEVEL: lambda batch: batch.levels()}
+
+
+def cost_of(dimensions: Sequence[str]) -> int:
+    """The work that some dimensions add to a scan."""
+    return sum(1 if is_field(name) or name == LEVEL else COMPUTED_COST for name in dimensions)
+
+
+def reads_texts(dimensions: Sequence[str]) -> bool:
+    """True if one of some dimensions is computed from the texts."""
+    return any(shaped_field(name) == TEXT or (name in COLUMNS and name != LEVEL) for name in dimensions)
+
+
+def keys(batch: Batch, dimensions: Sequence[str], mask: pa.Array) -> pa.Array:
+    """The key of the group of each message for which a mask is true, as a dictionary array."""
+    joined, *others = (_key_parts(_column(batch, name, mask), characters_of(name)) for name in dimensions)
+    for parts in others:
+        size = pa.scalar(len(parts.dictionary), pa.int64())
+        pairs = pc.add(pc.multiply(joined.indices, size), parts.indices).dictionary_encode()
+        firsts = pc.divide(pairs.dictionary, size)
+        seconds = pc.subtract(pairs.dictionary, pc.multiply(firsts, size))
+        texts = pc.binary_join_element_wise(joined.dictionary.take(firsts), parts.dictionary.take(seconds), "")
+        joined = pa.DictionaryArray.from_arrays(pairs.indices, texts, safe=False)
+    return joined
+
+
+def _column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
+    """The values of the selected messages as a dictionary array, whose dictionary may have duplicates."""
+    shaped = shaped_field(dimension)
+    if dimension in COLUMNS:
+        columns = [COLUMNS[dimension](batch)]
+    else:
+        columns = [batch.texts()] if shaped == TEXT else filters.columns_named(batch, shaped or dimension)
+    if mask.false_count:
+        columns = [column.filter(mask) for column in columns]
+    column = aggregates.compact(aggregates.first_of(columns or [pa.nulls(mask.true_count, pa.string())]))
+    if shaped:
+        return pa.DictionaryArray.from_arrays(column.indices, strings.value_shapes(column.dictionary), safe=False)
+    return column
+
+
+def _key_parts(column: pa.Array, characters: int) -> pa.Array:
+    """`key_of` for each single value, as a dictionary array without nulls or duplicates."""
+    distinct = pc.utf8_slice_codeunits(column.dictionary.cast(pa.string()), 0, characters).dictionary_encode()
+    texts = distinct.dictionary
+    for plain, escaped in ESCAPES:
+        texts = pc.replace_substring(texts, plain, escaped)
+    parts = pa.concat_arrays([pc.binary_join_element_wise(PRESENT, texts, END, ""), pa.array([END])])
+    indices = distinct.indices.take(column.indices)
+    return pa.DictionaryArray.from_arrays(indices.fill_null(len(texts)) if indices.null_count else indices, parts)
