@@ -17,7 +17,7 @@ from scripts import output
 from scripts.client import Counts, Fields, Step
 from scripts.client.search import Parameters
 from scripts.client.summaries import GROUPS, VALUES, WHOLE_RANGE, count_parameters
-from scripts.commands.search import SearchCommand, SearchProgress, notify, query, time_options
+from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
 from scripts.commands.shifts import groups_of, shifts
 from scripts.commands.terminal import Terminal, form_option
 
@@ -57,7 +57,7 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
         _report_shifts(counts.steps, given["of"], zone_of(tz))
     else:
         click.echo(counts.messages)
-    notify("hint", counts.hint)
+    notify_about_query(counts.hint, counts.unmatched)
     if any(step.more_values for step in counts.steps):
         chosen = f"values with the highest {document['sort']}" if "sort" in document else "most frequent values"
         notify("note", f"only the {top} {chosen} are listed; --top raises the limit")
@@ -88,7 +88,7 @@ def fields(terminal: Terminal, /, search: Parameters, top: int, **given: str | N
         output.rows(("field", "messages", "top values"), cells)
     else:
         output.listing(document, "fields", terminal.form)
-    notify("hint", summary.hint)
+    notify_about_query(summary.hint, summary.unmatched)
     if summary.approximate:
         notify("note", f"approximate: these are the most frequent fields of the newest {summary.messages:,} matches")
 
@@ -119,7 +119,7 @@ def _print_distributions(steps: Sequence[Step], field: str, zone: tzinfo) -> Non
 
 
 def _print_table(
-    labels: Sequence[str], figures: Sequence[str], cells: Sequence[Sequence[str]], lengths: Sequence[float]
+    labels: Sequence[str], figures: Sequence[str], cells: list[list[str]], lengths: Sequence[float]
 ) -> None:
     """Print columns of labels and figures; on a terminal, with a bar of some length in each row."""
     if not sys.stdout.isatty():

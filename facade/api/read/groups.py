@@ -67,7 +67,7 @@ def step_of(listing: Listing, begin_ms: int, summary: Summary, *, is_part: bool 
     summary.keep(listing.top)
     tally = summary.values
     statistics = {key: numbers.statistics(listing.percentiles) for key, numbers in summary.numbers.items()}
-    values = {key: values_of(key) if listing.dimensions else [key] for key in tally.counts}
+    values: dict[str, list[str | None]] = {key: values_of(key) if listing.dimensions else [key] for key in tally.counts}
     lengths = [characters_of(name) for name in listing.dimensions] or [VALUE_CHARACTERS]
     is_truncated = any(
         len(value or "") == length for group in values.values() for value, length in zip(group, lengths, strict=True)

@@ -21,7 +21,7 @@ from common.protocol.messages import (
 from common.protocol.summaries import SentSummary
 from nodes.storage.log import totals
 from nodes.storage.log.snapshot import Log
-from nodes.storage.read import cuts
+from nodes.storage.read import cuts, unmatched
 from nodes.storage.read.limits import ScanLimits
 from nodes.storage.values import ABOVE_ALL, HOUR_MS
 
@@ -32,7 +32,8 @@ def search(log: Log, request: Read, limits: ScanLimits) -> Page:
 
     began_s = time.perf_counter()
     entries, cursor = pages.scan(log, request, limits)
-    return Page(entries=tuple(entries), next=cursor, node="", cuts=_cuts(log, request, limits, cursor, began_s))
+    page = Page(entries=tuple(entries), next=cursor, node="", cuts=_cuts(log, request, limits, cursor, began_s))
+    return replace(page, unmatched=unmatched.of_page(request, page, limits))
 
 
 def survey(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
@@ -58,7 +59,8 @@ def count(log: Log, request: Count, limits: ScanLimits) -> Counted:
     listed = 0 if request.group else COUNTED_VALUES
     steps = tuple(StepCount(begin_ms, step.messages, step.values[:listed]) for begin_ms, step in summaries.items())
     sent = tuple(summaries.values())
-    return Counted(steps=steps, summaries=sent, histograms=tuple(histograms), next=cursor, node="", cuts=suggested)
+    reply = Counted(steps=steps, summaries=sent, histograms=tuple(histograms), next=cursor, node="", cuts=suggested)
+    return replace(reply, unmatched=unmatched.of_steps(request, summaries, cursor, limits))
 
 
 def _cuts(log: Log, request: ScanRequest, limits: ScanLimits, cursor: str | None, began_s: float) -> tuple[str, ...]:
