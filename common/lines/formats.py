@@ -16,7 +16,7 @@ CACHED_PAIRS, CACHED_CHARACTERS = 4_096, 100  # most pairs are short, and repeat
 
 _QUOTED = r'[^"\\]*+(?:\\.[^"\\]*+)*+'
 _ACCESS = re.compile(
-    r"(?:(?P<vhost>[\w.:*\[\]-]++) )?(?P<client>[\w.:%-]++) (?:-|\w++(?= \S+ \[)) "
+    r"(?:(?P<vhost>[\w.:*\[\]-]++) (?!- ))?(?P<client>[\w.:%-]++) (?:-|\w++(?= \S+ \[)) "
     r'(?P<user>-|""|[^"]{1,256}?) '  # the visitor chooses it, but cannot write a quote: the last time is the server's
     r"\[(?:(?P<minute>\d\d/\w{3}/\d{4}:\d\d:\d\d):(?P<second>[0-5]\d)(?P<offset> [+-]\d{4})"
     r"|(?P<time>\d[\w/:.,+ -]{15,40}))\] "

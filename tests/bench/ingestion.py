@@ -13,11 +13,12 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsSer
 from scripts.client import Client
 from scripts.launcher.processes import ROOT
 from tests.bench.compare import alternate, running, settle
-from tests.bench.load.records import NDJSON, batches, lines_of, post_all, post_latencies_ms
+from tests.bench.load.records import ACCESS, LOGFMT, NDJSON, batches, lines_of, plain_lines, post_all, post_latencies_ms
 from tests.bench.load.wrk import with_cpu
 from tests.support.versions import checkout_of
 
 OTLP = ("/v1/logs", "application/x-protobuf")
+FILE = ("/v1/ingest", "text/plain")
 LARGEST_BYTES = 20_000_000
 SMALL_BATCH = 100
 
@@ -54,10 +55,15 @@ def workloads(lines):
     ndjson, otlp = [b"".join(batch) for batch in batches(lines)], [_otlp(batch) for batch in batches(messages)]
     small = [b"".join(batch) for batch in batches(lines[: len(lines) // 2], SMALL_BATCH)]
     lone = small[: len(small) // 5]
+    access, logfmt = (
+        [b"".join(batch) for batch in batches(plain_lines(form, len(lines)))] for form in (ACCESS, LOGFMT)
+    )
     return {
         "NDJSON": partial(_rate, len(lines), lambda address: post_all(address, ndjson, *NDJSON)),
         "NDJSON, 20 senders of 100": partial(_rate, SMALL_BATCH * len(small), partial(_post_small, small, 20)),
         "one sender of 100": partial(_rate, SMALL_BATCH * len(lone), partial(_post_small, lone, 1)),
+        "lines of an access log": partial(_rate, len(lines), lambda address: post_all(address, access, *FILE)),
+        "lines of logfmt": partial(_rate, len(lines), lambda address: post_all(address, logfmt, *FILE)),
         "OTLP protobuf": partial(_rate, len(messages), lambda address: post_all(address, otlp, *OTLP)),
         "send_many with keys": partial(_rate, len(messages), partial(_send_many, messages)),
         # Concatenated protobuf messages are one message.

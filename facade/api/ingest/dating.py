@@ -13,7 +13,6 @@ from common.lines.wrappers import TIME_NAMES
 CLOCK_NAMES = ("time", "Time", "TIME", "clock", "timestamp", "ts")  # of a time of day whose date is another member
 ZONE_NAMES = ("tz", "timezone")
 
-_RANKS = {name: rank for rank, name in enumerate(TIME_NAMES)}
 _SECONDS = {"epochSecond": "nanoOfSecond", "seconds": "nanos", "secs_since_epoch": "nanos_since_epoch"}
 _USUAL_TIME = re.compile(r"20\d\d-\d\d-\d\d[T ]\d\d:[\d:.,]++(?:Z|[+-]\d\d:?\d\d)?")  # the pipeline converts these
 _DATE = re.compile(r"\d{1,4}[-/.]\w{1,3}[-/.]\d{1,4}")
@@ -29,9 +28,11 @@ def time_in(members: Mapping[str, Any], timestamps: Timestamps) -> tuple[tuple[s
     Returns:
         The names of its members, the time as `LogRecord` takes it, and as it is written; no names if there is none.
     """
-    names = _RANKS.keys() & members.keys()
-    for name in sorted(names, key=_RANKS.__getitem__) if len(names) > 1 else names:
-        written, used = members[name], tuple[str, ...]((name,))
+    for name in filter(members.get, TIME_NAMES):
+        written = members[name]
+        if type(written) is str and timestamps.zone is UTC and _USUAL_TIME.fullmatch(written):
+            return (name,), written, written
+        used: tuple[str, ...] = (name,)
         if type(written) is dict:
             written = _of_object(written)
         elif type(written) is str and _DATE.fullmatch(written):

@@ -9,6 +9,7 @@ inner one, unless that lacks its offset, or could not be stored.
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import groupby
 from typing import Any
 
 from common.lines.formats import access_line, logfmt_line
@@ -17,6 +18,7 @@ from common.lines.wrappers import DATA_NAMES, LAYERS, PREFIX, hoisted, logfmt_te
 from common.protocol.search import NAME_CHARACTERS
 from common.query import levels
 from facade.api.ingest.dating import as_time, is_exact, time_in
+from facade.api.ingest.flattening import FEWEST_ROWS
 from facade.api.ingest.inference import json_in
 from facade.api.ingest.maker import ns_of
 from facade.api.ingest.records import Dated, Item, LogRecord, Reading, RecordRun, line_of
@@ -29,8 +31,8 @@ CHECKPOINT_CHARACTERS = 1_000  # a longer line may take long, so others get a tu
 _MAY_HAVE_FIELDS = re.compile(r'\s*+\{|[\w.@/-]++=|\d{4}-\d\d-\d\dT\S++ (?:std|\{|[\w.@/-]++=)|[^"]*+(?<=\] )"|.*- ""')
 _MONGODB = {"F": levels.FATAL, "E": levels.ERROR, "W": levels.WARN, "I": levels.INFO, "D": levels.DEBUG}
 _POSTGRESQL = levels.NAMES | {"log": levels.INFO}
-_DATADOG = ("emergency", "alert", "critical", "error", "warn", "warning", "notice", "info", "debug")
-_LEVEL_HINTS = frozenset(("s", "error_severity", "status", "PRIORITY"))
+_DATADOG = frozenset(("emergency", "alert", "critical", "error", "warn", "warning", "notice", "info", "debug"))
+_LEVEL_HINTS = ("s", "error_severity", "PRIORITY")
 
 
 class LineReader:
@@ -50,14 +52,42 @@ class LineReader:
         for item in items:
             if type(item) is LogRecord:
                 self.read(item)
-            elif type(item) is RecordRun and (
-                any(map(_MAY_HAVE_FIELDS.match, item.texts))
-                or not all(item.times)
-                or not all(map(_LEVEL_HINTS.isdisjoint, item.fields))
-            ):
+            elif type(item) is RecordRun and not item.is_read and not _is_plain(item):
                 yield from map(self.read, item.records())
                 continue
             yield item
+
+    def in_runs(self, lines: list[str]) -> Iterator[list[str] | RecordRun]:
+        """The lines of a file, but long stretches of dated access lines or logfmt as records that are already read.
+
+        That takes a fraction of the time of `read`, and gives the same records. The first and the last line of a
+        stretch remain lines, because their undated neighbours may belong to them.
+        """
+        start = end = 0
+        for is_dated, stretch in groupby(map(self._dated_line, lines), bool):
+            rows: list[Any] = list(stretch)
+            end += len(rows)
+            if is_dated and (count := len(rows) - 2) >= FEWEST_ROWS:
+                yield lines[start : end - count - 1]
+                fields, times, names = map(list, zip(*rows[1:-1], strict=True))
+                yield RecordRun(lines[end - count - 1 : end - 1], fields, times, names, [""] * count, is_read=True)
+                start = end - 1
+        yield lines[start:]
+
+    def _dated_line(self, line: str) -> tuple[dict[str, Any], object, str] | None:
+        """The fields, the time and its name of an ordinary access line or logfmt; None for any other line."""
+        if access := access_line(line):
+            fields, time = access
+            time = time if type(time) is int else as_time(time, self._timestamps)
+            return (fields, time, "time") if time and not _may_have_level(fields) else None
+        if pairs := logfmt_line(line):
+            if name := logfmt_text_name(pairs):
+                del pairs[name]
+            names, time, _ = time_in(pairs, self._timestamps)
+            if len(names) == 1 and not _may_have_level(pairs):
+                del pairs[names[0]]
+                return pairs, time, names[0]
+        return None
 
     def read(self, record: LogRecord) -> LogRecord:
         """Change a record by what its line holds, and return it."""
@@ -68,7 +98,7 @@ class LineReader:
                 checkpoint()
         if not record.time and (time_ns := self._timestamps.leading(text)):
             record.time = time_ns
-        if not _LEVEL_HINTS.isdisjoint(record.fields) and (level := _level_in(record, text)):
+        if _may_have_level(record.fields) and (level := _level_in(record, text)):
             record.fields = {**record.fields, "level": level}
         return record
 
@@ -130,6 +160,13 @@ class LineReader:
         return True
 
 
+def _is_plain(run: RecordRun) -> bool:
+    """True if reading would change no record."""
+    if not all(run.times) or any(map(_MAY_HAVE_FIELDS.match, run.texts)):
+        return False
+    return not any(map(_may_have_level, run.fields))
+
+
 def _add(record: LogRecord, members: dict[str, Any]) -> None:
     """Add the members of a line to the fields. One that contradicts a field or a label is named NAME_extracted."""
     outer, labels = record.fields, record.shared
@@ -155,6 +192,11 @@ def _leaves(members: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str,
             yield from _leaves(value, f"{prefix}{name}.")
         else:
             yield prefix + name, value
+
+
+def _may_have_level(fields: Mapping[str, Any]) -> bool:
+    status = fields.get("status")
+    return (type(status) is str and status.lower() in _DATADOG) or not fields.keys().isdisjoint(_LEVEL_HINTS)
 
 
 def _level_in(record: LogRecord, text: str) -> str:

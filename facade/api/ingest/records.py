@@ -77,7 +77,7 @@ class LogRecord(Struct, gc=False):
 
 
 class RecordRun(Struct, gc=False):
-    """Consecutive records with the same `shared` fields, as a column for each attribute of LogRecord before it.
+    """Consecutive records with the same `shared` fields, as columns of the attributes of LogRecord.
 
     A run is converted in one step, so it has at most a few hundred records.
     """
@@ -88,6 +88,7 @@ class RecordRun(Struct, gc=False):
     time_fields: list[str]
     keys: list[str]
     shared: Mapping[str, Any] = NO_FIELDS
+    is_read: bool = False  # `lines` has made it
 
     @classmethod
     def of(cls, records: list[LogRecord]) -> Self:

@@ -24,6 +24,14 @@ TEMPLATES = (  # weight, level, component, text
     (7, "WARN", "db.pool", "Slow query on shard {0} took {2} ms: SELECT * FROM invoices WHERE account = {1}"),
     (3, "ERROR", "rpc.client", "Request {1} to 10.2.1.{0}:8443 failed: connection reset by peer, retrying"),
 )
+ACCESS = (
+    '10.2.0.{host} - - [{time:%d/%b/%Y:%H:%M:%S %z}] "GET /api/orders/{order}?view=full HTTP/1.1" {status} {size} '
+    '"https://shop.example/cart" "Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0" rt={took:.3f}'
+)
+LOGFMT = (
+    'time={time:%Y-%m-%dT%H:%M:%S.%f}Z level=info msg="request done" client=10.2.0.{host} path=/api/orders/{order} '
+    "status={status} bytes={size} took={took:.3f}"
+)
 
 
 def generated(count):
@@ -46,6 +54,22 @@ def generated(count):
             record["status"] = 503 if rng.random() < 0.02 else 200
             record["trace_id"] = rng.randbytes(16).hex()
         yield msgspec.json.encode(record) + b"\n"
+
+
+def plain_lines(template, count):
+    """Yield lines like ACCESS or LOGFMT, with the same times as `generated`."""
+    rng, step_s = random.Random(0), 3_600 / PER_HOUR
+    first_s = time.time() - count * step_s
+    for number in range(count):
+        line = template.format(
+            time=datetime.fromtimestamp(first_s + number * step_s, UTC),
+            host=rng.getrandbits(8),
+            order=rng.getrandbits(24),
+            status=503 if rng.random() < 0.02 else 200,
+            size=rng.getrandbits(13),
+            took=rng.expovariate(10),
+        )
+        yield f"{line}\n".encode()
 
 
 def lines_of(path, count):

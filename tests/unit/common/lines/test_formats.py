@@ -1,0 +1,61 @@
+"""Tests of common.lines.formats."""
+
+import pytest
+
+from common.lines.formats import access_line, logfmt_line
+
+TIME, NS = "[24/Nov/2025:09:00:01 +0100]", 1_763_971_201 * 10**9
+START = f'::1 - - {TIME} "GET /a?b=c HTTP/1.1" 200 5'
+USUAL = {"client": "::1", "method": "GET", "path": "/a", "status": 200, "bytes": 5}
+
+
+@pytest.mark.parametrize(
+    ("line", "changes"),
+    [
+        (START, {}),
+        (f"shop.example:80 {START}", {"vhost": "shop.example:80"}),
+        (f'::1 - ann {TIME} "GET /a" 200 -', {"user": "ann", "bytes": 0}),
+        (f'::1 - "" {TIME} "\\x16\\x03" 200 5 "" "-"', {"method": None, "path": None}),
+        (f'{START} "/r?x=1" "a \\" b=1 \\"" "10.0.0.1, c=1"', {"referer": "/r?x=1", "agent": 'a \\" b=1 \\"'}),
+        (f'{START} "-" "-" rt=0.120 urt="0.1, 0.2" cache=- [web] 17', {"rt": 0.12, "urt": "0.1, 0.2"}),
+        (f'{START} "-" "-" host=a status=500 log_level=error host=b', {"host": "a"}),
+        (START.replace("- - ", "- a [01/Jan/2001:00:00:00 +0000] "), {"user": "a [01/Jan/2001:00:00:00 +0000]"}),
+    ],
+)
+def test_an_access_line_gives_its_fields_and_its_time(line, changes):
+    """What a visitor has written stays inside of its field."""
+    fields, time = access_line(line)
+
+    assert {name: value for name, value in (USUAL | changes).items() if value is not None} == {
+        name: value for name, value in fields.items() if value is not None
+    }
+    assert NS == time
+
+
+@pytest.mark.parametrize(
+    ("line", "fields"),
+    [
+        ('a=1 b=-0.50 c=true d= e="7" f=12ms', {"a": 1, "b": -0.5, "c": True, "d": "", "e": "7", "f": "12ms"}),
+        (
+            "zip=01234 version=1.10 n=12345678901234567890",
+            {"zip": "01234", "version": "1.10", "n": "12345678901234567890"},
+        ),
+        (
+            r'err="a \"b\" c=1\n\u00e9\ud800\d" url=/a?level=error',
+            {"err": 'a "b" c=1\né\\ud800\\d', "url": "/a?level=error"},
+        ),
+        ("level=info user=x level=error", {"level": "info", "user": "x"}),
+    ],
+)
+def test_logfmt_gives_typed_fields(line, fields):
+    """Only what is clearly a quantity becomes a number."""
+    assert fields == logfmt_line(line)
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["a=1", "login failed user=x level=error", "a=1 b=2 and more", 'a=1 b="open', f"got it: {START}", f"{START}x"],
+)
+def test_a_line_that_only_contains_a_format_has_no_fields(line):
+    """It must fit from its start to its end."""
+    assert (None, None) == (access_line(line), logfmt_line(line))
