@@ -18,27 +18,47 @@ _OFFSET = (  # without a colon, only the minutes of real zones: -1234 is rather 
     r"(?:(?: ?(?:UTC|GMT))? ?[+-](?:\d\d:\d\d|[01]\d(?:00|30|45))\b"
     r"|[+-][01]\d\b| [+-][01]\d(?= \[|$)| ?(?:Z|UTC|GMT)\b|z\b)?"
 )
+_ABBREVIATIONS = (  # of zones; they have one meaning, unlike CST, IST or PST
+    "CET+01 CEST+02 EET+02 EEST+03 MSK+03 HKT+08 JST+09 KST+09 AEST+10 AEDT+11 NZST+12 NZDT+13 "
+    "EDT-04 EST-05 MDT-06 MST-07 PDT-07"
+)
+_ZONES = {zone[:-3]: zone[-3:] for zone in _ABBREVIATIONS.split()}
+_SOURCE = (  # what a tool puts before the lines of a program
+    r"(?:[\w.-]++ ++\| "  # Docker Compose
+    r"|\[[A-Za-z][\w./-]*+\] ++(?:\d++ ++- )?"  # [GIN], [Nest] 7 - and `kubectl logs --prefix`
+    r"|[\w/-]++\.log(?:\.\S*+ |[.\d]*+:))"  # the name of a file, as from grep
+)
 _BEFORE = (
     r"(?:\x1b\[[\d;]{0,20}m)?"  # a colour
+    f"{_SOURCE}??"
     r"(?:<\d{1,3}>(?:1 )?"  # the priority and version of syslog
     r"|(?:time|timestamp|ts|t)="  # logfmt
     r"|[DIWEF], "  # Ruby
+    r"|\d++:[MCSX] "  # Redis
+    r"|# Time: "  # MySQL's slow queries
     r"|\[?(?:TRACE|DEBUG|INFO|WARN|WARNING|ERROR|FATAL|CRITICAL)\]?:?\s+"
-    r"|\S+ - \S+ (?=\[))??"  # the client and user of an access log
+    r"|\S++ (?:\S++ )??- \S++ (?=\[))??"  # the virtual host, client and user of an access log
     r"[\[(\"]?(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun),? )?"
 )
 _LEADING = re.compile(
     f"{_BEFORE}(?:"
-    rf"(?P<date>\d{{4}}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.]\d{{4}})(?:[Tt_\t]|,?  ?)(?P<clock>{_CLOCK}{_OFFSET})"
-    rf"|(?P<whole>(?:\d\d?[ /-]{_MONTH}[ /-]|{_MONTH} +\d\d?,? )\d{{4}},?[ :]{_CLOCK}{_OFFSET}"
+    rf"(?P<date>\d{{4}}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.]\d{{4}})(?:[Tt_\t-]| - |,?  ?)"
+    rf"(?P<clock>{_CLOCK}{_OFFSET})(?: (?P<zone>{'|'.join(_ZONES)})\b)?"
+    rf"|(?P<whole>(?:\d\d?[ /-]{_MONTH}[ /-]|{_MONTH} +\d\d?,? )\d{{4}},?(?:[ :]| @ ){_CLOCK}{_OFFSET}"
     rf"|{_MONTH} +\d\d? {_CLOCK}{_OFFSET} (?:19|20)\d\d(?![\w.:-]\w)\b"
     rf"|\d{{8}}T\d{{6}}(?:\.\d{{1,9}})?{_OFFSET}"
     r"|1\d{9}\.\d{3,9}\b)"  # seconds since 1970; an integer could be anything
     rf"|(?P<day>{_MONTH} +\d\d?) (?P<of_day>{_CLOCK})(?![\d:]| [A-Z]{{3,4}} \d{{4}})"
     rf"|[IWEF](?P<klog>\d{{4}}) (?P<of_klog>{_CLOCK})"
-    ")",
+    r"|[IWEF]?(?P<compact>20\d{6})[ _-](?P<of_compact>\d\d?:\d\d?:\d\d?)(?::(?P<ms>\d{1,3})\b|(?P<fraction>[.,]\d+))?"
+    rf"(?P<offset>{_OFFSET})"
+    r"|(?P<pair>\d\d[-./]\d\d) (?P<of_pair>\d\d:\d\d:\d\d(?:\.\d{1,9})?)(?P<logcat> +(?:\d+ +\d+ )?[VDIWEF][ /])?"
+    r")"
+    # The logs of clusters have a column of seconds: before its date, or between an event and a flag.
+    r"|(?:\S++ (?=\d{10} \d{4}\.\d\d\.\d\d )|\d++ (?:\S++ ){3}(?=\d{10} -?[01] ))(?P<seconds>1\d{9})",
     re.ASCII,
 )
+_HAS_TIME = re.compile(r"\d(?::\d|\d{5})")  # rules out most other lines at a fraction of the cost
 _HOUR = re.compile(r"(\d+)([\d:.,]+)(?: ?([ap])m)?(.*)", re.IGNORECASE)
 
 
@@ -57,7 +77,8 @@ class Timestamps:
 
     def leading(self, line: str) -> int | None:
         """Nanoseconds since 1970 of the timestamp that starts a line; None if it has none, or an ambiguous one."""
-        if match := _LEADING.match(line[: times.LONGEST].lstrip()):
+        start = line[: times.LONGEST].lstrip()
+        if (start[:1].isdigit() or _HAS_TIME.search(start)) and (match := _LEADING.match(start)):
             with suppress(ValueError, OverflowError):
                 if match[0] != self._last[0]:
                     self._last = match[0], self._ns_of(match)
@@ -66,11 +87,24 @@ class Timestamps:
 
     def _ns_of(self, match: re.Match[str]) -> int:
         if match["date"]:
+            clock = match["clock"]
+            if match["zone"] and not re.search("[-+ZUG]", clock):
+                clock += _ZONES[match["zone"]]
             with suppress(ValueError):  # most need no rewriting
-                return times.ns_of_text(f"{match['date']}T{match['clock']}", self.zone)
-            return times.ns_of_text(f"{_iso_date(match['date'])}T{_iso_clock(match['clock'])}", self.zone)
-        if match["whole"]:
-            return times.ns_of_text(re.sub(r"(?<=:\d\d),", ".", match["whole"]), self.zone)
+                return times.ns_of_text(f"{match['date']}T{clock}", self.zone)
+            return times.ns_of_text(f"{_iso_date(match['date'])}T{_iso_clock(clock)}", self.zone)
+        if whole := match["whole"] or match["seconds"]:
+            return times.ns_of_text(re.sub(r"(?<=:\d\d),", ".", whole.replace(" @", "")), self.zone)
+        if day := match["compact"]:
+            clock = ":".join(part.zfill(2) for part in match["of_compact"].split(":"))
+            clock += (match["fraction"] or f".{match['ms'] or '':0>3}") + match["offset"]
+            return times.ns_of_text(f"{day[:4]}-{day[4:6]}-{day[6:]}T{_iso_clock(clock)}", self.zone)
+        return self._ns_without_year(match)
+
+    def _ns_without_year(self, match: re.Match[str]) -> int:
+        if pair := match["pair"]:  # Android's logcat has the month first
+            day = pair if match["logcat"] else _iso_date(f"{pair[:2]}/{pair[3:]}/2000")[5:]
+            return self._in_latest_year(f"{{}}-{day}T{match['of_pair']}")
         if day := match["klog"]:
             return self._in_latest_year(f"{{}}-{day[:2]}-{day[2:]}T{match['of_klog']}")
         return self._in_latest_year(f"{match['day']} {{}} {match['of_day'].replace(',', '.')}")

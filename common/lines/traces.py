@@ -1,18 +1,23 @@
-"""Groups the lines of a log into entries, so that a stack trace stays with the line that logged it.
+"""Groups the lines of a log into entries, so that a stack trace or an SQL statement is one message.
 
-A line continues the current entry if `_NEXT` has a transition for it. Blank lines, and lines that may be part of a
-multi-line exception message, are held back until a later line decides.
+In a dated log, the lines without a time continue the entry before them, whatever their language. A crash among them
+becomes an entry of its own, with the same time. Lines that are records themselves, such as JSON, are never joined.
+
+Without times, nothing marks the end of an entry, so a line continues it only if `_NEXT` has a transition for it. Blank
+lines, and lines that may be part of a multi-line exception message, are held back until a later line decides.
 """
 
 import enum
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from common.lines.timestamps import Timestamps
+from common.query.levels import ERROR, FATAL, WARN, level_of
 
-HELD_LINES = 50  # limit on the lines that are held back
-ENTRY_CHARACTERS = 262_144  # an endless trace is split at this length, so that it takes bounded memory
+HELD_LINES = 50  # limit on the lines that are held back in a log without times
+FLAT_LINES = 200  # so many undated lines in a row without indentation are a log of their own, not one entry
+ENTRY_BYTES = 60_000  # a longer entry is split between lines, so that no message is truncated
 
 
 class LogEntry(NamedTuple):
@@ -63,64 +68,186 @@ _NEXT: dict[_After, dict[re.Pattern[str], _After]] = {
 }
 _START_CHARACTERS = 300  # of a line are matched, which bounds the time that a pattern takes
 
+_RECORD = re.compile(  # JSON, logfmt, or an access line
+    r'\{\s*"|\[\s*\{\s*"|[a-z_@][\w.-]*+=(?:"(?:[^"\\]|\\.)*+"|\S*+) ++[\w.@-]++='
+    r'|\S[^"]*+"[A-Z]{3,7} \S++ HTTP/[\d.]++" \d|\S++ (?:\S++ ){2,3}\[\d\d/\w{3}/\d{4}:'
+)
+_UNREAD_TIME = re.compile(  # a timestamp that is ambiguous, incomplete, or after an unknown word
+    r"[\[(]?(?:[\d/.-]{5,10}[ T,_]++)?\d\d?:\d\d[:\] ]|\d{6} \d{6} |\[ *\d+\.\d{6}\] "
+    r"|\S++ ++\[?\d{4}-\d\d-\d\d[T ]\d\d:|[A-Z][a-z]{2} (?:[A-Z][a-z]{2} )? ?\d\d? \d\d:\d\d"
+)
+_LEVELLED = re.compile(r"\[?(?:TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|CRITICAL)[\]:\s]|<\d{1,3}>")
+_CRASH = re.compile(  # the first line that a runtime prints when nothing has caught an error
+    r"panic: |fatal error: |SIG[A-Z]{3,4}: |thread '.*' .*(?:panicked at|overflowed)|Exception in thread "
+    r"|Unhandled [Ee]xception|(?:PHP )?Fatal (?:Python )?error: |terminate called |Segmentation fault"
+    r"|(?:/|[A-Z]:\\|file:|node:)\S*:\d+$|\S+:\d+:in .*: .*\([A-Z][\w:]*\)$"
+)
+_LOGGED_STACK = re.compile(rf"{_TRACEBACK.pattern}|{_THROWN.pattern}|goroutine \d|Stack trace:|#0 ")
+
 
 class EntryJoiner:
-    """Takes lines one at a time, and yields the entries that are complete. Blank lines between entries are dropped."""
+    """Takes lines one at a time, and yields the entries that are complete. Blank lines between entries are dropped.
 
-    def __init__(self, timestamps: Timestamps) -> None:
+    Args:
+        timestamps: reads the times of lines. None if each line was dated by whoever collected it: then only stack
+            traces and crashes are joined.
+        time_of_record: the time of a line of JSON or logfmt, in nanoseconds since 1970, if it has one.
+
+    Attributes:
+        time_ns: the time of the latest dated line, which undated ones get.
+        is_joining: undated lines continue the current entry, whatever they look like.
+    """
+
+    def __init__(
+        self, timestamps: Timestamps | None, time_of_record: Callable[[str], int | None] = lambda _: None
+    ) -> None:
         self._timestamps = timestamps
+        self._time_of_record = time_of_record
+        self.time_ns: int | None = None
+        self.is_joining = False
+        self._record = ""  # the latest record, whose time is read only if an undated line follows
         self._after = _After.JSON
         self._lines: list[str] = []
-        self._characters = 0
-        self._time_ns: int | None = None
         self._held: list[str] = []
+        self._bytes = 0  # of the held lines and those of the entry
+        self._flat = 0  # held lines since the last indented one
+
+    def look_ahead(self, lines: Iterable[str]) -> None:
+        """Take the first lines of a log before they are added, so that those above its first time get that time."""
+        for line, _ in zip(lines, range(FLAT_LINES), strict=False):
+            start = _start(line)
+            time_ns = self._timestamps.leading(start) if self._timestamps else None
+            if time_ns or _RECORD.match(start) or _UNREAD_TIME.match(start):
+                self.time_ns = time_ns or self._time_of_record(line)
+                self.is_joining = self.time_ns is not None
+                return
 
     def add(self, line: str) -> Iterator[LogEntry]:
         """Take a line without its line end."""
-        if not line.strip():
-            if self._lines and len(self._held) < HELD_LINES:
+        size = (len(line) if line.isascii() else len(line.encode(errors="replace"))) + 1
+        if self._bytes + size > ENTRY_BYTES:
+            after = self._after
+            yield from self.flush()
+            self._after = after
+        if not line or line.isspace():
+            if self._bytes and (self.is_joining or len(self._held) < HELD_LINES):
                 self._held.append(line)
+                self._bytes += size
             return
-        start = _COLOUR.sub("", line[:_START_CHARACTERS]).replace("\N{NO-BREAK SPACE}", " ")
-        time_ns = None if start.startswith("{") else self._timestamps.leading(start)
-        if time_ns is None and self._characters < ENTRY_CHARACTERS:
-            for pattern, after in _NEXT[self._after].items():
-                if pattern.match(start):
-                    self._join(*self._held, line)
-                    self._after = after
-                    return
-        after = _first_line(start, has_time=time_ns is not None)
-        if self._after in (_After.PYTHON_ERROR, _After.JAVA_ERROR):
-            if after is _After.TEXT and len(self._held) < HELD_LINES and not _OWN_ENTRY.match(start):
-                self._held.append(line)
+        start = _start(line)
+        time_ns = self._timestamps.leading(start) if self._timestamps and start[:1] != "{" else None
+        if time_ns is None and (start[:1] in "{[" or "=" in start or '"' in start) and _RECORD.match(start):
+            yield from self.flush()
+            self._record, self.is_joining = line, False
+            yield LogEntry(line)
+        elif time_ns or _UNREAD_TIME.match(start):
+            yield from self.flush()
+            self._lines, self._bytes, self._after = [line], size, _After.LOGGED
+            self.time_ns, self._record, self.is_joining = time_ns, "", self._timestamps is not None
+        else:
+            yield from self._add_undated(line, start, size)
+
+    def flush(self) -> list[LogEntry]:
+        """The entries that are waiting for further lines, because the input has ended or paused."""
+        if not self._bytes:
+            return []
+        if not self._held:
+            entries = [LogEntry("\n".join(self._lines), self.time_ns)]
+        else:
+            groups = _split(self._lines, self._held) if self.is_joining else [self._lines, *zip(self._held)]
+            texts = ("\n".join(_without_blank_ends(list(group))) for group in groups)
+            entries = [LogEntry(text, self.time_ns) for text in texts if text]
+        self._lines, self._held, self._bytes, self._flat, self._after = [], [], 0, 0, _After.JSON
+        return entries
+
+    def forget_time(self) -> None:
+        """Give undated lines no time until the next dated line."""
+        self.time_ns, self._record = None, ""
+
+    def _add_undated(self, line: str, start: str, size: int) -> Iterator[LogEntry]:
+        if self._record and self._timestamps:
+            self.time_ns = self._time_of_record(self._record) or self.time_ns
+            self._record, self.is_joining = "", self.time_ns is not None
+        if not self.is_joining:
+            if self._timestamps or not _CRASH.match(start):
+                yield from self._add_by_transition(line, start, size)
                 return
-            if time_ns and self._time_ns:  # every entry of this log has a time, so the held lines are not entries
-                self._join(*self._held)
-        if after in (_After.PYTHON_FRAME, _After.JAVA_ERROR):
-            time_ns = time_ns or self._time_ns  # a crash stays next to the last line before it
-        yield from self.flush()
-        self._lines, self._characters, self._time_ns, self._after = [line], len(line), time_ns, after
+            yield from self.flush()
+            self.is_joining = True
+        if _LEVELLED.match(start):
+            yield from self.flush()
+            self._lines, self._after, self.is_joining = [line], _After.LOGGED, self._timestamps is not None
+        else:
+            self._held.append(line)
+            self._flat = 0 if start.startswith((" ", "\t", "#")) else self._flat + 1
+        self._bytes += size
+        if self._flat >= FLAT_LINES or (self._flat > HELD_LINES and self._bytes + 2 * size > ENTRY_BYTES):
+            first_flat = [index for index, held in enumerate(self._held) if held.strip()][-self._flat]
+            self._held, flat = self._held[:first_flat], self._held[first_flat:]
+            yield from self.flush()
+            self.is_joining = False
+            yield from (LogEntry(text, self.time_ns) for text in flat if text.strip())
 
-    def flush(self) -> Iterator[LogEntry]:
-        """Yield what is waiting for further lines, because the input has ended or paused."""
-        if self._lines:
-            yield LogEntry("\n".join(self._lines).rstrip("\n"), self._time_ns)
-        if self._held:
-            yield from map(LogEntry, filter(str.strip, self._held))
-        self._lines, self._time_ns, self._held, self._after = [], None, [], _After.JSON
+    def _add_by_transition(self, line: str, start: str, size: int) -> Iterator[LogEntry]:
+        for pattern, after in _NEXT[self._after].items():
+            if pattern.match(start):
+                self._lines += (*self._held, line)
+                self._held, self._bytes, self._after = [], self._bytes + size, after
+                return
+        after = _first_line(start)
+        is_in_error = self._after in (_After.PYTHON_ERROR, _After.JAVA_ERROR)
+        if is_in_error and after is _After.TEXT and len(self._held) < HELD_LINES and not _OWN_ENTRY.match(start):
+            self._held.append(line)
+            self._bytes += size
+        else:
+            yield from self.flush()
+            self._lines, self._bytes, self._after = [line], size, after
 
-    def _join(self, *lines: str) -> None:
-        self._lines += lines
-        self._characters += sum(map(len, lines)) + len(lines)
-        self._held = []
+
+def _split(first: list[str], undated: list[str]) -> list[list[str]]:
+    """Divide a dated line, if there is one, and the undated lines after it into entries."""
+    groups = [first, []] if first and _RECORD.match(_start(first[0])) else [first]
+    is_first_flat, is_in_crash, previous = True, False, ""
+    for index, line in enumerate(undated):
+        if (start := _start(line).rstrip()) and not start[0].isspace():
+            if _TRACEBACK.match(start) and previous:
+                is_new = not _CHAINED.match(previous) and not previous.startswith("Exception in thread")
+            else:
+                is_new = not is_in_crash and bool(
+                    _CRASH.match(start) or (is_first_flat and _is_unlogged_error(groups[-1], undated[index:]))
+                )
+            if is_new:
+                groups.append([])
+            is_first_flat, is_in_crash = False, is_in_crash or is_new
+        groups[-1].append(line)
+        previous = start or previous
+    return groups
 
 
-def _first_line(start: str, *, has_time: bool) -> _After:
-    """The state after the first line of an entry."""
+def _is_unlogged_error(entry: list[str], lines: list[str]) -> bool:
+    """True if the lines report an error that the entry before them has not announced."""
+    if not entry or level_of(entry[0], {}) in (WARN, ERROR, FATAL):
+        return False
+    if _LOGGED_STACK.match(_start(lines[0])):
+        return any(line.endswith(", in <module>") for line in lines[1:2])  # it has reached the top of the program
+    return level_of("\n".join(lines), {}) in (ERROR, FATAL)
+
+
+def _without_blank_ends(lines: list[str]) -> list[str]:
+    filled = [index for index, line in enumerate(lines) if line.strip()]
+    return lines[filled[0] : filled[-1] + 1] if filled else []
+
+
+def _start(line: str) -> str:
+    """The part of a line that patterns are matched against."""
+    start = line[:_START_CHARACTERS]
+    return (_COLOUR.sub("", start) if "\x1b" in start else start).replace("\N{NO-BREAK SPACE}", " ")
+
+
+def _first_line(start: str) -> _After:
+    """The state after the first line of an entry without a time."""
     if start.rstrip().endswith("Traceback (most recent call last):"):
         return _After.PYTHON_FRAME
-    if has_time:
-        return _After.LOGGED
     if start.lstrip().startswith("{"):
         return _After.JSON
     if _THROWN.match(start) or _UNCAUGHT.match(start):

@@ -43,24 +43,58 @@ _FIELDS = {
 _PUNCTUATION = str.maketrans("", "", "._-")
 
 _WORDS = "TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|SEVERE|FATAL|CRITICAL|PANIC"
+# An alternative with a group names a level. One without a group skips a value, which anybody may have written.
 _IN_TEXT = re.compile(
     rf"""
-      ^([IWEF])\d{{4}}\ \d\d:                                        # E0102 15:04:05, as in Kubernetes
+      ^([IWEF])\d{{4}}(?:\d{{4}})?\ \d\d:                            # E0102 15:04:05, as in Kubernetes
+    | ^\d\d-\d\d\ [\d:.]++\ ++(?:\d++\ ++\d++\ )?([DIWEF])[\ /]      # Android's logcat
     | ^<([0-9]{{1,3}})>                                              # the facility and severity of syslog
-    | ^((?i:{_WORDS})):                                              # error: no such file
-    | [\[<](?:\w*:)?\ *((?i:{_WORDS}|err|crit|alert|emerg|information))\ *[\]>]  # [error], [core:error], <warn>
+    | ^((?i:{_WORDS}))(?:\ error)?:                                  # error: no such file
+    | [\[<](?:\w*:)?\ *((?i:{_WORDS}|err|crit|alert|emerg|information))\ *(?:\]|>(?!.*</))  # [core:error], <warn>
     | :(?:\d\d[\d.,Z]*+)?\ ((?i:{_WORDS}))(?::\ |\ \ )               # 08:00:00Z error: x, sshd[7]: error: x
     | \t((?i:{_WORDS}))\t
+    | "(?i:(?:log[._]?)?level|lvl|severity)":\ ?"?(\w+)"?            # "level":"warn"
+    | \.({_WORDS}):                                                  # app.ERROR:
     | (?<![\w/.=])(?:
         (?!TRACE\ /)({_WORDS}|DBG|INF|WRN|ERR|FTL)(?![\w/=]|\.\w)    # ERROR, but not ERROR_CODE or an HTTP method
-      | (?i:(?:log[._]?)?level|lvl|severity)(?:=|":\ ?)"?(\w+)       # level=warn, "level":"warn"
+      | (?i:(?:log[._]?)?level|lvl|severity)=(?:"(\w+)"|(\w+))       # level=warn
+      | (LOG|DEBUG[1-5]):\ \                                         # PostgreSQL
+      | PHP\ (Fatal|Parse|Warning|Notice|Deprecated)(?:\ error)?:
+      | (?:STATEMENT|DETAIL|HINT|CONTEXT|QUERY):\ \ (?s:.*)          # PostgreSQL quotes what it was sent
+      | (?:[Uu]ser(?:name)?|state|status|for|from|to|is):?\ \w++(?!:)  # Invalid user ERROR
+      | '[^']*+'?
+      | /[^\s\]]*+
     )
-    | \.({_WORDS}):                                                  # app.ERROR:
+    | "(?!log")\w++":\ ?\{{[^}}]*+                                   # a nested object
+    | "(?:[^"\\]|\\.)*+"?
+    | =(?<=\w=)(?:\{{[^}}]*+|\[[^\]]*+)
+    | \ (?<=\w\ )=\ \w++
+    | [?&](?<=\S.)\S++                                               # the query of a URL
+    | \ -\ \S++\ \[\d\d/\w{{3}}/\d{{4}}:[^\]]*+\]\ "(?s:.*)          # an access line, from its user on
     """,
     re.VERBOSE,
 )
+_OF_PROGRAMS = {"LOG": INFO, "Parse": FATAL, "Deprecated": WARN}  # words that are no level elsewhere
+# How runtimes start the report of a crash, which has no level of its own.
+_FATAL_START = (
+    r"thread '.*' (?:\(\d+\) )?(?:panicked at|has overflowed)|terminate called |Segmentation fault|SIG[A-Z]{3,4}: "
+    r"|Fatal Python error"
+)
+_ERROR_START = (
+    r"Exception in thread |Unhandled [Ee]xception|Uncaught |\*\* \(\w|\S+:\d+:in .*\([A-Z][\w:]*\)(?:\n|$)"
+    r"|Traceback \(most recent call last\)"
+)
+_CRASH = re.compile(f"({_FATAL_START})|{_ERROR_START}")
+_HAS_STACK = re.compile(
+    r"\n(?:[ \t]+(?:at|from) \S.*(?::\d+|\(.*\))|  File \".*\", line \d|#0 +\S|goroutine \d+ \[|stack traceback:)"
+)
+CRASH_CHARACTERS = 2_000  # of a text are searched for a stack frame
+
 # An RE2 pattern that finds at least the same texts, so that scans can rule out most others without Python.
-MAY_NAME_LEVEL = rf"^[IWEF<]\d|\x1b|DBG|INF|WRN|FTL|(?i:{_WORDS}|err|crit|alert|emerg|level|lvl|severity)"
+MAY_NAME_LEVEL = (
+    rf"^(?:[IWEF<]\d|\d\d-\d\d |{_FATAL_START}|{_ERROR_START})|[\x1b\n]|DBG|INF|WRN|FTL|LOG:|PHP "
+    rf"|(?i:{_WORDS}|err|crit|alert|emerg|level|lvl|severity)"
+)
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 
@@ -69,12 +103,16 @@ def level_of(text: str, fields: Mapping[str, object]) -> str:
     for name, kind in level_fields(tuple(fields)):
         if level := _level_of_value(str(fields[name])[:40], kind):
             return level
-    start = text[: 2 * START_CHARACTERS]
-    match = _IN_TEXT.search(_COLOUR.sub("", start), 0, START_CHARACTERS + 30)  # the margin completes the last word
-    if not match or match.start() >= START_CHARACTERS:
-        return ""
-    word = match[match.lastindex or 0]
-    return _SYSLOG[int(word) % 8] if match[0] == f"<{word}>" and word.isdecimal() else _level_of_value(word, "level")
+    if crash := _CRASH.match(text, 0, CRASH_CHARACTERS):
+        return FATAL if crash[1] else ERROR
+    start = _COLOUR.sub("", text[: 2 * START_CHARACTERS])
+    for match in _IN_TEXT.finditer(start, 0, START_CHARACTERS + 30):  # the margin completes the last word
+        if match.lastindex and match.start() < START_CHARACTERS:
+            word = match[match.lastindex]
+            if match[0] == f"<{word}>" and word.isdecimal():
+                return _SYSLOG[int(word) % 8]
+            return _OF_PROGRAMS.get(word) or _level_of_value(word, "level")
+    return ERROR if _HAS_STACK.search(text, 0, CRASH_CHARACTERS) else ""
 
 
 @functools.lru_cache(maxsize=256)

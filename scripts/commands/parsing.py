@@ -1,6 +1,7 @@
 """`threefold send --parse`: reads log files as `/v1/ingest` does, but as a stream and with idempotency keys."""
 
 import json
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
@@ -8,13 +9,15 @@ from common import times
 from common.errors import RequestError
 from common.lines.decoding import text_lines
 from common.lines.timestamps import Timestamps
-from common.lines.traces import EntryJoiner, LogEntry
-from facade.api.ingest.inference import Inference
+from facade.api.ingest.inference import Inference, Inferred
+from facade.api.ingest.logfile import LineCounts, LogFile
 from facade.api.ingest.records import LogRecord
 from scripts.api import ApiError
 from scripts.client import Client
 from scripts.client.keys import new_key
 from scripts.client.records import KEY, MSG, TIME
+
+STALE_S = 60  # when following, undated lines get the time of the last dated line for this long after it was read
 
 
 class ParsingSender:
@@ -25,6 +28,9 @@ class ParsingSender:
         fields: for each record that lacks them.
         zone: that of times without an offset.
         may_repeat: requests may be retried, so records need keys.
+
+    Attributes:
+        counts: the lines of all inputs that could not be read fully.
     """
 
     def __init__(self, client: Client, fields: Mapping[str, str], zone: times.Zone, *, may_repeat: bool) -> None:
@@ -32,23 +38,36 @@ class ParsingSender:
         self._fields = fields
         self._inference = Inference(Timestamps(zone))
         self._may_repeat = may_repeat
+        self.counts = LineCounts()
 
     def send(self, chunks: Iterable[bytes], has_paused: Callable[[], bool]) -> Iterator[dict[str, Any]]:
         """Yield the result of each record. The last one waits for a stack trace until the input `has_paused`."""
-        joiner = EntryJoiner(self._inference.timestamps)
+        file = LogFile(self._inference, self.counts)
+        latest, dated_at = None, time.monotonic()
         try:
             for number, lines in enumerate(text_lines(chunks)):
                 if not number and lines[0].strip() in ("{", "["):
                     raise ApiError("the input is indented JSON: pass it through `jq -c`, or post it to /v1/ingest")
-                yield from self._store(entry for line in lines for entry in joiner.add(line))
+                if latest and time.monotonic() - dated_at > STALE_S:
+                    yield from self._store(file.forget_time())
+                yield from self._store(file.add(lines))
+                if file.latest_time != latest:
+                    latest, dated_at = file.latest_time, time.monotonic()
                 if has_paused():
-                    yield from self._store(joiner.flush())
+                    yield from self._store(file.pause())
         except RequestError as error:
             raise ApiError(str(error)) from error
-        yield from self._store(joiner.flush())
+        yield from self._store(file.end())
 
-    def _store(self, entries: Iterable[LogEntry]) -> Iterator[dict[str, Any]]:
-        records = [record for record in self._inference.of_entries(entries) if record]
+    def notes(self) -> Iterator[str]:
+        """What the user should know about the stored lines."""
+        if count := self.counts.undated:
+            yield f"{count} {'line has' if count == 1 else 'lines have'} no readable time, and got the time of arrival"
+        if count := self.counts.broken_json:
+            yield f"{count} {'line is' if count == 1 else 'lines are'} broken JSON, and stored as text"
+
+    def _store(self, inferred: Iterable[Inferred]) -> Iterator[dict[str, Any]]:
+        records = [record for record in inferred if record]
         lines = (self._line(record) for record in records if isinstance(record, LogRecord))
         results = self._client.store(lines, are_records=True, may_repeat=self._may_repeat)
         for record in records:

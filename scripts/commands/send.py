@@ -51,7 +51,7 @@ class Duration(click.ParamType[float]):
 @click.option(
     "--parse",
     is_flag=True,
-    help="Turn JSON into fields and a leading timestamp into the time, and join stack traces. TEXTS may be files.",
+    help="Turn JSON and CSV into fields and a timestamp into the time, and join stack traces. TEXTS may be files.",
 )
 @click.option(
     "--tz",
@@ -84,7 +84,12 @@ def send(
     if parse:
         from scripts.commands.parsing import ParsingSender  # noqa: PLC0415 (slow to import)
 
-        report.print(_parsed(texts, ParsingSender(client, of_each, tz or "local", may_repeat=retry_s > 0).send, report))
+        sender = ParsingSender(client, of_each, tz or "local", may_repeat=retry_s > 0)
+        try:
+            report.print(_parsed(texts, sender.send, report))
+        finally:
+            for note in sender.notes():
+                click.echo(f"note: {note}", err=True)
     elif texts in ((), ("-",)):
         report.print(report.of_file(sys.stdin, store_lines))
     else:

@@ -16,14 +16,15 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from common.errors import CrossSiteError, MediaTypeError, RequestError, ServiceError, TooLargeError
 from common.lines.decoding import text_lines
 from common.lines.timestamps import Timestamps
-from common.lines.traces import EntryJoiner, LogEntry
 from common.zones import zone_of
 from facade import problem
 from facade.api import middleware, query
 from facade.api.coding import JSON, type_and_charset
 from facade.api.ingest import forms, jsontext
+from facade.api.ingest.containers import joined
 from facade.api.ingest.inference import BATCH_NAMES, WRAPPER_NAMES, WRAPPERS, Inference, pop_path
 from facade.api.ingest.jsontext import CHUNK_BYTES, LENIENT, Raw
+from facade.api.ingest.logfile import LineCounts, LogFile
 from facade.api.ingest.pipeline import Format
 from facade.api.ingest.records import Item
 from facade.api.ingest.turns import checkpoint
@@ -44,6 +45,8 @@ class IngestCount(Struct, frozen=True):
     stored: Annotated[int, Meta(description="Number of stored messages")]
     rejected: Annotated[int, Meta(description="Number of rejected records, if any")] | UnsetType = UNSET
     message: Annotated[str, Meta(description="Why the first of them was rejected")] | UnsetType = UNSET
+    undated: Annotated[int, Meta(description="Number of lines that got the time of arrival")] | UnsetType = UNSET
+    broken_json: Annotated[int, Meta(description="Number of invalid JSON lines, stored as text")] | UnsetType = UNSET
 
 
 def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -59,8 +62,8 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     except ValueError as error:
         raise RequestError(f"tz must be a time zone like Europe/Berlin or -05:00, not {params['tz'][:40]!r}") from error
     inference = Inference(timestamps, query.field_name(params, "msg_field"), query.field_name(params, "time_field"))
-    records = partial(parse, request.content_type, inference)
-    _store(services, request, response, records)
+    counts = LineCounts()
+    _store(services, request, response, partial(parse, request.content_type, inference, counts=counts), counts)
 
 
 def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -71,11 +74,13 @@ def get(services: Services, request: falcon.Request, response: falcon.Response) 
         raise CrossSiteError("a browser must use POST to store messages")
     form = {name: value for name, value in query.single(request.params).items() if not name.startswith("field.")}
     record = Inference().of_object(forms.record_in(form))
-    _store(services, request, response, lambda _: [record])
+    _store(services, request, response, lambda _: [record], LineCounts())
 
 
-def parse(content_type: str | None, inference: Inference, body: bytes) -> Iterator[Item]:
-    """The records of a form, of JSON documents, or else of the lines of a log file."""
+def parse(
+    content_type: str | None, inference: Inference, body: bytes, counts: LineCounts | None = None
+) -> Iterator[Item]:
+    """The records of a form, of JSON documents, or else of the lines of a log file, which are added to `counts`."""
     media_type, charset = type_and_charset(content_type)
     if media_type.startswith("multipart/"):
         raise MediaTypeError("send the file itself as the body, such as with `curl --data-binary @app.log`")
@@ -86,11 +91,11 @@ def parse(content_type: str | None, inference: Inference, body: bytes) -> Iterat
     if media_type == forms.MEDIA_TYPE and (form := forms.parse(body)):
         yield inference.of_object(forms.record_in(form))
     elif _ARRAY.match(body, 0, CHUNK_BYTES) or (jsontext.kind(body[:CHUNK_BYTES]) == b"[" and _is_one_value(body)):
-        yield from inference.of_array(LENIENT.array(body))
+        yield from inference.of_array(LENIENT.array(body) if inference.msg_field else joined(LENIENT.array(body)))
     elif _is_objects(body, media_type):
         yield from _of_objects(body, inference)
     else:
-        yield from inference.of_entries(_entries(body, inference.timestamps))
+        yield from _of_lines(body, LogFile(inference, counts or LineCounts(), checkpoint))
 
 
 def _is_objects(body: bytes, media_type: str) -> bool:
@@ -141,15 +146,12 @@ def _large_array(body: bytes) -> tuple[tuple[str, ...], Raw]:
     return (), b""
 
 
-def _entries(body: bytes, timestamps: Timestamps) -> Iterator[LogEntry]:
+def _of_lines(body: bytes, file: LogFile) -> Iterator[Item]:
     if body.count(b"\n") > LINES:
         raise TooLargeError(f"the body is over the limit of {LINES} lines; use `threefold send --parse`")
-    joiner = EntryJoiner(timestamps)
     for lines in text_lines(body[start : start + CHUNK_BYTES] for start in range(0, len(body), CHUNK_BYTES)):
-        for line in lines:
-            checkpoint()
-            yield from joiner.add(line)
-    yield from joiner.flush()
+        yield from file.add(lines)
+    yield from file.end()
 
 
 def _added_fields(request: falcon.Request) -> dict[str, object]:
@@ -162,7 +164,9 @@ def _added_fields(request: falcon.Request) -> dict[str, object]:
     }
 
 
-def _store(services: Services, request: falcon.Request, response: falcon.Response, records: Format) -> None:
+def _store(
+    services: Services, request: falcon.Request, response: falcon.Response, records: Format, lines: LineCounts
+) -> None:
     """A partly valid batch is a 200 that says so: after an error, shippers would send its stored records again."""
     batch = services.pipeline.store(request, response, records, defaults=_added_fields(request))
     if isinstance(error := batch.error, ServiceError):
@@ -178,4 +182,5 @@ def _store(services: Services, request: falcon.Request, response: falcon.Respons
         if not batch.stored:
             kind = TooLargeError if isinstance(batch.outcomes[index], TooLargeError) else RequestError
             raise kind(f"nothing is stored; {count.message}")
+    count = msgspec.structs.replace(count, undated=lines.undated or UNSET, broken_json=lines.broken_json or UNSET)
     response.data = msgspec.json.encode(count)
