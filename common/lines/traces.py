@@ -69,13 +69,14 @@ _NEXT: dict[_After, dict[re.Pattern[str], _After]] = {
 _START_CHARACTERS = 300  # of a line are matched, which bounds the time that a pattern takes
 
 _RECORD = re.compile(  # JSON, logfmt, or an access line
-    r'\{\s*"|\[\s*\{\s*"|[a-z_@][\w.-]*+=(?:"(?:[^"\\]|\\.)*+"|\S*+) ++[\w.@-]++='
+    r'(?:[\w.-]++ ++\| )?\{\s*"|\[\s*\{\s*"|[a-z_@][\w.-]*+=(?:"(?:[^"\\]|\\.)*+"|\S*+) ++[\w.@-]++='
     r'|\S[^"]*+"[A-Z]{3,7} \S++ HTTP/[\d.]++" \d|\S++ (?:\S++ ){2,3}\[\d\d/\w{3}/\d{4}:'
 )
 _UNREAD_TIME = re.compile(  # a timestamp that is ambiguous, incomplete, or after an unknown word
     r"[\[(]?(?:[\d/.-]{5,10}[ T,_]++)?\d\d?:\d\d[:\] ]|\d{6} \d{6} |\[ *\d+\.\d{6}\] "
     r"|\S++ ++\[?\d{4}-\d\d-\d\d[T ]\d\d:|[A-Z][a-z]{2} (?:[A-Z][a-z]{2} )? ?\d\d? \d\d:\d\d"
 )
+_SERVICE = re.compile(r"[\w.-]++(?= ++\| )")  # as Docker Compose puts it before each line
 _LEVELLED = re.compile(r"\[?(?:TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|CRITICAL)[\]:\s]|<\d{1,3}>")
 _CRASH = re.compile(  # the first line that a runtime prints when nothing has caught an error
     r"panic: |fatal error: |SIG[A-Z]{3,4}: |thread '.*' .*(?:panicked at|overflowed)|Exception in thread "
@@ -206,11 +207,15 @@ class EntryJoiner:
 
 def _split(first: list[str], undated: list[str]) -> list[list[str]]:
     """Divide a dated line, if there is one, and the undated lines after it into entries."""
-    groups = [first, []] if first and _RECORD.match(_start(first[0])) else [first]
+    head = _start(first[0]) if first else ""
+    is_record = _RECORD.match(head) or ('{"' in head and first[0].endswith("}"))
+    groups, service = [first, []] if is_record else [first], _SERVICE.match(head)
     is_first_flat, is_in_crash, previous = True, False, ""
     for index, line in enumerate(undated):
         if (start := _start(line).rstrip()) and not start[0].isspace():
-            if _TRACEBACK.match(start) and previous:
+            if service and (other := _SERVICE.match(start)):
+                is_new, service = other[0] != service[0], other
+            elif _TRACEBACK.match(start) and previous:
                 is_new = not _CHAINED.match(previous) and not previous.startswith("Exception in thread")
             else:
                 is_new = not is_in_crash and bool(

@@ -10,6 +10,7 @@ from common.errors import RequestError
 from common.lines.decoding import text_lines
 from common.lines.timestamps import Timestamps
 from facade.api.ingest.inference import Inference, Inferred
+from facade.api.ingest.lines import LineReader
 from facade.api.ingest.logfile import LineCounts, LogFile
 from facade.api.ingest.records import LogRecord
 from scripts.api import ApiError
@@ -37,6 +38,7 @@ class ParsingSender:
         self._client = client
         self._fields = fields
         self._inference = Inference(Timestamps(zone))
+        self._reader = LineReader(self._inference.timestamps)
         self._may_repeat = may_repeat
         self.counts = LineCounts()
 
@@ -67,7 +69,7 @@ class ParsingSender:
             yield f"{count} {'line is' if count == 1 else 'lines are'} broken JSON, and stored as text"
 
     def _store(self, inferred: Iterable[Inferred]) -> Iterator[dict[str, Any]]:
-        records = [record for record in inferred if record]
+        records = [record for record in self._reader.read_all(inferred) if record]
         lines = (self._line(record) for record in records if isinstance(record, LogRecord))
         results = self._client.store(lines, are_records=True, may_repeat=self._may_repeat)
         for record in records:
@@ -76,6 +78,7 @@ class ParsingSender:
 
     def _line(self, record: LogRecord) -> bytes:
         own = {MSG: record.text, TIME: record.time, KEY: new_key() if self._may_repeat else None}
-        fields = {**self._fields, **record.shared, **record.fields}
+        given = {name: value for name, value in record.fields.items() if value is not None}
+        fields = {**self._fields, **record.shared, **given}
         renamed = {f"extra.{name}": fields[name] for name in own if name in fields}  # as in the logging handler
         return json.dumps(fields | renamed | own).encode() + b"\n"

@@ -1,7 +1,7 @@
 """Cuts a log file into records, for `/v1/ingest` and `threefold send --parse`. What a record means is inferred."""
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
@@ -10,7 +10,9 @@ from common.lines.tables import Table
 from common.lines.traces import EntryJoiner, LogEntry
 from facade.api.ingest.containers import ContainerLines, cri_line
 from facade.api.ingest.inference import Inference, Inferred, json_in
+from facade.api.ingest.lines import LineReader
 from facade.api.ingest.records import LogRecord
+from facade.api.ingest.turns import checkpoint
 
 _NOT_A_TITLE = re.compile(r'"?sep=.|#TYPE ')  # what Excel and PowerShell put above a header
 
@@ -34,14 +36,14 @@ class LogFile:
     Args:
         inference: makes a record of each entry.
         counts: is added to.
-        checkpoint: is called for each line, so that other work can run.
+        joins_containers: the lines in Docker's and Fluent Bit's JSON are joined like those of a CRI file.
 
     Attributes:
         latest_time: that of the latest record that has one.
     """
 
-    def __init__(self, inference: Inference, counts: LineCounts, checkpoint: Callable[[], None] = lambda: None) -> None:
-        self._inference, self._counts, self._checkpoint = inference, counts, checkpoint
+    def __init__(self, inference: Inference, counts: LineCounts, *, joins_containers: bool = True) -> None:
+        self._inference, self._counts, self._joins_containers = inference, counts, joins_containers
         self._joiner = EntryJoiner(inference.timestamps, self._time_of_record)
         self._containers = ContainerLines()
         self._table: Table | None = None
@@ -82,7 +84,7 @@ class LogFile:
                 self._joiner.look_ahead(lines)
         if self._table:
             for line in lines:
-                self._checkpoint()
+                checkpoint()
                 yield from self._of_rows(self._table.add(line))
             return
         remaining = iter(lines)
@@ -95,13 +97,13 @@ class LogFile:
 
     def _entries(self, lines: Iterator[str], wrapped: list[object]) -> Iterator[LogEntry]:
         """Yield entries, until lines of a container are complete; these are put into `wrapped`."""
-        joiner, is_verbatim = self._joiner, bool(self._inference.msg_field)
+        joiner = self._joiner
         for line in lines:
-            self._checkpoint()
+            checkpoint()
             value = None
             if " std" in line[20:40]:
                 value = cri_line(line)
-            elif line.startswith(('{"log":"', '{"date":')) and not is_verbatim:
+            elif line.startswith(('{"log":"', '{"date":')) and self._joins_containers:
                 value = json_in(line) if '"log":"' in line or '"logtag":"' in line else None
             if value is not None:
                 yield from joiner.flush()
@@ -127,7 +129,9 @@ class LogFile:
         return map(inference.of_object, rows)
 
     def _counted(self, records: Iterable[Inferred]) -> Iterator[Inferred]:
+        """Look at each record after it was yielded: by then `LineReader` has given it the time inside its line."""
         for record in records:
+            yield record
             if isinstance(record, LogRecord):
                 if record.time:
                     self.latest_time = record.time
@@ -135,11 +139,10 @@ class LogFile:
                     self._counts.undated += 1
                 if not record.fields and record.text.startswith(('{"', '[{"', '{ "')) and json_in(record.text) is None:
                     self._counts.broken_json += 1
-            yield record
 
     def _time_of_record(self, line: str) -> int | None:
         record = next(iter(self._inference.of_entries([LogEntry(line)])), None)
-        if isinstance(record, LogRecord) and record.time:
+        if isinstance(record, LogRecord) and LineReader(self._inference.timestamps).read(record).time:
             with suppress(ValueError, OverflowError):
                 return times.ns_of_text(str(record.time), self._inference.timestamps.zone)
         return None
