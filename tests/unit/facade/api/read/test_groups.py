@@ -103,7 +103,8 @@ def test_groups_equal_those_of_a_naive_model(system, store, get, seed):
             for it in counted["distribution"]:
                 assert it["messages"] == sum(it["from"] <= number < it["to"] for number in numbers)
     for shape, messages in get("counts", by="@shape(path)", step="all")["counts"][0]["by"].items():
-        assert messages == get("counts", q=f'@shape(path)="{shape}"', step="all")["counts"][0]["messages"]
+        found = get("counts", q=f'@shape(path)="{shape}"', step="all")
+        assert (messages, None) == (found["counts"][0]["messages"], found.get("hint"))
 
 
 @pytest.mark.parametrize("scan_s", [math.inf, 0.0])
@@ -118,6 +119,15 @@ def test_a_rare_slow_group_is_first_among_very_many(system, store, get, scan_s):
     assert ("~slow", 1) == next(iter(step["by"].items()))
     assert ("p99.9", 900) == (answer["sort"], step["stats_by"]["~slow"]["p99.9"])
     assert (44_000 - sum(step["by"].values()), 6) == (step["rest"]["stats"]["count"], step["rest"]["stats"]["max"])
+
+
+def test_extracted_fields_are_dimensions(store, get):
+    """They have shapes, too."""
+    store({"_msg": f"GET /a/{n} took {n} ms"} for n in range(1, 5))
+    query = '* | extract "<verb> <url> took <ms> ms" | @shape(url)="/a/*" ms>1'
+    (group,) = get("counts", q=query, group="verb,@shape(url),@shape(msg)", of="ms")["counts"][0]["groups"]
+
+    assert (["GET", "/a/*", "GET /a/* took * ms"], 9) == (group["values"], group["stats"]["sum"])
 
 
 def test_the_rest_of_by_includes_the_messages_without_a_value(store, get):
