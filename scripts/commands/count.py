@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, tzinfo
@@ -22,6 +23,8 @@ from scripts.commands.shifts import groups_of, shifts
 from scripts.commands.terminal import Terminal, form_option
 
 NAMED_SHIFTS = 5  # limit on the notes about changes
+DISPENSABLE = ("min", "sum", "p90", "mean", "max")  # statistics that a narrow terminal leaves out, in this order
+SHORTEST_BAR = 4  # columns
 
 
 @click.command(cls=SearchCommand)
@@ -94,16 +97,34 @@ def fields(terminal: Terminal, /, search: Parameters, top: int, **given: str | N
 
 
 def _print_steps(steps: Sequence[Step], dimensions: Sequence[str], sort: str, zone: tzinfo) -> None:
-    """Print a row for each step and group, with a bar for what they are sorted by."""
-    labels = [*(["time"] if any(step.time for step in steps) else []), *map(_cell, dimensions)]
+    """Print a row for each step and group. Its bar shows what they are sorted by, or how the median changes."""
+    has_times = any(step.time for step in steps)
     statistics = list(dict.fromkeys(name for step in steps for name in step.stats if name != "count"))
+    header = [*(["time"] if has_times else []), *map(_cell, dimensions), "messages", *statistics]
+    labels, charted = len(header) - len(statistics) - 1, sort or ("p50" if has_times and "p50" in statistics else "")
     cells, lengths = [], []
     for step in steps:
         time = [step.time.astimezone(zone).isoformat()] if step.time else []
         for values, number, stats in _rows(step, len(dimensions)):
             cells.append([*time, *values, str(number), *(_figure(stats.get(name)) for name in statistics)])
-            lengths.append(stats.get(sort, 0) if sort else number)
-    _print_table(labels, ["messages", *statistics], cells, lengths)
+            lengths.append(stats.get(charted, 0) if charted else number)
+    omitted = []
+    if sys.stdout.isatty() and has_times and _is_too_wide(header, cells):
+        cells = [[row[0][:19].replace("T", " ").removesuffix(":00"), *row[1:]] for row in cells]
+    for name in DISPENSABLE if sys.stdout.isatty() else ():
+        if name in statistics and name != sort and _is_too_wide(header, cells):
+            index = header.index(name, labels)
+            omitted.append(name)
+            for row in (header, *cells):
+                del row[index]
+    _print_table(header[:labels], header[labels:], cells, lengths, charted)
+    if omitted:
+        notify("note", f"a wider terminal, or -o json, also shows {', '.join(omitted)}")
+
+
+def _is_too_wide(header: list[str], cells: list[list[str]]) -> bool:
+    widths = (max(map(len, column)) + 2 for column in zip(header, *cells, strict=True))
+    return sum(widths) + SHORTEST_BAR > shutil.get_terminal_size().columns
 
 
 def _print_distributions(steps: Sequence[Step], field: str, zone: tzinfo) -> None:
@@ -119,15 +140,15 @@ def _print_distributions(steps: Sequence[Step], field: str, zone: tzinfo) -> Non
 
 
 def _print_table(
-    labels: Sequence[str], figures: Sequence[str], cells: list[list[str]], lengths: Sequence[float]
+    labels: Sequence[str], figures: Sequence[str], cells: list[list[str]], lengths: Sequence[float], charted: str = ""
 ) -> None:
     """Print columns of labels and figures; on a terminal, with a bar of some length in each row."""
     if not sys.stdout.isatty():
         output.rows([*labels, *figures], cells)
         return
     columns = [Column(name, overflow="fold") for name in labels]
-    columns += [Column(name, justify="right", overflow="fold") for name in figures]
-    table = Table(*columns, Column(ratio=1), box=None, pad_edge=False, expand=True)
+    columns += [Column(name, justify="right", no_wrap=True) for name in figures]
+    table = Table(*columns, Column(charted, ratio=1), box=None, pad_edge=False, expand=True)
     longest = max(lengths, default=0)
     for row, length in zip(cells, lengths, strict=True):
         table.add_row(*row, Bar(longest, 0, length, width=output.BAR_COLUMNS, color="blue"))

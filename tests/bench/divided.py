@@ -27,7 +27,10 @@ QUESTIONS = {
     "a count": ("counts", {"q": COMMON, "step": "30m", "by": "service"}),
     "a shorter count": ("counts", {"q": "status>=200", "step": "all", "by": "kubernetes.pod", "of": "status"}),
     "groups of two fields": ("counts", {"step": "30m", "group": "service,@level"}),
-    "shapes by a percentile": ("counts", {"step": "all", "group": "@shape(path)", "of": "status", "sort": "p95"}),
+    "shapes by a percentile": (
+        "counts",
+        {"step": "all", "group": "@shape(kubernetes.pod)", "of": "status", "sort": "p95"},
+    ),
 }
 
 

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from scripts.client import Client
+from tests.cluster.interface.test_searching import on_terminal
 from tests.support.commands import objects, run, url
 
 BEGIN = datetime(2025, 3, 4, 12, tzinfo=UTC)
@@ -49,6 +50,14 @@ def test_one_count_names_the_endpoint_that_became_slow_and_the_moment(log):
     assert (["time", "@shape(path)", "messages"], 30_000) == (header[:3], sum(int(row[2]) for row in rows))
     assert {"/api/orders/*", "/api/users/*", "/search", "/api/report"} == {row[1] for row in rows}
     assert re.search(r"/api/orders/\* is 2[4-6] times higher .* 2025-03-04T13:40:00", note), note
+
+
+def test_a_terminal_has_one_line_for_each_row_and_bars_for_the_median(log):
+    """It is too narrow for all statistics."""
+    shown = on_terminal(log, "count", "--by", "@shape(path)", "--of", "rt", "--step", "1h", *RANGE)
+    bars = [line.count("█") for line in shown.splitlines() if re.search(r":00 .*/api/orders/\*", line)]
+
+    assert (3, 0, True, True) == (len(bars), bars[0], bars[-1] > 0, "wider terminal" in shown)
 
 
 def test_groups_are_sorted_by_a_statistic_in_every_form(log):

@@ -9,6 +9,7 @@ import pyarrow as pa
 import pytest
 
 from common.query.value_shapes import shape_of
+from facade.api.read.groups import MERGERS
 from nodes.storage.segments import strings
 
 SHAPES = {
@@ -128,6 +129,18 @@ def test_extracted_fields_are_dimensions(store, get):
     (group,) = get("counts", q=query, group="verb,@shape(url),@shape(msg)", of="ms")["counts"][0]["groups"]
 
     assert (["GET", "/a/*", "GET /a/* took * ms"], 9) == (group["values"], group["stats"]["sum"])
+
+
+def test_similar_values_are_merged_before_the_first_groups_are_chosen(monkeypatch, store, get):
+    """In all steps, and with their numbers."""
+    monkeypatch.setitem(MERGERS, "host", lambda messages: {value: value[0] for value in messages})
+    store([{"host": host, "n": 1} for host in ("a1", "a2", "a3", "b", "b")] * 3, every_ms=200)
+    steps = get("counts", group="host,absent", of="n", top=1, step="1s")["counts"]
+
+    listed = [
+        (group["values"], group["stats"]["sum"], step["rest"]["messages"]) for step in steps for group in step["groups"]
+    ]
+    assert [(["a", None], 3, 2)] * 3 == listed
 
 
 def test_the_rest_of_by_includes_the_messages_without_a_value(store, get):
