@@ -12,7 +12,6 @@ from typing import Any
 from common import times
 
 LINE_CHARACTERS = 65_536  # a longer line is only text, which bounds the time that one line takes
-CACHED_PAIRS, CACHED_CHARACTERS = 4_096, 100  # most pairs are short, and repeat from line to line
 
 _QUOTED = r'[^"\\]*+(?:\\.[^"\\]*+)*+'
 _ACCESS = re.compile(
@@ -26,11 +25,13 @@ _ACCESS = re.compile(
     re.ASCII,
 )
 _NAME = r"[A-Za-z_@][\w.@/-]{0,99}+"
-_PAIR = rf'{_NAME}=(?:"{_QUOTED}"|(?!")\S*+)'
-_PAIRS = re.compile(rf"({_PAIR})(?:\s++|\Z)|.++", re.ASCII | re.DOTALL)  # anything else gives an empty text
-_TRAILING = re.compile(rf'({_PAIR})|(?:[^\s"]++|"{_QUOTED}"?)++', re.ASCII)
+_PAIR = (  # its groups are the name, and the value as one of: an integer, a fraction, a plain text, a word, any text
+    rf"({_NAME})=(?:(0|-?[1-9]\d{{0,14}}+)(?!\S)|(-?(?:0|[1-9]\d{{0,14}}+)\.\d{{1,15}}+)(?!\S)"
+    rf'|"([^"\\]*+)"|(?!")(\S*+)|"({_QUOTED})")'
+)
+_PAIRS = re.compile(rf"{_PAIR}(?:\s++|\Z)|.++", re.ASCII | re.DOTALL)  # anything else has no name
+_TRAILING = re.compile(rf'{_PAIR}|(?:[^\s"]++|"{_QUOTED}"?)++', re.ASCII)
 _STARTS_WITH_PAIR = re.compile(f"{_NAME}=", re.ASCII)
-_NUMBER = re.compile(r"-?(?:0|[1-9]\d{0,14})(\.\d{1,15})?", re.ASCII)
 _NOT_A_QUANTITY = re.compile(r"(?:version|(?<![a-z])(?:v|ver|release|id))\Z", re.IGNORECASE)  # 1.10 is not 1.1
 _LEVEL_NAME = re.compile("level|lvl|severity|priority|@l", re.IGNORECASE)
 _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
@@ -58,9 +59,9 @@ def access_line(line: str) -> tuple[dict[str, Any], int | str] | None:
         "agent": None if agent == "-" else agent or None,
     }
     if rest:
-        for name, value in map(_pairs.__getitem__, filter(None, _TRAILING.findall(rest))):
+        for name, value in _fields_of(_TRAILING.findall(rest)).items():
             # A server may log a header without quotes, so a pair neither replaces a field nor sets the level.
-            if name not in fields and value != "-" and not _is_level_name(name):
+            if name and name not in fields and value != "-" and not _is_level_name(name):
                 fields[name] = value
     if minute:
         time = start_ns + int(second) * 10**9 if (start_ns := _minute_ns(minute, offset)) else ""
@@ -72,37 +73,24 @@ def logfmt_line(line: str) -> dict[str, Any] | None:
     if len(line) > LINE_CHARACTERS or not _STARTS_WITH_PAIR.match(line):
         return None
     pairs = _PAIRS.findall(line)
-    if len(pairs) == 1 or not pairs[-1]:
-        return None
-    fields = dict(map(_pairs.__getitem__, pairs))
-    if len(fields) < len(pairs):  # the first of equal names wins: a later one may be part of an unquoted value
-        fields.update(map(_pairs.__getitem__, reversed(pairs)))
-    return fields
+    return _fields_of(pairs) if len(pairs) > 1 and pairs[-1][0] else None
 
 
-class _PairCache(dict[str, tuple[str, Any]]):
-    """The name and the value of a `name=value`. Numbers and booleans without quotes get their type."""
-
-    def __missing__(self, text: str) -> tuple[str, Any]:
-        name, _, written = text.partition("=")
-        value: Any
-        if written[:1] == '"':
-            value = _ESCAPE.sub(_unescaped, written[1:-1]) if "\\" in written else written[1:-1]
-        elif not (number := _NUMBER.fullmatch(written)):
-            value = _BOOLEANS.get(written, written)
-        elif number[1]:
-            value = float(written) if _is_quantity(name) else written
+def _fields_of(pairs: list[tuple[str, ...]]) -> dict[str, Any]:
+    """The first of equal names wins, because a later one may be part of a value that lacks its quotes."""
+    fields: dict[str, Any] = {}
+    for name, integer, fraction, plain, word, escaped in pairs:
+        if name in fields:
+            continue
+        if word:
+            fields[name] = _BOOLEANS.get(word, word)
+        elif integer:
+            fields[name] = int(integer)
+        elif fraction:
+            fields[name] = float(fraction) if _is_quantity(name) else fraction
         else:
-            value = int(written)
-        pair = name, value
-        if len(text) <= CACHED_CHARACTERS:
-            if len(self) >= CACHED_PAIRS:
-                self.clear()
-            self[text] = pair
-        return pair
-
-
-_pairs = _PairCache()
+            fields[name] = _ESCAPE.sub(_unescaped, escaped) if escaped else plain
+    return fields
 
 
 def _unescaped(escape: re.Match[str]) -> str:

@@ -29,11 +29,16 @@ PREFIX = re.compile(
     r"(?:(?P<stream>stdout|stderr) [FP](?: |\Z))?",
     re.ASCII,
 )
+# A pattern, also for RE2, that finds at least the lines that `unwrapped` changes.
+MAY_WRAP = r"^(?:\d{4}-\S+ )?(?:\s*\{|std(?:out|err) |(?:[\w.@/-]+=.*)?(?:msg|message)=)"
+_may_wrap = re.compile(MAY_WRAP, re.ASCII).match
 _decode = json.JSONDecoder(strict=False).decode
 
 
 def unwrapped(line: str) -> tuple[str, dict[str, Any]]:
     """The innermost message of a line, and the other members of its wrappers. Any other line is its own message."""
+    if not _may_wrap(line):
+        return line, {}
     text, others = line, dict[str, Any]()
     for _ in range(LAYERS):
         prefix = PREFIX.match(text)

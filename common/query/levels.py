@@ -4,6 +4,8 @@ import functools
 import re
 from collections.abc import Mapping
 
+from common.lines.wrappers import MAY_WRAP, unwrapped
+
 LEVELS = TRACE, DEBUG, INFO, WARN, ERROR, FATAL = ("trace", "debug", "info", "warn", "error", "fatal")
 START_CHARACTERS = 120  # of a text are searched for a level: enough for a time, a host and a thread before it
 
@@ -93,16 +95,20 @@ CRASH_CHARACTERS = 2_000  # of a text are searched for a stack frame
 # An RE2 pattern that finds at least the same texts, so that scans can rule out most others without Python.
 MAY_NAME_LEVEL = (
     rf"^(?:[IWEF<]\d|\d\d-\d\d |{_FATAL_START}|{_ERROR_START})|[\x1b\n]|DBG|INF|WRN|FTL|LOG:|PHP "
-    rf"|(?i:{_WORDS}|err|crit|alert|emerg|level|lvl|severity)"
+    rf"|(?i:{_WORDS}|err|crit|alert|emerg|level|lvl|severity)|{MAY_WRAP}"
 )
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 
 def level_of(text: str, fields: Mapping[str, object]) -> str:
     """One of LEVELS, or "" if the message has no recognisable level."""
-    for name, kind in level_fields(tuple(fields)):
-        if level := _level_of_value(str(fields[name])[:40], kind):
-            return level
+    if level := _level_in(fields):
+        return level
+    text, members = unwrapped(text)  # a line has the same level whether or not it was split
+    if isinstance(log := members.get("log"), dict):
+        members["log.level"] = log.get("level")
+    if members and (level := _level_in({name: members[name] for name in members if _kind(name) in _FIELDS})):
+        return level
     if crash := _CRASH.match(text, 0, CRASH_CHARACTERS):
         return FATAL if crash[1] else ERROR
     start = _COLOUR.sub("", text[: 2 * START_CHARACTERS])
@@ -118,8 +124,19 @@ def level_of(text: str, fields: Mapping[str, object]) -> str:
 @functools.lru_cache(maxsize=256)
 def level_fields(names: tuple[str, ...]) -> list[tuple[str, str]]:
     """The names that may hold a level, each with its key in _FIELDS, in the order of precedence."""
-    kinds = [(name, kind) for name in names if (kind := name.lower().translate(_PUNCTUATION)) in _FIELDS]
+    kinds = [(name, kind) for name in names if (kind := _kind(name)) in _FIELDS]
     return sorted(kinds, key=lambda pair: (list(_FIELDS).index(pair[1]), pair[0]))
+
+
+def _kind(name: str) -> str:
+    return name.lower().translate(_PUNCTUATION)
+
+
+def _level_in(fields: Mapping[str, object]) -> str:
+    for name, kind in level_fields(tuple(fields)):
+        if level := _level_of_value(str(fields[name])[:40], kind):
+            return level
+    return ""
 
 
 @functools.lru_cache(maxsize=256)

@@ -9,10 +9,10 @@ from common import times
 from common.errors import RequestError
 from common.lines.decoding import text_lines
 from common.lines.timestamps import Timestamps
-from facade.api.ingest.inference import Inference, Inferred
+from facade.api.ingest.inference import Inference
 from facade.api.ingest.lines import LineReader
 from facade.api.ingest.logfile import LineCounts, LogFile
-from facade.api.ingest.records import LogRecord
+from facade.api.ingest.records import Item, LogRecord, RecordRun
 from scripts.api import ApiError
 from scripts.client import Client
 from scripts.client.keys import new_key
@@ -68,8 +68,10 @@ class ParsingSender:
         if count := self.counts.broken_json:
             yield f"{count} {'line is' if count == 1 else 'lines are'} broken JSON, and stored as text"
 
-    def _store(self, inferred: Iterable[Inferred]) -> Iterator[dict[str, Any]]:
-        records = [record for record in self._reader.read_all(inferred) if record]
+    def _store(self, inferred: Iterable[Item]) -> Iterator[dict[str, Any]]:
+        records: list[Item] = []
+        for item in filter(None, self._reader.read_all(inferred)):
+            records += item.records() if isinstance(item, RecordRun) else [item]
         lines = (self._line(record) for record in records if isinstance(record, LogRecord))
         results = self._client.store(lines, are_records=True, may_repeat=self._may_repeat)
         for record in records:

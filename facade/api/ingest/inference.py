@@ -61,7 +61,7 @@ class Inference:
             elif _BATCH.match(text):
                 yield RequestError('a batch is not valid JSON like {"logs":[{"msg":"disk full"}]}')
             else:
-                yield LogRecord(text, {}, time_ns, reading=Reading.ENTRY, dated=Dated.GUESSED)
+                yield LogRecord(text, {}, time_ns, dated=Dated.GUESSED)
 
     def of_value(self, value: object) -> Iterator[Inferred]:
         """The records of a JSON value: one record, an array, or an object that wraps an array.

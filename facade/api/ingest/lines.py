@@ -113,8 +113,7 @@ class LineReader:
                 if prefix["stream"] and rest.strip():
                     _add(record, {"stream": prefix["stream"]})
                     text = rest
-                    if reading is Reading.ENTRY:  # a runtime's file is read alike, whether it is CRI's or Docker's
-                        record.text, reading = text, Reading.DOCKER
+                    reading = Reading.KEEP
                     continue
             first = rest.partition("\n")[0]
             if access := access_line(first):

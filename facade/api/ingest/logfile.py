@@ -11,7 +11,7 @@ from common.lines.traces import EntryJoiner, LogEntry
 from facade.api.ingest.containers import ContainerLines, cri_line
 from facade.api.ingest.inference import Inference, Inferred, json_in
 from facade.api.ingest.lines import LineReader
-from facade.api.ingest.records import LogRecord
+from facade.api.ingest.records import Item, LogRecord, RecordRun
 from facade.api.ingest.turns import checkpoint
 
 _NOT_A_TITLE = re.compile(r'"?sep=.|#TYPE ')  # what Excel and PowerShell put above a header
@@ -45,33 +45,34 @@ class LogFile:
     def __init__(self, inference: Inference, counts: LineCounts, *, joins_containers: bool = True) -> None:
         self._inference, self._counts, self._joins_containers = inference, counts, joins_containers
         self._joiner = EntryJoiner(inference.timestamps, self._time_of_record)
+        self._reader = LineReader(inference.timestamps)
         self._containers = ContainerLines()
         self._table: Table | None = None
         self._has_started = self._is_in_container = False
         self.latest_time: object = None
 
-    def add(self, lines: list[str]) -> Iterator[Inferred]:
+    def add(self, lines: list[str]) -> Iterator[Item]:
         """Take the next lines. The first ones decide whether the file is a table."""
         return self._counted(self._of_lines(lines))
 
-    def pause(self) -> Iterator[Inferred]:
+    def pause(self) -> Iterator[Item]:
         """Yield the entry that waits for further lines, because none has come for a while."""
         yield from self._counted(self._inference.of_entries(self._joiner.flush()))
         yield from self._counted(self._of_values(self._containers.pause()))
 
-    def forget_time(self) -> Iterator[Inferred]:
+    def forget_time(self) -> Iterator[Item]:
         """Pause, and give later undated lines the time of their arrival."""
         yield from self.pause()
         self._joiner.forget_time()
 
-    def end(self) -> Iterator[Inferred]:
+    def end(self) -> Iterator[Item]:
         """Yield all that is left."""
         yield from self._counted(self._of_values(self._containers.end()))
         yield from self.pause()
         if self._table:
             yield from self._counted(self._of_rows(self._table.end()))
 
-    def _of_lines(self, lines: list[str]) -> Iterator[Inferred]:
+    def _of_lines(self, lines: list[str]) -> Iterator[Item]:
         inference = self._inference
         if not self._has_started:
             self._has_started = True
@@ -87,10 +88,18 @@ class LogFile:
                 checkpoint()
                 yield from self._of_rows(self._table.add(line))
             return
+        for part in self._reader.in_runs(lines):
+            if isinstance(part, RecordRun):
+                yield from inference.of_entries(self._joiner.flush())
+                yield part
+            else:
+                yield from self._of_log(part)
+
+    def _of_log(self, lines: list[str]) -> Iterator[Inferred]:
         remaining = iter(lines)
         while True:
             wrapped: list[object] = []
-            yield from inference.of_entries(self._entries(remaining, wrapped))
+            yield from self._inference.of_entries(self._entries(remaining, wrapped))
             if not wrapped:
                 return
             yield from self._of_values(wrapped)
@@ -128,7 +137,7 @@ class LogFile:
             inference = replace(inference, msg_field=inference.msg_field and "message", time_field="")
         return map(inference.of_object, rows)
 
-    def _counted(self, records: Iterable[Inferred]) -> Iterator[Inferred]:
+    def _counted(self, records: Iterable[Item]) -> Iterator[Item]:
         """Look at each record after it was yielded: by then `LineReader` has given it the time inside its line."""
         for record in records:
             yield record
@@ -142,7 +151,7 @@ class LogFile:
 
     def _time_of_record(self, line: str) -> int | None:
         record = next(iter(self._inference.of_entries([LogEntry(line)])), None)
-        if isinstance(record, LogRecord) and LineReader(self._inference.timestamps).read(record).time:
+        if isinstance(record, LogRecord) and self._reader.read(record).time:
             with suppress(ValueError, OverflowError):
                 return times.ns_of_text(str(record.time), self._inference.timestamps.zone)
         return None

@@ -40,7 +40,6 @@ class Reading(enum.Enum):
     KEEP = enum.auto()  # it gives fields, and is stored as it is
     SPLIT = enum.auto()  # also, if it is a JSON object, the text inside it is stored in its place
     DOCKER = enum.auto()  # also, an object without a text is stored compactly, like a line of JSON in a file
-    ENTRY = enum.auto()  # it is an entry of a log file, which loses the prefix of a container runtime
 
 
 class Dated(enum.Enum):

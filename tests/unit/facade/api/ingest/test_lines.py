@@ -144,7 +144,9 @@ def meanings(http):
 
 
 @pytest.mark.parametrize("wrap", [None, _docker, _cri, _journal])
-@pytest.mark.parametrize("send", [_by_file, _by_fluent_bit, _by_filebeat, _by_loki, _by_otlp, _by_otlp_map, _by_command])
+@pytest.mark.parametrize(
+    "send", [_by_file, _by_fluent_bit, _by_filebeat, _by_loki, _by_otlp, _by_otlp_map, _by_command]
+)
 @pytest.mark.parametrize("seed", range(2))
 def test_a_line_means_the_same_by_every_route(http, seed, send, wrap):
     """Its text, time, level and fields do not depend on the protocol, on a wrapper, or on when a shipper read it."""
@@ -155,15 +157,16 @@ def test_a_line_means_the_same_by_every_route(http, seed, send, wrap):
     assert [meaning for _, meaning in samples] == meanings(http)
 
 
+@pytest.mark.parametrize("send", [_by_file, _by_command])
 @pytest.mark.parametrize("start", ["192.0.2.1", "ts="])
-def test_a_long_file_of_one_format_is_read_as_its_single_lines(http, start):
-    """A stack trace still joins the line before it."""
+def test_a_long_file_of_one_format_is_read_as_its_single_lines(http, send, start):
+    """An undated line among them gets the time of the line before it."""
     rng = random.Random(0)
     samples = [sample(rng, START + timedelta(seconds=number)) for number in range(5_000)]
     lines, expected = map(list, zip(*[pair for pair in samples if pair[0].startswith(start)][:90], strict=True))
-    lines[40] += (trace := "\n\tat shop.Pay.charge(Pay.java:10)")
-    expected[40] = (expected[40][0] + trace, *expected[40][1:])
-    _by_file(http, lines)
+    lines.insert(41, "restarted")
+    expected.insert(41, ("restarted", expected[40][1], None, {}))
+    send(http, lines)
 
     assert expected == meanings(http)
 
@@ -226,7 +229,7 @@ def test_a_doubtful_time_does_not_replace_that_of_the_shipper(system, members):
     ("members", "level"),
     [
         ({"timestamp": "2025-11-24 08:00:00.000 UTC", "error_severity": "ERROR"}, "error"),
-        ({"timestamp": "2025-11-24 08:00:00.000 CET", "error_severity": "LOG"}, "info"),
+        ({"timestamp": "2025-11-24 09:00:00.000 CET", "error_severity": "LOG"}, "info"),
         ({"t": {"$date": {"$numberLong": "1763971200000"}}, "s": "D2", "c": "-", "ctx": "main"}, "debug"),
         ({"date": AT, "service": "shop", "status": "error"}, "error"),
         ({"date": AT, "service": "shop", "status": "error", "severity": "info"}, "info"),
