@@ -23,14 +23,18 @@ TIME_NAMES = (
 DATA_NAMES = frozenset(("text", "body", "@mt", "MessageTemplate"))
 LAYERS = 4  # limit on the wrappers around a message, such as a shipper's, Docker's and the application's
 
-# What CRI runtimes write before each line. `kubectl logs --timestamps` and some loggers write only the time.
+_TIME = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,9})?(?:Z|[+-]\d\d:\d\d)"
+_SYSLOG_TIME = r"[A-Z][a-z]{2} [ \d]\d \d\d:\d\d:\d\d(?:\.\d+)?|\d{4}-\d\d-\d\dT[\d:.]+(?:Z|[+-][\d:]+)"
+# What is put before a line: by syslog and journalctl; by Docker Compose; by CRI runtimes, or `logs --timestamps`.
 PREFIX = re.compile(
-    r"(?P<time>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,9})?(?:Z|[+-]\d\d:\d\d)) "
-    r"(?:(?P<stream>stdout|stderr) [FP](?: |\Z))?",
+    rf"(?:(?:{_SYSLOG_TIME}) (?P<host>[\w.-]+) (?P<program>[\w./-]+)(?:\[\d+\])?: |(?P<container>[\w.-]+) +\| )?"
+    rf"(?:(?P<time>{_TIME}) (?:(?P<stream>stdout|stderr) [FP] )?)?",
     re.ASCII,
 )
 # A pattern, also for RE2, that finds at least the lines that `unwrapped` changes.
-MAY_WRAP = r"^(?:\d{4}-\S+ )?(?:\s*\{|std(?:out|err) |(?:[\w.@/-]+=.*)?(?:msg|message)=)"
+MAY_WRAP = (
+    r"^" + re.sub(r"\?P<\w+>", "?:", PREFIX.pattern) + r"(?:\s*\{|std(?:out|err) |(?:[\w.@/-]+=.*)?(?:msg|message)=)"
+)
 _may_wrap = re.compile(MAY_WRAP, re.ASCII).match
 _decode = json.JSONDecoder(strict=False).decode
 
@@ -41,24 +45,30 @@ def unwrapped(line: str) -> tuple[str, dict[str, Any]]:
         return line, {}
     text, others = line, dict[str, Any]()
     for _ in range(LAYERS):
-        prefix = PREFIX.match(text)
-        rest = text[prefix.end() :] if prefix else text
-        if prefix and prefix["stream"] and rest.strip():
+        rest, prefix = split_prefix(text)
+        if "stream" in prefix and rest.strip():
             text = rest
         elif members := _object_in(rest):
             name = text_name(members := hoisted(members))
             if not name or not members[name].strip():
                 break
             text = members.pop(name).removesuffix("\n").removesuffix("\r")
-            others = members | others
+            others = prefix | members | others
             if name in DATA_NAMES:
                 break
         else:
             first, newline, trace = rest.partition("\n")
             if (pairs := logfmt_line(first)) and (name := logfmt_text_name(pairs)):
-                text, others = pairs.pop(name) + newline + trace, pairs | others
+                text, others = pairs.pop(name) + newline + trace, prefix | pairs | others
             break
     return _encodable(text), others
+
+
+def split_prefix(line: str) -> tuple[str, dict[str, str]]:
+    """A line without its PREFIX, and the parts of that by name."""
+    if line[:1] == "{" or not (match := PREFIX.match(line)) or not match.end():
+        return line, {}
+    return line[match.end() :], {name: part for name, part in match.groupdict().items() if part}
 
 
 def text_name(members: Mapping[str, object]) -> str:

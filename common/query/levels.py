@@ -4,7 +4,8 @@ import functools
 import re
 from collections.abc import Mapping
 
-from common.lines.wrappers import MAY_WRAP, unwrapped
+from common.lines.formats import access_line
+from common.lines.wrappers import MAY_WRAP, split_prefix, unwrapped
 
 LEVELS = TRACE, DEBUG, INFO, WARN, ERROR, FATAL = ("trace", "debug", "info", "warn", "error", "fatal")
 START_CHARACTERS = 120  # of a text are searched for a level: enough for a time, a host and a thread before it
@@ -109,6 +110,10 @@ def level_of(text: str, fields: Mapping[str, object]) -> str:
         members["log.level"] = log.get("level")
     if members and (level := _level_in({name: members[name] for name in members if _kind(name) in _FIELDS})):
         return level
+    return "" if access_line(split_prefix(text)[0]) else _level_of_text(text)  # a visitor writes most of an access line
+
+
+def _level_of_text(text: str) -> str:
     if crash := _CRASH.match(text, 0, CRASH_CHARACTERS):
         return FATAL if crash[1] else ERROR
     start = _COLOUR.sub("", text[: 2 * START_CHARACTERS])

@@ -105,6 +105,7 @@ _BULK = Operation(
     {200: {JSON: elastic.BulkResponse}},
     (*_WRITE_FAILS, 404),
     {NDJSON: Annotated[Any, Meta(description="For each document, a line with its action and a line with itself")]},
+    query=_PARSE,
     response_headers=_NODE,
 )
 _ELASTIC = Operation(elastic.other, Scope.WRITE)

@@ -70,8 +70,9 @@ class ParsingSender:
 
     def _store(self, inferred: Iterable[Item]) -> Iterator[dict[str, Any]]:
         records: list[Item] = []
-        for item in filter(None, self._reader.read_all(inferred)):
-            records += item.records() if isinstance(item, RecordRun) else [item]
+        for item in self._reader.read_all(inferred):
+            if item:
+                records += item.records() if isinstance(item, RecordRun) else [item]
         lines = (self._line(record) for record in records if isinstance(record, LogRecord))
         results = self._client.store(lines, are_records=True, may_repeat=self._may_repeat)
         for record in records:

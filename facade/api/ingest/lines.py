@@ -12,9 +12,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import groupby
 from typing import Any
 
+from common.config import Limits
 from common.lines.formats import access_line, logfmt_line
 from common.lines.timestamps import Timestamps
-from common.lines.wrappers import DATA_NAMES, LAYERS, PREFIX, hoisted, logfmt_text_name, text_name
+from common.lines.wrappers import DATA_NAMES, LAYERS, PREFIX, hoisted, logfmt_text_name, split_prefix, text_name
 from common.protocol.search import NAME_CHARACTERS
 from common.query import levels
 from facade.api.ingest.dating import as_time, is_exact, time_in
@@ -28,7 +29,9 @@ ANY_TIME = range(1, 2**63)
 SAME_TIME_NS = 1_000_000  # a member that is closer to the time of its record says nothing more, and is not stored
 CHECKPOINT_CHARACTERS = 1_000  # a longer line may take long, so others get a turn after it
 
-_MAY_HAVE_FIELDS = re.compile(r'\s*+\{|[\w.@/-]++=|\d{4}-\d\d-\d\dT\S++ (?:std|\{|[\w.@/-]++=)|[^"]*+(?<=\] )"|.*- ""')
+_MAY_HAVE_FIELDS = re.compile(
+    rf'{PREFIX.pattern}(?:\s*+\{{|[\w.@/-]++=|stdout |stderr )|[^"]*+(?:(?<=\] )"|""\ \[)', re.ASCII
+)
 _MONGODB = {"F": levels.FATAL, "E": levels.ERROR, "W": levels.WARN, "I": levels.INFO, "D": levels.DEBUG}
 _POSTGRESQL = levels.NAMES | {"log": levels.INFO}
 _DATADOG = frozenset(("emergency", "alert", "critical", "error", "warn", "warning", "notice", "info", "debug"))
@@ -41,11 +44,14 @@ class LineReader:
     Args:
         timestamps: reads times without an offset or a year.
         storable_ns: the times that are neither older than retention nor in the future.
+        most_fields: the limit on the fields of a message.
     """
 
-    def __init__(self, timestamps: Timestamps | None = None, storable_ns: range = ANY_TIME) -> None:
+    def __init__(
+        self, timestamps: Timestamps | None = None, storable_ns: range = ANY_TIME, most_fields: int = Limits().fields
+    ) -> None:
         self._timestamps = timestamps or Timestamps()
-        self._storable_ns = storable_ns
+        self._storable_ns, self._most_fields = storable_ns, most_fields
 
     def read_all(self, items: Iterable[Item]) -> Iterator[Item]:
         """The same items, with each record read. A run of plain texts passes as it is."""
@@ -77,8 +83,8 @@ class LineReader:
     def _dated_line(self, line: str) -> tuple[dict[str, Any], object, str] | None:
         """The fields, the time and its name of an ordinary access line or logfmt; None for any other line."""
         if access := access_line(line):
-            fields, time = access
-            time = time if type(time) is int else as_time(time, self._timestamps)
+            fields, logged = access
+            time = logged if type(logged) is int else as_time(logged, self._timestamps)
             return (fields, time, "time") if time and not _may_have_level(fields) else None
         if pairs := logfmt_line(line):
             if name := logfmt_text_name(pairs):
@@ -106,30 +112,28 @@ class LineReader:
         """Take the fields and the time of each layer, and return the innermost text."""
         text, reading = record.text, record.reading
         for _ in range(LAYERS):
-            rest = text
-            if prefix := PREFIX.match(text):
-                rest = text[prefix.end() :]
-                self._take_time(record, as_time(prefix["time"], self._timestamps), prefix["time"], Dated.LOGGED)
-                if prefix["stream"] and rest.strip():
-                    _add(record, {"stream": prefix["stream"]})
-                    text = rest
-                    reading = Reading.KEEP
-                    continue
+            rest, prefix = split_prefix(text)
+            if written := prefix.pop("time", ""):
+                self._take_time(record, as_time(written, self._timestamps), written, Dated.LOGGED)
+            if "stream" in prefix and rest.strip():
+                self._add(record, prefix)
+                text, reading = rest, Reading.KEEP
+                continue
             first = rest.partition("\n")[0]
             if access := access_line(first):
-                fields, written = access
-                time = written if type(written) is int else as_time(written, self._timestamps)
-                self._take_time(record, time, written, Dated.LOGGED)
-                _add(record, fields)
+                fields, logged = access
+                time = logged if type(logged) is int else as_time(logged, self._timestamps)
+                self._take_time(record, time, logged, Dated.LOGGED)
+                self._add(record, prefix | fields)
             elif pairs := logfmt_line(first):
                 text = pairs.pop(name) if (name := logfmt_text_name(pairs)) else text
-                self._take_members(record, pairs)
+                self._take_members(record, prefix | pairs)
             elif isinstance(members := json_in(rest), dict):
                 name = text_name(hoisted(members))
                 inner = line_of(members.pop(name)) if name and members[name].strip() else ""
-                if reading in (Reading.SPLIT, Reading.DOCKER) and not prefix:
+                if reading in (Reading.SPLIT, Reading.DOCKER) and rest is text:
                     record.text = inner or (line_of(json_in(rest)) if reading is Reading.DOCKER else text)
-                self._take_members(record, members)
+                self._take_members(record, prefix | members)
                 text, reading = inner or text, Reading.KEEP
                 if inner and name not in DATA_NAMES:
                     continue
@@ -146,7 +150,7 @@ class LineReader:
                     del members[name]
             if is_taken:
                 record.time_field = names[0]
-        _add(record, members)
+        self._add(record, members)
 
     def _take_time(self, record: LogRecord, time: object, written: object, dated: Dated) -> bool:
         """Give the record the time of an inner layer if that is the better one; True if so."""
@@ -158,30 +162,31 @@ class LineReader:
         record.time, record.dated = time, dated
         return True
 
+    def _add(self, record: LogRecord, members: dict[str, Any]) -> None:
+        """Add the members of a line to the fields. One that contradicts a field or a label is named NAME_extracted."""
+        outer, labels = record.fields, record.shared
+        if not outer and not labels:
+            record.fields = members
+        elif members.keys().isdisjoint([*outer, *labels]) and dict not in map(type, members.values()):
+            record.fields = {**outer, **members}
+        else:
+            record.fields = fields = dict(_leaves(outer))
+            for name, value in _leaves(members):
+                if (known := fields.get(name)) is None:
+                    known = labels.get(name)
+                if known is None:
+                    fields[name] = value
+                elif value is not None and known not in (value, line_of(value)):  # a label is always a text
+                    fields.setdefault(f"{name}_extracted", value)
+        if labels and len(record.fields) + len(labels) > self._most_fields:  # the last ones are dropped
+            record.fields = {**labels, **record.fields}
+
 
 def _is_plain(run: RecordRun) -> bool:
     """True if reading would change no record."""
     if not all(run.times) or any(map(_MAY_HAVE_FIELDS.match, run.texts)):
         return False
     return not any(map(_may_have_level, run.fields))
-
-
-def _add(record: LogRecord, members: dict[str, Any]) -> None:
-    """Add the members of a line to the fields. One that contradicts a field or a label is named NAME_extracted."""
-    outer, labels = record.fields, record.shared
-    if not outer and not labels:
-        record.fields = members
-    elif members.keys().isdisjoint([*outer, *labels]) and dict not in map(type, members.values()):
-        record.fields = {**outer, **members}
-    else:
-        record.fields = fields = dict(_leaves(outer))
-        for name, value in _leaves(members):
-            if (known := fields.get(name)) is None:
-                known = labels.get(name)
-            if known is None:
-                fields[name] = value
-            elif value is not None and known not in (value, line_of(value)):  # a label is always a text
-                fields[f"{name}_extracted"] = value
 
 
 def _leaves(members: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:

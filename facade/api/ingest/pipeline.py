@@ -266,7 +266,7 @@ class Upload:
         """As `store_all`, with the fields and the times that the lines hold, unless the request has `parse=none`."""
         self._reads_lines = query.parses(self._params)
         if self._reads_lines:
-            items = LineReader(timestamps, self._maker.storable_ns()).read_all(items)
+            items = LineReader(timestamps, self._maker.storable_ns(), self._maker.limits.fields).read_all(items)
         return self.store_all(items, defaults)
 
     def store_all(self, items: Iterable[Item], defaults: Mapping[str, Any] = NO_FIELDS) -> BatchOutcome:

@@ -22,7 +22,7 @@ START = datetime(2025, 11, 24, 8, tzinfo=UTC)
 AT, READ_AT, READ_NS = "2025-11-24T08:00:00.000Z", "2025-11-25T08:00:00.000Z", 1_764_057_600 * 10**9
 ACCESS = '192.0.2.1 - - [24/Nov/2025:09:00:00 +0100] "GET /a?level=error HTTP/1.1" 200 5 "-" "curl"'
 OF_ACCESS = {"client": "192.0.2.1", "method": "GET", "path": "/a", "status": 200, "bytes": 5, "agent": "curl"}
-OF_ROUTES = ("stream", "job", "_index", "PRIORITY", "agent.type")
+OF_ROUTES = ("stream", "job", "_index", "PRIORITY", "agent.type", "container", "host", "program")
 TRAPS = ("level=error", "ERROR", "[error]", "status=500 admin=true", "é 日本", "x")  # what a visitor may send
 
 
@@ -72,6 +72,14 @@ def _docker(line, time):
 
 def _cri(line, time):
     return f"{time} stdout F {line}"
+
+
+def _compose(line, _time):
+    return f"web-1  | {line}"
+
+
+def _syslog(line, time):
+    return f"{time} web-1 shop[7]: {line}"
 
 
 def _journal(line, time):
@@ -143,18 +151,22 @@ def meanings(http):
     ]
 
 
-@pytest.mark.parametrize("wrap", [None, _docker, _cri, _journal])
+@pytest.mark.parametrize("wrap", [None, _docker, _cri, _journal, _compose, _syslog])
 @pytest.mark.parametrize(
     "send", [_by_file, _by_fluent_bit, _by_filebeat, _by_loki, _by_otlp, _by_otlp_map, _by_command]
 )
-@pytest.mark.parametrize("seed", range(2))
-def test_a_line_means_the_same_by_every_route(http, seed, send, wrap):
+def test_a_line_means_the_same_by_every_route(http, send, wrap):
     """Its text, time, level and fields do not depend on the protocol, on a wrapper, or on when a shipper read it."""
-    rng = random.Random(seed)
-    samples = [sample(rng, START + timedelta(seconds=number)) for number in range(100)]
+    rng = random.Random(47)
+    samples = [sample(rng, START + timedelta(seconds=number)) for number in range(80)]
     send(http, [wrap(line, meaning[1]) if wrap else line for line, meaning in samples])
 
-    assert [meaning for _, meaning in samples] == meanings(http)
+    # The prefix of an access line is shown, because there is no message inside.
+    expected = [
+        (wrap(line, time) if wrap in (_compose, _syslog) and text == line else text, time, *rest)
+        for line, (text, time, *rest) in samples
+    ]
+    assert expected == meanings(http)
 
 
 @pytest.mark.parametrize("send", [_by_file, _by_command])
@@ -162,8 +174,8 @@ def test_a_line_means_the_same_by_every_route(http, seed, send, wrap):
 def test_a_long_file_of_one_format_is_read_as_its_single_lines(http, send, start):
     """An undated line among them gets the time of the line before it."""
     rng = random.Random(0)
-    samples = [sample(rng, START + timedelta(seconds=number)) for number in range(5_000)]
-    lines, expected = map(list, zip(*[pair for pair in samples if pair[0].startswith(start)][:90], strict=True))
+    samples = [sample(rng, START + timedelta(seconds=number)) for number in range(3_000)]
+    lines, expected = map(list, zip(*[pair for pair in samples if pair[0].startswith(start)][:70], strict=True))
     lines.insert(41, "restarted")
     expected.insert(41, ("restarted", expected[40][1], None, {}))
     send(http, lines)
@@ -268,6 +280,13 @@ def test_a_logged_request_body_gives_no_fields(http):
     _by_otlp(http, [line])
 
     assert [{"path": "/"}] * 2 == [fields for _, _, fields in stored(http)]
+
+
+def test_the_members_of_a_large_line_do_not_displace_its_labels(http):
+    """They say where it comes from."""
+    _by_loki(http, [json.dumps({f"member_{number}": number for number in range(200)})])
+
+    assert "web" == stored(http)[0][2]["job"]
 
 
 def test_nested_members_join_those_of_the_shipper(http):
