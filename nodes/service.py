@@ -23,6 +23,8 @@ from common.protocol.messages import (
     Append,
     Appended,
     Arrived,
+    Classified,
+    Classify,
     Code,
     Count,
     Counted,
@@ -215,6 +217,7 @@ class LoggingNode:
             Tail: (self._tail, TAIL_S + STEP_S),
             Count: (self._count, STEP_S),
             Survey: (self._survey, STEP_S),
+            Classify: (self._classify, STEP_S),
             Ping: (self._ping, STEP_S),
             Inspect: (lambda _: self.report(), STEP_S),
             Lookup: (self._health, STEP_S),
@@ -264,7 +267,7 @@ class LoggingNode:
         answer, limit_s = self._answers[type(request)]
         if isinstance(request, Append) and request.is_batch:
             limit_s = BATCH_S
-        is_client = isinstance(request, Append | Erase | Read | ReadSince | Tail | Count | Survey)
+        is_client = isinstance(request, Append | Erase | Read | ReadSince | Tail | Count | Survey | Classify)
         if is_client and (refusal := self._refusal()):
             return refusal
         self._serving += is_client
@@ -468,6 +471,10 @@ class LoggingNode:
 
     async def _survey(self, request: Survey) -> Surveyed:
         reply, vector = await self._consistent(request, lambda: self._journal.survey(request))
+        return structs.replace(reply, node=self._address, vector=vector)
+
+    async def _classify(self, request: Classify) -> Classified:
+        reply, vector = await self._consistent(request, lambda: self._journal.classify(request))
         return structs.replace(reply, node=self._address, vector=vector)
 
     async def _tail(self, request: Tail) -> Tailed:

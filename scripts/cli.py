@@ -23,6 +23,7 @@ from scripts.api import ApiError, field_options, own_errors
 from scripts.client import Client
 from scripts.client.client import TRUNCATED
 from scripts.commands.count import count, fields
+from scripts.commands.patterns import patterns
 from scripts.commands.read import FOLLOW_S, erase, get, read, tail
 from scripts.commands.search import query
 from scripts.commands.send import Duration, bench, send
@@ -45,7 +46,7 @@ __all__ = [
 ]
 
 SHELLS = ("bash", "zsh", "fish")
-CLIENT_COMMANDS = (send, read, tail, count, fields, get, erase, status, top, bench)
+CLIENT_COMMANDS = (send, read, tail, count, fields, patterns, get, erase, status, top, bench)
 WITH_ENGINE = ("cluster", "demo", "serve")  # the commands that have `--engine`
 # The commands that act on a host of `threefold serve` if one runs, or if `--data` names its folder.
 ON_SERVED_HOST = ("backup", "cluster", "export", "import", "restore")

@@ -26,6 +26,8 @@ from common.protocol.messages import (
     Append,
     Appended,
     Arrived,
+    Classified,
+    Classify,
     Count,
     Counted,
     Deregister,
@@ -89,6 +91,7 @@ Request = (
     | Tail
     | Count
     | Survey
+    | Classify
     | Describe
     | Join
     | Heartbeat
@@ -121,6 +124,7 @@ Reply = (
     | Tailed
     | Counted
     | Surveyed
+    | Classified
     | Description
     | ReplicaState
     | Replicated

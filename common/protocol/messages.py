@@ -22,6 +22,7 @@ from common.protocol.content import (
     Vector,
     text_bytes,
 )
+from common.protocol.forms import REPLY_FORMS, FormCount
 from common.protocol.packed import Packed
 from common.protocol.position import PositionText
 from common.protocol.search import NAME_CHARACTERS, NO_SEARCH, FieldName, Search, Wanted
@@ -326,7 +327,28 @@ class Survey(WireMessage, frozen=True, kw_only=True):
     brief: bool = False
 
 
-ScanRequest = Read | Count | Survey
+class Classify(WireMessage, frozen=True, kw_only=True):
+    """Asks a logging node for the forms of messages (`common.query.forms`), newest first. Answered by Classified.
+
+    Attributes:
+        after, before, search, session, ticket, scanners, brief: as in Read.
+        dated: False leaves out the times, trend and example of each form, which is faster.
+    """
+
+    newest_first: ClassVar[bool] = True
+    needs_scan: ClassVar[bool] = True
+
+    after: Cursor = ""
+    before: Cursor = ""
+    search: Search = NO_SEARCH
+    session: Vector = ()
+    dated: bool = True
+    ticket: Ticket = 0
+    scanners: Scanners = 0
+    brief: bool = False
+
+
+ScanRequest = Read | Count | Survey | Classify
 
 
 class Describe(WireMessage, frozen=True, kw_only=True):
@@ -502,6 +524,23 @@ class Surveyed(WireReply, frozen=True, kw_only=True):
     messages: Annotated[int, Meta(ge=0)]
     fields: Annotated[tuple[tuple[Wanted, SentSummary], ...], Meta(max_length=FIELD_NAMES)]
     has_more: bool
+    next: Cursor | None
+    vector: Vector = ()
+    node: Annotated[str, Meta(max_length=64)] = ""
+    cuts: Cuts = ()
+
+
+class Classified(WireReply, frozen=True, kw_only=True):
+    """The forms of all matches that a node has scanned.
+
+    Attributes:
+        forms: each once.
+        step_ms: the length of the steps of their trends.
+        next, vector, node, cuts: as in Surveyed.
+    """
+
+    forms: Annotated[tuple[FormCount, ...], Meta(max_length=REPLY_FORMS)]
+    step_ms: Annotated[int, Meta(ge=1)]
     next: Cursor | None
     vector: Vector = ()
     node: Annotated[str, Meta(max_length=64)] = ""

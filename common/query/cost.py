@@ -9,9 +9,10 @@ import time
 from collections import Counter
 
 from common.errors import OverrunError
-from common.query.tree import Condition, Regex, Subject, Term, Wildcard, compiled, terms
+from common.query.tree import Condition, Pattern, Regex, Subject, Term, Wildcard, compiled, terms
 
 FIELDS_PER_TEXT = 4  # reading so many fields takes about as long as searching the texts
+FORM_COST = 8  # of the forms of texts that have no index
 # Work is a cost times the bytes that are searched.
 STEP_WORK = 48_000_000  # of one step of a scan; at worst 0.35 s
 INLINE_WORK = 1_000_000  # limit on the work that a facade does without letting other requests run; at worst 7 ms
@@ -54,4 +55,6 @@ def cost_of(condition: Condition) -> int:
 
 def term_cost(term: Term) -> int:
     """The same for one term."""
+    if isinstance(term, Pattern):
+        return FORM_COST
     return max(1, compiled(term.expression).programsize // 2) if isinstance(term, Regex | Wildcard) else 1

@@ -12,7 +12,7 @@ import re
 from typing import Any, NoReturn
 
 from common.errors import QueryError
-from common.query import levels
+from common.query import forms, levels
 from common.query.text import composed, folded
 from common.query.tree import (
     EVERYTHING,
@@ -26,6 +26,7 @@ from common.query.tree import (
     Equals,
     Not,
     Or,
+    Pattern,
     Regex,
     Subject,
     Wildcard,
@@ -119,7 +120,7 @@ class _QueryParser:
             self._fail(f"expected a value after {operator[0]}", 'host=web-1, or "a==b" in quotes to search the text')
         match operator[0].removeprefix("!"):
             case "=":
-                condition = self._equality(subject)
+                condition = self._pattern() if name and subject == "@pattern" else self._equality(subject)
             case "~":
                 condition = self._regex(subject)
             case relation:
@@ -140,6 +141,13 @@ class _QueryParser:
         if len(parts) == 1:
             return Equals(subject, self._level(parts[0], start) if subject is Builtin.LEVEL else folded(parts[0]))
         return Wildcard(subject, tuple(map(folded, parts))) if any(parts) else Contains(subject, "")
+
+    def _pattern(self) -> Condition:
+        start, text = self._position, self._quoted()
+        if text is None or len(template := forms.parsed(text)) > forms.FORM_CHARACTERS:
+            reason = f"expected a pattern of at most {forms.FORM_CHARACTERS} characters in double quotes"
+            self._fail(reason, '@pattern="took <*> ms"', start)
+        return Pattern(Builtin.TEXT, template)
 
     def _regex(self, subject: Subject) -> Condition:
         start, example = self._position, 'msg~"fail(ed|ure)"'

@@ -4,6 +4,16 @@ from datetime import datetime, timedelta, tzinfo
 
 HOUR_MS = 3_600_000
 ALL_MS = 1_000 * 365 * 24 * HOUR_MS  # one step for the whole log
+TREND_STEPS = 60  # limit on the steps of a trend
+
+# Each divides the next, so a trend can be made coarser exactly.
+_TREND_STEPS_S = (1, 5, 10, 30, 60, 300, 600, 1_800, 3_600, 10_800, 21_600, 43_200, *(86_400 << n for n in range(20)))
+
+
+def trend_step_ms(first_ms: int, last_ms: int) -> int:
+    """The shortest step of a trend that covers two times."""
+    steps_ms = (1_000 * step_s for step_s in _TREND_STEPS_S)
+    return next(step_ms for step_ms in steps_ms if last_ms // step_ms - first_ms // step_ms < TREND_STEPS)
 
 
 def step_at(time_ms: int, step_ms: int, zone: tzinfo | None = None) -> tuple[int, int]:

@@ -15,6 +15,7 @@ from typing import Annotated, Any, Literal
 import re2
 from msgspec import Meta, Struct
 
+from common.query import forms
 from common.query.text import composed, folded
 
 NUMBER = r"[-+]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][-+]?[0-9]{1,3})?"  # a text that counts as a number
@@ -122,6 +123,20 @@ class Compare(Term, frozen=True):
         return bool(re.fullmatch(NUMBER, value) and RELATIONS[self.relation](convert(value), convert(self.number)))
 
 
+class Pattern(Term, frozen=True):
+    """The form of the value fits a template; see `common.query.forms`."""
+
+    template: Annotated[str, Meta(max_length=forms.FORM_CHARACTERS)]
+
+    def __post_init__(self) -> None:
+        if self.subject is not Builtin.TEXT:
+            raise ValueError("only texts have patterns")
+
+    def accepts(self, value: str) -> bool:
+        """Compute the form."""
+        return forms.fits(forms.form_of(value), self.template)
+
+
 class Not(Expression, frozen=True):
     """The operand is false."""
 
@@ -140,7 +155,7 @@ class Or(Expression, frozen=True):
     operands: "tuple[Condition, ...]"
 
 
-Condition = Contains | Equals | Wildcard | Regex | Compare | Not | And | Or
+Condition = Contains | Equals | Wildcard | Regex | Compare | Pattern | Not | And | Or
 EVERYTHING = And(())
 
 

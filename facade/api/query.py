@@ -74,7 +74,7 @@ def parse(parameters: Parameters, now_ns: int | None = None) -> Query:
     if (order := given.get("order", "asc").lower()) not in ("asc", "desc"):
         raise RequestError(f"order must be asc or desc, not {order[:40]!r}")
     cursor = message_id(given["after"], "after") if given.get("after") else ""
-    bounds = {name: _ms_of(given[name], name, now_ns) for name in ("from", "to") if name in given}
+    bounds = {name: ms_of(given[name], name, now_ns) for name in ("from", "to") if name in given}
     since = ids.last_id(bounds["from"] - 1) if "from" in bounds else ""
     until = ids.first_id(bounds["to"]) if "to" in bounds else ""
     newest_first = order == "desc"
@@ -195,7 +195,7 @@ def message_id(text: str, name: str) -> str:
     return lowered
 
 
-def _ms_of(text: str, name: str, now_ns: int | None) -> int:
+def ms_of(text: str, name: str, now_ns: int | None) -> int:
     """Milliseconds since 1970, rounded up: `from` then includes nothing earlier, and `to` excludes nothing earlier."""
     try:
         typed_ns = times.ns_of_typed(text, time.time_ns() if now_ns is None else now_ns)

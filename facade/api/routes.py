@@ -45,6 +45,7 @@ from facade.api.schema import (
     OtlpRequest,
     OtlpResponse,
     OtlpStatus,
+    PatternList,
     StoredMessage,
     StoredReply,
     Text,
@@ -205,6 +206,21 @@ ROUTES: Mapping[str, Route] = {
             query={
                 "name": (_Name, "Only this field"),
                 "top": (_Top, "Maximum values per field, by default 10"),
+                **_SELECTION,
+            },
+        ),
+    ),
+    "/v1/patterns": Route(
+        get=Operation(
+            read.list_patterns,
+            Scope.READ,
+            "listPatterns",
+            "The kinds of messages, each with its count, level, trend, example and query",
+            {200: {JSON: PatternList}},
+            (400, 414, 503),
+            query={
+                "new_since": (_Moment, "Only patterns that no match had before this time, not even before `from`"),
+                "top": (_Top, "Maximum patterns, by default 50"),
                 **_SELECTION,
             },
         ),

@@ -177,6 +177,46 @@ class FieldList(Struct, frozen=True):
     hint: Hint | UnsetType = UNSET
 
 
+class PatternExample(Struct, frozen=True):
+    """The newest message of a pattern."""
+
+    id: Id
+    time: Time
+    msg: Annotated[str, Meta(description="Its text, up to 4,000 characters")]
+
+
+class ListedPattern(Struct, frozen=True):
+    """A kind of messages."""
+
+    pattern: Annotated[str, Meta(description="Their text, with `<*>` for what varies")]
+    query: Annotated[str, Meta(description="The search of the request, narrowed to exactly these messages")]
+    messages: Annotated[int, Meta(description="Number of these messages")]
+    level: Annotated[str | None, Meta(description="The highest level among them; null if none has one")]
+    trend: Annotated[list[int], Meta(description="Their number in each step of time")]
+    first: Time
+    last: Time
+    example: Annotated[PatternExample | None, Meta(description="null if it was just removed, or time ran out")]
+
+
+class Trend(Struct, frozen=True, rename={"start": "from"}):
+    """The steps of time of all trends."""
+
+    start: Time
+    step_s: Annotated[int, Meta(description="Length of a step in seconds")]
+
+
+class PatternList(Struct, frozen=True):
+    """The kinds of the matching messages."""
+
+    messages: Annotated[int, Meta(description="Number of matches that were examined, with `new_since` since then")]
+    trend: Trend
+    patterns: Annotated[list[ListedPattern], Meta(description="At most `top` patterns, the most frequent first")]
+    more_patterns: Annotated[bool, Meta(description="Patterns were left out because of `top`")]
+    approximate: Annotated[bool, Meta(description="The answer is partial; `note` says how")]
+    note: Annotated[str, Meta(description="What was left out, in a sentence for people")] | UnsetType = UNSET
+    hint: Hint | UnsetType = UNSET
+
+
 class BatchResult(Struct, frozen=True):
     """The result for one message of a batch: id and time of a valid message, index and error of a failed one."""
 

@@ -38,6 +38,7 @@ from common.protocol.messages import (
     Append,
     Appended,
     Arrived,
+    Classify,
     Code,
     Count,
     Describe,
@@ -637,7 +638,7 @@ def _may_be_too_new(request: Request) -> bool:
     return (
         bool(request.search.tree)
         if isinstance(request, Read)
-        else isinstance(request, ReadSince | Erase | Count | Survey)
+        else isinstance(request, ReadSince | Erase | Count | Survey | Classify)
     )
 
 

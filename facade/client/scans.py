@@ -16,7 +16,7 @@ from typing import Generic, Self, TypeVar
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.messages import CUT_ROUNDS, SCANNERS, Counted, Page, Read, ScanRequest, Surveyed
+from common.protocol.messages import CUT_ROUNDS, SCANNERS, Classified, Counted, Page, Read, ScanRequest, Surveyed
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.scheduler import connection_closed, set_from_call
@@ -27,7 +27,7 @@ MOST_PARTS = 100  # a scan that has so many parts asks for no further cuts
 FEW_PARTS = 3  # while more have not started, a part that slightly exceeds its time is continued, not cut
 BRIEF_WORK = 0.25  # of a brief request, compared with a part
 
-ScanReply = TypeVar("ScanReply", Page, Counted, Surveyed)
+ScanReply = TypeVar("ScanReply", Page, Counted, Surveyed, Classified)
 
 
 @dataclass(eq=False)
@@ -49,7 +49,7 @@ class _ScanPart(Generic[ScanReply]):
         return BRIEF_WORK if self.request.brief else 1.0
 
 
-def rest_of(request: ScanRequest, reply: Page | Counted | Surveyed) -> list[ScanRequest]:
+def rest_of(request: ScanRequest, reply: Page | Counted | Surveyed | Classified) -> list[ScanRequest]:
     """The requests that cover what a reply has left of its range, in the order of the scan."""
     if reply.next is None:
         return []
@@ -213,6 +213,6 @@ class DividedScan(Generic[ScanReply]):
         self._ahead.discard(part)
 
 
-def _length(reply: Page | Counted | Surveyed) -> int:
+def _length(reply: Page | Counted | Surveyed | Classified) -> int:
     """The number of messages or steps in a reply."""
     return len(reply.entries) if isinstance(reply, Page) else len(reply.steps) if isinstance(reply, Counted) else 0

@@ -19,7 +19,7 @@ from common import ids
 from common.cluster.ids import ClusterId
 from common.errors import FatalError, StoreError
 from common.protocol.content import Message
-from common.protocol.messages import Count, Counted, Page, Read, ReadSince, Survey, Surveyed
+from common.protocol.messages import Classified, Classify, Count, Counted, Page, Read, ReadSince, Survey, Surveyed
 from common.protocol.position import draw_incarnation
 from common.protocol.replication import HourDigest, InSyncSet, PackedRecords, Record
 from common.protocol.search import NO_SEARCH, Search
@@ -492,6 +492,10 @@ class SqliteJournal:
     async def survey(self, wanted: Survey) -> Surveyed:
         """The fields of as many of the newest matches as are scanned within `scan_s`."""
         return await self._scan(scans.survey, wanted)
+
+    async def classify(self, wanted: Classify) -> Classified:
+        """The forms of as many of the newest matches as are scanned within `scan_s`."""
+        return await self._scan(scans.classify, wanted)
 
     async def lacking(self, entries: Sequence[Message]) -> list[Message]:
         """Those of some messages that are neither stored, merged nor erased here."""

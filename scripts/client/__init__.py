@@ -14,6 +14,7 @@ from .client import Client
 from .errors import Error, HintWarning, RefusedError, TruncatedWarning, UnavailableError
 from .handler import Handler
 from .messages import Message, Sent
+from .patterns import Pattern, Patterns
 from .search import Results
 from .summaries import Counts, Field, Fields, Step
 
@@ -26,6 +27,8 @@ __all__ = [
     "Handler",
     "HintWarning",
     "Message",
+    "Pattern",
+    "Patterns",
     "RefusedError",
     "Results",
     "Sent",

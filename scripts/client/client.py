@@ -17,6 +17,7 @@ from .context import stored_context
 from .errors import BrokenStreamError, HintWarning, TruncatedWarning, UnavailableError
 from .keys import new_key, new_keys
 from .messages import BATCH_BYTES, BATCH_MESSAGES, Lookahead, Message, Sent, Value, batches, encoded, message_line
+from .patterns import PATTERNS, PATTERNS_TIMEOUT_S, Patterns
 from .records import KEY, MSG, TIME
 from .search import (
     PAGE_MESSAGES,
@@ -300,6 +301,15 @@ class Client:
         asked = {"q": query, "top": str(top)} | ({"name": name} if name else {})
         return Fields.of(self.find_fields(asked | time_parameters(since, until)))
 
+    def patterns(
+        self, query: str = "", *, since: Time = "", until: Time = "", new_since: Time = "", top: int = PATTERNS
+    ) -> Patterns:
+        """The `top` kinds of the matching messages; with `new_since`, those that did not occur before that time."""
+        asked = {"q": query, "top": str(top)}
+        if new_since:
+            asked["new_since"] = time_parameters(new_since, "")["from"]
+        return Patterns.of(self.find_patterns(asked | time_parameters(since, until)))
+
     def find(self, query: Parameters, limit: int | None = None, on_progress: OnProgress | None = None) -> Search:
         """As `read`, with the parameters and the JSON objects of `GET /v1/messages`."""
         return Search(self._connection, query, limit, on_progress)
@@ -311,6 +321,10 @@ class Client:
     def find_fields(self, query: Parameters) -> dict[str, Any]:
         """As `fields`, with the parameters and the JSON of `GET /v1/fields`."""
         return self._connection.answer("GET", path_of("fields", query))[0]
+
+    def find_patterns(self, query: Parameters) -> dict[str, Any]:
+        """As `patterns`, with the parameters and the JSON of `GET /v1/patterns`."""
+        return self._connection.answer("GET", path_of("patterns", query), timeout_s=PATTERNS_TIMEOUT_S)[0]
 
     def follow(
         self,

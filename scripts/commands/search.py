@@ -85,7 +85,7 @@ def time_options(command: Callable[..., None]) -> Callable[..., None]:
 def query(fields: Iterable[str] = (), **given: str | None) -> dict[str, str]:
     """The query parameters that are given; `since` and `until` are named `from` and `to` in a query.
 
-    These two are times as people type them, in the time zone of this machine.
+    These two and `new_since` are times as people type them, in the time zone of this machine.
 
     Args:
         fields: each NAME=VALUE that a field must have.
@@ -95,12 +95,13 @@ def query(fields: Iterable[str] = (), **given: str | None) -> dict[str, str]:
         ApiError: a field has no value, or a text is no time.
     """
     found = {name: value for name, value in given.items() if value is not None}
-    for option, name in (("since", "from"), ("until", "to")):
+    for option, name in (("since", "from"), ("until", "to"), ("new_since", "new_since")):
         if text := found.pop(option, ""):
             try:
                 typed_ns = times.ns_of_typed(text, time.time_ns(), "local")
             except (ValueError, OverflowError) as error:
-                raise ApiError(f"--{name} is {text!r}: use a time such as 2026-11-24, 14:30 or 1h (ago)") from error
+                flag = f"--{name.replace('_', '-')}"
+                raise ApiError(f"{flag} is {text!r}: use a time such as 2026-11-24, 14:30 or 1h (ago)") from error
             found[name] = ids.text_of_ms(max(-(-typed_ns // 10**6), 0))
     return found | {f"field.{name}": value for name, value in field_options(fields).items()}
 

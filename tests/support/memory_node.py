@@ -89,13 +89,17 @@ class MemoryNode:
             case Append():
                 ahead = service.ahead(request.messages, self._now_ms(), self.address)
                 return ahead or await self.append(request)
-            case Read() | ReadSince() | Tail() | Count() | messages.Survey():
+            case Read() | ReadSince() | Tail() | Count() | messages.Survey() | messages.Classify():
                 return await getattr(self, type(request).__name__.lower())(request)
         raise InvalidMessageError(f"a node in memory does not answer {type(request).__name__}")
 
     async def count(self, request):
         """Count messages."""
         return replace(await self.journal.count(request), node=self.address)
+
+    async def classify(self, request):
+        """Count the forms of messages."""
+        return replace(await self.journal.classify(request), node=self.address)
 
     async def survey(self, request):
         """List fields."""

@@ -11,7 +11,7 @@ from common.errors import MissingError, OverloadError, RequestError
 from common.protocol.messages import Page
 from common.protocol.position import BEGINNING, NOW, PREFIX
 from facade.api import coding, query, responses, schema
-from facade.api.read import counts, events, feed, fields, hints
+from facade.api.read import counts, events, feed, fields, hints, patterns
 from facade.api.schema import EVENTS
 from facade.api.services import Services
 from facade.client.scans import DividedScan
@@ -73,6 +73,15 @@ def list_fields(services: Services, request: falcon.Request, response: falcon.Re
     answer = fields.survey(services.client, survey, top, request.context.timing, request.context.must_end)
     if not answer.messages:
         answer = replace(answer, hint=_hint(services, request, wanted))
+    response.data = msgspec.json.encode(answer)
+
+
+def list_patterns(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Answer with the kinds of the matching messages."""
+    question = patterns.parse(request.params)
+    answer = patterns.PatternSearch(services.client, request.context.timing, request.context.must_end).answer(question)
+    if not (answer.messages or answer.approximate):
+        answer = replace(answer, hint=_hint(services, request, question.messages))
     response.data = msgspec.json.encode(answer)
 
 

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
-from common.protocol.messages import Count, Read, Survey
+from common.protocol.messages import ScanRequest
 from common.protocol.search import Search, condition_of, search_cost
 from common.query import tree
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
@@ -20,7 +20,7 @@ from common.query.text import composed
 from common.query.tree import Builtin
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.windows import ScanWindow, Shortcuts, windows
-from nodes.storage.read import pruning
+from nodes.storage.read import forms, pruning
 from nodes.storage.read.limits import UNLIMITED_COST, ScanLimits
 from nodes.storage.segments import strings
 from nodes.storage.segments.batch import Batch
@@ -49,7 +49,7 @@ def matching(batch: Batch, search: Search, limits: ScanLimits | None = None) -> 
 
 def windows_of(
     log: Log,
-    request: Read | Count | Survey,
+    request: ScanRequest,
     limits: ScanLimits,
     *,
     added_cost: int = 0,
@@ -130,6 +130,9 @@ class _Evaluator:
                 yield pc.is_in(pa.arange(0, len(batch)), members.rows.filter(pc.and_(mask, members.is_text)))
 
     def _test_texts(self, term: tree.Term) -> pa.Array:
+        if isinstance(term, tree.Pattern):
+            with self._budget:
+                return _by_row(forms.fitting(self._forms.dictionary, term.template), self._forms.indices)
         shapes = self._shapes
         if not self._index or shapes is None or len(shapes.dictionary) > len(shapes):
             return self._test_column(term, self._batch.texts())
@@ -140,6 +143,10 @@ class _Evaluator:
         if is_open.true_count > MOSTLY * len(shapes):
             return self._test_column(term, self._batch.texts())
         return pc.replace_with_mask(passes, is_open, self._test_column(term, self._batch.texts_where(is_open)))
+
+    @cached_property
+    def _forms(self) -> pa.Array:
+        return forms.of_batch(self._batch)
 
     @cached_property
     def _levels(self) -> pa.Array:

@@ -9,6 +9,8 @@ from common import ids
 from common.protocol.messages import (
     COUNTED_VALUES,
     PAGE_MESSAGES,
+    Classified,
+    Classify,
     Count,
     Counted,
     Page,
@@ -41,6 +43,15 @@ def survey(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
 
     began_s = time.perf_counter()
     reply = fields.scan(log, request, limits)
+    return replace(reply, cuts=_cuts(log, request, limits, reply.next, began_s))
+
+
+def classify(log: Log, request: Classify, limits: ScanLimits) -> Classified:
+    """The forms of the newest messages that match a search."""
+    from nodes.storage.read import form_counts  # noqa: PLC0415 (imports pyarrow)
+
+    began_s = time.perf_counter()
+    reply = form_counts.scan(log, request, limits)
     return replace(reply, cuts=_cuts(log, request, limits, reply.next, began_s))
 
 

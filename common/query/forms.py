@@ -1,0 +1,143 @@
+"""Forms: what is left of a text without its values. "Took 12 ms on web-1" has the form "took 0 ms on 0".
+
+A form depends only on the text's shape (`nodes.storage.segments.index.shapes`), so an index spares reading the texts.
+A *template* is a form in which ANY_WORD may stand for a word. Neither has other digits than VALUE and ANY_WORD.
+Nodes apply the same STEPS to whole columns (`nodes.storage.read.forms`).
+"""
+
+import functools
+import re
+from typing import Any, NamedTuple
+
+import re2
+
+from common.query.text import folded
+
+VALUE, ANY_WORD = "0", "1"
+MARKS = {VALUE: "<#>", ANY_WORD: "<*>"}  # how queries spell them
+READ_CHARACTERS = 1_000  # of a message, without its wrapper and its stack frames, decide its form
+FORM_CHARACTERS = 400
+
+_DELIMITERS = r""" ,;:=|"'()\[\]{}<>"""
+_WORD = f"[^{_DELIMITERS}]+"
+_PART = r"[a-z0_.@$%+~*#&?!^/\\\x{c0}-\x{52f}-]"  # of a value; scripts without spaces between words are left out
+_STRING = r'"((?:[^"\\]|\\.)*)"'
+_MONTH, _DAY = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)", "(?:mon|tue|wed|thu|fri|sat|sun)"
+_DOMAIN = r"(?:(?:com?|net|org|edu|gov|ac)(?:\.[a-z]{2})?|io|dev|cn|de|uk|jp|ru|fr|local|internal)"
+
+
+class Step(NamedTuple):
+    """Replaces all matches of an RE2 expression."""
+
+    expression: str
+    replacement: str
+
+
+class Wrapper(NamedTuple):
+    """Some steps that apply only to the texts that match an RE2 expression."""
+
+    expression: str
+    steps: tuple[Step, ...]
+
+
+def _wrapper(before: str) -> Wrapper:
+    """Leaves the quoted string that follows an expression, without its escapes."""
+    expression = f"(?s)^{before}{_STRING}.*"
+    escapes = Step(r"\\r", ""), Step(r"\\n", "\n"), Step(r"\\t", "\t"), Step(r'\\(["\\/])', r"\1")
+    return Wrapper(expression, (Step(expression, r"\1"), *escapes))
+
+
+_CRI = r"^0-0-0t[0:.+z-]+ std(?:out|err) [fp] "
+WRAPPERS = (
+    Wrapper(_CRI, (Step(_CRI, ""),)),
+    _wrapper(r'\s*\{(?:\s*|.*?,\s*)"log"\s*:\s*'),  # Docker's, which may have one of the others inside
+    _wrapper(r'\s*\{(?:\s*|.*?,\s*)"(?:[@_]?message|_?msg|renderedmessage|@mt?)"\s*:\s*'),
+    _wrapper(r'\s*\{(?:\s*|.*?,\s*)"(?:event|body|text)"\s*:\s*'),
+    _wrapper(r'(?:[\w.-]+=(?:"(?:[^"\\]|\\.)*"|[^\s"]*) +)*(?:msg|message)='),
+)
+CLEANING = (
+    Step(r"\x1b\[[0;]*m|^\s+", ""),  # colours
+    Step(r"([^\s{\[])\r?(?:\n[ \t][^\n]*)+", r"\1"),  # the frames of a stack trace
+)
+STEPS = (
+    Step(r"[\x00-\x20\x7f-\xa0]+", " "),
+    Step(r"<[*#]>|\b[a-z]+://[^ \"'<>)\]]*|\b[a-z]:\\[^ \"',]*", VALUE),  # our own marks, URLs, paths of Windows
+    Step(rf"(^|[{_DELIMITERS}])\.{{0,2}}/(?:{_PART}|=)+", r"\10"),  # paths
+    Step(rf"[a-z]@[a-z]|[a-z]\.{_DOMAIN}($|[{_DELIMITERS}])|\b[a-f]{{8,}}\b", r"0\1"),  # addresses, ids
+    Step(r"0([a-z]*(?:rror|xception))\b", r"#\1"),  # Http2Error is not a value
+    Step(f"{_PART}*0{_PART}*", VALUE),
+    Step(r"\b[a-f]{2}((?::(?:0|[a-f]{1,4}\b)){2,})|0(?::+(?:0|[a-f]{1,4}\b)){2,}", VALUE),  # MAC and IPv6 addresses
+    Step(rf"\b(?:{_DAY},? )?(?:0 )?{_MONTH} 0|0 (?:[kmgt]i?)?b\b", VALUE),
+    Step(r"0(?:[ ,;:|]+0| ?\(0?\))+", VALUE),  # times, lists of any length, and a name with its address
+    Step(r"0(?: -)* 0|0(?: -)+($|[ \]])", r"0\1"),  # a dash for an absent value
+    Step(r"^ | $", ""),
+)
+
+_RUN = re.compile("(?<![a-f])[a-f]*+[0-9][0-9a-f]*")  # as in shapes
+_MARK = re.compile("(<[*#]>)")
+_WORDS = re.compile(f"({_WORD})")
+
+
+def form_of(text: str) -> str:
+    """The form of a text."""
+    form = _RUN.sub(VALUE, folded(text))
+    for expression, steps in WRAPPERS:
+        if _compiled(expression).search(form):
+            form = _applied(steps, form)
+    return _applied(STEPS, _applied(CLEANING, form)[:READ_CHARACTERS])[:FORM_CHARACTERS]
+
+
+def split(template: str) -> list[str]:
+    """The words of a template at the odd places, and what is around them at the even ones."""
+    return _WORDS.split(template)
+
+
+def expression_of(template: str) -> str:
+    """The RE2 expression for the forms that fit a template."""
+    return f"^{_WORD.join(map(re2.escape, template.split(ANY_WORD)))}$"
+
+
+def fits(form: str, template: str) -> bool:
+    """True if a form fits a template."""
+    return bool(_compiled(expression_of(template)).search(form)) if ANY_WORD in template else form == template
+
+
+def parsed(pattern: str) -> str:
+    """The template that the value of `@pattern=` spells."""
+    digits = {mark: digit for digit, mark in MARKS.items()}
+    return "".join(digits.get(piece) or _RUN.sub(VALUE, folded(piece)) for piece in _MARK.split(pattern))
+
+
+def spelled(template: str) -> str:
+    """The inverse of `parsed`."""
+    return template.translate(str.maketrans(MARKS))
+
+
+def shown(template: str, example: str = "") -> str:
+    """A template for people: with <*> for all that varies, and with the words as one of its messages spells them."""
+    example = example[: 10 * READ_CHARACTERS]
+    lowered, start, pieces = example.lower(), 0, []
+    for piece in re.split(f"([{_DELIMITERS}01]+)", template):
+        found = lowered.find(piece, start) if len(lowered) == len(example) and _WORDS.match(piece) else -1
+        if found < 0 or VALUE in piece or ANY_WORD in piece:
+            pieces.append(re.sub("[01]", MARKS[ANY_WORD], piece))
+        else:
+            start = found + len(piece)
+            pieces.append(example[found:start])
+    return "".join(pieces)
+
+
+def _applied(steps: tuple[Step, ...], text: str) -> str:
+    for expression, replacement in steps:
+        before, group, after = replacement.partition(r"\1")
+        text = _compiled(expression).sub(functools.partial(_replaced, before, bool(group), after), text)
+    return text
+
+
+def _replaced(before: str, has_group: bool, after: str, match: Any) -> str:
+    return before + ((has_group and match[1]) or "") + after
+
+
+@functools.lru_cache(maxsize=256)
+def _compiled(expression: str) -> Any:
+    return re2.compile(expression)

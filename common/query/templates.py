@@ -1,0 +1,97 @@
+"""Merges similar forms into templates, such as "user ann left" and "user bob left" into "user <*> left". Pure.
+
+Forms with the same punctuation are divided by the word that varies least, again and again, until the rest differs only
+in a few words that vary much. Any two templates differ in a word at which they were divided, so no form fits both.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, NamedTuple
+
+from common.query.forms import ANY_WORD, VALUE, split
+from common.query.levels import LEVELS, WARN
+
+FEWEST_VALUES = 4  # different words at one place from which it counts as variable
+FIXED_SHARE = 0.6  # of the words of a template, besides its values, do not vary
+TROUBLE_SHARE = 0.1  # a place at which more of the words name trouble tells kinds of messages apart
+OPEN_VALUES = 10  # different words at one place from which another one is no news
+USUAL_GROWTH = 2  # a new error is news anyway if it is so many times as frequent as any similar one
+
+Paced = Callable[[Iterable[Any]], Iterable[Any]]  # lets other work run between items
+
+_TROUBLE = re.compile(
+    "error|exception|fail|fatal|panic|warn|refus|denied|reject|time[d_-]*out|invalid|corrupt|abort|crash|deadlock"
+    "|unavailable|unreachable|exhaust|exceed|overflow|expired|missing|mismatch|forbidden|unauthori|killed|broken"
+)
+
+
+class Seen(NamedTuple):
+    """The number of messages with a form, and their highest level as an index of LEVELS, or -1."""
+
+    messages: int
+    level: int
+
+
+def names_trouble(text: str) -> bool:
+    """True if a folded text has a word such as "failed"."""
+    return bool(_TROUBLE.search(text))
+
+
+def merged(forms: Iterable[str], paced: Paced = iter) -> Iterator[tuple[str, list[str]]]:
+    """Templates, each with all of some different forms that fit it. Their order does not change the result."""
+    by_punctuation = defaultdict(list)
+    for form in paced(forms):
+        by_punctuation["w".join(split(form)[::2])].append(form)
+    for similar in paced(by_punctuation.values()):
+        words = {form: split(form)[1::2] for form in paced(similar)}
+        pending = [(similar, list(range(len(words[similar[0]]))))]
+        while pending:
+            group, places = pending.pop()
+            if len(group) < FEWEST_VALUES:
+                yield from ((form, [form]) for form in group)
+                continue
+            columns = ((place, {words[form][place] for form in group}) for place in paced(places))
+            varying = {place: (len(seen), _is_variable(seen)) for place, seen in columns if len(seen) > 1}
+            fixed = sum(word != VALUE for place, word in enumerate(words[group[0]]) if place not in varying)
+            if all(is_variable for _, is_variable in varying.values()) and fixed >= FIXED_SHARE * (
+                fixed + len(varying)
+            ):
+                pieces = split(group[0])
+                for place in varying:
+                    pieces[2 * place + 1] = ANY_WORD
+                yield "".join(pieces), group
+                continue
+            divider, parts = min(varying, key=lambda place: varying[place][::-1]), defaultdict(list)
+            for form in paced(group):
+                parts[words[form][divider]].append(form)
+            pending += [(part, list(varying)) for part in parts.values()]
+
+
+def _is_variable(words: set[str]) -> bool:
+    if len(words) < FEWEST_VALUES:
+        return False
+    return len(words) > 1_000 or sum(map(names_trouble, words)) <= TROUBLE_SHARE * len(words)  # noqa: PLR2004
+
+
+def new_among(
+    recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Paced = iter
+) -> Iterator[tuple[str, list[str]]]:
+    """Templates for those of some recent forms that are of a new kind. No other form of either time fits them.
+
+    A form that has not occurred is still of an old kind if it only has another name where names keep changing.
+    """
+    for template, members in merged([*recent, *(form for form in earlier if form not in recent)], paced):
+        old = [earlier[form] for form in members if form in earlier]
+        if not old:
+            yield template, members
+            continue
+        level, most = max(seen.level for seen in old), max(seen.messages for seen in old)
+        is_trouble = level >= LEVELS.index(WARN) or names_trouble(template)
+        # Words that occurred only once show that further ones are to be expected.
+        is_open = len(old) >= OPEN_VALUES and (not is_trouble or any(seen.messages == 1 for seen in old))
+        fixed = set(split(template))
+        for form in paced(form for form in members if form not in earlier):
+            is_usual = recent[form].level <= level and not (is_trouble and recent[form].messages > USUAL_GROWTH * most)
+            if not (is_open and is_usual) or any(map(names_trouble, set(split(form)) - fixed)):
+                yield form, [form]

@@ -1,0 +1,261 @@
+"""`GET /v1/patterns`: the kinds of the matching messages. Nodes count forms, and the facade merges similar ones."""
+
+import heapq
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+from typing import NamedTuple
+
+from msgspec import UNSET
+
+from common import ids
+from common.protocol.forms import FormCount
+from common.protocol.messages import Classified, Classify
+from common.query import forms, parser, templates
+from common.query.levels import LEVELS
+from common.query.steps import trend_step_ms
+from common.query.templates import Seen
+from common.telemetry.metrics import Timing
+from facade.api import query
+from facade.api.schema import ListedPattern, PatternExample, PatternList, Trend
+from facade.client.client import Client
+from facade.client.scans import DividedScan
+
+OWN_PARAMETERS = ("new_since", "top")
+PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
+TOP = 50  # patterns by default
+# Time limits. Their sum stays below the 60 s after which proxies close a silent connection.
+RANGE_S, HISTORY_S, EXAMPLES_S = 15.0, 20.0, 10.0
+MOST_FORMS = 30_000  # after which a scan of the range ends, and one of the history only strikes out forms
+MOST_CHARACTERS = 3_000_000  # of these forms
+EXAMPLE_CHARACTERS = 4_000
+EXAMPLES_AT_ONCE = 4
+
+
+class Question(NamedTuple):
+    """What a client asks.
+
+    Attributes:
+        messages: those that are counted.
+        history_end: the exclusive bound of the ids among which a pattern must not occur; "" to list all patterns.
+        top: limit on the patterns.
+    """
+
+    messages: query.Query
+    history_end: str
+    top: int
+
+
+def parse(parameters: query.Parameters) -> Question:
+    """What the parameters ask for; raises RequestError."""
+    query.refuse_unknown(parameters, PARAMETERS)
+    given = query.options(parameters)
+    now_ns = time.time_ns()
+    wanted = query.parse({name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}, now_ns)
+    end = ids.first_id(query.ms_of(given["new_since"], "new_since", now_ns)) if given.get("new_since") else ""
+    return Question(wanted, end, query.number(given, "top", TOP))
+
+
+@dataclass(slots=True)
+class _Tally:
+    """The messages of a form or a template; see `FormCount`. `trend` is by a time within each step."""
+
+    messages: int = 0
+    level: int = -1
+    first_ms: int = ids.HIGHEST_MS
+    last_id: str = ""
+    trend: Counter[int] = field(default_factory=Counter)
+
+    def add(self, other: "FormCount | _Tally") -> None:
+        self.messages, self.level = self.messages + other.messages, max(self.level, other.level)
+        self.first_ms, self.last_id = min(self.first_ms, other.first_ms), max(self.last_id, other.last_id)
+
+
+class PatternSearch:
+    """Finds the patterns for one request. Its methods raise UnavailableError."""
+
+    def __init__(
+        self,
+        client: Client,
+        timing: Timing,
+        must_end: Callable[[], bool],
+        *,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._client, self._timing, self._must_end, self._clock = client, timing, must_end, clock
+        self._paced = client.scheduler.paced
+        self._notes: list[str] = []  # on what was left out
+
+    def answer(self, question: Question) -> PatternList:
+        """The patterns of the newest matches that can be examined within the limits."""
+        wanted, history_end = question.messages, question.history_end
+        after = max(wanted.after, ids.previous(history_end)) if history_end else wanted.after
+        tallies = self._tallies(Classify(after=after, before=wanted.before, search=wanted.search))
+        if history_end and tallies:
+            groups = self._new(tallies, Classify(before=history_end, search=wanted.search, dated=False))
+        else:
+            groups = templates.merged(tallies, self._paced)
+        members, totals = dict(groups), dict[str, _Tally]()
+        for template, similar in self._paced(members.items()):
+            totals[template] = total = _Tally()
+            for form in self._paced(similar):
+                total.add(tallies[form])
+        # Among new patterns, a rare error is more important than frequent chatter.
+        chosen = heapq.nlargest(
+            question.top, totals, lambda key: (bool(history_end) and totals[key].level, totals[key].messages, key)
+        )
+        chosen.sort(key=lambda template: -totals[template].messages)
+        step_ms, steps = _steps(wanted, list(tallies.values()))
+        examples = self._examples([totals[template].last_id for template in chosen])
+        listed = []
+        for template, example in self._paced(zip(chosen, examples, strict=True)):
+            total, trend = totals[template], Counter[int]()
+            for form in self._paced(members[template]):
+                trend.update(_coarser(tallies[form].trend, step_ms))
+            listed.append(
+                ListedPattern(
+                    pattern=forms.shown(template, example.msg if example else ""),
+                    query=self._query(template, wanted.given),
+                    messages=total.messages,
+                    level=LEVELS[total.level] if total.level >= 0 else None,
+                    trend=[trend[begin_ms] for begin_ms in steps],
+                    first=ids.text_of_ms(total.first_ms),
+                    last=ids.time_text(total.last_id),
+                    example=example,
+                )
+            )
+        return PatternList(
+            messages=sum(tally.messages for tally in tallies.values()),
+            trend=Trend(ids.text_of_ms(steps.start), step_ms // 1_000),
+            patterns=listed,
+            more_patterns=len(totals) > len(listed),
+            approximate=bool(self._notes),
+            note=" ".join(dict.fromkeys(self._notes)) or UNSET,
+        )
+
+    def _tallies(self, request: Classify) -> dict[str, _Tally]:
+        """The messages of each form."""
+        tallies: dict[str, _Tally] = {}
+        characters, step_ms = 0, 1_000
+        first_ms, last_ms = ids.HIGHEST_MS, 0
+
+        def is_full() -> bool:
+            return _is_full(len(tallies), characters)
+
+        for reply in self._replies(request, RANGE_S, is_full):
+            for counted in self._paced(reply.forms):
+                if counted.form not in tallies:
+                    tallies[counted.form], characters = _Tally(), characters + len(counted.form)
+                tally = tallies[counted.form]
+                tally.add(counted)
+                first_ms, last_ms = min(first_ms, counted.first_ms), max(last_ms, ids.time_ms(counted.last_id))
+                for step, messages in zip(counted.steps, counted.counts, strict=True):
+                    tally.trend[step * reply.step_ms // step_ms * step_ms] += messages
+            if tallies and trend_step_ms(first_ms, last_ms) > step_ms:
+                step_ms = trend_step_ms(first_ms, last_ms)
+                for tally in self._paced(tallies.values()):
+                    tally.trend = _coarser(tally.trend, step_ms)
+        if reply.next:
+            reason = "have too many different texts" if is_full() else "take too long"
+            self._notes.append(
+                f"Only the messages since {ids.time_text(reply.next)} were examined, because all would {reason}; "
+                "narrow the query or the time range."
+            )
+        return tallies
+
+    def _new(self, tallies: dict[str, _Tally], history: Classify) -> Iterator[tuple[str, list[str]]]:
+        """The templates of those forms whose kind does not occur in the history."""
+        earlier: dict[str, Seen] = {}
+        unseen, characters, lacks_forms = set(tallies), 0, False
+        for reply in self._replies(history, HISTORY_S, lambda: not unseen):
+            for form, messages, level, *_ in self._paced(reply.forms):
+                unseen.discard(form)
+                if known := earlier.get(form):
+                    earlier[form] = Seen(known.messages + messages, max(known.level, level))
+                elif form in tallies or not _is_full(len(earlier), characters):
+                    earlier[form], characters = Seen(messages, level), characters + len(form)
+                else:
+                    lacks_forms = True
+        if not unseen:
+            return
+        if reply.next:
+            self._notes.append(
+                f"Some patterns may not be new: there was no time to read further back than {ids.time_text(reply.next)}"
+                "; narrow the query."
+            )
+        elif lacks_forms:
+            self._notes.append(
+                "Some patterns may resemble old ones: the earlier messages have too many different texts."
+            )
+        recent = {form: Seen(tally.messages, tally.level) for form, tally in self._paced(tallies.items())}
+        for template, members in templates.new_among(recent, earlier, self._paced):
+            # An old form that is unknown here might fit a template.
+            yield from ((form, [form]) for form in members) if lacks_forms else [(template, members)]
+
+    def _replies(self, request: Classify, limit_s: float, is_enough: Callable[[], bool]) -> Iterator[Classified]:
+        """At least one reply. The last one has a cursor unless the scan is complete."""
+        ends_s = self._clock() + limit_s
+        with DividedScan(self._client, request, Classified, self._timing) as scan:
+            for reply in scan:
+                yield reply
+                if is_enough() or self._must_end() or self._clock() >= ends_s:
+                    return
+
+    def _examples(self, message_ids: list[str]) -> list[PatternExample | None]:
+        ends_s = self._clock() + EXAMPLES_S
+
+        def example(message_id: str) -> PatternExample | None:
+            if self._must_end() or self._clock() >= ends_s or not (message := self._client.find(message_id)[0]):
+                return None
+            return PatternExample(message_id, ids.time_text(message_id), message.msg[:EXAMPLE_CHARACTERS])
+
+        calls, examples = [partial(example, message_id) for message_id in message_ids], []
+        for start in range(0, len(calls), EXAMPLES_AT_ONCE):
+            examples += self._client.scheduler.all(calls[start : start + EXAMPLES_AT_ONCE])
+        return examples
+
+    def _query(self, template: str, given: query.Parameters) -> str:
+        """The search that some parameters describe, narrowed to a template."""
+        term = f"@pattern={_quoted(forms.spelled(template))}"
+        conditions = [term]
+        for name, value in given.items():
+            values = [value] if isinstance(value, str) else value
+            if name == "q":
+                conditions += [f"({text})" for text in values if text.strip()]
+            elif name == "contains":
+                conditions += [f"msg=*{_quoted(text)}*" for text in values if text]
+            elif name.startswith("field."):
+                equalities = (f"{_quoted(name.removeprefix('field.'))}={_quoted(text)}" for text in values)
+                conditions.append(f"({' OR '.join(equalities)})")
+        if len(combined := " ".join(conditions)) <= parser.QUERY_CHARACTERS:
+            return combined
+        self._notes.append("The search is too long to be part of each query; give it as a second q.")
+        return term
+
+
+def _is_full(number: int, characters: int) -> bool:
+    return number >= MOST_FORMS or characters >= MOST_CHARACTERS
+
+
+def _quoted(text: str) -> str:
+    return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
+
+
+def _coarser(trend: Counter[int], step_ms: int) -> Counter[int]:
+    coarser = Counter[int]()
+    for time_ms, messages in trend.items():
+        coarser[time_ms - time_ms % step_ms] += messages
+    return coarser
+
+
+def _steps(wanted: query.Query, tallies: list[_Tally]) -> tuple[int, range]:
+    """The length and the starts of the steps of all trends. They cover the range, or without bounds the matches."""
+    times = [ids.time_ms(wanted.after) + 1] if wanted.after else []
+    times += [ids.time_ms(wanted.before) - 1] if wanted.before else []
+    if tallies:
+        times += [min(tally.first_ms for tally in tallies), ids.time_ms(max(tally.last_id for tally in tallies))]
+    first_ms, last_ms = min(times, default=0), max(times, default=0)
+    step_ms = trend_step_ms(first_ms, last_ms)
+    return step_ms, range(first_ms - first_ms % step_ms, last_ms + 1, step_ms)
