@@ -46,6 +46,7 @@ class Patterns:
         approximate: the answer is partial.
         note: what was left out, if it is partial.
         hint: why nothing matched, if the facade can tell.
+        unmatched: the messages that did not fit an `extract` or `regexp` stage.
     """
 
     messages: int
@@ -56,6 +57,7 @@ class Patterns:
     approximate: bool
     note: str
     hint: str
+    unmatched: int
 
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
@@ -83,4 +85,5 @@ class Patterns:
             approximate=document["approximate"],
             note=document.get("note", ""),
             hint=document.get("hint", ""),
+            unmatched=document.get("unmatched", 0),
         )

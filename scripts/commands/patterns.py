@@ -13,7 +13,7 @@ from scripts import output
 from scripts.client import Patterns
 from scripts.client.patterns import PATTERNS
 from scripts.client.search import Parameters
-from scripts.commands.search import SearchCommand, SearchProgress, notify, query, time_options
+from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
 from scripts.commands.terminal import Terminal, form_option
 
 BARS = "·▁▂▃▄▅▆▇█"
@@ -37,7 +37,7 @@ def patterns(terminal: Terminal, /, search: Parameters, top: int, *, queries: bo
         _print(found, with_queries=queries)
     else:
         output.listing(document, "patterns", terminal.form)
-    notify("hint", found.hint)
+    notify_about_query(found.hint, found.unmatched)
     if given["new_since"] and found.messages and not found.patterns:
         notify("note", f"none of {found.messages:,} messages is of a new kind")
     if found.more_patterns:

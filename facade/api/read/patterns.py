@@ -8,15 +8,18 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 
 from common import ids
+from common.errors import QueryError
 from common.protocol.forms import FormCount
 from common.protocol.messages import Classified, Classify
 from common.query import forms, parser, templates
 from common.query.levels import LEVELS
+from common.query.stages import Pipeline
 from common.query.steps import trend_step_ms
 from common.query.templates import Seen
+from common.query.tree import Or
 from common.telemetry.metrics import Timing
 from facade.api import query
 from facade.api.schema import ListedPattern, PatternExample, PatternList, Trend
@@ -87,6 +90,7 @@ class PatternSearch:
         self._client, self._timing, self._must_end, self._clock = client, timing, must_end, clock
         self._paced = client.scheduler.paced
         self._notes: list[str] = []  # on what was left out
+        self._unmatched: int | UnsetType = UNSET
 
     def answer(self, question: Question) -> PatternList:
         """The patterns of the newest matches that can be examined within the limits."""
@@ -109,7 +113,7 @@ class PatternSearch:
         chosen.sort(key=lambda template: -totals[template].messages)
         step_ms, steps = _steps(wanted, list(tallies.values()))
         examples = self._examples([totals[template].last_id for template in chosen])
-        listed = []
+        listed, search = [], _as_one_query(wanted.given)
         for template, example in self._paced(zip(chosen, examples, strict=True)):
             total, trend = totals[template], Counter[int]()
             for form in self._paced(members[template]):
@@ -117,7 +121,7 @@ class PatternSearch:
             listed.append(
                 ListedPattern(
                     pattern=forms.shown(template, example.msg if example else ""),
-                    query=self._query(template, wanted.given),
+                    query=self._query(template, search),
                     messages=total.messages,
                     level=LEVELS[total.level] if total.level >= 0 else None,
                     trend=[trend[begin_ms] for begin_ms in steps],
@@ -133,6 +137,7 @@ class PatternSearch:
             more_patterns=len(totals) > len(listed),
             approximate=bool(self._notes),
             note=" ".join(dict.fromkeys(self._notes)) or UNSET,
+            unmatched=self._unmatched,
         )
 
     def _tallies(self, request: Classify) -> dict[str, _Tally]:
@@ -199,6 +204,8 @@ class PatternSearch:
         ends_s = self._clock() + limit_s
         with DividedScan(self._client, request, Classified, self._timing) as scan:
             for reply in scan:
+                if request.dated:
+                    self._unmatched = scan.unmatched()
                 yield reply
                 if is_enough() or self._must_end() or self._clock() >= ends_s:
                     return
@@ -216,23 +223,37 @@ class PatternSearch:
             examples += self._client.scheduler.all(calls[start : start + EXAMPLES_AT_ONCE])
         return examples
 
-    def _query(self, template: str, given: query.Parameters) -> str:
-        """The search that some parameters describe, narrowed to a template."""
+    def _query(self, template: str, search: str | None) -> str:
+        """A result of `_as_one_query`, narrowed to a template."""
         term = f"@pattern={_quoted(forms.spelled(template))}"
-        conditions = [term]
-        for name, value in given.items():
-            values = [value] if isinstance(value, str) else value
-            if name == "q":
-                conditions += [f"({text})" for text in values if text.strip()]
-            elif name == "contains":
-                conditions += [f"msg=*{_quoted(text)}*" for text in values if text]
-            elif name.startswith("field."):
-                equalities = (f"{_quoted(name.removeprefix('field.'))}={_quoted(text)}" for text in values)
-                conditions.append(f"({' OR '.join(equalities)})")
-        if len(combined := " ".join(conditions)) <= parser.QUERY_CHARACTERS:
-            return combined
+        if search is not None and len(search) + len(term) <= parser.QUERY_CHARACTERS:
+            return search + term
         self._notes.append("The search is too long to be part of each query; give it as a second q.")
         return term
+
+
+def _as_one_query(given: query.Parameters) -> str | None:
+    """The search that some parameters describe, as a query that a term may follow; None if there is no such query."""
+    conditions, pipelines = list[str](), list[str]()
+    for name, value in given.items():
+        values = [value] if isinstance(value, str) else value
+        if name == "q":
+            for text in filter(str.strip, values):
+                if isinstance(parsed := parser.parse(text), Pipeline):
+                    pipelines.append(f"{text} | ")
+                else:  # the space ends a word that has opened a parenthesis
+                    conditions.append(f"({text} ) " if isinstance(parsed, Or) else f"{text} ")
+        elif name == "contains":
+            conditions += [f"msg=*{_quoted(text)}* " for text in values if text]
+        elif name.startswith("field."):
+            equalities = (f"{_quoted(name.removeprefix('field.'))}={_quoted(text)}" for text in values)
+            conditions.append(f"({' OR '.join(equalities)}) ")
+    combined = "".join([*pipelines, *conditions])
+    try:
+        parser.parse(f'{combined}@pattern=""')
+    except QueryError:
+        return None
+    return combined if len(pipelines) <= 1 else None
 
 
 def _is_full(number: int, characters: int) -> bool:

@@ -2,6 +2,7 @@
 
 import pyarrow as pa
 import pyarrow.compute as pc
+from msgspec.structs import replace
 
 from common.protocol.forms import REPLY_FORMS, FormCount
 from common.protocol.messages import PAGE_BYTES, Classified, Classify
@@ -9,7 +10,7 @@ from common.query.cost import FORM_COST
 from common.query.levels import LEVELS
 from common.query.steps import trend_step_ms
 from nodes.storage.log.snapshot import Log
-from nodes.storage.read import filters, forms
+from nodes.storage.read import filters, forms, unmatched
 from nodes.storage.read.limits import ScanLimits
 from nodes.storage.segments.batch import Batch
 
@@ -26,24 +27,25 @@ def scan(log: Log, request: Classify, limits: ScanLimits) -> Classified:
     cost = FORM_COST
     while (reply := _scan(log, request, limits, cost)) is None:
         limits.budget.check()
+        limits.unmatched.clear()
         cost *= NARROWING
     return reply
 
 
 def _scan(log: Log, request: Classify, limits: ScanLimits, cost: int) -> Classified | None:
     """None if the first window has too many forms."""
-    counted, cursor = _FormTable(), None
+    counted, cursor, unfit = _FormTable(), None, unmatched.of_windows(None, limits)
     for window in filters.windows_of(log, request, limits, added_cost=cost, newest_first=True):
         extended = counted
         for batch in window.batches:
             if (mask := filters.matching(batch, request.search, limits)).true_count:
                 extended = extended.plus(batch, mask, is_dated=request.dated)
             if extended.is_too_large():
-                return counted.reply(cursor) if cursor else None
-        counted, cursor = extended, window.end
+                return replace(counted.reply(cursor), unmatched=unfit) if cursor else None
+        counted, cursor, unfit = extended, window.end, unmatched.of_windows(window.end, limits)
         if limits.is_late():
             break
-    return counted.reply(cursor)
+    return replace(counted.reply(cursor), unmatched=unfit)
 
 
 class _FormTable:
