@@ -16,7 +16,7 @@ from typing import Any, NoReturn
 from msgspec.structs import replace
 
 from common.errors import QueryError
-from common.query import levels, stages
+from common.query import forms, levels, stages
 from common.query.stages import Pipeline, Stage
 from common.query.text import composed, folded
 from common.query.tree import (
@@ -32,6 +32,7 @@ from common.query.tree import (
     HasShape,
     Not,
     Or,
+    Pattern,
     Regex,
     Subject,
     Wildcard,
@@ -165,7 +166,7 @@ class _QueryParser:
             self._fail(f"expected a value after {operator[0]}", 'host=web-1, or "a==b" in quotes to search the text')
         match operator[0].removeprefix("!"):
             case "=":
-                condition = self._equality(subject)
+                condition = self._pattern() if name and subject == "@pattern" else self._equality(subject)
             case "~":
                 condition = self._regex(subject)
             case relation:
@@ -208,6 +209,13 @@ class _QueryParser:
             self._fail("expected = or != and one shape", '@shape(path)="/api/orders/*"', start)
         term = HasShape(Builtin.TEXT if name == "msg" else composed(name), shape)
         return term if operator == "=" else Not(term)
+
+    def _pattern(self) -> Condition:
+        start, text = self._position, self._quoted()
+        if text is None or len(template := forms.parsed(text)) > forms.FORM_CHARACTERS:
+            reason = f"expected a pattern of at most {forms.FORM_CHARACTERS} characters in double quotes"
+            self._fail(reason, '@pattern="took <*> ms"', start)
+        return Pattern(Builtin.TEXT, template)
 
     def _regex(self, subject: Subject) -> Condition:
         start, example = self._position, 'msg~"fail(ed|ure)"'

@@ -15,6 +15,7 @@ from typing import Annotated, Any, Literal
 import re2
 from msgspec import Meta, Struct
 
+from common.query import forms
 from common.query.text import composed, folded
 from common.query.value_shapes import shape_of
 
@@ -155,6 +156,20 @@ class HasShape(Term, frozen=True):
         return shape_of(value) == self.shape
 
 
+class Pattern(Term, frozen=True):
+    """The form of the value fits a template; see `common.query.forms`."""
+
+    template: Annotated[str, Meta(max_length=forms.FORM_CHARACTERS)]
+
+    def __post_init__(self) -> None:
+        if self.subject is not Builtin.TEXT:
+            raise ValueError("only texts have patterns")
+
+    def accepts(self, value: str) -> bool:
+        """Compute the form."""
+        return forms.fits(forms.form_of(value), self.template)
+
+
 class Not(Expression, frozen=True):
     """The operand is false."""
 
@@ -173,7 +188,7 @@ class Or(Expression, frozen=True):
     operands: "tuple[Condition, ...]"
 
 
-Condition = Contains | Equals | Wildcard | WildWord | Regex | Compare | HasShape | Not | And | Or
+Condition = Contains | Equals | Wildcard | WildWord | Regex | Compare | HasShape | Pattern | Not | And | Or
 EVERYTHING = And(())
 
 

@@ -12,7 +12,7 @@ from common.protocol.messages import Page
 from common.protocol.position import BEGINNING, NOW, PREFIX
 from common.protocol.search import stages_of
 from facade.api import coding, query, responses, schema
-from facade.api.read import counts, events, feed, fields, hints
+from facade.api.read import counts, events, feed, fields, hints, patterns
 from facade.api.schema import EVENTS
 from facade.api.services import Services
 from facade.client.scans import DividedScan
@@ -73,6 +73,14 @@ def list_fields(services: Services, request: falcon.Request, response: falcon.Re
     wanted, survey, top = fields.parse(request.params)
     answer = fields.survey(services.client, survey, top, request.context.timing, request.context.must_end)
     hint = _hint(services, request, wanted, has_matches=answer.messages > 0)
+    response.data = msgspec.json.encode(replace(answer, hint=hint))
+
+
+def list_patterns(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Answer with the kinds of the matching messages."""
+    question = patterns.parse(request.params)
+    answer = patterns.PatternSearch(services.client, request.context.timing, request.context.must_end).answer(question)
+    hint = _hint(services, request, question.messages, has_matches=answer.messages > 0 or answer.approximate)
     response.data = msgspec.json.encode(replace(answer, hint=hint))
 
 

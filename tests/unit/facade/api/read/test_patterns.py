@@ -1,0 +1,206 @@
+"""Tests of `GET /v1/patterns` and the term `@pattern`."""
+
+import asyncio
+import itertools
+import json
+import random
+from datetime import datetime
+
+import pyarrow as pa
+import pytest
+
+from common import ids
+from common.protocol.content import Message
+from common.protocol.messages import Classify
+from common.protocol.search import Matcher
+from common.query import forms
+from common.telemetry.metrics import Timing
+from facade.api import query
+from facade.api.read import patterns
+from nodes.storage.read import forms as column_forms
+from nodes.storage.values import SegmentLimits
+from tests.support.nodes.journals import commit_own
+from tests.unit.facade.api.read.conftest import BEGIN_MS
+
+NAMES = ["".join(letters) for letters in itertools.product("klmnprst", "aeiou", "xyzvw", "gjq", "hlmnrst")]
+PIECES = [
+    *("disk", "Disk", "failed", "Straße", "İzmir", "cafe\u0301", "ΟΔΟΣ", "用户", "😀", "\u0338", "\u037e", "J\u030c"),
+    *(
+        '"',
+        "\\",
+        '\\"',
+        "\\n",
+        "*",
+        "<*>",
+        "<#>",
+        "<",
+        ">",
+        "#",
+        "(",
+        ")",
+        "|",
+        "=",
+        ":",
+        "-",
+        "\0",
+        "\n",
+        "\n  ",
+        "\t",
+    ),
+    *("12", "0x1f", "/var/log", "a@b.com", "Http2Error", "Dec", "KB", "OR", "msg=", "\x1b[31m", "é" * 390, "x " * 600),
+]
+LATER = ids.text_of_ms(BEGIN_MS + 3_600_000)
+
+
+def lines(texts, **fields):
+    """Records for `store`."""
+    return [{"_msg": text, **fields} for text in texts]
+
+
+def listed(answer):
+    """The messages by pattern."""
+    return {kind["pattern"]: kind["messages"] for kind in answer["patterns"]}
+
+
+def odd_texts(rng, count):
+    """Odd templates with names at some places, partly in wrappers."""
+    kinds = [rng.choices([*PIECES, *["{name}"] * 5, *[" ", " left "] * 12], k=rng.randrange(1, 12)) for _ in range(25)]
+    for _ in range(count):
+        text = "".join(rng.choice([*NAMES[:9], "7"]) if piece == "{name}" else piece for piece in rng.choice(kinds))
+        yield rng.choice([text, text, text, json.dumps({"msg": text}), json.dumps({"log": json.dumps({"msg": text})})])
+
+
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (2, 3))])
+def test_each_query_finds_exactly_the_messages_of_its_pattern(system, store, get, seed):
+    """So each match is in one pattern: in indexed segments, in recent rows, after an erasure, and for followers."""
+    rng, journal = random.Random(seed), next(iter(system.nodes.values())).journal
+    records = [{"_msg": text, "host": rng.choice("ab")} for text in odd_texts(rng, 200)]
+    store(records[:140], every_ms=700)
+    journal.sealing, journal.sizes = True, SegmentLimits(segment_rows=70, group_rows=32, indexed_rows=0)
+    asyncio.run(journal.sealer.seal_all())
+    store(records[140:], every_ms=900)
+    asyncio.run(commit_own(journal, asyncio.run(journal.plan_erasure(get("messages")["messages"][5]["id"]))))
+    search = [{}, {"q": "host=a OR a(b"}, {"field.host": "a", "contains": "e"}, {"q": '| regexp "(?P<x>e.)"'}][seed]
+    matches = get("messages", limit=1_000, **search)["messages"]
+
+    answer, found = get("patterns", top=1_000, **search), []
+    for kind in answer["patterns"]:
+        messages = get("messages", q=kind["query"], limit=1_000)["messages"]
+        assert kind["messages"] == len(messages) == sum(kind["trend"])
+        assert (kind["first"], kind["last"]) == (messages[0]["time"], messages[-1]["time"])
+        assert kind["example"]["id"] == messages[-1]["id"]
+        follower, last = Matcher(query.search({"q": kind["query"]})), messages[-1]
+        assert follower.matches(Message(last["id"], last["msg"], json.dumps(last["fields"])))
+        found += messages
+    assert [message["id"] for message in matches] == sorted(message["id"] for message in found)
+    assert (len(matches), False) == (answer["messages"], answer["approximate"])
+    assert any("<*>" in kind["query"] for kind in answer["patterns"])
+
+
+def test_nodes_and_facades_compute_the_same_forms():
+    """A follower sees what a search finds, and a query spells each form."""
+    texts = [text for seed in range(20) for text in odd_texts(random.Random(seed), 30)]
+    found = column_forms.of_texts(pa.array(texts)).to_pylist()
+
+    assert found == list(map(forms.form_of, texts))
+    assert found == [forms.parsed(forms.spelled(form)) for form in found]
+
+
+@pytest.mark.parametrize(
+    ("text", "pattern"),
+    [
+        ("Took 12 ms on web-1", "Took <*> ms on <*>"),
+        ("Mon Dec 21 10:00:01 2026 GET /a/b?c=d from ann@example.org", "<*> GET <*> from <*>"),
+        ("用户123登录失败", "用户<*>登录失败"),
+        ("Upload failed: Http2Error", "Upload failed: Http2Error"),
+        ("Traceback:\n  File x, line 3\n    run()\nKeyError: 'id'", "Traceback: KeyError: 'id'"),
+        ('{"level":"info","message":"Cart 7 is \\"full\\"","user":"ann"}', 'Cart <*> is "full"'),
+        ('{"log":"{\\"msg\\":\\"Card 7 declined\\",\\"by\\":\\"x\\"}\\n","stream":"stdout"}', "Card <*> declined"),
+        ('{\n  "msg": "Card 7 declined",\n  "by": "x"\n}', "Card <*> declined"),
+        ('2026-12-20T10:00:01.123Z stdout F {"msg":"Card 7 declined"}', "Card <*> declined"),
+        ('ts=1 level=info msg="Card 7 declined" user=ann', "Card <*> declined"),
+        ('{"order":7,"state":"Paid"}', '{"order":<*>,"state":"Paid"}'),
+    ],
+)
+def test_a_pattern_is_the_message_without_its_values(store, get, text, pattern):
+    """It keeps the case of the text, and leaves out wrappers and stack frames."""
+    store(lines([text]))
+
+    assert {pattern: 1} == listed(get("patterns"))
+
+
+def test_similar_texts_are_one_pattern_with_a_level_and_a_trend(store, get, short_scans):
+    """Also if nodes answer in many parts. Words for trouble keep patterns apart."""
+    store(lines(f"User {name} left" for name in NAMES[:600]), every_ms=1_000)
+    store(lines(["User 7 left"], level="warn"), begin_ms=BEGIN_MS + 1)
+    store(lines(f"job sync was {end}" for end in ("aborted", "killed", "refused", "done")))
+    answer = get("patterns", top=4, to=ids.text_of_ms(BEGIN_MS + 1_200_000))
+    first = answer["patterns"][0]
+
+    assert ("User <*> left", 601, "warn") == (first["pattern"], first["messages"], first["level"])
+    assert ([31] + [30] * 19 + [0] * 20, 30) == (first["trend"], answer["trend"]["step_s"])
+    assert BEGIN_MS == 1_000 * datetime.fromisoformat(answer["trend"]["from"]).timestamp()
+    assert (4, True, False) == (len(answer["patterns"]), answer["more_patterns"], answer["approximate"])
+
+
+def test_new_kinds_are_neither_merged_into_old_ones_nor_lost_among_them(store, get):
+    """New names in an old kind are not news, and the history reaches back before `from`."""
+    old = [f"{name} {name} {name}" for name in NAMES[:3_000]] + [f"no mail for {name} today" for name in NAMES[:40]]
+    old += [f"payment was stopped by {name}" for name in NAMES[:12]] * 5
+    store(lines(old, level="error"))
+    new = ["payment was stopped by bank", "no mail for timeout today", *["no mail for anybody today"] * 5]
+    new += [f"ledger of {name} is locked" for name in NAMES[:34]]
+    recent = lines([*new, *old, "no mail for zed today"], level="error") + lines(["hello"] * 99, level="info")
+    store(recent, begin_ms=BEGIN_MS + 3_600_000)
+    answer = get("patterns", new_since=LATER, top=4, **{"from": LATER})
+
+    assert {"ledger of <*> is locked": 34, new[2]: 5, new[0]: 1, new[1]: 1} == listed(answer)
+    assert (True, False) == (answer["more_patterns"], answer["approximate"])
+    for kind in answer["patterns"]:
+        assert kind["messages"] == len(get("messages", q=kind["query"])["messages"])
+    assert [] == get("patterns", new_since=LATER, q="payment -bank")["patterns"]
+
+
+def test_a_node_ends_a_reply_before_it_drops_a_form(system, store):
+    """Random text has as many forms as messages."""
+    rng, journal = random.Random(1), next(iter(system.nodes.values())).journal
+    store(lines("".join(rng.choices("😀😁😂😃", k=400)) for _ in range(2_200)))
+    first = asyncio.run(journal.classify(Classify()))
+    second = asyncio.run(journal.classify(Classify(before=first.next)))
+
+    assert (2_200, None) == (len(first.forms) + len(second.forms), second.next)
+
+
+def test_an_answer_says_what_it_has_left_out(system, store, short_scans):
+    """Time runs out in the range, in the history, and for the examples."""
+    store(lines(["old"] * 2_000))
+    store(lines(["new"] * 2_000), begin_ms=BEGIN_MS + 3_600_000)
+    search = patterns.PatternSearch(system.client, Timing(), lambda: False, clock=itertools.count(0, 100).__next__)
+    answer = search.answer(patterns.parse({"new_since": LATER}))
+
+    assert answer.approximate
+    assert 0 < answer.messages < 2_000
+    assert "were examined" in answer.note
+    assert "may not be new" in answer.note
+
+
+def test_a_search_that_fits_no_query_is_reported(store, get):
+    """A query has at most 4,000 characters and 100 terms."""
+    store(lines(["text"]))
+
+    for long in ("-" + "x" * 3_995, "t " * 100):
+        answer = get("patterns", q=long)
+        assert ('@pattern="text"', True) == (answer["patterns"][0]["query"], answer["approximate"])
+
+
+@pytest.mark.parametrize("params", [{"new_since": "then"}, {"top": "0"}, {"step": "1m"}, {"q": "@pattern=took"}])
+def test_bad_parameters_are_refused(http, params):
+    """With status 400."""
+    assert 400 == http.simulate_get("/v1/patterns", params=params).status_code
+
+
+def test_an_empty_range_has_no_patterns(get):
+    """And it is complete."""
+    answer = get("patterns", new_since="1h")
+
+    assert (0, [], False) == (answer["messages"], answer["patterns"], answer["approximate"])
