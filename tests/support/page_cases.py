@@ -15,7 +15,7 @@ REQUEST_STEPS = ["checkout received", "cart priced", "stock reserved", "card dec
 def ingest(url, lines, service=""):
     """Send lines to `/v1/ingest`."""
     body = "".join(f"{line if isinstance(line, str) else json.dumps(line)}\n" for line in lines).encode()
-    request = urllib.request.Request(f"{url}/v1/ingest{service and f'?service={service}'}", body)
+    request = urllib.request.Request(f"{url}/v1/ingest{service and f'?field.service={service}'}", body)
     urllib.request.urlopen(request, timeout=120).close()
 
 

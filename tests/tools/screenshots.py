@@ -112,7 +112,7 @@ def take(browser, cluster, folder, prepare=lambda _context: None):
         page.locator(".total b").wait_for()
     for store in (page_cases.store_slow_endpoint, page_cases.store_deploy, page_cases.store_requests):
         store(url, datetime.now(UTC))
-    slow = {"q": 'service=nginx | extract "rt=<rt>"', "of": "rt", "by": "@shape(path)", "column": ["rt", "path"]}
+    slow = {"q": "rt=*", "of": "rt", "by": "@shape(path)", "column": ["rt", "path"]}
     with opened("chart", f"/?{urlencode(slow | {'field': 'rt'}, doseq=True)}") as page:
         page.locator(".keys em").wait_for()
         page.locator(".distribution .rest").scroll_into_view_if_needed()

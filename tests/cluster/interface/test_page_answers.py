@@ -12,7 +12,6 @@ from tests.support.page import CHROMIUM, line_of, live, post, post_at, search, t
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 NOW = datetime.now(UTC)
-RT = '| extract "rt=<rt>"'
 
 
 @pytest.fixture(scope="module")
@@ -36,11 +35,10 @@ def total(page):
 
 
 def test_which_endpoint_became_slow_and_since_when(browser, log):
-    """Three steps: extract the number, chart it, split by the shape of the path. A link shows the same."""
+    """Two steps: chart the number, and split by the shape of the path. A link shows the same."""
     with browser.new_context(timezone_id="UTC") as context:
         page = context.new_page()
         page.goto(url(log))
-        search(page, RT)
         page.get_by_label("Chart", exact=True).select_option("rt")
         page.get_by_label("Split by").select_option("shape of path")
 
@@ -103,15 +101,18 @@ def test_an_old_file_does_not_stretch_the_chart(strict_page, log):
     expect(strict_page.locator(".omitted")).to_contain_text(f"250 older messages, from 14 Jun {NOW.year - 21}")
     expect(total(strict_page)).to_have_text("251")
     expect(chart).not_to_have_attribute("aria-label", old_year)
+    expect(live(strict_page)).to_have_text("Live")
+    post_at(log, (datetime(NOW.year - 21, 6, 14, 12, 1, tzinfo=UTC), {"msg": "ancient, imported later"}))
+    expect(strict_page.locator(".omitted")).to_contain_text("251 older messages")
     strict_page.get_by_role("button", name="Include").click()
     strict_page.reload()
     expect(chart).to_have_attribute("aria-label", old_year)
     strict_page.go_back()
     strict_page.get_by_role("button", name="Show only these").click()
-    expect(total(strict_page)).to_have_text("250")
+    expect(total(strict_page)).to_have_text("251")
     expect(chart).to_have_attribute("aria-label", re.compile("per 5s"))
     strict_page.goto(url(log, q="ancient"))
-    expect(chart).to_have_attribute("aria-label", re.compile("^250 messages.*per 5s"))
+    expect(chart).to_have_attribute("aria-label", re.compile("^251 messages.*per 5s"))
 
 
 def test_a_split_adds_up_and_keeps_values_as_text(strict_page, log):
@@ -149,6 +150,9 @@ def test_a_numeric_field_has_a_distribution_whose_ranges_filter(strict_page, log
     expect(total(strict_page)).to_have_text("6")
     strict_page.locator(".values .value", has_text="host=h1").first.click()
     expect(texts(strict_page)).to_have_text([f"lap took {at}ms on h1" for at in (99, 3, 1)])
+    strict_page.get_by_role("button", name="Patterns").click()
+    strict_page.locator(".pattern", has_text="lap took").click()
+    expect(texts(strict_page)).to_have_count(3)
 
 
 def test_columns_and_the_order_are_in_the_url(strict_page, log):
@@ -202,8 +206,9 @@ def test_charts_patterns_and_columns_are_accessible_and_fit(browser, log, scheme
     """No view is larger than the window."""
     with browser.new_context(color_scheme=scheme, viewport={"width": width, "height": 800}) as context:
         page = context.new_page()
+        extracted = 'status=502 | extract "GET <url> " | extract "rt=<s>"'
         for place, shown in (
-            ({"q": f"status=502 {RT}", "of": "rt", "by": "@shape(path)", "column": "rt", "field": "rt"}, ".keys b"),
+            ({"q": extracted, "of": "s", "by": "@shape(url)", "column": "s", "field": "s"}, ".keys b"),
             ({"q": "service=shop OR ancient", "view": "patterns"}, ".pattern"),
         ):
             page.goto(url(log, **place))

@@ -53,8 +53,8 @@ function Key({ series: { name, kind, total, term, points }, isNumber, onTerm }) 
     : html`<span>${content}</span>`}</li>`;
 }
 
-/** `fields` are those of the field list; `onTerm` adds a term to the query, or excludes it. */
-export function Chart({ counts, fields, display, go, onTerm }) {
+/** `fields` are those of the field list; `onTerm` adds a term to the query, or excludes it. `children` go beside the menus. */
+export function Chart({ counts, fields, display, go, onTerm, children }) {
   const { by, of, stat } = display;
   const key = by || of ? JSON.stringify([by, of, stat, counts.scale?.from]) : "";
   const loaded = useAnswer(counts, counts.error ? "" : key, (get) => loadSeries(get, counts, display));
@@ -63,7 +63,11 @@ export function Chart({ counts, fields, display, go, onTerm }) {
   const series = key ? answer?.series ?? [] : LEVELS.map((name) => ({ name, kind: name, points: new Map(bars.map((bar) => [bar.time, bar[name]])) }));
   const problem = counts.error ? html`${counts.error} <button type="button" onClick=${() => counts.start()}>Count again</button>` : error;
   return html`<section class="chart ${key && "split"}" aria-label="Over time">
-    <div class="above"><${Menus} fields=${fields} display=${display} go=${go} /><${Omitted} counts=${counts} patterns=${display.patterns} go=${go} /></div>
+    <div class="above">
+      <${Menus} fields=${fields} display=${display} go=${go} />
+      <${Omitted} counts=${counts} patterns=${display.patterns} go=${go} />
+      ${children}
+    </div>
     ${problem || !bars.length
       ? html`<div class="bars"><div class="plot">${problem && html`<p class="wrong" role="alert">${problem}</p>`}</div><div class="ticks"></div></div>`
       : html`<${Plot} counts=${counts} times=${bars.map(({ time }) => time)} series=${series} of=${of} isBusy=${!counts.done || Boolean(key && !answer)} onRange=${go} />`}

@@ -82,6 +82,7 @@ export class Counts {
       const time = Date.parse(message.time);
       if (this.error || this.seen.has(message.id)) continue;
       if (!this.scale) this.early.push(message);
+      else if (this.before.size && !isNear(time, this.scale.from)) this.recount(time);
       else if (!this.scale.covers(time)) this.start();
       else if (time < this.until) this.recount(time);
       else {
@@ -124,6 +125,7 @@ export class Counts {
       this.staleFrom = Infinity;
       try {
         if (from === -Infinity || this.error) await this.reset();
+        else if (from < this.scale.from) await this.countBefore(this.scale.from, from);
         await this.count(this.done ? Math.max(this.scale.beginOf(from), this.scale.from) : this.scale.from);
       } catch (error) {
         this.error = error.message;
@@ -148,9 +150,17 @@ export class Counts {
     const isNearEnd = to && (from || chartsAll || !newest || isNear(this.until, Date.parse(to)));
     const end = span.end ?? (isNearEnd ? Date.parse(to) : Math.max(this.until, from || !newest ? Date.now() : 0));
     const begin = Math.max(from ? span.first : Math.min(span.first ?? end, end - SHORTEST_MS), 0);
-    if (begin > (this.oldest ?? begin)) await this.read({ step: "all", to: iso(begin) }, (level, number) => add(this.before, 0, level, number));
+    if (begin > (this.oldest ?? begin)) await this.countBefore(begin, this.oldest);
     this.scale = new Scale(begin, end);
     this.arrived(this.early.splice(0));
+  }
+
+  /** Count the messages before the chart's `begin`, one of which has the time `known`. */
+  async countBefore(begin, known) {
+    const before = new Map();
+    await this.read({ step: "all", to: iso(begin) }, (level, number) => add(before, 0, level, number));
+    this.before = before;
+    this.oldest = Math.min(this.oldest, known);
   }
 
   /** Replace the stored counts from a time on. The first count is shown as it grows, later ones when complete. */

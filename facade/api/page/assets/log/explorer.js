@@ -61,6 +61,9 @@ function Results({ feed, counts, display, top, go }) {
   const summary = useFields(counts);
   const hasFailed = Boolean(feed.error) && !feed.loaded;
   useLayoutEffect(() => setContext(null), [view]);
+  useLayoutEffect(() => {
+    if (display.patterns) feed.hold(false); // nobody reads the list
+  });
   function toggleFields() {
     localStorage.setItem(NO_FIELDS_KEY, hasFields ? "1" : "");
     setHasFields(!hasFields);
@@ -80,13 +83,14 @@ function Results({ feed, counts, display, top, go }) {
   const actions = { onTerm, onEverywhere, onColumn, onContext: setContext, onAnyTime: () => go({ range: "" }) };
   if (hasFailed) return html`<section class="empty"><p class="wrong" role="alert">${feed.error}</p></section>`;
   return html`
-    <${Chart} counts=${counts} fields=${summary.answer?.fields ?? []} display=${display} go=${go} onTerm=${onTerm} />
+    <${Chart} counts=${counts} fields=${summary.answer?.fields ?? []} display=${display} go=${go} onTerm=${onTerm}>
+      <${Downloads} view=${view} />
+    <//>
     <div class="tools">
       <button type="button" class="toggle" aria-pressed=${hasFields} onClick=${toggleFields}>Fields</button>
       <${Switch} view=${view} display=${display} go=${go} />
       <${Total} counts=${counts} />
       <${Legend} counts=${counts} levels=${view.levels} onLevels=${(levels) => go({ levels })} />
-      <${Downloads} view=${view} />
     </div>
     ${counts.done && counts.unmatched > 0 && html`<p class="notice unmatched">
       ${number(counts.unmatched)} ${counts.unmatched === 1 ? "line does" : "lines do"} not fit the pattern of extract or regexp.

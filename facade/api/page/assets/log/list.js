@@ -131,6 +131,7 @@ export function List({ feed, top = {}, columns = NO_COLUMNS, isCovered, actions 
     box.current.scrollTop = Math.max(pages.indexOf(id) * seen.row - box.current.clientHeight / 3, 0);
   }, [feed, feed.loaded]);
   top.current = () => {
+    if (!box.current) return; // the patterns have taken the place of the list
     setOpen("");
     box.current.scrollTop = 0;
     feed.hold(false);

@@ -15,7 +15,7 @@ const SYNTAX = [
   ["path~^/api", "a regular expression; msg~ for the text"],
   ["level>=warn", "trace, debug, info, warn, error or fatal"],
   ["timeo*", "a wildcard in a word"],
-  ['| extract "took <ms>ms"', "makes the field ms from the text; | ms>100 then filters by it"],
+  ['| extract "took <ms>ms"', "makes a field; add | ms>100 to filter"],
   ['| regexp "rt=(?P<rt>\\S+)"', "the same with a regular expression"],
 ];
 
