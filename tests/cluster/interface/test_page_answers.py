@@ -9,6 +9,7 @@ from playwright.sync_api import expect
 
 from tests.support import page_cases as cases
 from tests.support.page import CHROMIUM, line_of, live, post, post_at, search, texts, url, violations
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 NOW = datetime.now(UTC)
@@ -20,7 +21,7 @@ def log(module_cluster):
     for store in (cases.store_slow_endpoint, cases.store_deploy, cases.store_requests):
         store(url(module_cluster, ""), NOW)
     old = datetime(NOW.year - 21, 6, 14, 12, tzinfo=UTC)
-    post_at(module_cluster, *((old + timedelta(seconds=at), {"msg": f"ancient {at}"}) for at in range(250)))
+    post_at(module_cluster, *((old + timedelta(seconds=at), {"msg": f"FATAL ancient {at}"}) for at in range(250)))
     return module_cluster
 
 
@@ -97,12 +98,12 @@ def test_numbers_and_ids_in_a_text_are_found_everywhere(strict_page, log):
 def test_an_old_file_does_not_stretch_the_chart(strict_page, log):
     """The page says what the chart leaves out; the total and the list have it. Old matches alone are charted."""
     chart, old_year = strict_page.locator(".bars"), re.compile(f"from .* {NOW.year - 21}")
-    strict_page.goto(url(log, q="ancient OR declined"))
+    strict_page.goto(url(log, levels="error,fatal"))
     expect(strict_page.locator(".omitted")).to_contain_text(f"250 older messages, from 14 Jun {NOW.year - 21}")
-    expect(total(strict_page)).to_have_text("251")
+    expect(strict_page.locator(".levels .fatal b")).to_have_text("250")
     expect(chart).not_to_have_attribute("aria-label", old_year)
     expect(live(strict_page)).to_have_text("Live")
-    post_at(log, (datetime(NOW.year - 21, 6, 14, 12, 1, tzinfo=UTC), {"msg": "ancient, imported later"}))
+    post_at(log, (datetime(NOW.year - 21, 6, 14, 12, 1, tzinfo=UTC), {"msg": "FATAL ancient, imported later"}))
     expect(strict_page.locator(".omitted")).to_contain_text("251 older messages")
     strict_page.get_by_role("button", name="Include").click()
     strict_page.reload()
@@ -111,7 +112,7 @@ def test_an_old_file_does_not_stretch_the_chart(strict_page, log):
     strict_page.get_by_role("button", name="Show only these").click()
     expect(total(strict_page)).to_have_text("251")
     expect(chart).to_have_attribute("aria-label", re.compile("per 5s"))
-    strict_page.goto(url(log, q="ancient"))
+    strict_page.goto(url(log, levels="fatal"))
     expect(chart).to_have_attribute("aria-label", re.compile("^251 messages.*per 5s"))
 
 
@@ -119,7 +120,7 @@ def test_a_split_adds_up_and_keeps_values_as_text(strict_page, log):
     """Further values and messages without one are a series too. The keyboard reads a step, and zooms in."""
     values = ["<b>x</b>"] * 4 + ["__proto__"] * 3 + ['a "b" | c'] * 2 + [f"v{at}" for at in range(9)]
     post(log, {"msg": "divided"}, *({"msg": "divided", "fields": {"part": value}} for value in values))
-    strict_page.goto(url(log, q="divided", by="part"))
+    strict_page.goto(url(log, q="divided", by="part", range="15m"))
     expect(series(strict_page)).to_contain_text(["<b>x</b> 4", "__proto__ 3", 'a "b" | c 2', "all others 5"])
     strict_page.locator(".plot").press("End")
     expect(strict_page.locator(".tip")).to_contain_text("4 <b>x</b>")
@@ -132,7 +133,7 @@ def test_a_split_adds_up_and_keeps_values_as_text(strict_page, log):
 def test_a_numeric_field_has_a_distribution_whose_ranges_filter(strict_page, log):
     """Also an extracted one. Lines that do not fit are reported, and a click adds its term after the stage."""
     post(log, {"msg": "lap skipped"}, *({"msg": f"lap took {at}ms on h{at % 2}"} for at in range(101)))
-    strict_page.goto(url(log, q='lap OR lapse | extract "took <ms>ms on <host>"'))
+    strict_page.goto(url(log, q='lap OR lapse | extract "took <ms>ms on <host>"', range="15m"))
     expect(strict_page.locator(".unmatched")).to_contain_text("1 line does not fit")
     strict_page.get_by_role("group", name="Field ms").get_by_role("button").click()
     strict_page.reload()
@@ -158,15 +159,14 @@ def test_a_numeric_field_has_a_distribution_whose_ranges_filter(strict_page, log
 def test_columns_and_the_order_are_in_the_url(strict_page, log):
     """Oldest first reads on beyond its first page, and is not live."""
     post(log, *({"msg": f"ordered {at}", "fields": {"seat": f"s{at}", "row": at // 10}} for at in range(150)))
-    strict_page.goto(url(log, q="ordered seat=*"))
+    strict_page.goto(url(log, q="ordered seat=*", range="15m"))
     line_of(strict_page, "ordered 149").click()
     strict_page.locator(".details").get_by_role("button", name="Column seat").click()
     strict_page.get_by_label("Oldest first").check()
     strict_page.reload()
     expect(strict_page.locator(".cell")).to_contain_text(["s0", "s1", "s2"])
-    expect(strict_page.locator(".end")).not_to_contain_text("Searching")
-    while not line_of(strict_page, "ordered 149").count():
-        strict_page.locator(".list").evaluate("list => list.scrollTo(0, list.scrollHeight)")
+    scroll = "list => list.scrollTo(0, list.scrollHeight)"
+    eventually(lambda: strict_page.locator(".list").evaluate(scroll) or line_of(strict_page, "ordered 149").count())
     expect(texts(strict_page).last).to_have_text("ordered 149")
     strict_page.get_by_role("button", name="Remove the column seat").click()
     expect(strict_page.locator(".cell")).to_have_count(0)
@@ -178,7 +178,7 @@ def test_a_wrapped_message_shows_its_text_and_opens_to_the_stored_one(strict_pag
     """Matches are highlighted in the text."""
     stored = json.dumps({"level": "info", "msg": "unwrapped <i>gift</i>"})
     post(log, {"msg": stored})
-    strict_page.goto(url(log, q="unwrapped"))
+    strict_page.goto(url(log, q="unwrapped", range="15m"))
     expect(texts(strict_page)).to_have_text(["unwrapped <i>gift</i>"])
     expect(texts(strict_page).locator("mark")).to_have_text(["unwrapped"])
     line_of(strict_page, "unwrapped").click()
@@ -206,10 +206,10 @@ def test_charts_patterns_and_columns_are_accessible_and_fit(browser, log, scheme
     """No view is larger than the window."""
     with browser.new_context(color_scheme=scheme, viewport={"width": width, "height": 800}) as context:
         page = context.new_page()
-        extracted = 'status=502 | extract "GET <url> " | extract "rt=<s>"'
+        extracted = 'status=404 | extract "GET <url> " | extract "rt=<s>"'
         for place, shown in (
-            ({"q": extracted, "of": "s", "by": "@shape(url)", "column": "s", "field": "s"}, ".keys b"),
-            ({"q": "service=shop OR ancient", "view": "patterns"}, ".pattern"),
+            ({"q": extracted, "of": "s", "by": "@shape(url)", "column": "s", "field": "s", "range": "1h"}, ".keys b"),
+            ({"q": "service=shop OR level=fatal", "view": "patterns"}, ".pattern"),
         ):
             page.goto(url(log, **place))
             expect(page.locator(shown).first).to_be_visible()
