@@ -49,6 +49,7 @@ _IN_TEXT = re.compile(
       ^([IWEF])\d{{4}}(?:\d{{4}})?\ \d\d:                            # E0102 15:04:05, as in Kubernetes
     | ^\d\d-\d\d\ [\d:.]++\ ++(?:\d++\ ++\d++\ )?([DIWEF])[\ /]      # Android's logcat
     | ^<([0-9]{{1,3}})>                                              # the facility and severity of syslog
+    | ^(?:\S++\ )?[\w.:%-]+?[.:]\w++\ -\ [^"]*?\[\d\d/\w{{3}}/\d{{4}}:(?s:.*)  # an access line
     | ^((?i:{_WORDS}))(?:\ error)?:                                  # error: no such file
     | [\[<](?:\w*:)?\ *((?i:{_WORDS}|err|crit|alert|emerg|information))\ *(?:\]|>(?!.*</))  # [core:error], <warn>
     | :(?:\d\d[\d.,Z]*+)?\ ((?i:{_WORDS}))(?::\ |\ \ )               # 08:00:00Z error: x, sshd[7]: error: x
@@ -70,7 +71,7 @@ _IN_TEXT = re.compile(
     | =(?<=\w=)(?:\{{[^}}]*+|\[[^\]]*+)
     | \ (?<=\w\ )=\ \w++
     | [?&](?<=\S.)\S++                                               # the query of a URL
-    | \ -\ \S++\ \[\d\d/\w{{3}}/\d{{4}}:[^\]]*+\]\ "(?s:.*)          # an access line, from its user on
+    | \[\d\d/\w{{3}}/\d{{4}}:[^\]]*+\]\ "(?s:.*)                     # the rest of any other access line
     """,
     re.VERBOSE,
 )

@@ -11,7 +11,7 @@ from common.lines.traces import EntryJoiner, LogEntry
 from facade.api.ingest.containers import ContainerLines, cri_line
 from facade.api.ingest.inference import Inference, Inferred, json_in
 from facade.api.ingest.lines import LineReader
-from facade.api.ingest.records import LogRecord
+from facade.api.ingest.records import LogRecord, Reading
 from facade.api.ingest.turns import checkpoint
 
 _NOT_A_TITLE = re.compile(r'"?sep=.|#TYPE ')  # what Excel and PowerShell put above a header
@@ -129,16 +129,19 @@ class LogFile:
         return map(inference.of_object, rows)
 
     def _counted(self, records: Iterable[Inferred]) -> Iterator[Inferred]:
-        """Look at each record after it was yielded: by then `LineReader` has given it the time inside its line."""
+        """Count each record. Its time is known only after it was yielded, when `LineReader` has read its line."""
         for record in records:
+            if not isinstance(record, LogRecord):
+                yield record
+                continue
+            if record.reading is Reading.ENTRY and record.text.startswith(('{"', '[{"', '{ "')):
+                self._counts.broken_json += 1
+                record.time = record.time or self.latest_time
             yield record
-            if isinstance(record, LogRecord):
-                if record.time:
-                    self.latest_time = record.time
-                else:
-                    self._counts.undated += 1
-                if not record.fields and record.text.startswith(('{"', '[{"', '{ "')) and json_in(record.text) is None:
-                    self._counts.broken_json += 1
+            if record.time:
+                self.latest_time = record.time
+            else:
+                self._counts.undated += 1
 
     def _time_of_record(self, line: str) -> int | None:
         record = next(iter(self._inference.of_entries([LogEntry(line)])), None)

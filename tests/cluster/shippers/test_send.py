@@ -72,6 +72,20 @@ def test_the_last_entry_of_an_open_pipe_is_stored(embedded_cluster, marked):
     assert (TRACE, TIME) == (message["msg"], message["time"])
 
 
+def test_a_crash_after_a_pause_stays_next_to_the_line_before_it(embedded_cluster, marked):
+    """Lines that could not be read fully are counted at the end."""
+    arguments, pipe = command(embedded_cluster, "send", "--parse", marked), subprocess.PIPE
+    with subprocess.Popen(arguments, cwd=ROOT, stdin=pipe, stderr=pipe, bufsize=0) as sender:
+        sender.stdin.write(f"{TIME} up\n".encode())
+        eventually(lambda: read(embedded_cluster, marked))
+        notes = sender.communicate(b'panic: x\n\nmain.main()\n{"broken\n01/02/2026 08:00 a\n')[1].decode()
+
+    times = {message["msg"]: message["time"] for message in read(embedded_cluster, marked)}
+    assert TIME == times["panic: x\n\nmain.main()"]
+    assert "1 line has no readable time" in notes
+    assert "1 line is broken JSON" in notes
+
+
 @pytest.mark.parametrize("is_redirected", [False, True])
 def test_a_large_file_shows_a_progress_bar(embedded_cluster, tmp_path, is_redirected):
     """Redirected output still gets the ids."""

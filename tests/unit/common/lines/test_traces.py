@@ -49,7 +49,7 @@ def entries(*texts):
     ],
     ids=["java", "colours", "python", "bare", "multi-line", "group"],
 )
-@pytest.mark.parametrize("after", [NEXT, "plain", '{"msg":"a"}', "INFO:root:up"])
+@pytest.mark.parametrize("after", [NEXT, "level=info n=1", '{"msg":"a"}', "INFO:root:up"])
 def test_a_stack_trace_is_one_entry_with_the_line_that_logged_it(trace, after):
     """It takes no unrelated line with it."""
     for texts in (
@@ -78,8 +78,8 @@ def test_a_crash_has_the_time_of_the_line_before_it():
 
 
 def test_other_lines_stay_apart():
-    """Indentation alone joins nothing."""
-    lines = [LOGGED, "  indented", "  at noon", "plain"]
+    """Without times, indentation alone joins nothing."""
+    lines = ["ERROR failed", "  indented", "  at noon", "plain"]
 
     assert lines == [entry.text for entry in entries("", *lines, " ")]
 

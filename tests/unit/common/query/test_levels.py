@@ -6,6 +6,15 @@ from common.protocol.content import Message, canonical
 from common.query.levels import level_of
 from nodes.storage.segments.batch import MessageBatch
 
+VALUES = (
+    '192.0.2.1 - - [20/Dec/2026:10:00:04 +0100] "GET /search?level=error HTTP/1.1" 200 9 "-" "ERROR"',
+    '192.0.2.1 - ERROR [20/Dec/2026:10:00:04 +0100] "GET / HTTP/1.1" 200 9',
+    '192.0.2.1 - a ERROR b [20/Dec/2026:10:00:04 +0100] "GET / HTTP/1.1" 200 9',
+    *("GET /search?level=error 200", "GET /a/[error] 200", "GET https://a.example/?a=1&level=fatal", "GET /a-ERROR"),
+    *("SET state = 'ERROR'", "SET result = ERROR", 'searched "FATAL: x"', "sshd[7]: Invalid user ERROR from ::1"),
+    *('body={"level":"error"}', "sent <error>none</error>", "08:00:00 UTC [8] STATEMENT:  SELECT ERROR", "a=[ERROR]"),
+)
+
 
 def in_a_scan(text, fields):
     """The level by which nodes filter and count."""
@@ -54,6 +63,15 @@ def test_a_field_takes_precedence_over_the_text(fields, level):
         ("<28>Nov 24 08:00:00 web-1 app: slow", "warn"),
         ("08:00:00 error rate is low", ""),
         *((text, "") for text in ("no error found", "ERROR_COUNT=0", "GET /ERROR", "TRACE / HTTP/1.1", "DEBUG=1")),
+        *((text, "") for text in VALUES),
+        ("08:00:00 UTC [8] LOG:  statement: SELECT ERROR", "info"),
+        ('msg="saw level=error" level=info', "info"),
+        ('{"msg":"ERROR","req":{"level":"error"},"level":"info"}', "info"),
+        ('{"log":{"level":"warn"}}', "warn"),
+        ("08:00:00 [/app/a.py] can't stop WARN x", "warn"),
+        ("==== ERROR ====", "error"),
+        ("[20-Dec-2026 10:00:04 UTC] PHP Parse error:  x", "fatal"),
+        ("03-17 16:13:38.811  1702  2395 W Window: x", "warn"),
         ("word " * 30 + "ERROR", ""),
     ],
 )

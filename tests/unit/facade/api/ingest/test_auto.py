@@ -73,7 +73,7 @@ def test_json_is_recognised_in_every_layout(http, body, content_type):
 )
 def test_a_log_file_is_read_however_it_was_saved(http, save):
     """Text and JSON may alternate."""
-    assert {"stored": 4} == post(http, save(f'{LOG}\n\n{LINES}{{"broken')).json
+    assert {"stored": 4, "broken_json": 1} == post(http, save(f'{LOG}\n\n{LINES}{{"broken')).json
 
     assert [(LOG, TIME, {}), ("Grüße", TIME, {"n": 1}), ("b", TIME, {"n": 2})] == stored(http)[:3]
     assert '{"broken' == stored(http)[3][0]
