@@ -9,7 +9,7 @@ lines, and lines that may be part of a multi-line exception message, are held ba
 
 import enum
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from common.lines.timestamps import Timestamps
@@ -45,12 +45,12 @@ _CHAINED = re.compile("During handling of the above exception|The above exceptio
 _RAISED = re.compile(r"(?!(?:DEBUG|INFO|WARNING|ERROR|CRITICAL):)[^\W\d][\w.<>]*(?::|\s*$)")
 _DETAIL = re.compile(r"\s|\[SQL: |\[parameters: |\(Background on this error|DETAIL: |HINT: ")
 _GROUP_END = re.compile(r"    \+-{36}")
-_THROWN = re.compile(r"(?:[\w$]+\.)+[\w$]*(?:Exception|Error|Throwable|Failure)[\w$]*(?::|\s*$)")
+_THROWN = re.compile(r"(?:[\w$]++\.)++[\w$]*(?:Exception|Error|Throwable|Failure)[\w$]*(?::|\s*$)")
 _UNCAUGHT = re.compile('Exception in thread "')
 _FRAME = re.compile(r"\s+at (?:\S+\(|.*(?:\)|:\d+)\s*$)|at [\w$./<>]+\(|\s*\.\.\. \d+ (?:more|common frames)")
 _CAUSE = re.compile(r"\s*(?:Caused by|Suppressed|Wrapped by): ")
 _INDENTED = re.compile(r"\s")
-_SEVERE = re.compile(r"\b(?:WARN|WARNING|ERROR|SEVERE|CRITICAL|FATAL)\b|^Exception (?:in|ignored) ")
+_SEVERE = re.compile(r"(?:WARN|WARNING|ERROR|SEVERE|CRITICAL|FATAL)\b")
 _OWN_ENTRY = re.compile(r"\[?\d+[-/.:]\d|.{0,40}\b(?:DEBUG|INFO)\b")
 
 _NEXT: dict[_After, dict[re.Pattern[str], _After]] = {
@@ -66,6 +66,7 @@ _NEXT: dict[_After, dict[re.Pattern[str], _After]] = {
     _After.JAVA_ERROR: {_FRAME: _After.JAVA_FRAME, _CAUSE: _After.JAVA_ERROR, _CHAINED: _After.LOGGED},
     _After.JAVA_FRAME: {_CAUSE: _After.JAVA_ERROR, _INDENTED: _After.JAVA_FRAME, _FRAME: _After.JAVA_FRAME},
 }
+_IN_ERROR = (_After.PYTHON_ERROR, _After.JAVA_ERROR)
 _START_CHARACTERS = 300  # of a line are matched, which bounds the time that a pattern takes
 
 _RECORD = re.compile(  # JSON, logfmt, or an access line
@@ -81,13 +82,15 @@ _LEVELLED = re.compile(r"\[?(?:TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|CRITIC
 _CRASH = re.compile(  # the first line that a runtime prints when nothing has caught an error
     r"panic: |fatal error: |SIG[A-Z]{3,4}: |thread '.*' .*(?:panicked at|overflowed)|Exception in thread "
     r"|Unhandled [Ee]xception|(?:PHP )?Fatal (?:Python )?error: |terminate called |Segmentation fault"
-    r"|(?:/|[A-Z]:\\|file:|node:)\S*:\d+$|\S+:\d+:in .*: .*\([A-Z][\w:]*\)$"
+    r"|(?:/|[A-Z]:\\|file:|node:)\S*:\d+$|[^\s:]++:\d+:in .*: .*\([A-Z][\w:]*\)$"
 )
 _LOGGED_STACK = re.compile(rf"{_TRACEBACK.pattern}|{_THROWN.pattern}|goroutine \d|Stack trace:|#0 ")
+# Any other line neither continues a line of a container, nor starts a crash.
+MAY_JOIN = re.compile(rf"[\s\x1b]|$|at |\.\.\. |{_TRACEBACK.pattern}|{_THROWN.pattern}|{_CRASH.pattern}")
 
 
 class EntryJoiner:
-    """Takes lines one at a time, and yields the entries that are complete. Blank lines between entries are dropped.
+    """Takes lines one at a time, and returns the entries that are complete. Blank lines between entries are dropped.
 
     Args:
         timestamps: reads the times of lines. None if each line was dated by whoever collected it: then only stack
@@ -123,30 +126,30 @@ class EntryJoiner:
                 self.is_joining = self.time_ns is not None
                 return
 
-    def add(self, line: str) -> Iterator[LogEntry]:
-        """Take a line without its line end."""
+    def add(self, line: str) -> list[LogEntry]:
+        """Take a line without its line end, and return the entries that it completes."""
         size = (len(line) if line.isascii() else len(line.encode(errors="replace"))) + 1
-        if self._bytes + size > ENTRY_BYTES:
-            after = self._after
-            yield from self.flush()
+        if self._bytes and self._bytes + size > ENTRY_BYTES:
+            after, entries = self._after, self.flush()
             self._after = after
+            return entries + self.add(line)
         if not line or line.isspace():
             if self._bytes and (self.is_joining or len(self._held) < HELD_LINES):
                 self._held.append(line)
                 self._bytes += size
-            return
-        start = _start(line)
+            return []
+        start = line[:_START_CHARACTERS] if line.isascii() and "\x1b" not in line else _start(line)
         time_ns = self._timestamps.leading(start) if self._timestamps and start[:1] != "{" else None
-        if time_ns is None and (start[:1] in "{[" or "=" in start or '"' in start) and _RECORD.match(start):
-            yield from self.flush()
-            self._record, self.is_joining = line, False
-            yield LogEntry(line)
-        elif time_ns or _UNREAD_TIME.match(start):
-            yield from self.flush()
-            self._lines, self._bytes, self._after = [line], size, _After.LOGGED
-            self.time_ns, self._record, self.is_joining = time_ns, "", self._timestamps is not None
-        else:
-            yield from self._add_undated(line, start, size)
+        if time_ns is None:
+            if ('"' in start or "=" in start or "[" in start) and _RECORD.match(start):
+                self._record, entries, self.is_joining = line, self.flush(), False
+                return [*entries, LogEntry(line)]
+            if not ((":" in start or start[:1] in "[0123456789") and _UNREAD_TIME.match(start)):
+                return self._add_undated(line, start, size)
+        entries = self.flush()
+        self._lines, self._bytes, self._after = [line], size, _After.LOGGED
+        self.time_ns, self._record, self.is_joining = time_ns, "", self._timestamps is not None
+        return entries
 
     def flush(self) -> list[LogEntry]:
         """The entries that are waiting for further lines, because the input has ended or paused."""
@@ -165,18 +168,17 @@ class EntryJoiner:
         """Give undated lines no time until the next dated line."""
         self.time_ns, self._record = None, ""
 
-    def _add_undated(self, line: str, start: str, size: int) -> Iterator[LogEntry]:
+    def _add_undated(self, line: str, start: str, size: int) -> list[LogEntry]:
         if self._record and self._timestamps:
             self.time_ns = self._time_of_record(self._record) or self.time_ns
             self._record, self.is_joining = "", self.time_ns is not None
+        entries = []
         if not self.is_joining:
             if self._timestamps or not _CRASH.match(start):
-                yield from self._add_by_transition(line, start, size)
-                return
-            yield from self.flush()
-            self.is_joining = True
+                return self._add_by_transition(line, start, size)
+            entries, self.is_joining = self.flush(), True
         if _LEVELLED.match(start):
-            yield from self.flush()
+            entries += self.flush()
             self._lines, self._after, self.is_joining = [line], _After.LOGGED, self._timestamps is not None
         else:
             self._held.append(line)
@@ -185,24 +187,25 @@ class EntryJoiner:
         if self._flat >= FLAT_LINES or (self._flat > HELD_LINES and self._bytes + 2 * size > ENTRY_BYTES):
             first_flat = [index for index, held in enumerate(self._held) if held.strip()][-self._flat]
             self._held, flat = self._held[:first_flat], self._held[first_flat:]
-            yield from self.flush()
+            entries += (*self.flush(), *(LogEntry(text, self.time_ns) for text in flat if text.strip()))
             self.is_joining = False
-            yield from (LogEntry(text, self.time_ns) for text in flat if text.strip())
+        return entries
 
-    def _add_by_transition(self, line: str, start: str, size: int) -> Iterator[LogEntry]:
+    def _add_by_transition(self, line: str, start: str, size: int) -> list[LogEntry]:
         for pattern, after in _NEXT[self._after].items():
             if pattern.match(start):
                 self._lines += (*self._held, line)
                 self._held, self._bytes, self._after = [], self._bytes + size, after
-                return
+                return []
         after = _first_line(start)
-        is_in_error = self._after in (_After.PYTHON_ERROR, _After.JAVA_ERROR)
+        is_in_error = self._after in _IN_ERROR
         if is_in_error and after is _After.TEXT and len(self._held) < HELD_LINES and not _OWN_ENTRY.match(start):
             self._held.append(line)
             self._bytes += size
-        else:
-            yield from self.flush()
-            self._lines, self._bytes, self._after = [line], size, after
+            return []
+        entries = self.flush()
+        self._lines, self._bytes, self._after = [line], size, after
+        return entries
 
 
 def _split(first: list[str], undated: list[str]) -> list[list[str]]:
@@ -257,4 +260,5 @@ def _first_line(start: str) -> _After:
         return _After.JSON
     if _THROWN.match(start) or _UNCAUGHT.match(start):
         return _After.JAVA_ERROR
-    return _After.LOGGED if _SEVERE.search(start) else _After.TEXT
+    is_logged = _SEVERE.search(start) or start.startswith(("Exception in ", "Exception ignored "))
+    return _After.LOGGED if is_logged else _After.TEXT

@@ -43,38 +43,41 @@ _FIELDS = {
 _PUNCTUATION = str.maketrans("", "", "._-")
 
 _WORDS = "TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|SEVERE|FATAL|CRITICAL|PANIC"
-# An alternative with a group names a level. One without a group skips a value, which anybody may have written.
-_IN_TEXT = re.compile(
-    rf"""
-      ^([IWEF])\d{{4}}(?:\d{{4}})?\ \d\d:                            # E0102 15:04:05, as in Kubernetes
-    | ^\d\d-\d\d\ [\d:.]++\ ++(?:\d++\ ++\d++\ )?([DIWEF])[\ /]      # Android's logcat
-    | ^<([0-9]{{1,3}})>                                              # the facility and severity of syslog
-    | ^(?:\S++\ )?[\w.:%-]+?[.:]\w++\ -\ [^"]*?\[\d\d/\w{{3}}/\d{{4}}:(?s:.*)  # an access line
-    | ^((?i:{_WORDS}))(?:\ error)?:                                  # error: no such file
-    | [\[<](?:\w*:)?\ *((?i:{_WORDS}|err|crit|alert|emerg|information))\ *(?:\]|>(?!.*</))  # [core:error], <warn>
+_AT_START = rf"""
+      ([IWEF])\d{{4}}(?:\d{{4}})?\ \d\d:                             # E0102 15:04:05, as in Kubernetes
+    | \d\d-\d\d\ [\d:.]++\ ++(?:\d++\ ++\d++\ )?([DIWEF])[\ /]       # Android's logcat
+    | <(?P<syslog>[0-9]{{1,3}})>                                     # the facility and severity of syslog
+    | ((?i:{_WORDS}))(?:\ error)?:                                   # error: no such file
+"""
+_LEVEL = rf"""
+      [\[<](?:\w*:)?\ *((?i:{_WORDS}|err|crit|alert|emerg|information))\ *(?:\]|>(?!.*</))  # [core:error], <warn>
     | :(?:\d\d[\d.,Z]*+)?\ ((?i:{_WORDS}))(?::\ |\ \ )               # 08:00:00Z error: x, sshd[7]: error: x
     | \t((?i:{_WORDS}))\t
-    | "(?i:(?:log[._]?)?level|lvl|severity)":\ ?"?(\w+)"?            # "level":"warn"
+    | "(?i:(?:log[._]?)?level|lvl|severity)":\ ?"?(\w+)              # "level":"warn"
     | \.({_WORDS}):                                                  # app.ERROR:
-    | (?<![\w/.=])(?:
+    | (?=[A-Zls])(?<![\w/.=])(?:
         (?!TRACE\ /)({_WORDS}|DBG|INF|WRN|ERR|FTL)(?![\w/=]|\.\w)    # ERROR, but not ERROR_CODE or an HTTP method
-      | (?i:(?:log[._]?)?level|lvl|severity)=(?:"(\w+)"|(\w+))       # level=warn
+      | (?i:(?:log[._]?)?level|lvl|severity)="?(\w+)                 # level=warn
       | (LOG|DEBUG[1-5]):\ \                                         # PostgreSQL
       | PHP\ (Fatal|Parse|Warning|Notice|Deprecated)(?:\ error)?:
-      | (?:STATEMENT|DETAIL|HINT|CONTEXT|QUERY):\ \ (?s:.*)          # PostgreSQL quotes what it was sent
-      | (?:[Uu]ser(?:name)?|state|status|for|from|to|is):?\ \w++(?!:)  # Invalid user ERROR
-      | '[^']*+'?
-      | /[^\s\]]*+
     )
-    | "(?!log")\w++":\ ?\{{[^}}]*+                                   # a nested object
-    | "(?:[^"\\]|\\.)*+"?
-    | =(?<=\w=)(?:\{{[^}}]*+|\[[^\]]*+)
-    | \ (?<=\w\ )=\ \w++
+"""
+# One step through a text. A value, which anybody may have written, is passed as a whole.
+_STEP = r"""
+      [0-9]\w*+(?:-[0-9]++)*+\ ?
+    | (?:[Uu]ser(?:name)?|state|status|for|from|to|is):?\ \w++(?!:)  # Invalid user ERROR
+    | (?:STATEMENT|DETAIL|HINT|CONTEXT|QUERY):\ \ (?s:.*)            # PostgreSQL repeats what it was sent
+    | \w++(?:\ =\ \w++|=\{[^}]*+|=\[[^\]]*+|\ )?
+    | "(?!log")\w++":\ ?\{[^}]*+                                     # a nested object
+    | "(?:[^"\\]++|\\.)*+"?
+    | '(?<!\w')[^']*+'?
+    | /(?<![\w.]/)[^\s\]]*+                                          # a path
     | [?&](?<=\S.)\S++                                               # the query of a URL
-    | \[\d\d/\w{{3}}/\d{{4}}:[^\]]*+\]\ "(?s:.*)                     # the rest of any other access line
-    """,
-    re.VERBOSE,
-)
+    | \[\d\d/\w{3}/\d{4}:[^\]]*+\]\ "(?s:.*)                         # the rest of an access line
+    | (?s:.)
+"""
+_ACCESS = r"(?:\S++\ )?[\w%-]*+[.:][\w.:%-]++\ -\ [^\"]*?\[\d\d/\w{3}/\d{4}:"  # even its user is a visitor's text
+_IN_TEXT = re.compile(f"{_AT_START} | (?!{_ACCESS}) (?>{_STEP})*? (?:{_LEVEL})", re.VERBOSE)
 _OF_PROGRAMS = {"LOG": INFO, "Parse": FATAL, "Deprecated": WARN}  # words that are no level elsewhere
 # How runtimes start the report of a crash, which has no level of its own.
 _FATAL_START = (
@@ -82,7 +85,7 @@ _FATAL_START = (
     r"|Fatal Python error"
 )
 _ERROR_START = (
-    r"Exception in thread |Unhandled [Ee]xception|Uncaught |\*\* \(\w|\S+:\d+:in .*\([A-Z][\w:]*\)(?:\n|$)"
+    r"Exception in thread |Unhandled [Ee]xception|Uncaught |\*\* \(\w|[^\s:]+:\d+:in .*\([A-Z][\w:]*\)(?:\n|$)"
     r"|Traceback \(most recent call last\)"
 )
 _CRASH = re.compile(f"({_FATAL_START})|{_ERROR_START}")
@@ -107,13 +110,12 @@ def level_of(text: str, fields: Mapping[str, object]) -> str:
     if crash := _CRASH.match(text, 0, CRASH_CHARACTERS):
         return FATAL if crash[1] else ERROR
     start = _COLOUR.sub("", text[: 2 * START_CHARACTERS])
-    for match in _IN_TEXT.finditer(start, 0, START_CHARACTERS + 30):  # the margin completes the last word
-        if match.lastindex and match.start() < START_CHARACTERS:
-            word = match[match.lastindex]
-            if match[0] == f"<{word}>" and word.isdecimal():
-                return _SYSLOG[int(word) % 8]
-            return _OF_PROGRAMS.get(word) or _level_of_value(word, "level")
-    return ERROR if _HAS_STACK.search(text, 0, CRASH_CHARACTERS) else ""
+    match = _IN_TEXT.match(start, 0, START_CHARACTERS + 30)  # the margin completes the last word
+    if match and match.start(group := match.lastindex or 0) < START_CHARACTERS + 10:
+        if match["syslog"]:
+            return _SYSLOG[int(match[group]) % 8]
+        return _OF_PROGRAMS.get(match[group]) or _level_of_value(match[group], "level")
+    return ERROR if "\n" in text and _HAS_STACK.search(text, 0, CRASH_CHARACTERS) else ""
 
 
 @functools.lru_cache(maxsize=256)

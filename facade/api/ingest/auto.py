@@ -171,7 +171,8 @@ def _large_array(body: bytes) -> tuple[tuple[str, ...], Raw]:
 def _lines(body: bytes) -> Iterator[list[str]]:
     if body.count(b"\n") > LINES:
         raise TooLargeError(f"the body is over the limit of {LINES} lines; use `threefold send --parse`")
-    return text_lines(body[start : start + CHUNK_BYTES] for start in range(0, len(body), CHUNK_BYTES))
+    chunks = text_lines(body[start : start + CHUNK_BYTES] for start in range(0, len(body), CHUNK_BYTES))
+    return chain([[*chain.from_iterable(islice(chunks, 2))]], chunks)  # a last line without an end comes on its own
 
 
 def _added_fields(request: falcon.Request) -> dict[str, object]:

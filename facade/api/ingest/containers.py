@@ -10,7 +10,7 @@ from datetime import UTC
 from typing import Any
 
 from common import times
-from common.lines.traces import ENTRY_BYTES, EntryJoiner, LogEntry
+from common.lines.traces import ENTRY_BYTES, MAY_JOIN, EntryJoiner, LogEntry
 from facade.api.ingest.records import line_of
 
 STREAMS = 16  # limit on the streams with an unfinished line
@@ -19,7 +19,10 @@ DOCKER_PIECE = 16_384  # bytes, after which Docker splits a line
 CRASH_GAP_NS = 10**9  # a runtime prints a crash at once, so a later line is not part of it
 
 _CRI = re.compile(r"(\d{4}-\d\d-\d\dT[\d:.]++(?:Z|[+-]\d\d:\d\d)) (stdout|stderr) ([PF])(?: |$)")
-_OF_LINE = frozenset(("log", "message", "time", "date", "logtag", "_p"))  # the other members identify the stream
+_PIECE = "\0piece"  # marks the pieces in a CRI file; unlike the tags of Fluent Bit, it is not stored
+_OF_LINE = frozenset(
+    ("log", "message", "time", "date", "logtag", "_p", _PIECE)
+)  # the other members identify the stream
 
 Line = dict[str, Any]
 
@@ -29,7 +32,7 @@ def cri_line(text: str) -> Line | None:
     if not (match := _CRI.match(text)):
         return None
     line = {"log": text[match.end() :], "time": match[1], "stream": match[2]}
-    return line | {"logtag": "P"} if match[3] == "P" else line
+    return line | {_PIECE: "P"} if match[3] == "P" else line
 
 
 def joined(values: Iterable[object]) -> Iterator[object]:
@@ -48,15 +51,16 @@ class ContainerLines:
         self._joiner = EntryJoiner(None)
         self._waiting: deque[Line] = deque()  # the lines in the joiner, except blank ones
         self._stream: Line | None = None  # of these lines
+        self._last: tuple[Line, str] | None = None  # an ordinary line, which the joiner gets only if it may continue
 
     def add(self, value: object) -> Iterator[object]:
         """Take the next value."""
         if not isinstance(value, dict) or not isinstance(text := value.get(_text_name(value)), str):
-            if self._waiting:
+            if self._waiting or self._last:
                 yield from self.pause()
             yield value
             return
-        is_piece = "P" in (value.get("logtag"), value.get("_p")) or _is_docker_piece(value, text)
+        is_piece = "P" in (value.get("logtag"), value.get("_p"), value.get(_PIECE)) or _is_docker_piece(value, text)
         if not is_piece and not self._pieces:
             yield from self._add_line(value, line_of(text))
             return
@@ -69,8 +73,6 @@ class ContainerLines:
         texts.append(text)
         self._pieces[key] = first, texts, length + size + 1
         if not is_piece:
-            first.pop("logtag", None)
-            first.pop("_p", None)
             first |= {tag: value[tag] for tag in ("logtag", "_p") if tag in value}
             yield from self._finish(key)
         elif len(self._pieces) > STREAMS:
@@ -78,6 +80,9 @@ class ContainerLines:
 
     def pause(self) -> Iterator[Line]:
         """Yield the lines that wait for the rest of a stack trace."""
+        if last := self._last:
+            self._last = None
+            yield last[0]
         yield from self._lines_of(self._joiner.flush())
         self._joiner.is_joining = False
 
@@ -89,15 +94,31 @@ class ContainerLines:
 
     def _finish(self, key: str) -> Iterator[Line]:
         first, texts, _ = self._pieces.pop(key)
+        first.pop(_PIECE, None)
         first["log" if "log" in first else "message"] = text = "".join(texts)
         yield from self._add_line(first, line_of(text))
 
     def _add_line(self, line: Line, text: str) -> Iterator[Line]:
         if text.startswith('{"') or "\n" in text:
-            if self._waiting:
+            if self._waiting or self._last:
                 yield from self.pause()
             yield line
             return
+        last, self._last = self._last, None
+        is_ordinary = not MAY_JOIN.match(text, 0, 300)
+        if is_ordinary and not self._waiting:
+            self._last = line, text
+            if last:
+                yield last[0]
+            return
+        if last:
+            yield from self._join(*last)
+        yield from self._join(line, text)
+        if is_ordinary and len(self._waiting) == 1 and not self._joiner.is_joining:
+            self._joiner.flush()
+            self._last = self._waiting.pop(), text
+
+    def _join(self, line: Line, text: str) -> Iterator[Line]:
         stream = _stream(line)
         is_same = stream == self._stream
         if not is_same or (self._joiner.is_joining and self._waiting and _is_later(line, self._waiting[-1])):
