@@ -9,14 +9,17 @@ inner one, unless that lacks its offset, or could not be stored.
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import groupby
 from typing import Any
 
+from common.config import Limits
 from common.lines.formats import access_line, logfmt_line
 from common.lines.timestamps import Timestamps
-from common.lines.wrappers import DATA_NAMES, LAYERS, PREFIX, hoisted, logfmt_text_name, text_name
+from common.lines.wrappers import DATA_NAMES, LAYERS, PREFIX, hoisted, logfmt_text_name, split_prefix, text_name
 from common.protocol.search import NAME_CHARACTERS
 from common.query import levels
 from facade.api.ingest.dating import as_time, is_exact, time_in
+from facade.api.ingest.flattening import FEWEST_ROWS
 from facade.api.ingest.inference import json_in
 from facade.api.ingest.maker import ns_of
 from facade.api.ingest.records import Dated, Item, LogRecord, Reading, RecordRun, line_of
@@ -26,11 +29,13 @@ ANY_TIME = range(1, 2**63)
 SAME_TIME_NS = 1_000_000  # a member that is closer to the time of its record says nothing more, and is not stored
 CHECKPOINT_CHARACTERS = 1_000  # a longer line may take long, so others get a turn after it
 
-_MAY_HAVE_FIELDS = re.compile(r'\s*+\{|[\w.@/-]++=|\d{4}-\d\d-\d\dT\S++ (?:std|\{|[\w.@/-]++=)|[^"]*+(?<=\] )"|.*- ""')
+_MAY_HAVE_FIELDS = re.compile(
+    rf'{PREFIX.pattern}(?:\s*+\{{|[\w.@/-]++=|stdout |stderr )|[^"]*+(?:(?<=\] )"|""\ \[)', re.ASCII
+)
 _MONGODB = {"F": levels.FATAL, "E": levels.ERROR, "W": levels.WARN, "I": levels.INFO, "D": levels.DEBUG}
 _POSTGRESQL = levels.NAMES | {"log": levels.INFO}
-_DATADOG = ("emergency", "alert", "critical", "error", "warn", "warning", "notice", "info", "debug")
-_LEVEL_HINTS = frozenset(("s", "error_severity", "status", "PRIORITY"))
+_DATADOG = frozenset(("emergency", "alert", "critical", "error", "warn", "warning", "notice", "info", "debug"))
+_LEVEL_HINTS = ("s", "error_severity", "PRIORITY")
 
 
 class LineReader:
@@ -39,25 +44,56 @@ class LineReader:
     Args:
         timestamps: reads times without an offset or a year.
         storable_ns: the times that are neither older than retention nor in the future.
+        most_fields: the limit on the fields of a message.
     """
 
-    def __init__(self, timestamps: Timestamps | None = None, storable_ns: range = ANY_TIME) -> None:
+    def __init__(
+        self, timestamps: Timestamps | None = None, storable_ns: range = ANY_TIME, most_fields: int = Limits().fields
+    ) -> None:
         self._timestamps = timestamps or Timestamps()
-        self._storable_ns = storable_ns
+        self._storable_ns, self._most_fields = storable_ns, most_fields
 
     def read_all(self, items: Iterable[Item]) -> Iterator[Item]:
         """The same items, with each record read. A run of plain texts passes as it is."""
         for item in items:
             if type(item) is LogRecord:
                 self.read(item)
-            elif type(item) is RecordRun and (
-                any(map(_MAY_HAVE_FIELDS.match, item.texts))
-                or not all(item.times)
-                or not all(map(_LEVEL_HINTS.isdisjoint, item.fields))
-            ):
+            elif type(item) is RecordRun and not item.is_read and not _is_plain(item):
                 yield from map(self.read, item.records())
                 continue
             yield item
+
+    def in_runs(self, lines: list[str]) -> Iterator[list[str] | RecordRun]:
+        """The lines of a file, but long stretches of dated access lines or logfmt as records that are already read.
+
+        That takes a fraction of the time of `read`, and gives the same records. The first and the last line of a
+        stretch remain lines, because their undated neighbours may belong to them.
+        """
+        start = end = 0
+        for is_dated, stretch in groupby(map(self._dated_line, lines), bool):
+            rows: list[Any] = list(stretch)
+            end += len(rows)
+            if is_dated and (count := len(rows) - 2) >= FEWEST_ROWS:
+                yield lines[start : end - count - 1]
+                fields, times, names = map(list, zip(*rows[1:-1], strict=True))
+                yield RecordRun(lines[end - count - 1 : end - 1], fields, times, names, [""] * count, is_read=True)
+                start = end - 1
+        yield lines[start:]
+
+    def _dated_line(self, line: str) -> tuple[dict[str, Any], object, str] | None:
+        """The fields, the time and its name of an ordinary access line or logfmt; None for any other line."""
+        if access := access_line(line):
+            fields, logged = access
+            time = logged if type(logged) is int else as_time(logged, self._timestamps)
+            return (fields, time, "time") if time and not _may_have_level(fields) else None
+        if pairs := logfmt_line(line):
+            if name := logfmt_text_name(pairs):
+                del pairs[name]
+            names, time, _ = time_in(pairs, self._timestamps)
+            if len(names) == 1 and not _may_have_level(pairs):
+                del pairs[names[0]]
+                return pairs, time, names[0]
+        return None
 
     def read(self, record: LogRecord) -> LogRecord:
         """Change a record by what its line holds, and return it."""
@@ -68,7 +104,7 @@ class LineReader:
                 checkpoint()
         if not record.time and (time_ns := self._timestamps.leading(text)):
             record.time = time_ns
-        if not _LEVEL_HINTS.isdisjoint(record.fields) and (level := _level_in(record, text)):
+        if _may_have_level(record.fields) and (level := _level_in(record, text)):
             record.fields = {**record.fields, "level": level}
         return record
 
@@ -76,31 +112,28 @@ class LineReader:
         """Take the fields and the time of each layer, and return the innermost text."""
         text, reading = record.text, record.reading
         for _ in range(LAYERS):
-            rest = text
-            if prefix := PREFIX.match(text):
-                rest = text[prefix.end() :]
-                self._take_time(record, as_time(prefix["time"], self._timestamps), prefix["time"], Dated.LOGGED)
-                if prefix["stream"] and rest.strip():
-                    _add(record, {"stream": prefix["stream"]})
-                    text = rest
-                    if reading is Reading.ENTRY:  # a runtime's file is read alike, whether it is CRI's or Docker's
-                        record.text, reading = text, Reading.DOCKER
-                    continue
+            rest, prefix = split_prefix(text)
+            if written := prefix.pop("time", ""):
+                self._take_time(record, as_time(written, self._timestamps), written, Dated.LOGGED)
+            if "stream" in prefix and rest.strip():
+                self._add(record, prefix)
+                text, reading = rest, Reading.KEEP
+                continue
             first = rest.partition("\n")[0]
             if access := access_line(first):
-                fields, written = access
-                time = written if type(written) is int else as_time(written, self._timestamps)
-                self._take_time(record, time, written, Dated.LOGGED)
-                _add(record, fields)
+                fields, logged = access
+                time = logged if type(logged) is int else as_time(logged, self._timestamps)
+                self._take_time(record, time, logged, Dated.LOGGED)
+                self._add(record, prefix | fields)
             elif pairs := logfmt_line(first):
                 text = pairs.pop(name) if (name := logfmt_text_name(pairs)) else text
-                self._take_members(record, pairs)
+                self._take_members(record, prefix | pairs)
             elif isinstance(members := json_in(rest), dict):
                 name = text_name(hoisted(members))
                 inner = line_of(members.pop(name)) if name and members[name].strip() else ""
-                if reading in (Reading.SPLIT, Reading.DOCKER) and not prefix:
+                if reading in (Reading.SPLIT, Reading.DOCKER) and rest is text:
                     record.text = inner or (line_of(json_in(rest)) if reading is Reading.DOCKER else text)
-                self._take_members(record, members)
+                self._take_members(record, prefix | members)
                 text, reading = inner or text, Reading.KEEP
                 if inner and name not in DATA_NAMES:
                     continue
@@ -117,7 +150,7 @@ class LineReader:
                     del members[name]
             if is_taken:
                 record.time_field = names[0]
-        _add(record, members)
+        self._add(record, members)
 
     def _take_time(self, record: LogRecord, time: object, written: object, dated: Dated) -> bool:
         """Give the record the time of an inner layer if that is the better one; True if so."""
@@ -129,23 +162,31 @@ class LineReader:
         record.time, record.dated = time, dated
         return True
 
+    def _add(self, record: LogRecord, members: dict[str, Any]) -> None:
+        """Add the members of a line to the fields. One that contradicts a field or a label is named NAME_extracted."""
+        outer, labels = record.fields, record.shared
+        if not outer and not labels:
+            record.fields = members
+        elif members.keys().isdisjoint([*outer, *labels]) and dict not in map(type, members.values()):
+            record.fields = {**outer, **members}
+        else:
+            record.fields = fields = dict(_leaves(outer))
+            for name, value in _leaves(members):
+                if (known := fields.get(name)) is None:
+                    known = labels.get(name)
+                if known is None:
+                    fields[name] = value
+                elif value is not None and known not in (value, line_of(value)):  # a label is always a text
+                    fields.setdefault(f"{name}_extracted", value)
+        if labels and len(record.fields) + len(labels) > self._most_fields:  # the last ones are dropped
+            record.fields = {**labels, **record.fields}
 
-def _add(record: LogRecord, members: dict[str, Any]) -> None:
-    """Add the members of a line to the fields. One that contradicts a field or a label is named NAME_extracted."""
-    outer, labels = record.fields, record.shared
-    if not outer and not labels:
-        record.fields = members
-    elif members.keys().isdisjoint([*outer, *labels]) and dict not in map(type, members.values()):
-        record.fields = {**outer, **members}
-    else:
-        record.fields = fields = dict(_leaves(outer))
-        for name, value in _leaves(members):
-            if (known := fields.get(name)) is None:
-                known = labels.get(name)
-            if known is None:
-                fields[name] = value
-            elif value is not None and known not in (value, line_of(value)):  # a label is always a text
-                fields[f"{name}_extracted"] = value
+
+def _is_plain(run: RecordRun) -> bool:
+    """True if reading would change no record."""
+    if not all(run.times) or any(map(_MAY_HAVE_FIELDS.match, run.texts)):
+        return False
+    return not any(map(_may_have_level, run.fields))
 
 
 def _leaves(members: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
@@ -155,6 +196,11 @@ def _leaves(members: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str,
             yield from _leaves(value, f"{prefix}{name}.")
         else:
             yield prefix + name, value
+
+
+def _may_have_level(fields: Mapping[str, Any]) -> bool:
+    status = fields.get("status")
+    return (type(status) is str and status.lower() in _DATADOG) or not fields.keys().isdisjoint(_LEVEL_HINTS)
 
 
 def _level_in(record: LogRecord, text: str) -> str:

@@ -40,7 +40,6 @@ class Reading(enum.Enum):
     KEEP = enum.auto()  # it gives fields, and is stored as it is
     SPLIT = enum.auto()  # also, if it is a JSON object, the text inside it is stored in its place
     DOCKER = enum.auto()  # also, an object without a text is stored compactly, like a line of JSON in a file
-    ENTRY = enum.auto()  # it is an entry of a log file, which loses the prefix of a container runtime
 
 
 class Dated(enum.Enum):
@@ -77,7 +76,7 @@ class LogRecord(Struct, gc=False):
 
 
 class RecordRun(Struct, gc=False):
-    """Consecutive records with the same `shared` fields, as a column for each attribute of LogRecord before it.
+    """Consecutive records with the same `shared` fields, as columns of the attributes of LogRecord.
 
     A run is converted in one step, so it has at most a few hundred records.
     """
@@ -88,6 +87,7 @@ class RecordRun(Struct, gc=False):
     time_fields: list[str]
     keys: list[str]
     shared: Mapping[str, Any] = NO_FIELDS
+    is_read: bool = False  # `lines` has made it
 
     @classmethod
     def of(cls, records: list[LogRecord]) -> Self:
