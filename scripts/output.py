@@ -16,7 +16,7 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 
 from common.files import chunks_of
-from common.lines.wrappers import TIME_NAMES, unwrapped
+from common.formats.wrappers import TIME_NAMES, unwrapped
 from common.process import discard_output, printable
 
 Format = Literal["table", "json", "ndjson"]

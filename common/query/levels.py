@@ -4,8 +4,8 @@ import functools
 import re
 from collections.abc import Mapping
 
-from common.lines.formats import access_line
-from common.lines.wrappers import MAY_WRAP, split_prefix, unwrapped
+from common.formats.plain import access_line
+from common.formats.wrappers import MAY_WRAP, split_prefix, unwrapped
 
 LEVELS = TRACE, DEBUG, INFO, WARN, ERROR, FATAL = ("trace", "debug", "info", "warn", "error", "fatal")
 START_CHARACTERS = 120  # of a text are searched for a level: enough for a time, a host and a thread before it

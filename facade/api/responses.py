@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from common import ids
 from common.errors import CostlyQueryError, ServiceError
-from common.lines.wrappers import unwrapped
+from common.formats.wrappers import unwrapped
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, Page
 from common.protocol.search import Search

@@ -7,8 +7,8 @@ from datetime import UTC
 from typing import Any
 
 from common import times
+from common.formats.wrappers import TIME_NAMES
 from common.lines.timestamps import Timestamps
-from common.lines.wrappers import TIME_NAMES
 
 CLOCK_NAMES = ("time", "Time", "TIME", "clock", "timestamp", "ts")  # of a time of day whose date is another member
 ZONE_NAMES = ("tz", "timezone")

@@ -8,7 +8,7 @@ from operator import getitem
 from typing import Any
 
 from common.errors import RequestError, TooLargeError
-from common.lines import wrappers
+from common.formats import wrappers
 from common.lines.decoding import LINE_BYTES
 from common.lines.timestamps import Timestamps
 from common.lines.traces import LogEntry

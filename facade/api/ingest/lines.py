@@ -13,9 +13,9 @@ from itertools import groupby
 from typing import Any
 
 from common.config import Limits
-from common.lines.formats import access_line, logfmt_line
+from common.formats.plain import access_line, logfmt_line
+from common.formats.wrappers import DATA_NAMES, LAYERS, PREFIX, hoisted, logfmt_text_name, split_prefix, text_name
 from common.lines.timestamps import Timestamps
-from common.lines.wrappers import DATA_NAMES, LAYERS, PREFIX, hoisted, logfmt_text_name, split_prefix, text_name
 from common.protocol.search import NAME_CHARACTERS
 from common.query import levels
 from facade.api.ingest.dating import as_time, is_exact, time_in

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from msgspec import structs
 
 from common.config import Limits
-from common.lines.wrappers import TIME_NAMES, unwrapped
+from common.formats.wrappers import TIME_NAMES, unwrapped
 from common.protocol.content import MESSAGE_BYTES, OLD_FIELDS_BYTES, Message, text_bytes
 from common.times import SINCE_S
 from facade.api.ingest.dating import CLOCK_NAMES

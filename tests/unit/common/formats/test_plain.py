@@ -1,8 +1,8 @@
-"""Tests of common.lines.formats."""
+"""Tests of common.formats.plain."""
 
 import pytest
 
-from common.lines.formats import access_line, logfmt_line
+from common.formats.plain import access_line, logfmt_line
 
 TIME, NS = "[24/Nov/2025:09:00:01 +0100]", 1_763_971_201 * 10**9
 START = f'::1 - - {TIME} "GET /a?b=c HTTP/1.1" 200 5'

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from common.lines.formats import logfmt_line
+from common.formats.plain import logfmt_line
 
 # The usual names of the member with the text, in the order of precedence.
 TEXT_NAMES = (

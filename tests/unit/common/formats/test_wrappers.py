@@ -1,8 +1,8 @@
-"""Tests of common.lines.wrappers, and of how the command line shows what they find."""
+"""Tests of common.formats.wrappers, and of how the command line shows what they find."""
 
 import pytest
 
-from common.lines.wrappers import unwrapped
+from common.formats.wrappers import unwrapped
 from scripts import output
 
 TIME = "2025-11-24T08:00:00.000Z"

@@ -1,0 +1,1 @@
+"""What one line of a log holds: its fields, and the message inside its wrappers."""
