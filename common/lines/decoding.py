@@ -20,6 +20,7 @@ _UNMARKED = {  # UTF-16 without a byte order mark, recognised by four Latin char
     re.compile(rb"(?:[^\0]\0){4}"): codecs.BOM_UTF16_LE,
     re.compile(rb"(?:\0[^\0]){4}"): codecs.BOM_UTF16_BE,
 }
+_CELL = re.compile(rb'"[^"]*+"')  # a spreadsheet keeps LF inside of quotes, whatever ends its rows
 _WINDOWS_1252 = {0xDC00 + byte: bytes([byte]).decode("cp1252", "replace") for byte in range(128, 256)}
 
 
@@ -37,7 +38,7 @@ def text_lines(chunks: Iterable[bytes]) -> Iterator[list[str]]:
         raise RequestError("the input is a binary file: send text, such as the output of `journalctl -o json`")
     mark = next((mark for pattern, mark in _UNMARKED.items() if pattern.match(first)), b"")
     source = itertools.chain([mark + first], source)
-    if b"\r" in first[:-1] and b"\n" not in first and b"\0" not in first:  # lines end with CR alone
+    if b"\r" in first[:-1] and b"\0" not in first and b"\n" not in _CELL.sub(b"", first):  # lines end with CR alone
         source = (chunk.replace(b"\r", b"\n") for chunk in source)
     try:
         for lines in files.arriving_lines(source, longest=LINE_BYTES):

@@ -9,15 +9,16 @@ lines, and lines that may be part of a multi-line exception message, are held ba
 
 import enum
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 from common.lines.timestamps import Timestamps
-from common.query.levels import ERROR, FATAL, WARN, level_of
 
 HELD_LINES = 50  # limit on the lines that are held back in a log without times
 FLAT_LINES = 200  # so many undated lines in a row without indentation are a log of their own, not one entry
 ENTRY_BYTES = 60_000  # a longer entry is split between lines, so that no message is truncated
+
+LevelOf = Callable[[str, Mapping[str, object]], str]  # takes a text and its fields
 
 
 class LogEntry(NamedTuple):
@@ -96,6 +97,7 @@ class EntryJoiner:
         timestamps: reads the times of lines. None if each line was dated by whoever collected it: then only stack
             traces and crashes are joined.
         time_of_record: the time of a line of JSON or logfmt, in nanoseconds since 1970, if it has one.
+        level_of: derives levels, which tell the crash of an unknown runtime from the rest of an entry.
 
     Attributes:
         time_ns: the time of the latest dated line, which undated ones get.
@@ -103,10 +105,14 @@ class EntryJoiner:
     """
 
     def __init__(
-        self, timestamps: Timestamps | None, time_of_record: Callable[[str], int | None] = lambda _: None
+        self,
+        timestamps: Timestamps | None,
+        time_of_record: Callable[[str], int | None] = lambda _: None,
+        level_of: LevelOf = lambda *_: "",
     ) -> None:
         self._timestamps = timestamps
         self._time_of_record = time_of_record
+        self._level_of = level_of
         self.time_ns: int | None = None
         self.is_joining = False
         self._record = ""  # the latest record, whose time is read only if an undated line follows
@@ -155,10 +161,12 @@ class EntryJoiner:
         """The entries that are waiting for further lines, because the input has ended or paused."""
         if not self._bytes:
             return []
-        if not self._held:
+        if self._lines and not self._held:
             entries = [LogEntry("\n".join(self._lines), self.time_ns)]
         else:
-            groups = _split(self._lines, self._held) if self.is_joining else [self._lines, *zip(self._held)]
+            groups = (
+                _split(self._lines, self._held, self._level_of) if self.is_joining else [self._lines, *zip(self._held)]
+            )
             texts = ("\n".join(_without_blank_ends(list(group))) for group in groups)
             entries = [LogEntry(text, self.time_ns) for text in texts if text]
         self._lines, self._held, self._bytes, self._flat, self._after = [], [], 0, 0, _After.JSON
@@ -208,7 +216,7 @@ class EntryJoiner:
         return entries
 
 
-def _split(first: list[str], undated: list[str]) -> list[list[str]]:
+def _split(first: list[str], undated: list[str], level_of: LevelOf) -> list[list[str]]:
     """Divide a dated line, if there is one, and the undated lines after it into entries."""
     head = _start(first[0]) if first else ""
     is_record = _RECORD.match(head) or ('{"' in head and first[0].endswith("}"))
@@ -222,7 +230,7 @@ def _split(first: list[str], undated: list[str]) -> list[list[str]]:
                 is_new = not _CHAINED.match(previous) and not previous.startswith("Exception in thread")
             else:
                 is_new = not is_in_crash and bool(
-                    _CRASH.match(start) or (is_first_flat and _is_unlogged_error(groups[-1], undated[index:]))
+                    _CRASH.match(start) or (is_first_flat and _is_unlogged_error(groups[-1], undated[index:], level_of))
                 )
             if is_new:
                 groups.append([])
@@ -232,13 +240,13 @@ def _split(first: list[str], undated: list[str]) -> list[list[str]]:
     return groups
 
 
-def _is_unlogged_error(entry: list[str], lines: list[str]) -> bool:
+def _is_unlogged_error(entry: list[str], lines: list[str], level_of: LevelOf) -> bool:
     """True if the lines report an error that the entry before them has not announced."""
-    if not entry or level_of(entry[0], {}) in (WARN, ERROR, FATAL):
+    if not entry or level_of(entry[0], {}) in ("warn", "error", "fatal"):
         return False
     if _LOGGED_STACK.match(_start(lines[0])):
         return any(line.endswith(", in <module>") for line in lines[1:2])  # it has reached the top of the program
-    return level_of("\n".join(lines), {}) in (ERROR, FATAL)
+    return level_of("\n".join(lines), {}) in ("error", "fatal")
 
 
 def _without_blank_ends(lines: list[str]) -> list[str]:

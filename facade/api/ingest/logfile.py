@@ -6,12 +6,13 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from common import times
-from common.lines.tables import Table
 from common.lines.traces import EntryJoiner, LogEntry
+from common.query.levels import level_of
 from facade.api.ingest.containers import ContainerLines, cri_line
 from facade.api.ingest.inference import Inference, Inferred, json_in
 from facade.api.ingest.lines import LineReader
 from facade.api.ingest.records import Dated, Item, LogRecord, RecordRun
+from facade.api.ingest.tables import Table
 from facade.api.ingest.turns import checkpoint
 
 _NOT_A_TITLE = re.compile(r'"?sep=.|#TYPE ')  # what Excel and PowerShell put above a header
@@ -44,7 +45,7 @@ class LogFile:
 
     def __init__(self, inference: Inference, counts: LineCounts, *, joins_containers: bool = True) -> None:
         self._inference, self._counts, self._joins_containers = inference, counts, joins_containers
-        self._joiner = EntryJoiner(inference.timestamps, self._time_of_record)
+        self._joiner = EntryJoiner(inference.timestamps, self._time_of_record, level_of)
         self._reader = LineReader(inference.timestamps)
         self._containers = ContainerLines()
         self._table: Table | None = None

@@ -204,7 +204,7 @@ def test_only_the_http_handler_stores_by_get(http):
 def test_rejected_records_are_counted(system):
     """It is an error only if nothing is stored."""
     http = system.http(maker=MessageMaker(retention_days=1))
-    count = post(http, f"new\n{TIME} old").json
+    count = post(http, f'{{"msg":"new"}}\n{TIME} old').json
 
     assert (1, 1) == (count["stored"], count["rejected"])
     assert "retention" in count["message"]

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from common.lines import tables
 from common.lines.traces import FLAT_LINES
 from common.query.levels import level_of
+from facade.api.ingest import tables
 from facade.api.ingest.inference import Inference
 from facade.api.ingest.logfile import LineCounts, LogFile
 from tests.support.ingest import stored
@@ -106,6 +106,11 @@ def test_endless_undated_lines_are_stored_in_order_without_loss(http, line):
     assert count < 10 if line.startswith("\t") else count == len(lines)
 
 
+def test_a_long_log_after_a_record_has_no_empty_message(http):
+    """Nothing precedes its first undated line."""
+    assert {"stored": FLAT_LINES + 1} == post(http, RECORDS["json"], *["line"] * FLAT_LINES)
+
+
 def test_lines_without_a_time_and_broken_json_are_counted(http):
     """A time inside of a line counts as one."""
     lines = ["17/06/09 20:10:40 a", '{"msg":"b"}', RECORDS["logfmt"], '{"msg":"c']
@@ -140,9 +145,10 @@ def test_an_old_time_can_be_forgotten():
         "sep=;\n" + CSV.replace(",", ";").replace("a;", "a,"),
         CSV.replace(",", "\t").replace("a\t", "a,"),
         CSV.replace(TIME, '"Nov 24, 2025 @ 08:00:00.000"').replace(LATER, "1763971209000"),
+        CSV.replace("\n2", "\r2").rstrip(),
         CSV.replace("Date", "Date,Time").replace("24T", "24,"),
     ],
-    ids=["commas", "title", "semicolons", "tabs", "other times", "two columns"],
+    ids=["commas", "title", "semicolons", "tabs", "other times", "cr", "two columns"],
 )
 def test_the_rows_of_an_export_are_records(http, saved):
     """The header is not stored."""
