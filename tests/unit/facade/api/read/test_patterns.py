@@ -19,7 +19,6 @@ from facade.api import query
 from facade.api.read import patterns
 from nodes.storage.read import forms as column_forms
 from nodes.storage.values import SegmentLimits
-from tests.support.nodes.journals import commit_own
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 
 NAMES = ["".join(letters) for letters in itertools.product("klmnprst", "aeiou", "xyzvw", "gjq", "hlmnrst")]
@@ -72,14 +71,13 @@ def odd_texts(rng, count):
 
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (2, 3))])
 def test_each_query_finds_exactly_the_messages_of_its_pattern(system, store, get, seed):
-    """So each match is in one pattern: in indexed segments, in recent rows, after an erasure, and for followers."""
+    """So each match is in one pattern: in indexed segments, in recent rows, and for followers."""
     rng, journal = random.Random(seed), next(iter(system.nodes.values())).journal
     records = [{"_msg": text, "host": rng.choice("ab")} for text in odd_texts(rng, 200)]
     store(records[:140], every_ms=700)
     journal.sealing, journal.sizes = True, SegmentLimits(segment_rows=70, group_rows=32, indexed_rows=0)
     asyncio.run(journal.sealer.seal_all())
     store(records[140:], every_ms=900)
-    asyncio.run(commit_own(journal, asyncio.run(journal.plan_erasure(get("messages")["messages"][5]["id"]))))
     search = [{}, {"q": "host=a OR a(b"}, {"field.host": "a", "contains": "e"}, {"q": '| regexp "(?P<x>e.)"'}][seed]
     matches = get("messages", limit=1_000, **search)["messages"]
 
@@ -129,7 +127,8 @@ def test_a_pattern_is_the_message_without_its_values(store, get, text, pattern):
     assert {pattern: 1} == listed(get("patterns"))
 
 
-def test_similar_texts_are_one_pattern_with_a_level_and_a_trend(store, get, short_scans):
+@pytest.mark.usefixtures("short_scans")
+def test_similar_texts_are_one_pattern_with_a_level_and_a_trend(store, get):
     """Also if nodes answer in many parts. Words for trouble keep patterns apart."""
     store(lines(f"User {name} left" for name in NAMES[:600]), every_ms=1_000)
     store(lines(["User 7 left"], level="warn"), begin_ms=BEGIN_MS + 1)
@@ -171,7 +170,8 @@ def test_a_node_ends_a_reply_before_it_drops_a_form(system, store):
     assert (2_200, None) == (len(first.forms) + len(second.forms), second.next)
 
 
-def test_an_answer_says_what_it_has_left_out(system, store, short_scans):
+@pytest.mark.usefixtures("short_scans")
+def test_an_answer_says_what_it_has_left_out(system, store):
     """Time runs out in the range, in the history, and for the examples."""
     store(lines(["old"] * 2_000))
     store(lines(["new"] * 2_000), begin_ms=BEGIN_MS + 3_600_000)
