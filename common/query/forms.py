@@ -117,12 +117,14 @@ def shown(template: str, example: str = "") -> str:
     """A template for people: with <*> for all that varies, and with the words as one of its messages spells them."""
     example = example[: 10 * READ_CHARACTERS]
     lowered, start, pieces = example.lower(), 0, []
-    for piece in re.split(f"([{_DELIMITERS}01]+)", template):
-        found = lowered.find(piece, start) if len(lowered) == len(example) and _WORDS.match(piece) else -1
-        if found < 0 or VALUE in piece or ANY_WORD in piece:
+    for place, piece in enumerate(re.split(f"([{_DELIMITERS}01]+)", template)):
+        word = piece
+        if "#" in piece and (name := re.search(re.escape(piece).replace(r"\#", "[0-9a-f]{1,9}", 1), lowered)):
+            word = name[0]  # as in Http2Error
+        if place % 2 or len(lowered) != len(example) or (found := lowered.find(word, start)) < 0:
             pieces.append(re.sub("[01]", MARKS[ANY_WORD], piece))
         else:
-            start = found + len(piece)
+            start = found + len(word)
             pieces.append(example[found:start])
     return "".join(pieces)
 

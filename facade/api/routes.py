@@ -14,6 +14,7 @@ from common.config import Limits
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
+from common.query.histograms import MOST_BINS
 from common.query.parser import QUERY_CHARACTERS
 from facade import problem
 from facade.api import resources
@@ -23,7 +24,7 @@ from facade.api.ingest import handlers as ingest
 from facade.api.page.files import PAGES
 from facade.api.query import LIMIT
 from facade.api.read import handlers as read
-from facade.api.read.counts import PERCENTILES
+from facade.api.read.counts import PERCENTILES, SORT
 from facade.api.read.feed import WAIT_S
 from facade.api.route import ErrorFormat, Named, Operation, Route
 from facade.api.schema import (
@@ -72,6 +73,8 @@ _Moment = Annotated[  # other forms are taken, too: common.times
 _Cursor = Annotated[str, Meta(pattern=f"^({UUID})?$")]
 _Position = Annotated[str, Meta(pattern=r"^\s*(now|p1\.[A-Za-z0-9_-]+)?\s*$")]
 _Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
+_Extras = Literal["level", "matches", "text", "level,matches", "level,text", "matches,text", "level,matches,text"]
+_PARSE = {"parse": (Literal["auto", "none"], "`none` stores each line verbatim, without the fields that it holds")}
 _Name = Annotated[str, Meta(max_length=NAME_CHARACTERS)]
 _Batch = Annotated[list[NewRecord], Meta(min_length=1, max_length=Limits().batch_messages)]
 _NewLines = Annotated[NewRecord, Meta(description="One such object in each line")]
@@ -156,7 +159,10 @@ ROUTES: Mapping[str, Route] = {
             query={
                 "after": (_Cursor, "Only messages after this id; also for server-sent events"),
                 **_SELECTION,
-                "with": (Literal["level", "matches", "level,matches"], "Add these members to each message"),
+                "with": (
+                    _Extras,
+                    "Add these members to each message: any of level, matches and text, separated by commas",
+                ),
                 "position": (
                     _Position,
                     "Read in arrival order from this position: empty for the start, `now`, or an earlier `next`",
@@ -185,9 +191,12 @@ ROUTES: Mapping[str, Route] = {
             (400, 414, 503),
             query={
                 "step": (Annotated[str, Meta(pattern="^([1-9][0-9]{0,4}[smhd]|all)$")], "Step length, by default 1h"),
-                "by": (str, "Group by the first of up to 4 fields that a message has, or by `@level`"),
+                "by": (str, "Group by the first of up to 4 fields that a message has, or by one dimension"),
+                "group": (str, "Group by up to 4 dimensions at once: fields, `@level` or `@shape(NAME)`"),
+                "sort": (Annotated[str, Meta(pattern=f"^({SORT})$")], "Choose the groups by this statistic of `of`"),
+                "bins": (Annotated[int, Meta(ge=2, le=MOST_BINS)], "With `of`: a distribution in at most so many bins"),
                 "after": (_Cursor, "Continue after this cursor"),
-                "top": (_Top, "Maximum number of values in `by`, by default 20"),
+                "top": (_Top, "Maximum number of groups, by default 20"),
                 "of": (_Name, "Add statistics of the numbers in this field"),
                 "percentiles": (Annotated[str, Meta(pattern=f"^{PERCENTILES}$")], "With `of`; by default 50,90,95,99"),
                 "tz": (str, "Align steps to the clocks of this time zone, such as Europe/Berlin"),
@@ -257,6 +266,7 @@ ROUTES: Mapping[str, Route] = {
             {200: {JSON: OtlpResponse, PROTOBUF: bytes}},
             _WRITE_FAILS,
             {JSON: OtlpRequest, PROTOBUF: bytes},
+            query=_PARSE,
             response_headers=_NODE,
         ),
     ),
@@ -276,6 +286,7 @@ ROUTES: Mapping[str, Route] = {
                 "tz": (str, "The zone of times without an offset, such as Europe/Berlin; by default UTC"),
                 "msg_field": (_Name, "The member with the text, if it has an unusual name"),
                 "time_field": (_Name, "The member with the time, if it has an unusual name"),
+                **_PARSE,
             },
             response_headers=_NODE,
         ),
@@ -292,6 +303,7 @@ ROUTES: Mapping[str, Route] = {
             {204: {}},
             _WRITE_FAILS,
             {JSON: loki.LokiPush, PROTOBUF: bytes},
+            query=_PARSE,
             response_headers=_NODE,
         ),
     ),

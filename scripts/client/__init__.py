@@ -16,14 +16,16 @@ from .handler import Handler
 from .messages import Message, Sent
 from .patterns import Pattern, Patterns
 from .search import Results
-from .summaries import Counts, Field, Fields, Step
+from .summaries import Bin, Counts, Field, Fields, Group, Step
 
 __all__ = [
+    "Bin",
     "Client",
     "Counts",
     "Error",
     "Field",
     "Fields",
+    "Group",
     "Handler",
     "HintWarning",
     "Message",

@@ -71,8 +71,8 @@ class Patterns:
                 trend=listed["trend"],
                 first=datetime.fromisoformat(listed["first"]),
                 last=datetime.fromisoformat(listed["last"]),
-                example=(listed["example"] or {}).get("msg", ""),
-                example_id=(listed["example"] or {}).get("id", ""),
+                example=(example := listed["example"] or {}).get("text", example.get("msg", "")),
+                example_id=example.get("id", ""),
             )
             for listed in document["patterns"]
         ]

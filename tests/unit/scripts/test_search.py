@@ -48,6 +48,21 @@ def test_the_parts_of_a_long_count_are_added_up(serve, was_cut):
     assert (was_cut, [(9, REACHED)]) == (total.approximate, progress)
 
 
+def test_the_groups_of_a_long_count_are_added_up(serve):
+    """The rest takes the groups that no longer fit."""
+
+    def part(cursor, *groups):
+        listed = [{"values": [host, None], "messages": messages} for host, messages in groups]
+        step = {"time": REACHED.isoformat(), "messages": sum(dict(groups).values()), "groups": listed}
+        return {"step": "1d", "counts": [step], "next": cursor}
+
+    with Client(serve(answering(part(CURSOR, ("a", 5), (None, 3)), part(None, (None, 8), ("c", 1))))) as client:
+        [total] = client.count(group=["host", "pod"], top=2).steps
+
+    assert [((None, None), 11), (("a", None), 5)] == [(group.values, group.messages) for group in total.groups]
+    assert (17, 1, True, False) == (total.messages, total.rest.messages, total.more_values, total.approximate)
+
+
 def test_keys_are_distinct_and_compress():
     """A UUID takes at least 16 bytes."""
     keys = [new_key() for _ in range(5_000)]

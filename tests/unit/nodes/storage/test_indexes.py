@@ -26,6 +26,7 @@ from common.query.parser import parse
 from common.query.steps import ALL_MS
 from common.query.summaries import Summary
 from common.query.text import composed, folded
+from common.query.value_shapes import shape_of
 from nodes.storage.db import tables
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.read import pruning
@@ -147,6 +148,7 @@ def random_condition(rng, messages, depth=0):
             tree.Wildcard(subject, (folded(value[:3]), folded(part[4:]), "")),
             tree.Compare(rng.choice(["status", "took"]), rng.choice(["<", ">="]), rng.choice(["0", "500"])),
             tree.Equals(tree.Builtin.LEVEL, rng.choice(["error", "warn", "fatal"])),
+            tree.HasShape(subject, shape_of(value)),
             regex,
         ]
     )
@@ -234,6 +236,9 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         by = rng.choice([(), ("service",), ("status", "service"), ("never", "level"), ("rare",)])
         step_ms, by_level = rng.choice([7_000, 60_000, 300_000, ALL_MS]), not by and rng.random() < 0.7
         count = Count(step_ms=step_ms, search=search, by=by, by_level=by_level, top=1_000, **bounds)
+        if rng.random() < 0.4:
+            dimensions = ["service", "status", "@level", "@shape(service)", "never", "@shape(msg)"]
+            count = replace(count, by=(), by_level=False, group=tuple(rng.sample(dimensions, rng.randint(1, 3))))
         survey = Survey(search=search, name=rng.choice(NAMES if seed % 2 else ["", "", *NAMES]), **bounds)
         indexed = await counted(journal, count), await surveyed(journal, survey)
         statistics = replace(count, of=rng.choice(["took", "took", "status", "never"]))

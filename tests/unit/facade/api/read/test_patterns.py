@@ -92,7 +92,7 @@ def test_each_query_finds_exactly_the_messages_of_its_pattern(system, store, get
         found += messages
     assert [message["id"] for message in matches] == sorted(message["id"] for message in found)
     assert (len(matches), False) == (answer["messages"], answer["approximate"])
-    assert any("<*>" in kind["query"] for kind in answer["patterns"])
+    assert search or any("<*>" in kind["query"] for kind in answer["patterns"])
 
 
 def test_nodes_and_facades_compute_the_same_forms():
@@ -140,6 +140,19 @@ def test_similar_texts_are_one_pattern_with_a_level_and_a_trend(store, get):
     assert ([31] + [30] * 19 + [0] * 20, 30) == (first["trend"], answer["trend"]["step_s"])
     assert BEGIN_MS == 1_000 * datetime.fromisoformat(answer["trend"]["from"]).timestamp()
     assert (4, True, False) == (len(answer["patterns"]), answer["more_patterns"], answer["approximate"])
+
+
+def test_counts_group_by_the_same_patterns_in_every_step(store, get):
+    """Also in a later response, which has only one of the names, and with statistics."""
+    store(({"_msg": f"User {name} left", "ms": 2} for name in NAMES[:6]), every_ms=1_000)
+    store(lines(["Disk 1 full", "Disk 22 full"], ms=7, level="error"))
+    [whole] = get("counts", by="@pattern", step="all", of="ms")["counts"]
+    [late] = get("counts", group="@pattern,@level", step="1s", after=ids.last_id(BEGIN_MS + 4_999))["counts"]
+
+    assert {"User <*> left": 6, "Disk <*> full": 2} == whole["by"] == listed(get("patterns"))
+    assert 12 == whole["stats_by"]["User <*> left"]["sum"]
+    assert [{"values": ["User <*> left", None], "messages": 1}] == late["groups"]
+    assert 2 == len(get("messages", q='@pattern="Disk <*> full"')["messages"])
 
 
 def test_new_kinds_are_neither_merged_into_old_ones_nor_lost_among_them(store, get):
