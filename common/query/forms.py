@@ -64,6 +64,8 @@ STEPS = (
     Step(r"<[*#]>|\b[a-z]+://[^ \"'<>)\]]*|\b[a-z]:\\[^ \"',]*", VALUE),  # our own marks, URLs, paths of Windows
     Step(rf"(^|[{_DELIMITERS}])\.{{0,2}}/(?:{_PART}|=)+", r"\10"),  # paths
     Step(rf"[a-z]@[a-z]|[a-z]\.{_DOMAIN}($|[{_DELIMITERS}])|\b[a-f]{{8,}}\b", r"0\1"),  # addresses, ids
+    Step(rf"\b{_MONTH} 0 0:0:0 [^ ]+( [^ ]+\[0\]| kernel:)", r"0\1"),  # the time and host of syslog
+    Step(r" \[[^\[\]]+\]( [a-z]+(?:\.[a-z0]+){2})", r" [0]\1"),  # the thread before a logger, as Log4j writes it
     Step(r"0([a-z]*(?:rror|xception))\b", r"#\1"),  # Http2Error is not a value
     Step(f"{_PART}*0{_PART}*", VALUE),
     Step(r"\b[a-f]{2}((?::(?:0|[a-f]{1,4}\b)){2,})|0(?::+(?:0|[a-f]{1,4}\b)){2,}", VALUE),  # MAC and IPv6 addresses
@@ -110,7 +112,7 @@ def parsed(pattern: str) -> str:
 
 def spelled(template: str) -> str:
     """The inverse of `parsed`."""
-    return template.translate(str.maketrans(MARKS))
+    return re.sub("[01]", lambda digit: MARKS[digit[0]], template)
 
 
 def shown(template: str, example: str = "") -> str:

@@ -173,7 +173,7 @@ def _count(
                     raise RequestError(f"one step takes over {STATISTICS_S:.0f} s; use a shorter one, such as step=1h")
             elif must_end() or (clock() - began_s >= SEARCH_S and not scan.wind_down()):
                 break
-    answer = _answer(client, question, complete, unfinished, cursor, PatternSearch(client, timing, must_end))
+    answer = _answer(client, question, complete, unfinished, cursor, patterns=PatternSearch(client, timing, must_end))
     return replace(answer, unmatched=scan.unmatched(answer.next))
 
 
@@ -193,6 +193,7 @@ def _answer(
     complete: dict[int, CountedStep | Summary],
     unfinished: dict[int, Summary],
     cursor: str | None,
+    *,
     patterns: PatternSearch,
 ) -> Counts:
     """The first complete steps, or a part of a step if there are none."""

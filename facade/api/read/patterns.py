@@ -184,9 +184,9 @@ class PatternSearch:
                 for tally in self._paced(tallies.values()):
                     tally.trend = _coarser(tally.trend, step_ms)
         if reply.next:
-            reason = "have too many different texts" if is_full() else "take too long"
+            reason = "they have too many different texts" if is_full() else "time ran out"
             self._notes.append(
-                f"Only the messages since {ids.time_text(reply.next)} were examined, because all would {reason}; "
+                f"Only the messages since {ids.time_text(reply.next)} were examined, because {reason}; "
                 "narrow the query or the time range."
             )
         return tallies
