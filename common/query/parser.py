@@ -201,6 +201,13 @@ class _QueryParser:
             return Equals(subject, self._level(parts[0], start) if subject is Builtin.LEVEL else folded(parts[0]))
         return Wildcard(subject, tuple(map(folded, parts))) if any(parts) else Contains(subject, "")
 
+    def _pattern(self) -> Condition:
+        start, text = self._position, self._quoted()
+        if text is None or len(template := forms.parsed(text)) > forms.FORM_CHARACTERS:
+            reason = f"expected a pattern of at most {forms.FORM_CHARACTERS} characters in double quotes"
+            self._fail(reason, '@pattern="took <*> ms"', start)
+        return Pattern(Builtin.TEXT, template)
+
     def _shape(self, name: str, operator: str) -> Condition:
         start = self._position
         shape = self._quoted()
@@ -209,13 +216,6 @@ class _QueryParser:
             self._fail("expected = or != and one shape", '@shape(path)="/api/orders/*"', start)
         term = HasShape(Builtin.TEXT if name == "msg" else composed(name), shape)
         return term if operator == "=" else Not(term)
-
-    def _pattern(self) -> Condition:
-        start, text = self._position, self._quoted()
-        if text is None or len(template := forms.parsed(text)) > forms.FORM_CHARACTERS:
-            reason = f"expected a pattern of at most {forms.FORM_CHARACTERS} characters in double quotes"
-            self._fail(reason, '@pattern="took <*> ms"', start)
-        return Pattern(Builtin.TEXT, template)
 
     def _regex(self, subject: Subject) -> Condition:
         start, example = self._position, 'msg~"fail(ed|ure)"'

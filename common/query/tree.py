@@ -146,16 +146,6 @@ class Compare(Term, frozen=True):
         return bool(re.fullmatch(NUMBER, value) and RELATIONS[self.relation](convert(value), convert(self.number)))
 
 
-class HasShape(Term, frozen=True):
-    """The value has a shape of `common.query.value_shapes`. Case matters, as it does for the groups of a count."""
-
-    shape: str
-
-    def accepts(self, value: str) -> bool:
-        """Compare the shape."""
-        return shape_of(value) == self.shape
-
-
 class Pattern(Term, frozen=True):
     """The form of the value fits a template; see `common.query.forms`."""
 
@@ -168,6 +158,16 @@ class Pattern(Term, frozen=True):
     def accepts(self, value: str) -> bool:
         """Compute the form."""
         return forms.fits(forms.form_of(value), self.template)
+
+
+class HasShape(Term, frozen=True):
+    """The value has a shape of `common.query.value_shapes`. Case matters, as it does for the groups of a count."""
+
+    shape: str
+
+    def accepts(self, value: str) -> bool:
+        """Compare the shape."""
+        return shape_of(value) == self.shape
 
 
 class Not(Expression, frozen=True):

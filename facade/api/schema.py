@@ -216,6 +216,7 @@ class PatternExample(Struct, frozen=True):
     id: Id
     time: Time
     msg: Annotated[str, Meta(description="Its text, up to 4,000 characters")]
+    text: Annotated[str, Meta(description="The message inside it, if it is a wrapper")] | UnsetType = UNSET
 
 
 class ListedPattern(Struct, frozen=True):

@@ -2,7 +2,7 @@
 
 import heapq
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 
 from common import ids
 from common.errors import QueryError
+from common.lines.wrappers import unwrapped
 from common.protocol.forms import FormCount
 from common.protocol.messages import Classified, Classify
 from common.query import forms, parser, templates
@@ -31,6 +32,7 @@ PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
 TOP = 50  # patterns by default
 # Time limits. Their sum stays below the 60 s after which proxies close a silent connection.
 RANGE_S, HISTORY_S, EXAMPLES_S = 15.0, 20.0, 10.0
+NAMES_S = 4.0  # for each of these steps after a count
 MOST_FORMS = 30_000  # after which a scan of the range ends, and one of the history only strikes out forms
 MOST_CHARACTERS = 3_000_000  # of these forms
 EXAMPLE_CHARACTERS = 4_000
@@ -96,23 +98,20 @@ class PatternSearch:
         """The patterns of the newest matches that can be examined within the limits."""
         wanted, history_end = question.messages, question.history_end
         after = max(wanted.after, ids.previous(history_end)) if history_end else wanted.after
-        tallies = self._tallies(Classify(after=after, before=wanted.before, search=wanted.search))
+        tallies = self._tallies(Classify(after=after, before=wanted.before, search=wanted.search), RANGE_S)
         if history_end and tallies:
             groups = self._new(tallies, Classify(before=history_end, search=wanted.search, dated=False))
         else:
             groups = templates.merged(tallies, self._paced)
-        members, totals = dict(groups), dict[str, _Tally]()
-        for template, similar in self._paced(members.items()):
-            totals[template] = total = _Tally()
-            for form in self._paced(similar):
-                total.add(tallies[form])
+        members = dict(groups)
+        totals = self._totals(members, tallies)
         # Among new patterns, a rare error is more important than frequent chatter.
         chosen = heapq.nlargest(
             question.top, totals, lambda key: (bool(history_end) and totals[key].level, totals[key].messages, key)
         )
         chosen.sort(key=lambda template: -totals[template].messages)
         step_ms, steps = _steps(wanted, list(tallies.values()))
-        examples = self._examples([totals[template].last_id for template in chosen])
+        examples = self._examples([totals[template].last_id for template in chosen], EXAMPLES_S)
         listed, search = [], _as_one_query(wanted.given)
         for template, example in self._paced(zip(chosen, examples, strict=True)):
             total, trend = totals[template], Counter[int]()
@@ -120,7 +119,7 @@ class PatternSearch:
                 trend.update(_coarser(tallies[form].trend, step_ms))
             listed.append(
                 ListedPattern(
-                    pattern=forms.shown(template, example.msg if example else ""),
+                    pattern=_shown(template, example),
                     query=self._query(template, search),
                     messages=total.messages,
                     level=LEVELS[total.level] if total.level >= 0 else None,
@@ -140,7 +139,29 @@ class PatternSearch:
             unmatched=self._unmatched,
         )
 
-    def _tallies(self, request: Classify) -> dict[str, _Tally]:
+    def names(self, wanted: query.Query, top: int, counted: set[str]) -> dict[str, str]:
+        """The pattern of each of some forms that a count has found.
+
+        A count may take several responses. They agree because each looks at the whole range, not only at its own part.
+        """
+        whole = query.parse({name: value for name, value in wanted.given.items() if name != "after"})
+        tallies = self._tallies(Classify(after=whole.after, before=whole.before, search=whole.search), NAMES_S)
+        members = dict(templates.merged(counted.union(tallies), self._paced))
+        totals = self._totals(members, tallies)
+        chosen = heapq.nlargest(max(top, TOP), totals, lambda key: (totals[key].messages, key))
+        examples = dict(zip(chosen, self._examples([totals[key].last_id for key in chosen], NAMES_S), strict=True))
+        names = {template: _shown(template, examples.get(template)) for template in self._paced(members)}
+        return {form: names[template] for template, similar in self._paced(members.items()) for form in similar}
+
+    def _totals(self, members: dict[str, list[str]], tallies: dict[str, _Tally]) -> dict[str, _Tally]:
+        """The messages of each template that has any, without their trend."""
+        totals = defaultdict[str, _Tally](_Tally)
+        for template, similar in self._paced(members.items()):
+            for form in self._paced(filter(tallies.__contains__, similar)):
+                totals[template].add(tallies[form])
+        return totals
+
+    def _tallies(self, request: Classify, limit_s: float) -> dict[str, _Tally]:
         """The messages of each form."""
         tallies: dict[str, _Tally] = {}
         characters, step_ms = 0, 1_000
@@ -149,7 +170,7 @@ class PatternSearch:
         def is_full() -> bool:
             return _is_full(len(tallies), characters)
 
-        for reply in self._replies(request, RANGE_S, is_full):
+        for reply in self._replies(request, limit_s, is_full):
             for counted in self._paced(reply.forms):
                 if counted.form not in tallies:
                     tallies[counted.form], characters = _Tally(), characters + len(counted.form)
@@ -163,9 +184,9 @@ class PatternSearch:
                 for tally in self._paced(tallies.values()):
                     tally.trend = _coarser(tally.trend, step_ms)
         if reply.next:
-            reason = "have too many different texts" if is_full() else "take too long"
+            reason = "they have too many different texts" if is_full() else "time ran out"
             self._notes.append(
-                f"Only the messages since {ids.time_text(reply.next)} were examined, because all would {reason}; "
+                f"Only the messages since {ids.time_text(reply.next)} were examined, because {reason}; "
                 "narrow the query or the time range."
             )
         return tallies
@@ -210,13 +231,14 @@ class PatternSearch:
                 if is_enough() or self._must_end() or self._clock() >= ends_s:
                     return
 
-    def _examples(self, message_ids: list[str]) -> list[PatternExample | None]:
-        ends_s = self._clock() + EXAMPLES_S
+    def _examples(self, message_ids: list[str], limit_s: float) -> list[PatternExample | None]:
+        ends_s = self._clock() + limit_s
 
         def example(message_id: str) -> PatternExample | None:
             if self._must_end() or self._clock() >= ends_s or not (message := self._client.find(message_id)[0]):
                 return None
-            return PatternExample(message_id, ids.time_text(message_id), message.msg[:EXAMPLE_CHARACTERS])
+            stored, inner = message.msg[:EXAMPLE_CHARACTERS], unwrapped(message.msg)[0][:EXAMPLE_CHARACTERS]
+            return PatternExample(message_id, ids.time_text(message_id), stored, UNSET if inner == stored else inner)
 
         calls, examples = [partial(example, message_id) for message_id in message_ids], []
         for start in range(0, len(calls), EXAMPLES_AT_ONCE):
@@ -254,6 +276,10 @@ def _as_one_query(given: query.Parameters) -> str | None:
     except QueryError:
         return None
     return combined if len(pipelines) <= 1 else None
+
+
+def _shown(template: str, example: PatternExample | None) -> str:
+    return forms.shown(template, (example.text or example.msg) if example else "")
 
 
 def _is_full(number: int, characters: int) -> bool:
