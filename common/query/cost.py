@@ -10,9 +10,10 @@ from collections import Counter
 
 from common.errors import OverrunError
 from common.query.stages import Stage
-from common.query.tree import Condition, Regex, Subject, Term, Wildcard, WildWord, compiled, terms
+from common.query.tree import Condition, HasShape, Regex, Subject, Term, Wildcard, WildWord, compiled, terms
 
 FIELDS_PER_TEXT = 4  # reading so many fields takes about as long as searching the texts
+SHAPE_COST = 32  # a shape takes 20 ns for a byte as a rule, and 350 ns at worst
 # Work is a cost times the bytes that are searched.
 STEP_WORK = 48_000_000  # of one step of a scan; at worst 0.35 s
 INLINE_WORK = 1_000_000  # limit on the work that a facade does without letting other requests run; at worst 7 ms
@@ -55,6 +56,8 @@ def cost_of(condition: Condition) -> int:
 
 def term_cost(term: Term) -> int:
     """The same for one term."""
+    if isinstance(term, HasShape):
+        return SHAPE_COST
     return max(1, compiled(term.expression).programsize // 2) if isinstance(term, Regex | Wildcard | WildWord) else 1
 
 
