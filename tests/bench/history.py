@@ -36,6 +36,9 @@ QUESTIONS = {
     "p99 by service and hour": ("counts", {"step": "1h", "by": "service", "of": "took_ms"}),
     "the field list": ("fields", {}),
     "a short number, which no index helps": ("counts", {"step": "1h", "q": "12345"}),
+    "extract from every line": ("counts", {"step": "all", "q": '| extract "<first> <second> "', "by": "first"}),
+    "extract, then filter": ("counts", {"step": "all", "q": '| extract "size <n> from /<ip>" | n>9', "of": "n"}),
+    "a wildcard inside a word": ("counts", {"step": "1h", "q": "conn*ion"}),
     "newest page": ("messages", {"order": "desc"}),
 }
 

@@ -5,10 +5,11 @@ import random
 from common import ids
 from common.errors import QueryError
 from common.protocol.content import Message, canonical
-from common.protocol.search import Search, condition_of
+from common.protocol.search import Search, pipeline_of
 from common.query import parser
 from common.query.message import DecodedMessage
-from common.query.tree import terms
+from common.query.stages import Pipeline
+from common.query.tree import And, terms
 from nodes.storage.read import filters
 from nodes.storage.segments.batch import MessageBatch
 from tests.fuzz.outcome import Outcome
@@ -17,6 +18,7 @@ SYNTAX = (*' ()"\\-*=~<>!|[]{}^$.+?:\n\0', " ", " OR ", " AND ", "NOT ", "!=", "
 ESCAPES = (r"\pL", r"\C", r"\Q", r"\b", r"\ud83d", r"\ude00", r"\u00e9")
 WORDS = ("a", "n", "error", "1", "-2.5", "1e999", "9007199254740993", "ß", "İ", "e\u0301", "ς", "😀", "한")
 STARTS = (" a=", " n>", " n<=", " msg~", " a~", " level>=", " level=", ' "a"!=', ' msg~"')
+STAGES = (' | extract "<a> <n>"', ' | extract "', "<a>", "<_>", ' | regexp "(?P<n>', ')"', '" from a', " | ")
 MESSAGES = [Message(ids.new_id(), f"{word} {word.upper()}", canonical({"a": word, "n": word})) for word in WORDS]
 
 
@@ -24,8 +26,8 @@ def run(*, count, seed):
     """Check `count` random texts."""
     rng, outcome, batch = random.Random(seed), Outcome("queries", count), MessageBatch(MESSAGES)
     while outcome.take():
-        kinds = (SYNTAX, ESCAPES, WORDS, STARTS, chr(rng.randrange(0xD800)))
-        query = "".join(map(rng.choice, rng.choices(kinds, (6, 1, 8, 3, 1), k=rng.choice((2, 3, 5, 8, 40)))))
+        kinds = (SYNTAX, ESCAPES, WORDS, STARTS, STAGES, chr(rng.randrange(0xD800)))
+        query = "".join(map(rng.choice, rng.choices(kinds, (6, 1, 8, 3, 3, 1), k=rng.choice((2, 3, 5, 8, 40)))))
         try:
             outcome.count(_check(query, batch))
         except Exception as error:
@@ -41,8 +43,9 @@ def _check(query, batch):
             return "refused"
         raise
     search, messages = Search.of(condition), [DecodedMessage(message.msg, message.fields) for message in MESSAGES]
-    assert (condition,) == condition_of(search).operands
-    assert [message.satisfies(condition) for message in messages] == filters.matching(batch, search).to_pylist()
+    given, pipeline = condition if isinstance(condition, Pipeline) else Pipeline(condition, ()), pipeline_of(search)
+    assert Pipeline(And((given.condition,)), given.stages) == pipeline
+    assert [message.passes(pipeline) for message in messages] == filters.matching(batch, search).to_pylist()
     for message in messages:
-        list(message.matches(term for term, _ in terms(condition)))
+        list(message.matches(term for term, _ in terms(pipeline.conditions)))
     return "parsed"

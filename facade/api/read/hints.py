@@ -23,7 +23,7 @@ from facade.client.scans import DividedScan
 CHECK_S = 2.0  # limit on looking for the fields; without a definite answer there is no hint
 SEEN_FIELDS = 1_000  # limit on the fields of which a facade remembers one message
 
-_QUOTED = re.compile(r'(?P<owner>~|\|\s*(?:extract|regexp)\s*)?"(?:[^"\\]|\\.)*"', re.DOTALL)
+_QUOTED = re.compile(r'(?P<owner>~|@pattern!?=|\|\s*(?:extract|regexp)\s*)?"(?:[^"\\]|\\.)*"', re.DOTALL)
 _STAGE_AS_WORDS = (
     r"\A[^|]*(?:\|(?:extract|regexp)\b|[^\s\")]\|\s+(?:extract|regexp)\b|\|\s+(?:extract|regexp)\s+[^\s\"])"
 )
@@ -31,6 +31,10 @@ _ESCAPE_IN_PATH = r'"[^"]*(?<!\\)\\[nrt]\w'
 
 # Words that mean something else in other tools, with the templates of their hints.
 _FOREIGN = (
+    (
+        r"(?:localhost|\S+\.(?:com|net|org|io|local|internal|c|cc|cpp|cs|go|java|js|php|py|rb|rs|ts)):\d+",
+        "",
+    ),  # no field
     (r"_exists_:(.+)", r"To find messages that have a field, write \1=*."),
     (r"(?i:_?msg|message):(.*)", 'Words and phrases search the text, such as "disk full"; they need no field name.'),
     (r"_time:.*", "The time range is not part of a query. Use from=1h, or --from 1h on the command line."),
@@ -48,17 +52,18 @@ _FOREIGN = (
 )
 # The same for whole conditions, which are valid, but rarely mean what they say.
 _NAME = r"(?<![^\s(])([^\W\d][\w.-]*)"
+_EQUALS = r"(?<![^\s(])-?([^\W\d][\w.-]*)!?="  # also negated
 _FOREIGN_CONDITIONS = (
     (rf'{_NAME}=[^\s"]*(?:[&;,] ?|&&)[\w.-]+[=<>~]', "Separate conditions by spaces, such as app=web env=production."),
-    (rf"{_NAME}=([\w.-]+)[,|]+([\w.-]+)", r"For any of several values, use OR: (\1=\2 OR \1=\3)."),
+    (rf"{_EQUALS}([\w.-]+)[,|]+([\w.-]+)", r"For any of several values, use OR: (\1=\2 OR \1=\3)."),
     (rf"{_NAME} (?i:in) ?[(\[]([\w.-]+), ?([\w.-]+)", r"For any of several values, use OR: (\1=\2 OR \1=\3)."),
     (
         rf"{_NAME}=([\w.-]+) (?:AND )?\1=(?!\2(?!\S))([\w.-]+)",
         r"A field has one value. For any of several, use OR: (\1=\2 OR \1=\3).",
     ),
-    (rf"{_NAME}=(\d)[xX]{{2}}(?!\S)", r"For a class of numbers, write \1=\2*."),
-    (rf'{_NAME}="[^"]*\*', r'Inside quotes, * is an ordinary character. Put it outside, such as \1="web "*.'),
-    (rf"{_NAME}=[\u2018-\u201f«]", r'Put a value in straight double quotes, such as \1="web 1".'),
+    (rf"{_EQUALS}(\d)[xX]{{2}}(?!\S)", r"For a class of numbers, write \1=\2*."),
+    (rf'{_EQUALS}"[^"]*\*', r'Inside quotes, * is an ordinary character. Put it outside, such as \1="web "*.'),
+    (rf"{_EQUALS}[\u2018-\u201f«]", r'Put a value in straight double quotes, such as \1="web 1".'),
     (r"\w (-\d+)(?!\S)", r'A minus excludes a word. To search for the number, write "\1".'),
 )
 
@@ -98,7 +103,7 @@ def _range(wanted: query.Query) -> query.Query:
 
 
 def _typed(wanted: query.Query) -> str:
-    """The queries as they were typed, without the patterns of stages and regular expressions."""
+    """The queries as they were typed, without the patterns of stages, regular expressions and `@pattern`."""
     queries = wanted.given.get("q", "")
     typed = queries if isinstance(queries, str) else "\n".join(queries)
     return _QUOTED.sub(lambda quoted: f'{quoted["owner"]}""' if quoted["owner"] else quoted[0], typed)

@@ -7,7 +7,7 @@ import math
 import random
 import re
 import sqlite3
-from collections import defaultdict
+from collections import Counter, defaultdict
 from contextlib import closing, contextmanager
 
 import duckdb
@@ -18,14 +18,14 @@ from pyarrow import parquet
 from common import ids
 from common.errors import StoreError
 from common.protocol.content import Message, canonical
-from common.protocol.messages import Count, Survey
-from common.protocol.search import NO_SEARCH, Search, condition_of
-from common.query import tree, words
+from common.protocol.messages import Count, Read, Survey
+from common.protocol.search import NO_SEARCH, Search, pipeline_of
+from common.query import stages, tree, words
 from common.query.message import DecodedMessage
 from common.query.parser import parse
 from common.query.steps import ALL_MS
 from common.query.summaries import Summary
-from common.query.text import composed, folded
+from common.query.text import as_text, composed, folded
 from nodes.storage.db import tables
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.read import pruning
@@ -147,9 +147,54 @@ def random_condition(rng, messages, depth=0):
             tree.Wildcard(subject, (folded(value[:3]), folded(part[4:]), "")),
             tree.Compare(rng.choice(["status", "took"]), rng.choice(["<", ">="]), rng.choice(["0", "500"])),
             tree.Equals(tree.Builtin.LEVEL, rng.choice(["error", "warn", "fatal"])),
+            tree.WildWord(tree.Builtin.ANY_TEXT, (folded(part[:2]), folded(part[4:]))),
             regex,
         ]
     )
+
+
+def random_stage(rng, messages):
+    """Its names mostly shadow stored fields, which cubes and indexes know."""
+    source = rng.choice([tree.Builtin.TEXT, tree.Builtin.TEXT, "user", "service", "status", "é", "rare", "never"])
+    first, second = (composed(name) for name in rng.sample(NAMES, 2))
+    make, pattern = rng.choice(
+        [
+            (stages.from_template, f"<{first}>{composed(rng.choice(PIECES))}<{second}>"),
+            (stages.from_template, f"{rng.choice('e0 ')}<{first}> "),
+            (stages.from_regexp, rf"(?P<{first}>\d{{1,3}})(\W)?(?P<{second}>\pL)?"),
+            (stages.from_regexp, f"(?P<{first}>dead|web)|(?P<{first}>0+)"),
+        ]
+    )
+    condition = rng.choice([tree.EVERYTHING, tree.Contains(first, ""), random_condition(rng, messages)])
+    return replace(make(source, pattern), condition=condition)
+
+
+def misses_a_stage(message, pipeline):
+    """True if a message reaches a stage that it does not fit."""
+    for number, stage in enumerate(pipeline.stages):
+        earlier = pipeline.stages[:number]
+        extracted = {composed(name): as_text(value) for name, value in message.fields_after(earlier).items()}
+        fits = message.satisfies(tree.Regex(stage.source, stage.pattern), extracted)
+        if message.passes(replace(pipeline, stages=earlier)) and not fits:
+            return True
+    return False
+
+
+async def check_stages(journal, search, stored, bounds):
+    """Nodes extract the values that a facade shows, and each kind of reply counts the same unmatched messages."""
+    pipeline = pipeline_of(search)
+    name = pipeline.stages[-1].names[0]
+    shown = (message.fields_after(pipeline.stages).items() for message in stored if message.passes(pipeline))
+    values = Counter(as_text(value)[:100] for fields in shown for key, value in fields if composed(key) == name)
+    count = Count(step_ms=ALL_MS, search=search, by=(name,), top=1_000, **bounds)
+    survey = Survey(search=search, name=name, **bounds)
+
+    assert values == (await surveyed(journal, survey))[1].get(name, (0, {}))[1], search
+    del values[""]
+    assert values == (await counted(journal, count)).get(0, (0, {}))[1], search
+    page = await journal.search(Read(limit=1_000, search=search, **bounds))
+    for reply in (page, await journal.count(count), await journal.survey(survey)):
+        assert sum(misses_a_stage(message, pipeline) for message in stored) == sum(n for _, n in reply.unmatched)
 
 
 async def searched(journal, search, after="", before="", *, newest_first=False):
@@ -218,15 +263,19 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         await commit_own(journal, await journal.plan_erasure(message.id))
     stored = {message.id: DecodedMessage(message.msg, message.fields) for message in messages if message not in removed}
 
-    for _ in range(60):
-        search = Search.of(random_condition(rng, messages))
+    for number in range(90):
+        query = random_condition(rng, messages)
+        if has_stages := number % 3 == 0:
+            query = rng.choice([query, tree.EVERYTHING])
+            query = stages.Pipeline(query, tuple(random_stage(rng, messages) for _ in range(rng.randint(1, 3))))
+        search = Search.of(query)
         after, before = sorted(message.id for message in rng.sample(messages, 2)) if rng.random() < 0.3 else ("", "")
         newest_first, bounds = rng.random() < 0.5, {"after": after, "before": before}
-        expected = [
-            message_id
-            for message_id, message in stored.items()
-            if after < message_id < (before or "~") and message.satisfies(condition_of(search))
-        ]
+        in_range = {key: message for key, message in stored.items() if after < key < (before or "~")}
+        expected = [key for key, message in in_range.items() if message.passes(pipeline_of(search))]
+        if has_stages:
+            await check_stages(journal, search, in_range.values(), bounds)
+            assert expected == await searched(journal, Search.of(stages.combined([query])), after, before), search
         found = await searched(journal, search, after, before, newest_first=newest_first)
         assert expected == (found[::-1] if newest_first else found), search
 
@@ -341,7 +390,14 @@ def columns_read():
 async def test_questions_read_only_the_segments_that_their_indexes_leave(journal):
     """A rare word or an id needs one segment, and usual counts and the field list need none."""
     rare = ["secret", "ECRE", 'msg~"s(e|x)cret of"', "msg=*secret*", UUID, TRACE_ID, TRACE_ID[3:], "service=classified"]
-    for query in [*rare, f"trace_id={TRACE_ID}", "session=token", "secret OR deadlock"]:
+    for query in [
+        *rare,
+        f"trace_id={TRACE_ID}",
+        "session=token",
+        "secret OR deadlock",
+        "sec*t",
+        'secret | extract "of <a>" a=req*',
+    ]:
         with columns_read() as names:
             assert [journal.secret_id] == await searched(journal, Search.of(parse(query)))
         assert len(names) <= 1, query

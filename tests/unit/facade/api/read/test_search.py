@@ -85,7 +85,7 @@ def test_a_hint_judges_the_whole_range_and_nothing_else(get):
     last = get("messages")["messages"][-1]
 
     assert "hint" not in get("messages", q="host=db http://a.example 08:15", after=last["id"])
-    assert "hint" not in get("messages", q='cron: OR "level:error" OR "x a=1, b=2" OR fail*')
+    assert "hint" not in get("messages", q='cron: OR "level:error" OR "x a=1, b=2" OR fail* OR main.go:42')
     assert "hint" not in get("messages", q="java.io.IOException:")
     assert "ends before it starts" in get("counts", **{"from": "1h", "to": "2h"})["hint"]
     assert "field host" in get("messages", q="host=db", **{"from": last["time"]})["hint"]

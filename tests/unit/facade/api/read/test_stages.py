@@ -1,0 +1,163 @@
+"""Tests of `| extract` and `| regexp` over HTTP."""
+
+import json
+from contextlib import closing
+
+import pytest
+
+from common.telemetry.metrics import Timing
+from facade.api import query
+from facade.api.read import events
+from facade.api.read.feed import Feed
+from facade.client.subscriptions import Subscriptions
+from tests.support.facade import MemorySystem
+from tests.support.memory_node import MemoryNode
+from tests.unit.facade.api.read.test_search import RECORDS, numbers, table
+
+TOOK = '| extract "took <ms>ms on <host>"'
+LINES = [
+    {"_msg": "took 5ms on web", "host": "stored", "n": 1.0},
+    {"_msg": "ERROR: Took 700ms on DB\nsecond line"},
+    {"_msg": "took long", "host": "kept"},
+    {"_msg": "started"},
+]
+
+
+def test_the_documented_stages_make_their_fields(http, get, store):
+    """In pages, by position and in lines."""
+    store(RECORDS)
+    for q, made, found in table("| query | makes |"):
+        stored = {name: value for name, value in RECORDS[int(found) - 1].items() if name != "_msg"}
+        for params in ({"q": q}, {"q": q, "position": ""}):
+            lines = http.simulate_get("/v1/messages", params=params, headers={"Accept": "application/x-ndjson"})
+            for messages in (get("messages", **params)["messages"], list(map(json.loads, lines.text.splitlines()))):
+                assert (found, stored | json.loads(made)) == (numbers(messages), messages[0]["fields"]), q
+
+
+@pytest.mark.parametrize(
+    ("stage", "text", "fields"),
+    [
+        (r'extract "\"<method> <path> <_> rt=<rt>"', '"GET /a HTTP/1.1" 200 rt=0.1\r\n', "GET /a 0.1"),
+        ('extract "on <host> <_>"', "on web", "web"),
+        ('extract "[<a.b>] (<größe>) 1<2 <*>=<c>"', "[x] (e\u0301) 1<2 k=😀", "x é 😀"),
+        ('extract "a=<a> b=<b>;"', "a=1\na= b=2;", "2"),
+        (r'regexp "(a|b)[(](?<x>\d)\((?P<y>z)?"', "B(1(", "1"),
+        ('regexp "id=(?P<id>.)|#(?P<id>.)"', "id=4", "4"),
+        ('extract "user=<user> "|extract "<name>@" from user', "user=ann@x.org in", "ann@x.org ann"),
+        ('extract "end <a>"', "x" * 60_000 + " end long", "long"),
+    ],
+    ids=lambda value: value[:30],
+)
+def test_a_pattern_makes_the_same_values_in_messages_and_field_lists(get, store, stage, text, fields):
+    """A facade extracts for the first, and a node for the second."""
+    store([{"_msg": text}])
+
+    shown = get("messages", q=f"| {stage}")["messages"][0]["fields"]
+
+    assert fields == " ".join(shown.values())
+    assert shown == {field["name"]: field["values"][0]["value"] for field in get("fields", q=f"| {stage}")["fields"]}
+
+
+def test_extracted_fields_are_counted_listed_and_highlighted(get, store):
+    """They replace stored ones, and a message that does not fit stays as it is."""
+    store(LINES)
+
+    page = get("messages", q=f"took {TOOK} | ms>100 OR host=*e*", **{"with": "matches,level"})
+    counts = get("counts", q=TOOK, by="host", of="ms", step="all")
+
+    fields = [{"n": 1.0, "ms": "5", "host": "web"}, {"ms": "700", "host": "DB"}, {"host": "kept"}]
+    assert (fields, 1) == ([message["fields"] for message in page["messages"]], page["unmatched"])
+    assert {"msg": [[7, 11]], "fields": {"ms": [[0, 3]]}} == page["messages"][1]["matches"]
+    assert ({"web": 1, "DB": 1, "kept": 1}, 705) == (counts["counts"][0]["by"], counts["counts"][0]["stats"]["sum"])
+    assert 2 == counts["unmatched"] == get("fields", q=f"{TOOK} ms>9")["unmatched"]
+    assert not {"hint", "unmatched"} & (page.keys() - {"unmatched"} | get("messages", q="took").keys())
+
+
+@pytest.mark.parametrize(
+    "params",
+    [
+        {"q": [TOOK, "ms>100"]},
+        {"q": ["ms>100", TOOK]},
+        {"q": TOOK, "field.host": "db"},
+        {"q": [TOOK, '| extract "<digit>00" from ms | where digit=7']},
+        {"q": f"{TOOK} | ms>1 | level=error"},
+        {"q": f"-host=* {TOOK} host=*"},
+    ],
+)
+def test_further_filters_see_the_extracted_fields(get, store, params):
+    """A filter before a stage sees the stored ones."""
+    store(LINES)
+
+    assert ["700"] == [message["fields"]["ms"] for message in get("messages", **params)["messages"]]
+
+
+@pytest.mark.parametrize("scans", ["short_scans", "_whole_scans"])
+def test_each_unmatched_message_is_counted_by_one_response(get, store, request, scans):
+    """Wherever a page or a count ends."""
+    request.getfixturevalue(scans)
+    store(LINES * 1_100, every_ms=400)
+
+    def total(path, cursor="after", **params):
+        answers = [get(path, q=f"{TOOK} ms>100", **params)]
+        while answers[-1].get("more", answers[-1]["next"]):
+            answers.append(get(path, q=f"{TOOK} ms>100", **params | {cursor: answers[-1]["next"]}))
+        assert len(answers) > 1
+        return sum(answer["unmatched"] for answer in answers)
+
+    assert 2_200 == total("messages", limit=333) == total("messages", limit=333, order="desc")
+    assert 2_200 == total("counts", step="1s") == total("messages", "position", position="", limit=333)
+
+
+@pytest.mark.parametrize("q", ["a|b", "a | b", "a |b", '"a | extract"', "a | extract b", "|", "a|*"])
+def test_a_bar_without_a_stage_is_text(get, store, q):
+    """As before there were stages."""
+    store([{"_msg": "a|b a | extract b"}, {"_msg": "a b extract"}])
+
+    assert ["a|b a | extract b"] == [message["msg"] for message in get("messages", q=q)["messages"]]
+
+
+@pytest.mark.parametrize(
+    ("q", "reason"),
+    [
+        *(('| extract "took"', "no <name>"), ('| extract "<a><b>"', "between"), ('| regexp "(a)"', "no group")),
+        *(
+            ('| regexp "(?P<a>"', "not valid"),
+            (r'| regexp "(?P<a>\C)"', "split"),
+            ('| regexp "(?P<1>a)(?P<b>b)"', "letter"),
+        ),
+        *(('(a | extract "<b>")', "parentheses"), (f"{TOOK} | stats count()", "a filter"), (f"{TOOK} |", "a filter")),
+        *((f"{TOOK} from", "after from"), (f"{TOOK} | extract <a>", "double quotes"), (f"a OR {TOOK}", "a word")),
+        *((f"{TOOK} " * 9, "8 stages"), ([f"{TOOK} " * 5] * 2, "8 stages"), (f'| extract "<a>{"b" * 999}"', "1000")),
+        *(('| regexp "(?P<a>.{999})"', "too large"), ("a*" * 999, "too long")),
+    ],
+    ids=lambda value: str(value)[:30],
+)
+def test_a_wrong_stage_is_explained(get, q, reason):
+    """With status 400."""
+    answer = get("messages", q=q)
+
+    assert 400 == answer["status"]
+    assert reason in answer["detail"]
+
+
+def test_a_wildcard_stays_within_a_word(get, store):
+    """It is highlighted, and in quotes it is an ordinary character."""
+    store([{"_msg": text} for text in ("Größe: TimedOut", "time is out", "a time*out")])
+
+    found = get("messages", q="time*out", **{"with": "matches"})["messages"]
+
+    assert [[[7, 15]], [[2, 10]]] == [message["matches"]["msg"] for message in found]
+    assert ["a time*out"] == [message["msg"] for message in get("messages", q='"time*out"')["messages"]]
+
+
+def test_a_live_stream_has_the_extracted_fields():
+    """Both while it catches up and when the facade filters it."""
+    system = MemorySystem(lambda *arguments: MemoryNode(*arguments, tail_s=0.05), threaded=True)
+    search = query.search({"q": f"{TOOK} | ms>100"})
+    feed = Feed(system.client, Subscriptions(system.client), "", search, must_end=bool, closed=None, timing=Timing())
+    with closing(events.by_position(feed)) as chunks:
+        for number in range(4):
+            for text in ("took 5ms on web", "started", f"took 20{number}ms on db"):
+                system.store_message(text)
+            event = json.loads(next(chunk for chunk in chunks if b"data: " in chunk).partition(b"data: ")[2])
+            assert {"ms": f"20{number}", "host": "db"} == event["fields"]
