@@ -2,8 +2,7 @@
 
 A group has one value for each dimension. Nodes and facades add groups up by a *key*, one string for all these values.
 
-To add a dimension, name it in COMPUTED, and give its column in `nodes.storage.read.dimensions.COLUMNS`. If similar
-values of it are one group, also name a function in `facade.api.read.groups.MERGERS`.
+To add a dimension, name it in COMPUTED, and give its column in `nodes.storage.read.dimensions`.
 """
 
 import re
@@ -13,7 +12,8 @@ from common.query.summaries import VALUE_CHARACTERS
 
 DIMENSIONS = 4  # limit on the dimensions of one count
 LEVEL = "@level"  # the normalised level; plain `level` is the field as it is stored
-COMPUTED: tuple[str, ...] = (LEVEL,)
+PATTERN = "@pattern"  # nodes count by the forms of `common.query.forms`, and the facade merges similar ones
+COMPUTED = (LEVEL, PATTERN)
 TEXT = "msg"  # in `@shape(msg)`, the text of a message
 COMPUTED_CHARACTERS = 1_000  # values that are not those of a field are counted by this many of their first characters
 KEY_CHARACTERS = DIMENSIONS * (2 * COMPUTED_CHARACTERS + 2)

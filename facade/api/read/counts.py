@@ -4,6 +4,7 @@ import re
 import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import NamedTuple
 
 from msgspec import UNSET
@@ -22,6 +23,7 @@ from common.telemetry.metrics import Timing
 from common.zones import zone_of
 from facade.api import query
 from facade.api.read.groups import Listing, merge_similar, step_of
+from facade.api.read.patterns import PatternSearch
 from facade.api.responses import SEARCH_S
 from facade.api.schema import CountedStep, Counts
 from facade.client.client import Client
@@ -171,7 +173,7 @@ def _count(
                     raise RequestError(f"one step takes over {STATISTICS_S:.0f} s; use a shorter one, such as step=1h")
             elif must_end() or (clock() - began_s >= SEARCH_S and not scan.wind_down()):
                 break
-    answer = _answer(client, question, complete, unfinished, cursor)
+    answer = _answer(client, question, complete, unfinished, cursor, PatternSearch(client, timing, must_end))
     return replace(answer, unmatched=scan.unmatched(answer.next))
 
 
@@ -191,13 +193,16 @@ def _answer(
     complete: dict[int, CountedStep | Summary],
     unfinished: dict[int, Summary],
     cursor: str | None,
+    patterns: PatternSearch,
 ) -> Counts:
     """The first complete steps, or a part of a step if there are none."""
     chosen = list((complete or unfinished).items())[:PAGE_MESSAGES]
     if omitted := [*complete, *unfinished][len(chosen) :]:
         cursor = ids.last_id(omitted[0] - 1)
-    if question.listing.merges:
-        merge_similar([step for _, step in chosen if isinstance(step, Summary)], question.listing.dimensions)
+    if question.listing.merges and chosen:
+        summaries = [step for _, step in chosen if isinstance(step, Summary)]
+        patterns_of = partial(patterns.names, question.messages, question.listing.top)
+        merge_similar(summaries, question.listing.dimensions, patterns_of, client.scheduler.paced)
     steps = [
         _step(question, begin_ms, step, is_part=not complete) if isinstance(step, Summary) else step
         for begin_ms, step in client.scheduler.paced(chosen)

@@ -1,6 +1,5 @@
 """Turns the summary of a step of `GET /v1/counts` into its groups, their statistics and the rest."""
 
-from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
@@ -8,13 +7,10 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from common import ids
-from common.query.dimensions import characters_of, key_of, values_of
+from common.query.dimensions import PATTERN, characters_of, key_of, values_of
 from common.query.summaries import REST, VALUE_CHARACTERS, Summary
+from common.query.templates import Paced
 from facade.api.schema import Bin, CountedGroup, CountedRest, CountedStep
-
-# For the dimensions whose similar values are one group. A function gets the messages by value in all steps of a
-# response, and returns the value under which each is counted.
-MERGERS: dict[str, Callable[[Mapping[str, int]], Mapping[str, str]]] = {}
 
 
 class Listing(NamedTuple):
@@ -35,27 +31,24 @@ class Listing(NamedTuple):
     @property
     def merges(self) -> bool:
         """True if the steps must pass `merge_similar`."""
-        return any(name in MERGERS for name in self.dimensions)
+        return PATTERN in self.dimensions
 
 
-def merge_similar(summaries: Collection[Summary], dimensions: Sequence[str]) -> None:
-    """Merge the groups whose values are similar, in the same way in all steps."""
-    messages = Counter[str]()
-    for summary in summaries:
-        messages.update(summary.values.counts)
-    values = {key: values_of(key) for key in messages}
-    for index, name in enumerate(dimensions):
-        if name in MERGERS:
-            by_value = Counter[str]()
-            for key, count in messages.items():
-                if (value := values[key][index]) is not None:
-                    by_value[value] += count
-            merged = MERGERS[name](by_value)
-            for group in values.values():
-                if (value := group[index]) is not None:
-                    group[index] = merged[value]
-    keys = {key: key_of(group) for key, group in values.items()}
-    for summary in summaries:
+def merge_similar(
+    summaries: Collection[Summary],
+    dimensions: Sequence[str],
+    patterns_of: Callable[[set[str]], Mapping[str, str]],
+    paced: Paced,
+) -> None:
+    """Replace the forms in the groups of all steps by their patterns."""
+    values = {key: values_of(key) for summary in summaries for key in paced(summary.values.counts)}
+    places = [place for place, name in enumerate(dimensions) if name == PATTERN]
+    patterns = patterns_of({group[places[0]] or "" for group in values.values()})
+    keys = {
+        key: key_of(patterns[value or ""] if place in places else value for place, value in enumerate(group))
+        for key, group in paced(values.items())
+    }
+    for summary in paced(summaries):
         summary.values.is_approximate |= summary.values.has_more  # a dropped value may belong to a listed group
         summary.rename(keys)
 

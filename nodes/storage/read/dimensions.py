@@ -1,19 +1,16 @@
 """The columns by which counts group a batch; see `common.query.dimensions`."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query.dimensions import END, ESCAPES, LEVEL, PRESENT, TEXT, characters_of, is_field, shaped_field
-from nodes.storage.read import aggregates, filters
+from common.query.dimensions import END, ESCAPES, LEVEL, PATTERN, PRESENT, TEXT, characters_of, is_field, shaped_field
+from nodes.storage.read import aggregates, filters, forms
 from nodes.storage.segments import strings
 from nodes.storage.segments.batch import Batch
 
 COMPUTED_COST = 8  # of a dimension that is computed from each value, in the unit of `common.query.cost`
-
-# For each of `common.query.dimensions.COMPUTED`: its plain or dictionary-encoded strings, with null for no value.
-COLUMNS: dict[str, Callable[[Batch], pa.Array]] = {LEVEL: lambda batch: batch.levels()}
 
 
 def cost_of(dimensions: Sequence[str]) -> int:
@@ -23,7 +20,7 @@ def cost_of(dimensions: Sequence[str]) -> int:
 
 def reads_texts(dimensions: Sequence[str]) -> bool:
     """True if one of some dimensions is computed from the texts."""
-    return any(shaped_field(name) == TEXT or (name in COLUMNS and name != LEVEL) for name in dimensions)
+    return any(shaped_field(name) == TEXT or name == PATTERN for name in dimensions)
 
 
 def keys(batch: Batch, dimensions: Sequence[str], mask: pa.Array) -> pa.Array:
@@ -42,8 +39,10 @@ def keys(batch: Batch, dimensions: Sequence[str], mask: pa.Array) -> pa.Array:
 def _column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
     """The values of the selected messages as a dictionary array, whose dictionary may have duplicates."""
     shaped = shaped_field(dimension)
-    if dimension in COLUMNS:
-        columns = [COLUMNS[dimension](batch)]
+    if dimension == PATTERN:
+        return forms.of_batch(batch, mask)
+    if dimension == LEVEL:
+        columns = [batch.levels()]
     else:
         columns = [batch.texts()] if shaped == TEXT else filters.columns_named(batch, shaped or dimension)
     if mask.false_count:
