@@ -112,13 +112,13 @@ def take(browser, cluster, folder, prepare=lambda _context: None):
         page.locator(".total b").wait_for()
     for store in (page_cases.store_slow_endpoint, page_cases.store_deploy, page_cases.store_requests):
         store(url, datetime.now(UTC))
-    slow = {"q": "rt=*", "of": "rt", "by": "@shape(path)", "column": ["rt", "path"]}
+    slow = {"q": "service=nginx", "of": "rt", "by": "@shape(path)", "column": ["rt", "path"]}
     with opened("chart", f"/?{urlencode(slow | {'field': 'rt'}, doseq=True)}") as page:
         page.locator(".keys em").wait_for()
         page.locator(".distribution .rest").scroll_into_view_if_needed()
     with opened("patterns", "/?q=service=shop&range=1h&view=patterns", scheme="dark") as page:
         page.locator(".pattern").first.wait_for()
-        page.locator("aside .top").first.wait_for()
+        page.locator("aside [role=group]").first.wait_for()
     with opened("request", "/?q=declined&column=service") as page:
         page.locator(".what").click()
         page.get_by_role("button", name="Find everywhere: X-Request-ID").click()

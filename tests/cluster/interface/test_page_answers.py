@@ -175,14 +175,16 @@ def test_columns_and_the_order_are_in_the_url(strict_page, log):
 
 
 def test_a_wrapped_message_shows_its_text_and_opens_to_the_stored_one(strict_page, log):
-    """Matches are highlighted in the text."""
-    stored = json.dumps({"level": "info", "msg": "unwrapped <i>gift</i>"})
+    """Matches are highlighted in the text, and one outside it is shown too."""
+    stored = json.dumps({"level": "info", "msg": "unwrapped <i>gift</i>", "paper": "glossy"})
     post(log, {"msg": stored})
     strict_page.goto(url(log, q="unwrapped", range="15m"))
     expect(texts(strict_page)).to_have_text(["unwrapped <i>gift</i>"])
     expect(texts(strict_page).locator("mark")).to_have_text(["unwrapped"])
     line_of(strict_page, "unwrapped").click()
     expect(strict_page.locator(".stored dd")).to_have_text(stored)
+    search(strict_page, "glossy")
+    expect(strict_page.locator(".line mark")).to_have_text(["glossy"])
 
 
 def test_a_hint_is_shown_beside_results(strict_page, log):

@@ -20,7 +20,7 @@ function Menu({ label, value, options, onChoose }) {
 
 function Menus({ fields, display: { by, of, stat }, go }) {
   const sorted = fields.filter(({ name }) => !/[,"]/.test(name)).sort((one, other) => one.name.localeCompare(other.name)); // the others cannot be grouped by
-  const hasShapes = (field) => !isNumeric(field) && (field.values.some(({ value }) => /[\d/]/.test(value)) || by === `@shape(${field.name})`);
+  const hasShapes = (field) => !isNumeric(field) && !/[()]/.test(field.name) && (field.values.some(({ value }) => /[\d/]/.test(value)) || by === `@shape(${field.name})`);
   const dimensions = sorted.flatMap((field) => [
     [field.name, field.name === "level" ? "level as stored" : field.name],
     ...(hasShapes(field) ? [[`@shape(${field.name})`, `shape of ${field.name}`]] : []),

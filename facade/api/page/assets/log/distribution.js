@@ -12,7 +12,7 @@ export function Distribution({ counts, name, onTerm }) {
   const { stats, distribution = [] } = answer?.[0] ?? {};
   if (!stats) return html`<p>${error || (answer ? "No numbers." : "Loading …")}</p>`;
   const highest = Math.max(...distribution.map(({ messages }) => messages));
-  const termOf = ({ from, to }) => `(${nameTerm(name)}>=${from} ${nameTerm(name)}${to >= stats.max && to === distribution.at(-1).to ? "<=" : "<"}${to})`;
+  const termOf = ({ from, to }) => `(${nameTerm(name)}>=${from} ${nameTerm(name)}<${to})`;
   return html`<ul class="distribution" aria-label=${`Distribution of ${name}`} aria-busy=${stale}>
     ${distribution.map((bin) => html`<li key=${bin.from}>
       <button type="button" class="top" disabled=${!bin.messages} style=${{ "--share": `${bin.messages && Math.max((100 * bin.messages) / highest, 2)}%` }}

@@ -76,6 +76,12 @@ function Values({ message, columns, onTerm }) {
   </span>`;
 }
 
+/** The text inside a wrapper, unless a closed line would then show no reason why it matches. */
+function shownLines({ msg, text, matches = {} }, open) {
+  const hidesMatch = matches.msg?.length && !matches.text?.length && !Object.keys(matches.fields ?? {}).length;
+  return text === undefined || (hidesMatch && !open) ? linesOf(msg, matches.msg) : linesOf(text, matches.text);
+}
+
 /** `current` is the line that the keyboard is on, and `target` the one whose neighbours are shown. For `actions`, see List. */
 export class Line extends Component {
   shouldComponentUpdate(next) {
@@ -83,7 +89,7 @@ export class Line extends Component {
   }
 
   render({ message, open, current, target, columns, onToggle, actions }) {
-    const lines = message.text === undefined ? linesOf(message.msg, message.matches?.msg) : linesOf(message.text, message.matches?.text);
+    const lines = shownLines(message, open);
     const more = open ? 0 : lines.length - 1;
     const click = (event) => !event.target.closest(".value") && getSelection().isCollapsed && onToggle(message.id);
     return html`<li class="row ${message.level ?? NO_LEVEL} ${open ? "open" : ""} ${target ? "target" : ""}" aria-current=${current ? "true" : undefined}>

@@ -40,8 +40,7 @@ export function fieldTerm(field) {
 /** The term for a group of a count: the dimension is the name of a field, `@level` or `@shape(NAME)`. */
 export function dimensionTerm(dimension, group) {
   if (dimension === "@level") return `level=${group.value}`;
-  const shaped = dimension.match(/^@shape\((.+)\)$/s);
-  return shaped ? `${dimension}=${quoted(group.value)}${group.truncated ? "*" : ""}` : fieldTerm({ ...group, name: dimension });
+  return dimension.startsWith("@shape(") ? `${dimension}=${quoted(group.value)}` : fieldTerm({ ...group, name: dimension });
 }
 
 /** The filters and stages of a query. Before the first stage, a bar is an ordinary word. */

@@ -4,7 +4,7 @@ import { iso } from "./span.js";
 
 const SERIES = 8; // as many as style.css has colours
 const STEP_GROUPS = 200; // requested for each step, so that the groups of the series are nearly always among them
-const VALUE_CHARACTERS = 100; // by which the server groups
+const VALUE_CHARACTERS = 100; // of a field's value, by which the server groups
 const CHANGE = { points: 3, ratio: 2, explained: 0.8 }; // least points on each side, factor, and share of the variance
 
 /** All steps of a count. A step without statistics may come in several parts. */

@@ -35,7 +35,7 @@ function read() {
   const display = {
     patterns: text("view") === "patterns",
     onlyNew: text("new") === "1",
-    by: text("by"),
+    by: text("by") === "@pattern" ? "" : text("by"), // the server merges patterns anew for each request
     of: text("of"),
     stat: STATISTICS.includes(text("stat")) ? text("stat") : USUAL_STATISTIC,
     columns: list("column"),
