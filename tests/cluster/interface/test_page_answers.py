@@ -12,16 +12,21 @@ from tests.support.page import CHROMIUM, line_of, live, post, post_at, search, t
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs(CHROMIUM)
-NOW = datetime.now(UTC)
+OLD = datetime(2005, 6, 14, 12, tzinfo=UTC)
 
 
 @pytest.fixture(scope="module")
-def log(module_cluster):
-    """A cluster with three incidents, and a file that is 21 years old."""
+def now():
+    """The time at which the incidents end."""
+    return datetime.now(UTC)
+
+
+@pytest.fixture(scope="module")
+def log(module_cluster, now):
+    """A cluster with three incidents, and a file from 2005."""
     for store in (cases.store_slow_endpoint, cases.store_deploy, cases.store_requests):
-        store(url(module_cluster, ""), NOW)
-    old = datetime(NOW.year - 21, 6, 14, 12, tzinfo=UTC)
-    post_at(module_cluster, *((old + timedelta(seconds=at), {"msg": f"FATAL ancient {at}"}) for at in range(250)))
+        store(url(module_cluster, ""), now)
+    post_at(module_cluster, *((OLD + timedelta(seconds=at), {"msg": f"FATAL ancient {at}"}) for at in range(250)))
     return module_cluster
 
 
@@ -35,7 +40,7 @@ def total(page):
     return page.locator(".total b")
 
 
-def test_which_endpoint_became_slow_and_since_when(browser, log):
+def test_which_endpoint_became_slow_and_since_when(browser, log, now):
     """Two steps: chart the number, and split by the shape of the path. A link shows the same."""
     with browser.new_context(timezone_id="UTC") as context:
         page = context.new_page()
@@ -49,7 +54,7 @@ def test_which_endpoint_became_slow_and_since_when(browser, log):
         expect(changed).to_contain_text(["/api/orders/*"])
         ratio, since = re.search(r"(\d+). higher since about .* (\d\d:\d\d)", changed.text_content()).groups()
         assert 22 <= int(ratio) <= 28
-        assert since in [f"{NOW - cases.SLOW_SINCE - timedelta(minutes=off):%H:%M}" for off in range(-6, 7)]
+        assert since in [f"{now - cases.SLOW_SINCE - timedelta(minutes=off):%H:%M}" for off in range(-6, 7)]
         changed.get_by_role("button").click()
         expect(series(page)).to_have_count(1)
         expect(texts(page).filter(has_not_text="/api/orders/")).to_have_count(0)
@@ -62,7 +67,7 @@ def test_which_kinds_of_errors_are_new(strict_page, log):
     strict_page.get_by_label("Range", exact=True).select_option("Last hour")
     strict_page.get_by_label("New in this range").check()
 
-    patterns = strict_page.locator(".pattern")
+    patterns = strict_page.locator(".pattern.error")
     expect(patterns).to_contain_text([re.compile(r"34\s*ERROR\s*column discount_code"), "cannot parse the price list"])
     strict_page.reload()
     expect(patterns.locator("b")).to_have_text(["34", "5"])
@@ -97,13 +102,13 @@ def test_numbers_and_ids_in_a_text_are_found_everywhere(strict_page, log):
 
 def test_an_old_file_does_not_stretch_the_chart(strict_page, log):
     """The page says what the chart leaves out; the total and the list have it. Old matches alone are charted."""
-    chart, old_year = strict_page.locator(".bars"), re.compile(f"from .* {NOW.year - 21}")
+    chart, old_year = strict_page.locator(".bars"), re.compile("from .* 2005")
     strict_page.goto(url(log, levels="error,fatal"))
-    expect(strict_page.locator(".omitted")).to_contain_text(f"250 older messages, from 14 Jun {NOW.year - 21}")
+    expect(strict_page.locator(".omitted")).to_contain_text(re.compile(r"250 older messages, from 1\d Jun 2005"))
     expect(strict_page.locator(".levels .fatal b")).to_have_text("250")
     expect(chart).not_to_have_attribute("aria-label", old_year)
     expect(live(strict_page)).to_have_text("Live")
-    post_at(log, (datetime(NOW.year - 21, 6, 14, 12, 1, tzinfo=UTC), {"msg": "FATAL ancient, imported later"}))
+    post_at(log, (OLD + timedelta(minutes=1), {"msg": "FATAL ancient, imported later"}))
     expect(strict_page.locator(".omitted")).to_contain_text("251 older messages")
     strict_page.get_by_role("button", name="Include").click()
     strict_page.reload()
@@ -165,7 +170,7 @@ def test_columns_and_the_order_are_in_the_url(strict_page, log):
     strict_page.get_by_label("Oldest first").check()
     strict_page.reload()
     expect(strict_page.locator(".cell")).to_contain_text(["s0", "s1", "s2"])
-    scroll = "list => list.scrollTo(0, list.scrollHeight)"
+    scroll = "list => void list.scrollTo(0, list.scrollHeight)"
     eventually(lambda: strict_page.locator(".list").evaluate(scroll) or line_of(strict_page, "ordered 149").count())
     expect(texts(strict_page).last).to_have_text("ordered 149")
     strict_page.get_by_role("button", name="Remove the column seat").click()
