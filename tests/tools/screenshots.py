@@ -1,7 +1,8 @@
 """`python -m tests.tools.screenshots [FOLDER]` (`make screenshots`): takes the pictures of the page in docs/.
 
 They show an empty log, a thousand messages of a shop, a search, an opened trace, its context, a phone, a chart of a
-number, new patterns, one request in order, and a cluster with two dead nodes. Prints how long the page took to show the warning.
+number, patterns, one request in order, and a cluster with two dead nodes. Prints how long the page took to show the
+warning.
 """
 
 import contextlib
