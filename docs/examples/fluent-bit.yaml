@@ -1,8 +1,10 @@
 # Fluent Bit: fluent-bit --config fluent-bit.yaml
-# A batch has up to 2 MB, which may be over 10,000 short lines: set `[limits] batch_messages = 50000` in config.toml.
-# Ships each line of the files; the other members of a record, such as those of a Kubernetes filter, become fields.
+# Ships each line of the files. Threefold finds the text, time, level and fields in a line; the other members of a
+# record, such as those of a Kubernetes filter, become fields, too.
 service:
   flush: 1
+  scheduler.cap: 30 # seconds between retries, at most; by default 2,000
+  storage.path: /var/lib/fluent-bit/buffer
 
 pipeline:
   inputs:
@@ -10,19 +12,23 @@ pipeline:
       tag: app
       path: /var/log/app/*.log
       path_key: file
+      read_from_head: true # also the lines that a file had before the first start
+      buffer_max_size: 1M # by default, a line of over 32 kB ends the reading of its file
+      skip_long_lines: true
       db: /var/lib/fluent-bit/app.db # remembers how far each file was read
+      storage.type: filesystem # lines that are read but not yet sent survive a restart
 
   outputs:
     - name: http
       match: "*"
       host: 127.0.0.1
       port: 5000
-      uri: /v1/messages?msg_field=log&time_field=date
-      format: json # an array, which every version sends as application/json
-      json_date_key: date
-      json_date_format: iso8601
+      uri: /v1/ingest
+      format: json
       compress: gzip
-      retry_limit: no_limits # 408, 429 and 5xx are sent again; after another 4xx the batch is dropped
+      retry_limit: no_limits # by default 1; 408, 429 and 5xx are sent again, but not another 4xx
+      storage.total_limit_size: 1G # beyond it, the oldest lines are dropped
+      log_response_payload: false
       # tls: on # for a facade with HTTPS
       # tls.verify_hostname: on
       # tls.ca_file: /etc/threefold/ca.pem

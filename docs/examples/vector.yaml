@@ -1,5 +1,6 @@
 # Vector: vector --config vector.yaml
-# Ships each line of the files; the other members of an event become fields.
+# Ships each line of the files. Threefold finds the text, time, level and fields in a line; the other members of an
+# event become fields, too. Vector retries 408, 429 and 5xx without a limit.
 sources:
   app:
     type: file
@@ -9,7 +10,7 @@ sinks:
   threefold:
     type: http
     inputs: [app]
-    uri: http://127.0.0.1:5000/v1/messages?msg_field=message&time_field=timestamp
+    uri: http://127.0.0.1:5000/v1/ingest
     method: post
     encoding:
       codec: json
@@ -22,6 +23,7 @@ sinks:
     buffer:
       type: disk # events survive a restart of Vector
       max_size: 268435488
+      when_full: block
     healthcheck:
       uri: http://127.0.0.1:5000/livez
     # tls: # for https:// in both URIs, with a private CA

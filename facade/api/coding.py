@@ -22,8 +22,10 @@ _UTF_8 = "utf-8"
 _ALIASES = {*aliases.aliases, *(module.name for module in pkgutil.iter_modules(encodings.__path__))} - {"aliases"}
 NAME_CHARACTERS = 40  # limit on the name of a character set; the longest of Python's has 25
 _BYTE_ORDER_MARK = "\ufeff"
-GZIP, SNAPPY = "gzip", "snappy"
-TAKEN = (GZIP, "deflate")  # of request bodies
+GZIP, DEFLATE, ZSTD, SNAPPY, LZ4 = TAKEN = ("gzip", "deflate", "zstd", "snappy", "lz4")  # of request bodies
+_SYNONYMS = {"x-gzip": GZIP, "zlib": DEFLATE, "x-snappy-framed": SNAPPY}
+_SNAPPY_FRAMES = b"\xff\x06\0\0sNaPpY"  # the start of the framed format; the block format has no signature
+_SIGNATURES = {b"\x1f\x8b": GZIP, b"\x28\xb5\x2f\xfd": ZSTD, _SNAPPY_FRAMES: SNAPPY, b"\x04\x22\x4d\x18": LZ4}
 MEMBERS = 16  # limit on the gzip members of a body: zlib copies the rest of the body after each
 _GZIP_BITS, _ZLIB_BITS = 31, 15  # zlib's names for the two formats: gzip, and zlib, which HTTP calls deflate
 _LEVEL = 5  # a page of log lines: 7 % larger than at level 9, in a third of the time
@@ -82,6 +84,11 @@ def accepts(accept_encoding: str | None, coding: str) -> bool:
     return found.get(coding, found.get("*", 0.0)) > 0
 
 
+def detected(body: bytes) -> str | None:
+    """The coding whose signature begins the body. No format of logs begins so: its sender forgot Content-Encoding."""
+    return next((name for signature, name in _SIGNATURES.items() if body.startswith(signature)), None)
+
+
 def decoded(body: bytes, content_encoding: str | None, limit_bytes: int) -> bytes:
     """The body without its content coding.
 
@@ -90,22 +97,14 @@ def decoded(body: bytes, content_encoding: str | None, limit_bytes: int) -> byte
         TooLargeError: the decompressed body exceeds `limit_bytes`.
         RequestError: the body is not valid in its coding.
     """
-    named = (_canonical(part.strip()) for part in (content_encoding or "").split(","))
-    names = [name for name in named if name not in ("", "identity")]
-    if not names:
-        return body
-    if len(names) > 1 or names[0] not in TAKEN:  # each further coding would cost as much work as the first
-        raise MediaTypeError(f"Content-Encoding must be {' or '.join(TAKEN)}, not {', '.join(names)[:40]!r}")
-    return _decompressed(body, names[0], limit_bytes)
+    return _decoded(body, _codings(content_encoding), limit_bytes)
 
 
 def snappy_decoded(body: bytes, content_encoding: str | None, limit_bytes: int) -> bytes:
-    """Like `decoded`, for a body in snappy's block format, which the Content-Encoding need not name."""
-    body = decoded(body, (content_encoding or "").lower().replace(SNAPPY, ""), limit_bytes)
+    """Like `decoded`, for a format that is itself compressed with snappy, which the Content-Encoding need not name."""
+    body = _decoded(body, [name for name in _codings(content_encoding) if name != SNAPPY], limit_bytes)
     try:
-        if cramjam.snappy.decompress_raw_len(body) > limit_bytes:
-            raise TooLargeError(f"the decompressed body is over the limit of {limit_bytes} bytes")
-        return bytes(cramjam.snappy.decompress_raw(body))
+        return _decompressed(body, SNAPPY, limit_bytes)
     except cramjam.DecompressionError as error:
         raise RequestError(f"the body is not valid {SNAPPY}; for JSON, send `Content-Type: {JSON}`") from error
 
@@ -121,18 +120,44 @@ def compressed(chunks: Generator[bytes, None, None]) -> Generator[bytes, None, N
         chunks.close()
 
 
+def _codings(content_encoding: str | None) -> list[str]:
+    names = (_canonical(part.strip()) for part in (content_encoding or "").split(","))
+    return [name for name in names if name not in ("", "identity")]
+
+
+def _decoded(body: bytes, names: list[str], limit_bytes: int) -> bytes:
+    if not names:
+        return body
+    if len(names) > 1 or names[0] not in TAKEN:  # each further coding would cost as much work as the first
+        raise MediaTypeError(f"Content-Encoding must be one of {', '.join(TAKEN)}, not {', '.join(names)[:40]!r}")
+    try:
+        return _decompressed(body, names[0], limit_bytes)
+    except (cramjam.DecompressionError, zlib.error) as error:
+        raise RequestError(f"the body is not valid {names[0]}: {error}") from error
+
+
 def _decompressed(body: bytes, name: str, limit_bytes: int) -> bytes:
-    """The decompressed body, which may have several gzip members, one after the other."""
+    """The decompressed body. Each decoder stops at the limit, so a bomb takes no more memory than a valid body."""
+    with contextlib.suppress(cramjam.OutputLimitExceededError):
+        if name in (GZIP, DEFLATE):
+            if len(inflated := _inflated(body, name, limit_bytes)) <= limit_bytes:
+                return inflated
+        elif name == SNAPPY and not body.startswith(_SNAPPY_FRAMES):  # shippers use one name for both formats
+            return bytes(cramjam.snappy.decompress_raw(body, max_output_size=limit_bytes))
+        else:
+            return bytes(getattr(cramjam, name).decompress(body, max_output_size=limit_bytes))
+    raise TooLargeError(f"the decompressed body is over the limit of {limit_bytes} bytes")
+
+
+def _inflated(body: bytes, name: str, limit_bytes: int) -> bytes:
+    """Deflate, or gzip members one after the other, decompressed up to one byte over the limit."""
     found, rest = b"", body
     bits = _GZIP_BITS if name == GZIP else _deflate_bits(body)
     for _ in range(MEMBERS):
         decompressor = zlib.decompressobj(wbits=bits)
-        try:
-            found += decompressor.decompress(rest, limit_bytes + 1 - len(found))
-        except zlib.error as error:
-            raise RequestError(f"the body is not valid {name}: {error}") from error
+        found += decompressor.decompress(rest, limit_bytes + 1 - len(found))
         if len(found) > limit_bytes:
-            raise TooLargeError(f"the decompressed body is over the limit of {limit_bytes} bytes")
+            return found
         if not decompressor.eof:
             raise RequestError(f"the body is not valid {name}: it is truncated")
         rest = decompressor.unused_data
@@ -150,9 +175,9 @@ def _deflate_bits(body: bytes) -> int:
 
 
 def _canonical(name: str) -> str:
-    """A coding in lower case; `x-gzip` is an old name of gzip."""
+    """The usual name of a coding, in lower case."""
     lowered = name.lower()
-    return GZIP if lowered == "x-gzip" else lowered
+    return _SYNONYMS.get(lowered, lowered)
 
 
 def _weight(parameters: list[str]) -> float:

@@ -1,11 +1,20 @@
-"""The part of Elasticsearch's API that shippers use: bulk requests, single documents, and the checks before them."""
+"""The part of Elasticsearch's API that shippers use: bulk requests, single documents, and the checks before them.
+
+Most clients read the result of each action, and send the unconfirmed ones again. Three do not, so the response to a
+bulk request depends on its User-Agent:
+
+- Fluent Bit sends everything again if the response exceeds 512,000 bytes or has no successful item, and otherwise
+  nothing. It gets one item of each status, and a 503 if anything is unconfirmed.
+- Vector by default sends nothing again after a 200. It gets a 503 if anything is unconfirmed.
+- rsyslog, which has no User-Agent, ignores the HTTP status and retries only items. Its 503 has them, too.
+"""
 
 import hashlib
 import io
 import json
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from http import HTTPStatus
 from typing import Annotated, Any, NamedTuple
@@ -15,10 +24,12 @@ import msgspec
 from msgspec import Meta, Struct
 
 from common.errors import KeyConflictError, MissingError, RequestError, ServiceError, TooLargeError
+from facade.api import middleware
 from facade.api.coding import JSON
 from facade.api.ingest import jsontext
 from facade.api.ingest.inference import Inference
 from facade.api.ingest.jsontext import LENIENT
+from facade.api.ingest.pipeline import BatchOutcome
 from facade.api.ingest.records import RECORDS, TOO_MANY_RECORDS, Item, LogRecord
 from facade.api.ingest.turns import checkpoint
 from facade.api.services import Services
@@ -39,7 +50,14 @@ _CHECKS = {  # what shippers request before they send, by path
         "tagline": "You Know, for Search",  # older clients compare it
     },
     "_license": {"license": {"uid": "threefold", "type": "basic", "status": "active"}},
+    "_xpack": {"features": {"ilm": {"available": False, "enabled": False}}},
+    "_nodes/ingest": {"nodes": {}},  # Filebeat looks for a node that lacks a processor of its modules
 }
+# What shippers install before they send, and do not start without. The last is the first index of a rollover alias.
+_SETUP = re.compile(
+    r"(?:_ingest/pipeline|_ilm/policy|_(?:index_|component_)?template|_data_stream|_alias)/(?P<name>[^/]+)|<.+>"
+)
+_IGNORED = '299 threefold "Threefold ignores templates, lifecycle policies and ingest pipelines"'
 _HEALTH = ("_cluster/health", "_cat/health")
 _ERROR_TYPES = {
     401: "security_exception",
@@ -82,27 +100,35 @@ def bulk(services: Services, request: falcon.Request, response: falcon.Response,
     actions: list[_Action] = []
     with services.pipeline.open(request, response) as upload:
         batch = upload.store_all(_parse(jsontext.as_utf8(upload.body, ""), index, actions))
-        if isinstance(error := batch.error, ServiceError) and not batch.stored:
+        agent = (request.user_agent or "").lower()
+        is_fluent_bit, error = agent.startswith("fluent-bit"), batch.error
+        fails = isinstance(error, ServiceError) and (not batch.stored or is_fluent_bit or agent.startswith("vector/"))
+        if error and fails and agent:
             raise error
-        items, has_errors = io.BytesIO(), False
-        for action, outcome in zip(actions, batch.outcomes, strict=True):
-            checkpoint()
-            result = _result(action, outcome)
-            has_errors |= "error" in result
-            items.write((b"," if items.tell() else b"[") + msgspec.json.encode({action.name: result}))
-        items.write(b"]")
-        took_ms = round(1_000 * (time.monotonic() - began_s))
-        _respond(response, {"errors": has_errors, "took": took_ms, "items": msgspec.Raw(items.getbuffer())})
+        has_errors, items = _items(_samples(actions, batch) if is_fluent_bit else _results(actions, batch))
+        body = {"errors": has_errors, "took": round(1_000 * (time.monotonic() - began_s)), "items": items}
+        if error and fails:
+            middleware.set_error(request, response, error)
+            body |= _failure(response.status_code, str(error))
+        _respond(response, body)
 
 
 def other(services: Services, request: falcon.Request, response: falcon.Response, index: str, rest: str = "") -> None:
     """Store a single document, answer a check, or explain that the rest of the API does not exist."""
+    rest = rest.rstrip("/")
     path, is_read = f"{index}/{rest}".rstrip("/"), request.method in ("GET", "HEAD")
     if is_read and path in _CHECKS:
         _respond(response, _CHECKS[path])
     elif is_read and path in _HEALTH:
         response.status = status = services.documents["/readyz"]({}).status
         _respond(response, {"cluster_name": "threefold", "status": "green" if status == HTTPStatus.OK else "red"})
+    elif is_read and path == "_nodes/http":
+        _respond(response, _nodes(request))
+    elif request.method != "DELETE" and (setup := _SETUP.fullmatch(path)):
+        response.set_header("Warning", _IGNORED)  # the official clients log it
+        _respond(response, {setup["name"] or path: {}} if is_read else {"acknowledged": True})
+    elif request.method in ("POST", "PUT") and (rest or index) == "_bulk":
+        bulk(services, request, response, index if rest else "")  # with a slash at its end
     elif request.method not in ("POST", "PUT") or index.startswith("_") or not (match := _BELOW_INDEX.fullmatch(rest)):
         raise MissingError(f"there is no {request.method} {request.path[:100]}: {INGESTION_ONLY}; read at /v1/messages")
     elif match["id"] == "_bulk":
@@ -114,8 +140,24 @@ def other(services: Services, request: falcon.Request, response: falcon.Response
 
 def failure(_content_type: str | None, status: int, reason: str) -> tuple[str, bytes]:
     """The media type and the body of an error, from which clients take the text of their exception."""
+    return JSON, json.dumps(_failure(status, reason)).encode()
+
+
+def _failure(status: int, reason: str) -> dict[str, Any]:
     cause = _cause(status, reason)
-    return JSON, json.dumps({"error": {"root_cause": [cause], **cause}, "status": status}).encode()
+    return {"error": {"root_cause": [cause], **cause}, "status": status}
+
+
+def _nodes(request: falcon.Request) -> dict[str, Any]:
+    """One node, at the address that the client used, and without `attributes`.
+
+    Fluentd asks after every 10,000 requests. It forgets the path `/elastic` if the node differs from the one it has.
+    """
+    address = request.netloc
+    if not re.search(r":\d+$", address):
+        address += ":443" if request.forwarded_scheme == "https" else ":80"
+    node = {"name": "threefold", "version": VERSION, "roles": ["data", "ingest"], "http": {"publish_address": address}}
+    return {"cluster_name": "threefold", "nodes": {"threefold": node}}
 
 
 def _store_one(services: Services, request: falcon.Request, response: falcon.Response, action: _Action) -> None:
@@ -187,6 +229,33 @@ def _record(action: _Action, document: bytes) -> Item:
 def _index_field(index: str) -> dict[str, str]:
     """The same object for each record of an index, so that it is encoded once."""
     return {"_index": index} if index else {}
+
+
+def _items(results: Iterable[tuple[str, dict[str, Any]]]) -> tuple[bool, msgspec.Raw]:
+    """Whether any result is an error, and the JSON array of all. It takes far less memory than the objects would."""
+    items, has_errors = io.BytesIO(), False
+    for name, result in results:
+        has_errors |= "error" in result
+        items.write((b"," if items.tell() else b"[") + msgspec.json.encode({name: result}))
+    items.write(b"]")
+    return has_errors, msgspec.Raw(items.getbuffer())
+
+
+def _results(actions: Iterable[_Action], batch: BatchOutcome) -> Iterator[tuple[str, dict[str, Any]]]:
+    """The name and the result of each action."""
+    for action, outcome in zip(actions, batch.outcomes, strict=True):
+        checkpoint()
+        yield action.name, _result(action, outcome)
+
+
+def _samples(actions: Iterable[_Action], batch: BatchOutcome) -> Iterable[tuple[str, dict[str, Any]]]:
+    """The first result of each status. A repeated `create` is a success, or Fluent Bit would repeat it for ever."""
+    samples: dict[int, tuple[str, dict[str, Any]]] = {}
+    for action, outcome in zip(actions, batch.outcomes, strict=True):
+        checkpoint()
+        result = _result(action, None if isinstance(outcome, Acknowledgement) and outcome.replayed else outcome)
+        samples.setdefault(result["status"], (action.name, result))
+    return samples.values()
 
 
 def _result(action: _Action, outcome: Outcome | None) -> dict[str, Any]:

@@ -41,7 +41,6 @@ PARTS_AT_ONCE = 3  # of one batch; `facade.client.throttle` limits those of all 
 PACKED_PART_MESSAGES, PACKED_PART_BYTES = 2_500, 800_000  # with its ids, a part stays below PACKED_BYTES
 ITEM_BYTES = 400  # memory of a message and its outcome, in addition to its content
 POLITE_SHARE = 0.25  # of a full part; a single post behind it takes about three times as long as usual
-GZIP_MAGIC = b"\x1f\x8b"  # no other format begins with it, so the sender has forgotten Content-Encoding
 NOT_SENT = ServiceError("it was not sent, because an earlier one failed")
 
 Format = Callable[[bytes], Iterable[Item]]
@@ -331,7 +330,7 @@ def _read(request: falcon.Request, memory: Reservation, limit_bytes: int, coding
     body: bytes = request.bounded_stream.read(limit_bytes + 1)
     if len(body) > limit_bytes:
         raise TooLargeError(f"the body has over {limit_bytes} bytes, which is the limit")
-    named = request.get_header("Content-Encoding") or (codings.GZIP if body[:2] == GZIP_MAGIC else None)
+    named = request.get_header("Content-Encoding") or codings.detected(body)
     if not named and not coding:
         return body
     decompress = codings.snappy_decoded if coding == codings.SNAPPY else codings.decoded
