@@ -1,7 +1,7 @@
 """Tests of programs that send logs, with the examples of docs/examples, on a real facade.
 
-Fluent Bit and Vector are on no package index, so what they send is sent here, as their configurations say. The exporter
-of OpenTelemetry is the real one.
+Vector is on no package index, so what it sends is sent here, as its configuration says. The exporter of OpenTelemetry
+is the real one. Requests of Fluent Bit and the Collector are in tests/unit/facade/api/ingest/test_recorded.py.
 """
 
 import gzip
@@ -40,21 +40,6 @@ def send(cluster, uri, content_type, body):
     headers = {"Content-Type": content_type, "Content-Encoding": "gzip"}
     with client(cluster.settings.facade.address) as http_client:
         assert 200 == http_client.call("POST", uri, gzip.compress(body), headers).status
-
-
-def test_fluent_bit_ships_lines(embedded_cluster):
-    """An array of records, each with the line in `log` and the time in `date`."""
-    (output,) = yaml.safe_load((EXAMPLES / "fluent-bit.yaml").read_text())["pipeline"]["outputs"]
-    assert ("http", "json", "gzip", "iso8601") == tuple(
-        output[name] for name in ("name", "format", "compress", "json_date_format")
-    )
-    records = [
-        {output["json_date_key"]: "2026-11-24T08:00:00.123456Z", "log": "a fluent line", "file": "/var/log/app/a"}
-    ]
-    send(embedded_cluster, output["uri"], "application/json", json.dumps(records).encode())
-
-    (stored,) = found(embedded_cluster, contains="fluent line")
-    assert ("2026-11-24T08:00:00.123Z", {"file": "/var/log/app/a"}) == (stored["time"], stored["fields"])
 
 
 def test_vector_ships_events(embedded_cluster):

@@ -6,15 +6,36 @@ import json
 import zlib
 from functools import partial
 
+import cramjam
 import pytest
 
 from common.errors import MediaTypeError, RequestError, TooLargeError
 from facade.api import coding
 from tests.support.facade import NODES
+from tests.support.ingest import field, stored
 
 LIMIT = 1_000
 compress = partial(gzip.compress, mtime=0)  # the time would make the names of tests differ
 LINES = b"".join(b'{"msg":"line %d"}\n' % number for number in range(50))
+CODINGS = [
+    ("gzip", compress),
+    ("deflate", zlib.compress),
+    ("zlib", zlib.compress),
+    ("zstd", cramjam.zstd.compress),
+    ("snappy", cramjam.snappy.compress_raw),
+    ("snappy", cramjam.snappy.compress),
+    ("x-snappy-framed", cramjam.snappy.compress),
+    ("lz4", cramjam.lz4.compress),
+]
+BODIES = {
+    "/facade": b'{"msg":"a"}',
+    "/v1/messages": b'{"msg":"a"}',
+    "/v1/ingest": b"a",
+    "/v1/logs": b'{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"a"}}]}]}]}',
+    "/loki/api/v1/push": b'{"streams":[{"values":[["0","a"]]}]}',
+    "/elastic/_bulk": b'{"index":{}}\n{"msg":"a"}',
+    "/elastic/logs/_doc": b'{"msg":"a"}',
+}
 
 
 @pytest.mark.parametrize(
@@ -67,7 +88,7 @@ def test_a_body_is_decompressed(encoding, body):
 @pytest.mark.parametrize(
     ("encoding", "body", "error", "reason"),
     [
-        ("br", b"x", MediaTypeError, "Content-Encoding must be gzip or deflate, not 'br'"),
+        ("br", b"x", MediaTypeError, "Content-Encoding must be one of gzip, .*, not 'br'"),
         ("gzip, zstd", b"x", MediaTypeError, "not 'gzip, zstd'"),
         ("gzip," * 3_000, b"x", MediaTypeError, "not 'gzip, gzip"),
         ("gzip", compress(b"") * 100_000, RequestError, "the body has over 16 gzip members"),
@@ -84,6 +105,43 @@ def test_a_wrong_coding_is_one_error(encoding, body, error, reason):
     """A coding that is unknown, a body that is not valid in it, and one that grows too large are told apart."""
     with pytest.raises(error, match=reason):
         coding.decoded(body, encoding, LIMIT)
+
+
+@pytest.mark.parametrize(("name", "encode"), CODINGS)
+def test_each_coding_has_the_same_limit_and_refuses_damage(name, encode):
+    """No part of a damaged body counts as the whole."""
+    body = bytes(encode(LINES))
+
+    assert coding.decoded(body, name, len(LINES)) == LINES
+    with pytest.raises(TooLargeError):
+        coding.decoded(body, name, len(LINES) - 1)
+    for damaged in (body[:-1], body[: len(body) // 2], body + b"more text", b""):
+        with pytest.raises(RequestError, match="is not valid"):
+            coding.decoded(damaged, name, 10 * LIMIT)
+
+
+@pytest.mark.parametrize(("name", "encode"), CODINGS)
+def test_each_route_takes_each_coding_and_refuses_its_bomb(http, name, encode):
+    """Loki's protobuf is itself snappy, so another coding lies around that."""
+    headers, bomb = {"Content-Type": "application/json", "Content-Encoding": name}, bytes(encode(bytes(21 * 2**20)))
+    for path, body in BODIES.items():
+        assert http.simulate_post(path, body=bytes(encode(body)), headers=headers).status_code < 300
+        assert 413 == http.simulate_post(path, body=bomb, headers=headers).status_code
+    push = field(1, field(2, field(2, b"a")))
+    push = bytes(encode(push if "snappy" in name else bytes(cramjam.snappy.compress_raw(push))))
+    for body, status in ((push, 204), (bomb, 413)):
+        response = http.simulate_post("/loki/api/v1/push", body=body, headers={"Content-Encoding": name})
+        assert status == response.status_code
+
+    assert ["a"] * (len(BODIES) + 1) == [text for text, _, _ in stored(http)]
+
+
+@pytest.mark.parametrize("codec", [cramjam.gzip, cramjam.zstd, cramjam.snappy, cramjam.lz4])
+def test_a_compressed_file_needs_no_header_and_may_have_several_parts(http, codec):
+    """That is what `cat *.zst | curl --data-binary @-` sends."""
+    http.simulate_post("/v1/ingest", body=bytes(codec.compress(b"a\n")) + bytes(codec.compress(b"b\n")))
+
+    assert ["a", "b"] == [text for text, _, _ in stored(http)]
 
 
 def test_a_bomb_takes_no_more_memory_than_the_limit():
@@ -124,10 +182,10 @@ def test_compressed_lines_are_stored_and_read(http):
 
 def test_an_unknown_coding_is_415_with_those_that_are_taken(http):
     """Nothing is stored, and Accept-Encoding of the response names the codings (RFC 9110, section 15.5.16)."""
-    headers = {"Content-Type": "text/plain", "Content-Encoding": "zstd"}
+    headers = {"Content-Type": "text/plain", "Content-Encoding": "compress"}
     refused = http.simulate_post("/v1/messages", body=b"x", headers=headers)
 
-    assert (415, "gzip, deflate") == (refused.status_code, refused.headers["accept-encoding"])
+    assert (415, "gzip, deflate, zstd, snappy, lz4") == (refused.status_code, refused.headers["accept-encoding"])
 
 
 def test_a_stream_that_the_client_leaves_is_closed():

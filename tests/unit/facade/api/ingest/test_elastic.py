@@ -1,18 +1,23 @@
 """Tests of facade.api.ingest.elastic."""
 
+import itertools
 import json
 
 import pytest
 
+from common.protocol.messages import Code, Failure
+from tests.support.facade import MemorySystem
 from tests.support.ingest import stored
+from tests.support.memory_node import MemoryNode
 
 TIME = "2025-11-24T08:00:00.000Z"
 A, B = ({"@timestamp": TIME, "message": text} for text in "ab")
 
 
-def bulk(http, *lines, path="/elastic/logs/_bulk"):
+def bulk(http, *lines, path="/elastic/logs/_bulk", agent="a client"):
     """Post lines, each a text or a JSON value."""
-    return http.simulate_post(path, body="\r\n".join(x if isinstance(x, str) else json.dumps(x) for x in lines))
+    body = "\r\n".join(x if isinstance(x, str) else json.dumps(x) for x in lines)
+    return http.simulate_post(path, body=body, headers={"User-Agent": agent})
 
 
 def statuses(response):
@@ -72,7 +77,7 @@ def test_single_documents_and_types_are_accepted(http, rest):
     assert [("a", TIME, {"_index": "logs"})] == stored(http)
 
 
-@pytest.mark.parametrize("path", ["", "/", "/_license", "/_cluster/health", "/_cat/health"])
+@pytest.mark.parametrize("path", ["", "/", "/_license", "/_xpack", "/_nodes/ingest", "/_cluster/health", "/_cat/health"])
 def test_the_checks_of_shippers_succeed(http, path):
     """Official clients require the product header."""
     for response in (http.simulate_get(f"/elastic{path}"), http.simulate_head(f"/elastic{path}")):
@@ -87,7 +92,8 @@ def test_the_checks_of_shippers_succeed(http, path):
         "POST logs/events/_search",
         "POST logs/_doc/_delete_by_query",
         "PUT logs",
-        "PUT _template/a",
+        "PUT _snapshot/a",
+        "DELETE _template/a",
         "DELETE a/_doc/1",
     ],
 )
@@ -98,3 +104,90 @@ def test_other_paths_say_that_there_is_only_ingestion(http, call):
 
     assert (404, []) == (response.status_code, stored(http))
     assert "only ingestion" in response.json["error"]["reason"]
+
+
+@pytest.mark.parametrize("path", ["_bulk/", "_bulk/?pipeline=p", "logs/_bulk/", "logs/events/_bulk/"])
+def test_a_bulk_path_may_end_with_a_slash(http, path):
+    """Fluent Bit adds one before `?pipeline=`."""
+    assert [("index", 201)] == statuses(bulk(http, {"index": {"_index": "logs"}}, A, path=f"/elastic/{path}"))
+    assert [("a", TIME, {"_index": "logs"})] == stored(http)
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "_ilm/policy/filebeat",
+        "_index_template/filebeat-8.19.0",
+        "_data_stream/filebeat-8.19.0",
+        "_ingest/pipeline/filebeat-8.19.0-nginx-access-pipeline",
+        "_template/fluentd",
+        "%3Cecs-logstash-%7Bnow%2Fd%7D-000001%3E",
+    ],
+)
+def test_what_shippers_install_is_acknowledged_with_a_warning(http, path):
+    """They do not start otherwise. The body is not a log record."""
+    responses = [http.simulate_request(method, f"/elastic/{path}", json=A) for method in ("HEAD", "GET", "PUT")]
+
+    assert [(200, True)] * 3 == [(each.status_code, "ignores" in each.headers["Warning"]) for each in responses]
+    assert ({"acknowledged": True}, []) == (responses[-1].json, stored(http))
+
+
+@pytest.mark.parametrize(
+    ("headers", "address"),
+    [
+        ({"Host": "logs:5000"}, "logs:5000"),
+        ({"Host": "[::1]"}, "[::1]:80"),
+        ({"Host": "logs", "X-Forwarded-Proto": "https"}, "logs:443"),
+    ],
+)
+def test_the_only_node_has_the_address_that_the_client_used(http, headers, address):
+    """Fluentd replaces its connection, and loses the path, unless host, port and attributes are the same."""
+    (node,) = http.simulate_get("/elastic/_nodes/http", headers=headers).json["nodes"].values()
+
+    assert (address, None) == (node["http"]["publish_address"], node.get("attributes"))
+
+
+def test_fluent_bit_can_read_the_response_to_its_largest_chunk(http):
+    """A chunk of 2 MB has under 100,000 lines. Invalid lines show, but Fluent Bit finds a success and goes on."""
+    body = '{"create":{"_index":"fluent-bit","_type":"_doc"}}\n{"log":"a"}\n' * 100_000 + '{"create":{}}\n{broken\n' * 9
+    response = http.simulate_post("/elastic/_bulk", body=body, headers={"User-Agent": "Fluent-Bit"})
+
+    assert (200, True) == (response.status_code, response.json["errors"])
+    assert [("create", 201), ("create", 400)] == statuses(response)
+    assert len(response.content) < 512_000
+
+
+def test_a_repeated_chunk_of_fluent_bit_is_a_success(http):
+    """It would retry for ever if all items were 409."""
+    responses = [bulk(http, {"create": {"_id": "1"}}, A, agent="Fluent-Bit") for _ in range(2)]
+
+    assert ([False, False], 1) == ([response.json["errors"] for response in responses], len(stored(http)))
+
+
+@pytest.mark.parametrize(
+    ("agent", "confirmed_parts", "status", "item_statuses"),
+    [
+        ("Fluent-Bit", 1, 503, set()),
+        ("Vector/0.50.0 (x86_64-unknown-linux-gnu)", 1, 503, set()),
+        ("Elastic-filebeat/8.19.0", 1, 200, {201, 429}),
+        ("Elastic-filebeat/8.19.0", 0, 503, set()),
+        ("", 1, 200, {201, 429}),
+        ("", 0, 503, {429}),
+    ],
+)
+def test_each_shipper_is_told_to_retry_in_the_way_that_it_understands(agent, confirmed_parts, status, item_statuses):
+    """The nodes fail during the request. rsyslog has no User-Agent."""
+    parts = itertools.count()
+
+    class FailingNode(MemoryNode):
+        async def append(self, request):
+            if next(parts) >= confirmed_parts:
+                return Failure(code=Code.UNAVAILABLE, reason="the disk is full")
+            return await super().append(request)
+
+    system = MemorySystem(FailingNode)
+    response = bulk(system.http(), *[{"index": {}}, A] * 3_000, agent=agent)
+    system.scheduler.close()
+
+    assert (status, status == 503) == (response.status_code, "Retry-After" in response.headers)
+    assert item_statuses == {item["index"]["status"] for item in response.json.get("items", ())}
