@@ -55,7 +55,7 @@ _CHECKS = {  # what shippers request before they send, by path
 }
 # What shippers install before they send, and do not start without. The last is the first index of a rollover alias.
 _SETUP = re.compile(
-    r"(?:_ingest/pipeline|_ilm/policy|_(?:index_|component_)?template|_data_stream|_alias)/(?P<name>[^/]+)|<.+>"
+    r"(?:_ingest/pipeline|_ilm/policy|_(?:index_|component_)?template|_data_stream|_alias)/(?P<name>[^/]+)|<[^<>]+>"
 )
 _IGNORED = '299 threefold "Threefold ignores templates, lifecycle policies and ingest pipelines"'
 _HEALTH = ("_cluster/health", "_cat/health")
@@ -99,7 +99,7 @@ def bulk(services: Services, request: falcon.Request, response: falcon.Response,
     began_s = time.monotonic()
     actions: list[_Action] = []
     with services.pipeline.open(request, response) as upload:
-        batch = upload.store_all(_parse(jsontext.as_utf8(upload.body, ""), index, actions))
+        batch = upload.store_lines(_parse(jsontext.as_utf8(upload.body, ""), index, actions))
         agent = (request.user_agent or "").lower()
         is_fluent_bit, error = agent.startswith("fluent-bit"), batch.error
         fails = isinstance(error, ServiceError) and (not batch.stored or is_fluent_bit or agent.startswith("vector/"))
@@ -115,7 +115,6 @@ def bulk(services: Services, request: falcon.Request, response: falcon.Response,
 
 def other(services: Services, request: falcon.Request, response: falcon.Response, index: str, rest: str = "") -> None:
     """Store a single document, answer a check, or explain that the rest of the API does not exist."""
-    rest = rest.rstrip("/")
     path, is_read = f"{index}/{rest}".rstrip("/"), request.method in ("GET", "HEAD")
     if is_read and path in _CHECKS:
         _respond(response, _CHECKS[path])
@@ -127,8 +126,6 @@ def other(services: Services, request: falcon.Request, response: falcon.Response
     elif request.method != "DELETE" and (setup := _SETUP.fullmatch(path)):
         response.set_header("Warning", _IGNORED)  # the official clients log it
         _respond(response, {setup["name"] or path: {}} if is_read else {"acknowledged": True})
-    elif request.method in ("POST", "PUT") and (rest or index) == "_bulk":
-        bulk(services, request, response, index if rest else "")  # with a slash at its end
     elif request.method not in ("POST", "PUT") or index.startswith("_") or not (match := _BELOW_INDEX.fullmatch(rest)):
         raise MissingError(f"there is no {request.method} {request.path[:100]}: {INGESTION_ONLY}; read at /v1/messages")
     elif match["id"] == "_bulk":

@@ -6,7 +6,7 @@ import traceback
 import pytest
 
 from common.lines.timestamps import Timestamps
-from common.lines.traces import ENTRY_CHARACTERS, EntryJoiner
+from common.lines.traces import ENTRY_BYTES, EntryJoiner
 
 LOGGED, NEXT = "2025-11-24 08:00:00 ERROR failed", "2025-11-24 08:00:01 INFO up"
 JAVA = """java.lang.IllegalStateException: no order
@@ -90,4 +90,4 @@ def test_an_endless_trace_is_split_without_loss():
     texts = [entry.text for entry in entries(text)]
 
     assert text == "\n".join(texts)
-    assert max(map(len, texts)) < ENTRY_CHARACTERS + 300
+    assert max(map(len, texts)) < ENTRY_BYTES

@@ -1,12 +1,10 @@
 """Tests of facade.api.ingest.elastic."""
 
-import itertools
 import json
 
 import pytest
 
-from common.protocol.messages import Code, Failure
-from tests.support.facade import MemorySystem
+from tests.support.facade import NODES, MemorySystem
 from tests.support.ingest import stored
 from tests.support.memory_node import MemoryNode
 
@@ -77,7 +75,9 @@ def test_single_documents_and_types_are_accepted(http, rest):
     assert [("a", TIME, {"_index": "logs"})] == stored(http)
 
 
-@pytest.mark.parametrize("path", ["", "/", "/_license", "/_xpack", "/_nodes/ingest", "/_cluster/health", "/_cat/health"])
+@pytest.mark.parametrize(
+    "path", ["", "/", "/_license", "/_xpack", "/_nodes/ingest", "/_cluster/health", "/_cat/health"]
+)
 def test_the_checks_of_shippers_succeed(http, path):
     """Official clients require the product header."""
     for response in (http.simulate_get(f"/elastic{path}"), http.simulate_head(f"/elastic{path}")):
@@ -177,15 +177,16 @@ def test_a_repeated_chunk_of_fluent_bit_is_a_success(http):
 )
 def test_each_shipper_is_told_to_retry_in_the_way_that_it_understands(agent, confirmed_parts, status, item_statuses):
     """The nodes fail during the request. rsyslog has no User-Agent."""
-    parts = itertools.count()
 
-    class FailingNode(MemoryNode):
+    class LastNode(MemoryNode):
         async def append(self, request):
-            if next(parts) >= confirmed_parts:
-                return Failure(code=Code.UNAVAILABLE, reason="the disk is full")
+            for node in NODES:
+                system.transport.hang(node)
             return await super().append(request)
 
-    system = MemorySystem(FailingNode)
+    system = MemorySystem(LastNode)
+    for node in () if confirmed_parts else NODES:
+        system.transport.hang(node)
     response = bulk(system.http(), *[{"index": {}}, A] * 3_000, agent=agent)
     system.scheduler.close()
 
