@@ -147,14 +147,14 @@ def test_the_only_node_has_the_address_that_the_client_used(http, headers, addre
     assert (address, None) == (node["http"]["publish_address"], node.get("attributes"))
 
 
-def test_fluent_bit_can_read_the_response_to_its_largest_chunk(http):
-    """A chunk of 2 MB has under 100,000 lines. Invalid lines show, but Fluent Bit finds a success and goes on."""
-    body = '{"create":{"_index":"fluent-bit","_type":"_doc"}}\n{"log":"a"}\n' * 100_000 + '{"create":{}}\n{broken\n' * 9
+def test_the_response_to_fluent_bit_does_not_grow_with_its_chunk(http):
+    """It reads only 512,000 bytes. Invalid lines show, but Fluent Bit finds a success and goes on."""
+    body = '{"create":{"_index":"fluent-bit","_type":"_doc"}}\n{"log":"a"}\n' * 5_000 + '{"create":{}}\n{broken\n' * 9
     response = http.simulate_post("/elastic/_bulk", body=body, headers={"User-Agent": "Fluent-Bit"})
 
     assert (200, True) == (response.status_code, response.json["errors"])
     assert [("create", 201), ("create", 400)] == statuses(response)
-    assert len(response.content) < 512_000
+    assert len(response.content) < 1_000
 
 
 def test_a_repeated_chunk_of_fluent_bit_is_a_success(http):
