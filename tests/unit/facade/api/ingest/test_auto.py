@@ -73,7 +73,7 @@ def test_json_is_recognised_in_every_layout(http, body, content_type):
 )
 def test_a_log_file_is_read_however_it_was_saved(http, save):
     """Text and JSON may alternate."""
-    assert {"stored": 4} == post(http, save(f'{LOG}\n\n{LINES}{{"broken')).json
+    assert {"stored": 4, "broken_json": 1} == post(http, save(f'{LOG}\n\n{LINES}{{"broken')).json
 
     assert [(LOG, TIME, {}), ("Grüße", TIME, {"n": 1}), ("b", TIME, {"n": 2})] == stored(http)[:3]
     assert '{"broken' == stored(http)[3][0]
@@ -204,7 +204,7 @@ def test_only_the_http_handler_stores_by_get(http):
 def test_rejected_records_are_counted(system):
     """It is an error only if nothing is stored."""
     http = system.http(maker=MessageMaker(retention_days=1))
-    count = post(http, f"new\n{TIME} old").json
+    count = post(http, f'{{"msg":"new"}}\n{TIME} old').json
 
     assert (1, 1) == (count["stored"], count["rejected"])
     assert "retention" in count["message"]
