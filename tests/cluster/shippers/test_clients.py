@@ -3,7 +3,9 @@
 import contextlib
 import logging.handlers
 import os
+import re
 import subprocess
+import urllib.request
 import uuid
 from datetime import datetime
 from pathlib import Path
@@ -13,7 +15,7 @@ import logging_loki
 import pytest
 
 from scripts.api import Api
-from tests.support import commands
+from tests.support import commands, manual
 from tests.support.selection.requirements import SHIPPERS
 from tests.support.waiting import eventually
 
@@ -127,6 +129,31 @@ def test_rsyslog(url, text, options, tmp_path):
     """)
     (modules,) = SHIPPERS.glob("usr/lib/*/rsyslog")
     with daemon("rsyslogd", "-n", "-iNONE", "-f", tmp_path / "conf", "-M", modules):
+        assert_arrives(url, text, {"facility": "user"})
+
+
+@pytest.mark.needs("shippers/usr/sbin/rsyslogd")
+def test_the_manuals_rsyslog_survives_a_503(embedded_cluster, url, text, tmp_path):
+    """By default rsyslog drops the record."""
+    (snippet,) = (block for block in manual.blocks("docs/shipping.md", "# Shipping logs", "text") if "module(" in block)
+    (tmp_path / "in.log").write_text(f"<11>1 {TIME} web-1 shop 7 - - {text}\n")
+    (tmp_path / "conf").write_text(f"""
+        global(workDirectory="{tmp_path}")
+        module(load="imfile")
+        input(type="imfile" file="{tmp_path}/in.log" tag="shop" needParse="on")
+        {snippet.replace("http://localhost:5000", url).replace("/var/log", str(tmp_path))}
+    """)
+
+    def refusals():
+        with urllib.request.urlopen(f"{url}/metrics", timeout=60) as response:
+            return re.findall(rb'/elastic.*"503".*', response.read())
+
+    (modules,) = SHIPPERS.glob("usr/lib/*/rsyslog")
+    before = refusals()
+    embedded_cluster.kill([1, 2, 3])
+    with daemon("rsyslogd", "-n", "-iNONE", "-f", tmp_path / "conf", "-M", modules):
+        eventually(lambda: refusals() != before)
+        embedded_cluster.start([1, 2, 3], print)
         assert_arrives(url, text, {"facility": "user"})
 
 
