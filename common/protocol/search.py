@@ -10,7 +10,7 @@ from common.errors import InvalidMessageError
 from common.protocol.content import Content
 from common.query.cost import cost_of, stage_cost
 from common.query.message import DecodedMessage
-from common.query.stages import Pipeline, Stage
+from common.query.stages import Stage, StagedQuery
 from common.query.text import as_text, composed, fields_of, folded
 from common.query.tree import And, Builtin, Condition, Contains, Equals
 
@@ -26,7 +26,7 @@ TOO_COSTLY = "the search takes too long for one message"
 Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
 FieldName = Annotated[str, Meta(min_length=1, max_length=NAME_CHARACTERS)]
 
-_decode_tree = msgspec.json.Decoder(Condition | Pipeline).decode
+_decode_tree = msgspec.json.Decoder(Condition | StagedQuery).decode
 
 
 class Search(NamedTuple):
@@ -44,7 +44,7 @@ class Search(NamedTuple):
     tree: Annotated[str, Meta(max_length=TREE_CHARACTERS)] = ""
 
     @classmethod
-    def of(cls, condition: Condition | Pipeline) -> "Search":
+    def of(cls, condition: Condition | StagedQuery) -> "Search":
         """The search for a tree."""
         return cls(tree=msgspec.json.encode(condition).decode())
 
@@ -57,9 +57,8 @@ NO_SEARCH = Search()
 
 
 @functools.lru_cache(maxsize=256)
-def pipeline_of(search: Search) -> Pipeline:
+def staged_of(search: Search) -> StagedQuery:
     """All conditions and stages of a search; raises InvalidMessageError if its `tree` is not valid."""
-    stages: tuple[Stage, ...] = ()
     operands: list[Condition] = [Equals(composed(name), folded(value)) for name, value in search.fields]
     if search.contains:
         operands.append(Contains(Builtin.TEXT, folded(search.contains)))
@@ -68,37 +67,37 @@ def pipeline_of(search: Search) -> Pipeline:
             decoded = _decode_tree(search.tree)
         except (msgspec.DecodeError, RecursionError) as error:
             raise InvalidMessageError(f"the tree of a search is not valid: {error}") from error
-        if isinstance(decoded, Pipeline):
-            decoded, stages = decoded.condition, decoded.stages
+        if isinstance(decoded, StagedQuery):
+            return StagedQuery(And((*operands, decoded.condition)), decoded.stages)
         operands.append(decoded)
-    return Pipeline(And(tuple(operands)), stages)
+    return StagedQuery(And(tuple(operands)), ())
 
 
 def condition_of(search: Search) -> Condition:
     """The conditions of a search before its stages. They are about stored messages, so indexes may answer them."""
-    return pipeline_of(search).condition
+    return staged_of(search).condition
 
 
 def stages_of(search: Search) -> tuple[Stage, ...]:
     """The stages of a search, each with the conditions after it."""
-    return pipeline_of(search).stages
+    return staged_of(search).stages
 
 
 @functools.lru_cache(maxsize=256)
 def search_cost(search: Search) -> int:
     """The worst-case work for one byte of a message; see `common.query.cost`."""
-    return cost_of(pipeline_of(search).conditions) + sum(map(stage_cost, stages_of(search)))
+    return cost_of(staged_of(search).conditions) + sum(map(stage_cost, stages_of(search)))
 
 
 class Matcher:
     """Tests single messages against a search, as a facade does for its followers."""
 
     def __init__(self, search: Search) -> None:
-        self._pipeline = pipeline_of(search)
+        self._staged = staged_of(search)
 
     def matches(self, content: Content) -> bool:
         """True if the search finds a message."""
-        return DecodedMessage(content.msg, content.fields).passes(self._pipeline)
+        return DecodedMessage(content.msg, content.fields).passes(self._staged)
 
 
 matcher = Matcher

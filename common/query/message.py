@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 
 from common.query.levels import level_of
-from common.query.stages import Pipeline, Stage
+from common.query.stages import Stage, StagedQuery
 from common.query.text import FieldValue, as_text, composed, fields_of, folded
 from common.query.tree import And, Builtin, Condition, Contains, Not, Or, Regex, Subject, Term, WildWord, compiled
 
@@ -33,12 +33,12 @@ class DecodedMessage:
         """The normalised level, or ""."""
         return level_of(self._text, self._fields)
 
-    def passes(self, pipeline: Pipeline) -> bool:
+    def passes(self, staged: StagedQuery) -> bool:
         """True if the message meets the conditions before and after each stage."""
-        if not self.satisfies(pipeline.condition):
+        if not self.satisfies(staged.condition):
             return False
         extracted: dict[str, str] = {}
-        for stage in pipeline.stages:
+        for stage in staged.stages:
             extracted |= self._extract(stage, extracted)
             if not self.satisfies(stage.condition, extracted):
                 return False

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from common.errors import QueryError
 from common.query import forms, levels, stages
-from common.query.stages import Pipeline, Stage
+from common.query.stages import Stage, StagedQuery
 from common.query.text import composed, folded
 from common.query.tree import (
     EVERYTHING,
@@ -57,7 +57,7 @@ _FOREIGN_STAGE = r"(?:stats|sort|limit|head|top|uniq|count|fields|json|logfmt|pa
 _ESCAPES = re.compile(r'(?:\\["\\nrt]|\\u[0-9a-fA-F]{4})+')  # any other backslash stands for itself
 
 
-def parse(query: str) -> Condition | Pipeline:
+def parse(query: str) -> Condition | StagedQuery:
     """The tree of a query; EVERYTHING for a blank one.
 
     Raises:
@@ -73,7 +73,7 @@ class _QueryParser:
         self._terms = 0
         self._pipe = _STAGE  # what ends a filter
 
-    def parse(self) -> Condition | Pipeline:
+    def parse(self) -> Condition | StagedQuery:
         if len(self._query) > QUERY_CHARACTERS:
             self._fail(f"a query has at most {QUERY_CHARACTERS} characters", "disk full", QUERY_CHARACTERS)
         condition, found = self._filter(), list[Stage]()
@@ -90,7 +90,7 @@ class _QueryParser:
             found[-1] = replace(found[-1], condition=And((found[-1].condition, self._filter())))
         if self._position < len(self._query):
             self._fail("this parenthesis was not opened", "(disk OR memory) full")
-        return Pipeline(condition, tuple(found)) if found else condition
+        return StagedQuery(condition, tuple(found)) if found else condition
 
     def _filter(self) -> Condition:
         return EVERYTHING if self._take(rf"\s*(?=\Z|{self._pipe})") else self._any(0)

@@ -72,7 +72,7 @@ class Stage(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
         return {name: text.decode() for name, text in zip(self.names, found.groups(), strict=True) if text}
 
 
-class Pipeline(Expression, frozen=True):
+class StagedQuery(Expression, frozen=True):
     """A query with stages: a condition on the stored message, and the stages for the messages that meet it."""
 
     condition: Condition
@@ -127,7 +127,7 @@ def from_regexp(source: Subject, pattern: str) -> Stage:
     return Stage(source, pattern, tuple(names))
 
 
-def combined(queries: Iterable[Condition | Pipeline]) -> Condition | Pipeline:
+def combined(queries: Iterable[Condition | StagedQuery]) -> Condition | StagedQuery:
     """What several queries find together. Those without stages see the fields of the others, in whatever order.
 
     Conditions that need no extracted field are moved before all stages, where indexes serve them.
@@ -142,12 +142,12 @@ def combined(queries: Iterable[Condition | Pipeline]) -> Condition | Pipeline:
             else:
                 first.append(operand)
 
-    for query in sorted(queries, key=lambda query: not isinstance(query, Pipeline)):
-        add(query.condition if isinstance(query, Pipeline) else query)
-        for stage in query.stages if isinstance(query, Pipeline) else ():
+    for query in sorted(queries, key=lambda query: not isinstance(query, StagedQuery)):
+        add(query.condition if isinstance(query, StagedQuery) else query)
+        for stage in query.stages if isinstance(query, StagedQuery) else ():
             stages.append(replace(stage, condition=EVERYTHING))
             add(stage.condition)
-    return Pipeline(And(tuple(first)), tuple(stages)) if stages else And(tuple(first))
+    return StagedQuery(And(tuple(first)), tuple(stages)) if stages else And(tuple(first))
 
 
 def _operands(condition: Condition) -> Iterator[Condition]:

@@ -13,7 +13,7 @@ from contextlib import suppress
 from msgspec import UNSET
 
 from common.errors import OverrunError
-from common.protocol.search import Search, pipeline_of, search_cost
+from common.protocol.search import Search, search_cost, staged_of
 from common.query.cost import INLINE_WORK, TimeBudget
 from common.query.message import DecodedMessage, Span, merged
 from common.query.tree import Builtin, Subject, terms
@@ -33,7 +33,7 @@ class Highlighter:
 
     def __init__(self, scheduler: Scheduler, search: Search) -> None:
         self._scheduler = scheduler
-        self._terms = [term for term, is_positive in terms(pipeline_of(search).conditions) if is_positive]
+        self._terms = [term for term, is_positive in terms(staged_of(search).conditions) if is_positive]
         self._cost = search_cost(search)
         self._budget = TimeBudget(PAGE_S)
         self._waited_s = 0.0

@@ -113,7 +113,7 @@ def search(parameters: Parameters, *, parse_s: float = PARSE_S) -> Search:
     conditions += [Or(tuple(Equals(composed(name), folded(value)) for value in fields[name])) for name in fields]
     conditions += [Contains(Builtin.TEXT, folded(text)) for text in texts if text]
     whole = stages.combined(conditions)
-    if isinstance(whole, stages.Pipeline) and len(whole.stages) > stages.STAGES:
+    if isinstance(whole, stages.StagedQuery) and len(whole.stages) > stages.STAGES:
         raise RequestError(f"the queries have at most {stages.STAGES} stages together")
     combined = Search.of(whole)
     if len(combined.tree) > TREE_CHARACTERS:
@@ -121,7 +121,7 @@ def search(parameters: Parameters, *, parse_s: float = PARSE_S) -> Search:
     return combined
 
 
-def _parsed(queries: Sequence[str], budget: TimeBudget) -> list[Condition | stages.Pipeline]:
+def _parsed(queries: Sequence[str], budget: TimeBudget) -> list[Condition | stages.StagedQuery]:
     conditions = []
     try:
         for text in queries:

@@ -123,6 +123,7 @@ class DividedScan(Generic[ScanReply]):
         if not self._parts:
             raise StopIteration
         part = self._parts[0]
+        reply: ScanReply
         if part.reply:
             self._start_ahead()
             closed = connection_closed.get() or self._abandoned

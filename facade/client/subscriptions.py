@@ -20,7 +20,7 @@ from common.errors import ServiceError
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_MESSAGES, Tailed
 from common.protocol.position import NOW, Position
-from common.protocol.search import NO_SEARCH, Search, pipeline_of
+from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.query.message import DecodedMessage
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
@@ -77,11 +77,11 @@ class Delivery:
         """The part that a search finds. Other requests run in between if that takes long."""
         if not search:
             return self
-        pipeline, verdicts = pipeline_of(search), self._verdicts.setdefault(search, [])
+        staged, verdicts = staged_of(search), self._verdicts.setdefault(search, [])
         for _ in scheduler.paced(self.entries):  # during a pause, another follower continues the same list
             if len(verdicts) == len(self.entries):
                 break
-            verdicts.append(self._decoded[len(verdicts)].passes(pipeline))
+            verdicts.append(self._decoded[len(verdicts)].passes(staged))
         if search not in self._matches:
             entries, positions = list(compress(self.entries, verdicts)), list(compress(self.positions, verdicts))
             self._matches[search] = Delivery(entries, positions, self.next, start=self.start)

@@ -5,10 +5,10 @@ import random
 from common import ids
 from common.errors import QueryError
 from common.protocol.content import Message, canonical
-from common.protocol.search import Search, pipeline_of
+from common.protocol.search import Search, staged_of
 from common.query import parser
 from common.query.message import DecodedMessage
-from common.query.stages import Pipeline
+from common.query.stages import StagedQuery
 from common.query.tree import And, terms
 from nodes.storage.read import filters
 from nodes.storage.segments.batch import MessageBatch
@@ -43,9 +43,9 @@ def _check(query, batch):
             return "refused"
         raise
     search, messages = Search.of(condition), [DecodedMessage(message.msg, message.fields) for message in MESSAGES]
-    given, pipeline = condition if isinstance(condition, Pipeline) else Pipeline(condition, ()), pipeline_of(search)
-    assert Pipeline(And((given.condition,)), given.stages) == pipeline
-    assert [message.passes(pipeline) for message in messages] == filters.matching(batch, search).to_pylist()
+    given, staged = condition if isinstance(condition, StagedQuery) else StagedQuery(condition, ()), staged_of(search)
+    assert StagedQuery(And((given.condition,)), given.stages) == staged
+    assert [message.passes(staged) for message in messages] == filters.matching(batch, search).to_pylist()
     for message in messages:
-        list(message.matches(term for term, _ in terms(pipeline.conditions)))
+        list(message.matches(term for term, _ in terms(staged.conditions)))
     return "parsed"

@@ -12,8 +12,8 @@ from dataclasses import replace
 from common import ids
 from common.errors import ServiceError
 from common.protocol.messages import Page, Survey, Surveyed
-from common.protocol.search import Search, pipeline_of
-from common.query.stages import Pipeline
+from common.protocol.search import Search, staged_of
+from common.query.stages import StagedQuery
 from common.query.tree import And, Builtin, Condition, Contains, Equals, Not, Or, Subject, Term, WildWord, terms
 from facade.api import query
 from facade.api.services import Services
@@ -77,7 +77,7 @@ def for_text(wanted: query.Query) -> str:
         return ""
     if re.search(_STAGE_AS_WORDS, _unquoted(typed)):
         return 'A stage has spaces around its | and a pattern in double quotes, such as slow | extract "took <ms>ms".'
-    used = (term for term, _ in terms(pipeline_of(wanted.search).conditions))
+    used = (term for term, _ in terms(staged_of(wanted.search).conditions))
     return next(filter(None, (_for_syntax(term, typed) for term in used)), "")
 
 
@@ -85,11 +85,9 @@ def for_search(services: Services, wanted: query.Query, must_end: Callable[[], b
     """The same, or that the query names a field which no message has. `has_matches` only saves looking for some."""
     if (hint := for_text(wanted)) or not (typed := _typed(wanted)):
         return hint
-    whole, pipeline = _range(wanted), pipeline_of(wanted.search)
-    proven = _required_fields(pipeline.condition) if has_matches else set()
-    if name := _missing_field(
-        services, whole, (one for one in _stored_fields(pipeline) if one not in proven), must_end
-    ):
+    whole, staged = _range(wanted), staged_of(wanted.search)
+    proven = _required_fields(staged.condition) if has_matches else set()
+    if name := _missing_field(services, whole, (one for one in _stored_fields(staged) if one not in proven), must_end):
         alternative = _alternative(services.client, whole, name)
         return f"No message has a field {name}. {alternative}To search the text, quote it."
     if re.search(_ESCAPE_IN_PATH, typed):
@@ -114,11 +112,11 @@ def _unquoted(typed: str) -> str:
     return _QUOTED.sub(lambda quoted: (quoted["owner"] or "") + ('"*"' if "*" in quoted[0] else '""'), typed)
 
 
-def _stored_fields(pipeline: Pipeline) -> Iterator[str]:
+def _stored_fields(staged: StagedQuery) -> Iterator[str]:
     """The fields that a search reads from stored messages."""
-    yield from (term.subject for term, _ in terms(pipeline.condition) if isinstance(term.subject, str))
+    yield from (term.subject for term, _ in terms(staged.condition) if isinstance(term.subject, str))
     extracted: set[str] = set()
-    for stage in pipeline.stages:
+    for stage in staged.stages:
         if isinstance(stage.source, str) and stage.source not in extracted:
             yield stage.source
         extracted.update(stage.names)

@@ -17,7 +17,7 @@ from common.protocol.forms import FormCount
 from common.protocol.messages import Classified, Classify
 from common.query import forms, parser, templates
 from common.query.levels import LEVELS
-from common.query.stages import Pipeline
+from common.query.stages import StagedQuery
 from common.query.steps import trend_step_ms
 from common.query.templates import Seen
 from common.query.tree import Or
@@ -261,7 +261,7 @@ def _as_one_query(given: query.Parameters) -> str | None:
         values = [value] if isinstance(value, str) else value
         if name == "q":
             for text in filter(str.strip, values):
-                if isinstance(parsed := parser.parse(text), Pipeline):
+                if isinstance(parsed := parser.parse(text), StagedQuery):
                     pipelines.append(f"{text} | ")
                 else:  # the space ends a word that has opened a parenthesis
                     conditions.append(f"({text} ) " if isinstance(parsed, Or) else f"{text} ")

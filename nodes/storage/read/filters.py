@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 import re2
 
 from common.protocol.messages import Read, ScanRequest
-from common.protocol.search import Search, condition_of, pipeline_of, search_cost, stages_of
+from common.protocol.search import Search, condition_of, search_cost, staged_of, stages_of
 from common.query import tree
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
 from common.query.text import composed
@@ -99,10 +99,8 @@ def windows_of(
 
 def reads_texts(search: Search) -> bool:
     """True if a search reads the texts of messages, which are most of a segment."""
-    pipeline = pipeline_of(search)
-    subjects = [term.subject for term, _ in tree.terms(pipeline.conditions)] + [
-        stage.source for stage in pipeline.stages
-    ]
+    staged = staged_of(search)
+    subjects = [term.subject for term, _ in tree.terms(staged.conditions)] + [stage.source for stage in staged.stages]
     return any(isinstance(subject, Builtin) and subject is not Builtin.LEVEL for subject in subjects)
 
 

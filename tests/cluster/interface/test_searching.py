@@ -87,6 +87,21 @@ def test_commands_show_hints_and_point_at_syntax_errors(log, name):
     assert (1, ["  日本 ) full", "       ^"]) == (refused.returncode, refused.stderr.splitlines()[-2:])
 
 
+def test_commands_show_extracted_fields_and_what_did_not_fit(log, client):
+    """A hint comes with the matches, too."""
+    query = r'failed root OR rhost=1 | regexp "from (?P<ip>[\d.]+) port \d*[0-4] "'
+    found = objects(read := run(log, "read", "--all", "-o", "ndjson", query))
+    fitting = [message["fields"]["ip"] for message in found if "ip" in message["fields"]]
+    counted = run(log, "count", query, "--by", "ip")
+
+    assert 0 < len(fitting) < len(found) == 370
+    assert [max(fitting, key=fitting.count), str(max(map(fitting.count, fitting)))] in table(counted)
+    assert 370 - len(fitting) == client.fields(query).unmatched
+    for ended in (read, counted):
+        assert f"note: {370 - len(fitting)} messages did not fit" in ended.stderr
+        assert "hint: No message has a field rhost" in ended.stderr
+
+
 def test_the_client_has_hints_and_the_position_of_an_error(client):
     """A query that is passed by name is a field, as in earlier releases, which deserves a warning."""
     with pytest.warns(HintWarning, match="level=error"):

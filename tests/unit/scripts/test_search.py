@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import pytest
 
 from common import ids
-from scripts.client import Client
+from scripts.client import Client, HintWarning
 from scripts.client.keys import new_key
 from scripts.launcher.processes import ROOT
 from tests.support.servers import respond
@@ -25,14 +25,29 @@ def answering(*documents):
 
 
 def test_a_long_search_reports_its_progress(serve):
-    """The hint of an empty last page does not apply if an earlier page had a match."""
+    """The hint of any page applies, although there are matches."""
     message, progress = {"id": CURSOR, "time": REACHED.isoformat(), "msg": "hit"}, []
     pages = [{"messages": messages, "next": CURSOR} for messages in ([], [message])]
     with Client(serve(answering(*pages, {"messages": [], "next": None, "hint": "quote it"}))) as client:
         results = client.read("hit", on_progress=lambda *reported: progress.append(reported))
 
-        assert (["hit"], "") == ([found.text for found in results], results.hint)
+        assert (["hit"], "quote it") == ([found.text for found in results], results.hint)
     assert [(0, REACHED), (1, REACHED)] == progress
+
+
+def test_a_hint_and_the_unmatched_messages_are_reported_beside_matches(serve):
+    """The warning comes before the first message, and the numbers of all responses are added up."""
+    message = {"id": CURSOR, "time": REACHED.isoformat(), "msg": "hit"}
+    first = {"messages": [message], "counts": [], "step": "all", "next": CURSOR, "hint": "quote it", "unmatched": 2}
+    last = {"messages": [], "counts": [], "step": "all", "next": None, "unmatched": 3}
+    with Client(serve(answering(first, last, first, last))) as client:
+        results = client.read("hit")
+        with pytest.warns(HintWarning, match="quote it"):
+            next(results)
+        assert ([], 5) == (list(results), results.unmatched)
+        counts = client.count("hit")
+
+    assert ("quote it", 5) == (counts.hint, counts.unmatched)
 
 
 @pytest.mark.parametrize("was_cut", [False, True])

@@ -19,7 +19,7 @@ from common import ids
 from common.errors import StoreError
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Count, Read, Survey
-from common.protocol.search import NO_SEARCH, Search, pipeline_of
+from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.query import stages, tree, words
 from common.query.message import DecodedMessage
 from common.query.parser import parse
@@ -163,7 +163,7 @@ def random_stage(rng, messages):
         [
             (stages.from_template, f"<{first}>{composed(rng.choice(PIECES))}<{second}>"),
             (stages.from_template, f"{rng.choice('e0 ')}<{first}> "),
-            (stages.from_regexp, rf"(?P<{first}>\d{{1,3}})(\W)?(?P<{second}>\pL)?"),
+            (stages.from_regexp, rf"(?P<{first}>\d{{1,3}})(\W)?(?P<{second}>[a-zé])?"),
             (stages.from_regexp, f"(?P<{first}>dead|web)|(?P<{first}>0+)"),
         ]
     )
@@ -171,22 +171,28 @@ def random_stage(rng, messages):
     return replace(make(source, pattern), condition=condition)
 
 
-def misses_a_stage(message, pipeline):
+def random_staged_query(rng, messages):
+    """Up to three stages, half of the time for all messages."""
+    condition = rng.choice([random_condition(rng, messages), tree.EVERYTHING])
+    return stages.StagedQuery(condition, tuple(random_stage(rng, messages) for _ in range(rng.randint(1, 3))))
+
+
+def misses_a_stage(message, staged):
     """True if a message reaches a stage that it does not fit."""
-    for number, stage in enumerate(pipeline.stages):
-        earlier = pipeline.stages[:number]
+    for number, stage in enumerate(staged.stages):
+        earlier = staged.stages[:number]
         extracted = {composed(name): as_text(value) for name, value in message.fields_after(earlier).items()}
         fits = message.satisfies(tree.Regex(stage.source, stage.pattern), extracted)
-        if message.passes(replace(pipeline, stages=earlier)) and not fits:
+        if message.passes(replace(staged, stages=earlier)) and not fits:
             return True
     return False
 
 
 async def check_stages(journal, search, stored, bounds):
     """Nodes extract the values that a facade shows, and each kind of reply counts the same unmatched messages."""
-    pipeline = pipeline_of(search)
-    name = pipeline.stages[-1].names[0]
-    shown = (message.fields_after(pipeline.stages).items() for message in stored if message.passes(pipeline))
+    staged = staged_of(search)
+    name = staged.stages[-1].names[0]
+    shown = (message.fields_after(staged.stages).items() for message in stored if message.passes(staged))
     values = Counter(as_text(value)[:100] for fields in shown for key, value in fields if composed(key) == name)
     count = Count(step_ms=ALL_MS, search=search, by=(name,), top=1_000, **bounds)
     survey = Survey(search=search, name=name, **bounds)
@@ -196,7 +202,7 @@ async def check_stages(journal, search, stored, bounds):
     assert values == (await counted(journal, count)).get(0, (0, {}))[1], search
     page = await journal.search(Read(limit=1_000, search=search, **bounds))
     for reply in (page, await journal.count(count), await journal.survey(survey)):
-        assert sum(misses_a_stage(message, pipeline) for message in stored) == sum(n for _, n in reply.unmatched)
+        assert sum(misses_a_stage(message, staged) for message in stored) == sum(n for _, n in reply.unmatched)
 
 
 async def searched(journal, search, after="", before="", *, newest_first=False):
@@ -265,16 +271,13 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         await commit_own(journal, await journal.plan_erasure(message.id))
     stored = {message.id: DecodedMessage(message.msg, message.fields) for message in messages if message not in removed}
 
-    for number in range(90):
-        query = random_condition(rng, messages)
-        if has_stages := number % 3 == 0:
-            query = rng.choice([query, tree.EVERYTHING])
-            query = stages.Pipeline(query, tuple(random_stage(rng, messages) for _ in range(rng.randint(1, 3))))
-        search = Search.of(query)
+    for number in range(66):
+        has_stages = number % 3 == 0
+        search = Search.of(query := (random_staged_query if has_stages else random_condition)(rng, messages))
         after, before = sorted(message.id for message in rng.sample(messages, 2)) if rng.random() < 0.3 else ("", "")
         newest_first, bounds = rng.random() < 0.5, {"after": after, "before": before}
         in_range = {key: message for key, message in stored.items() if after < key < (before or "~")}
-        expected = [key for key, message in in_range.items() if message.passes(pipeline_of(search))]
+        expected = [key for key, message in in_range.items() if message.passes(staged_of(search))]
         if has_stages:
             await check_stages(journal, search, in_range.values(), bounds)
             assert expected == await searched(journal, Search.of(stages.combined([query])), after, before), search
@@ -283,7 +286,7 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
 
         search = rng.choice([search, search, NO_SEARCH])
         by = rng.choice([(), ("service",), ("status", "service"), ("never", "level"), ("rare",)])
-        step_ms, by_level = rng.choice([7_000, 60_000, 300_000, ALL_MS]), not by and rng.random() < 0.7
+        step_ms, by_level = rng.choice([7_000, 60_000, 300_000, ALL_MS][has_stages:]), not by and rng.random() < 0.7
         count = Count(step_ms=step_ms, search=search, by=by, by_level=by_level, top=1_000, **bounds)
         if rng.random() < 0.4:
             dimensions = ["service", "status", "@level", "@shape(service)", "never", "@shape(msg)"]

@@ -58,7 +58,11 @@ def test_the_documented_mistakes_and_questions_are_answered(http, get):
     assert get("messages", q="a (b").items() >= {"status": 400, "position": 2}.items()
     for path, _ in table("| request | answers |"):
         answer = http.simulate_get(path).json
-        assert answer.get("fields") or answer["counts"][0]["by"]
+        assert (
+            answer.get("fields")
+            or answer.get("patterns")
+            or answer["counts"][0].keys() & {"by", "groups", "distribution"}
+        )
 
 
 @pytest.mark.parametrize(

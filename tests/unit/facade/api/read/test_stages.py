@@ -91,7 +91,22 @@ def test_further_filters_see_the_extracted_fields(get, store, params):
     assert ["700"] == [message["fields"]["ms"] for message in get("messages", **params)["messages"]]
 
 
-@pytest.mark.parametrize("scans", ["short_scans", "_whole_scans"])
+def test_extracted_fields_are_dimensions(get, store):
+    """Also by their shapes, and beside patterns. Each group can be searched for."""
+    store([{"_msg": f"GET /orders/{n} {200 + n % 2} rt={n}", "path": "/stored"} for n in range(10, 14)] + LINES[3:])
+    q = '| extract "GET <path> <status> rt=<rt>"'
+
+    answer = get("counts", q=q, group="@shape(path),status", of="rt", sort="max", step="all")
+    patterns = get("patterns", q=f"{q} | status=201")
+
+    groups = [(group["values"], group["stats"]["sum"]) for group in answer["counts"][0]["groups"][:2]]
+    assert [(["/orders/*", "201"], 24), (["/orders/*", "200"], 22)] == groups
+    assert 4 == len(get("messages", q=[q, '@shape(path)="/orders/*"'])["messages"])
+    assert 2 == len(get("messages", q=patterns["patterns"][0]["query"])["messages"])
+    assert 1 == answer["unmatched"] == patterns["unmatched"]
+
+
+@pytest.mark.parametrize("scans", [pytest.param("short_scans", marks=pytest.mark.slow), "_whole_scans"])
 def test_each_unmatched_message_is_counted_by_one_response(get, store, request, scans):
     """Wherever a page or a count ends."""
     request.getfixturevalue(scans)
