@@ -89,16 +89,14 @@ def test_commands_show_hints_and_point_at_syntax_errors(log, name):
 
 def test_commands_show_extracted_fields_and_what_did_not_fit(log, client):
     """A hint comes with the matches, too."""
-    query = r'failed root OR rhost=1 | regexp "from (?P<ip>[\d.]+) port \d*[0-4] "'
-    found = objects(read := run(log, "read", "--all", "-o", "ndjson", query))
-    fitting = [message["fields"]["ip"] for message in found if "ip" in message["fields"]]
-    counted = run(log, "count", query, "--by", "ip")
+    query = '"password for root" OR "for guest" OR rhost=1 | extract "for <user> from <ip> "'
+    read, counted = run(log, "read", "--all", "-o", "ndjson", query), run(log, "count", query, "--by", "ip")
 
-    assert 0 < len(fitting) < len(found) == 370
-    assert [max(fitting, key=fitting.count), str(max(map(fitting.count, fitting)))] in table(counted)
-    assert 370 - len(fitting) == client.fields(query).unmatched
+    assert 370 == [message["fields"].get("user") for message in objects(read.stdout)].count("root")
+    assert ["10.0.0.7", "370"] in table(counted)
+    assert 90 == client.fields(query).unmatched
     for ended in (read, counted):
-        assert f"note: {370 - len(fitting)} messages did not fit" in ended.stderr
+        assert "note: 90 messages did not fit" in ended.stderr
         assert "hint: No message has a field rhost" in ended.stderr
 
 
