@@ -69,7 +69,7 @@ def pipeline_of(search: Search) -> Pipeline:
         except (msgspec.DecodeError, RecursionError) as error:
             raise InvalidMessageError(f"the tree of a search is not valid: {error}") from error
         if isinstance(decoded, Pipeline):
-            decoded, stages = decoded.condition, decoded.stages
+            stages, decoded = decoded.stages, decoded.condition
         operands.append(decoded)
     return Pipeline(And(tuple(operands)), stages)
 

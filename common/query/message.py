@@ -11,7 +11,20 @@ from functools import cached_property
 from common.query.levels import level_of
 from common.query.stages import Pipeline, Stage
 from common.query.text import FieldValue, as_text, composed, fields_of, folded
-from common.query.tree import And, Builtin, Condition, Contains, Not, Or, Regex, Subject, Term, WildWord, compiled
+from common.query.tree import (
+    And,
+    Builtin,
+    Condition,
+    Contains,
+    Not,
+    Or,
+    Pattern,
+    Regex,
+    Subject,
+    Term,
+    WildWord,
+    compiled,
+)
 
 SPANS = 50  # limit on the highlighted matches of one term in one value
 
@@ -112,8 +125,8 @@ class DecodedMessage:
 
     def _spans(self, term: Term, value: str) -> list[Span]:
         """The parts of a value that a term matches."""
-        if not (isinstance(term, Contains) and term.text):
-            return [(0, len(value))] if term.accepts(value) else []
+        if not (isinstance(term, Contains) and term.text):  # a pattern is about no part in particular
+            return [(0, len(value))] if not isinstance(term, Pattern) and term.accepts(value) else []
         if term.text not in self._folded(value):
             return []
         form, spans, end = self._normalised(value, folded), list[Span](), 0

@@ -16,7 +16,7 @@ FEWEST_VALUES = 4  # different words at one place from which it counts as variab
 FIXED_SHARE = 0.6  # of the words of a template, besides its values, do not vary
 TROUBLE_SHARE = 0.1  # a place at which more of the words name trouble tells kinds of messages apart
 OPEN_VALUES = 10  # different words at one place from which another one is no news
-USUAL_GROWTH = 2  # a new error is news anyway if it is so many times as frequent as any similar one
+USUAL_GROWTH = 2  # another word is news anyway if it is so many times as frequent as any similar one
 
 Paced = Callable[[Iterable[Any]], Iterable[Any]]  # lets other work run between items
 
@@ -92,6 +92,6 @@ def new_among(
         is_open = len(old) >= OPEN_VALUES and (not is_trouble or any(seen.messages == 1 for seen in old))
         fixed = set(split(template))
         for form in paced(form for form in members if form not in earlier):
-            is_usual = recent[form].level <= level and not (is_trouble and recent[form].messages > USUAL_GROWTH * most)
+            is_usual = recent[form].level <= level and recent[form].messages <= USUAL_GROWTH * most
             if not (is_open and is_usual) or any(map(names_trouble, set(split(form)) - fixed)):
                 yield form, [form]

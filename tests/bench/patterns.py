@@ -52,7 +52,7 @@ def measure(name, texts):
     messages = [Message(ids.id_at((1_767_225_600_000 + at * 10) * 10**6, at), text) for at, text in enumerate(texts)]
     for start in range(0, len(messages), 1_000):
         system.store(messages[start : start + 1_000])
-    http, journal = system.http(), next(iter(system.nodes.values())).journal
+    http, journal = system.http(), system.tables.journal
     for tier in ("rows", "segments"):
         for params in ({"top": 5}, {"top": 5, "new_since": ids.time_text(messages[-1_000].id)}):
             began_s = time.process_time()

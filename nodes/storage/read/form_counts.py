@@ -6,7 +6,6 @@ from msgspec.structs import replace
 
 from common.protocol.forms import REPLY_FORMS, FormCount
 from common.protocol.messages import PAGE_BYTES, Classified, Classify
-from common.query.cost import FORM_COST
 from common.query.levels import LEVELS
 from common.query.steps import trend_step_ms
 from nodes.storage.log.snapshot import Log
@@ -24,7 +23,7 @@ _TOTALS = {"messages": "sum", "level": "max", "first_ms": "min", "last_id": "max
 
 def scan(log: Log, request: Classify, limits: ScanLimits) -> Classified:
     """The forms of the newest matches."""
-    cost = FORM_COST
+    cost = 1
     while (reply := _scan(log, request, limits, cost)) is None:
         limits.budget.check()
         limits.unmatched.clear()

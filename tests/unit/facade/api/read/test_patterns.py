@@ -72,11 +72,12 @@ def odd_texts(rng, count):
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (2, 3))])
 def test_each_query_finds_exactly_the_messages_of_its_pattern(system, store, get, seed):
     """So each match is in one pattern: in indexed segments, in recent rows, and for followers."""
-    rng, journal = random.Random(seed), next(iter(system.nodes.values())).journal
+    rng, journal = random.Random(seed), system.tables.journal
     records = [{"_msg": text, "host": rng.choice("ab")} for text in odd_texts(rng, 200)]
     store(records[:140], every_ms=700)
     journal.sealing, journal.sizes = True, SegmentLimits(segment_rows=70, group_rows=32, indexed_rows=0)
     asyncio.run(journal.sealer.seal_all())
+    assert system.tables.folder.files
     store(records[140:], every_ms=900)
     search = [{}, {"q": "host=a OR a(b"}, {"field.host": "a", "contains": "e"}, {"q": '| regexp "(?P<x>e.)"'}][seed]
     matches = get("messages", limit=1_000, **search)["messages"]
@@ -152,7 +153,8 @@ def test_counts_group_by_the_same_patterns_in_every_step(store, get):
     assert {"User <*> left": 6, "Disk <*> full": 2} == whole["by"] == listed(get("patterns"))
     assert 12 == whole["stats_by"]["User <*> left"]["sum"]
     assert [{"values": ["User <*> left", None], "messages": 1}] == late["groups"]
-    assert 2 == len(get("messages", q='@pattern="Disk <*> full"')["messages"])
+    found = get("messages", q='@pattern="Disk <*> full"', **{"with": "matches"})["messages"]
+    assert [False, False] == [bool(message.get("matches")) for message in found]
 
 
 def test_new_kinds_are_neither_merged_into_old_ones_nor_lost_among_them(store, get):
