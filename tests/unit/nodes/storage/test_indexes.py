@@ -199,6 +199,13 @@ async def check_stages(journal, search, stored, bounds):
         assert sum(misses_a_stage(message, pipeline) for message in stored) == sum(n for _, n in reply.unmatched)
 
 
+def regrouped(rng, count):
+    """A count as it is, or by some dimensions."""
+    dimensions = ["service", "status", "@level", "@shape(service)", "never", "@shape(msg)"]
+    grouped = replace(count, by=(), by_level=False, group=tuple(rng.sample(dimensions, rng.randint(1, 3))))
+    return grouped if rng.random() < 0.4 else count
+
+
 async def searched(journal, search, after="", before="", *, newest_first=False):
     """The ids that a search finds."""
     page = await journal.read(after, 1_000, before=before, newest_first=newest_first, wanted=search)
@@ -284,10 +291,7 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         search = rng.choice([search, search, NO_SEARCH])
         by = rng.choice([(), ("service",), ("status", "service"), ("never", "level"), ("rare",)])
         step_ms, by_level = rng.choice([7_000, 60_000, 300_000, ALL_MS]), not by and rng.random() < 0.7
-        count = Count(step_ms=step_ms, search=search, by=by, by_level=by_level, top=1_000, **bounds)
-        if rng.random() < 0.4:
-            dimensions = ["service", "status", "@level", "@shape(service)", "never", "@shape(msg)"]
-            count = replace(count, by=(), by_level=False, group=tuple(rng.sample(dimensions, rng.randint(1, 3))))
+        count = regrouped(rng, Count(step_ms=step_ms, search=search, by=by, by_level=by_level, top=1_000, **bounds))
         survey = Survey(search=search, name=rng.choice(NAMES if seed % 2 else ["", "", *NAMES]), **bounds)
         indexed = await counted(journal, count), await surveyed(journal, survey)
         statistics = replace(count, of=rng.choice(["took", "took", "status", "never"]))
