@@ -57,10 +57,10 @@ def cost_of(condition: Condition) -> int:
 
 def term_cost(term: Term) -> int:
     """The same for one term."""
-    if isinstance(term, Pattern):
-        return FORM_COST
     if isinstance(term, HasShape):
         return SHAPE_COST
+    if isinstance(term, Pattern):
+        return FORM_COST
     return max(1, compiled(term.expression).programsize // 2) if isinstance(term, Regex | Wildcard | WildWord) else 1
 
 

@@ -17,7 +17,7 @@ from common.protocol.forms import FormCount
 from common.protocol.messages import Classified, Classify
 from common.query import forms, parser, templates
 from common.query.levels import LEVELS
-from common.query.stages import Pipeline
+from common.query.stages import StagedQuery
 from common.query.steps import trend_step_ms
 from common.query.templates import Seen
 from common.query.tree import Or
@@ -39,7 +39,7 @@ EXAMPLE_CHARACTERS = 4_000
 EXAMPLES_AT_ONCE = 4
 
 
-class Question(NamedTuple):
+class PatternQuestion(NamedTuple):
     """What a client asks.
 
     Attributes:
@@ -53,14 +53,14 @@ class Question(NamedTuple):
     top: int
 
 
-def parse(parameters: query.Parameters) -> Question:
+def parse(parameters: query.Parameters) -> PatternQuestion:
     """What the parameters ask for; raises RequestError."""
     query.refuse_unknown(parameters, PARAMETERS)
     given = query.options(parameters)
     now_ns = time.time_ns()
     wanted = query.parse({name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}, now_ns)
     end = ids.first_id(query.ms_of(given["new_since"], "new_since", now_ns)) if given.get("new_since") else ""
-    return Question(wanted, end, query.number(given, "top", TOP))
+    return PatternQuestion(wanted, end, query.number(given, "top", TOP))
 
 
 @dataclass(slots=True)
@@ -94,7 +94,7 @@ class PatternSearch:
         self._notes: list[str] = []  # on what was left out
         self._unmatched: int | UnsetType = UNSET
 
-    def answer(self, question: Question) -> PatternList:
+    def answer(self, question: PatternQuestion) -> PatternList:
         """The patterns of the newest matches that can be examined within the limits."""
         wanted, history_end = question.messages, question.history_end
         after = max(wanted.after, ids.previous(history_end)) if history_end else wanted.after
@@ -261,7 +261,7 @@ def _as_one_query(given: query.Parameters) -> str | None:
         values = [value] if isinstance(value, str) else value
         if name == "q":
             for text in filter(str.strip, values):
-                if isinstance(parsed := parser.parse(text), Pipeline):
+                if isinstance(parsed := parser.parse(text), StagedQuery):
                     pipelines.append(f"{text} | ")
                 else:  # the space ends a word that has opened a parenthesis
                     conditions.append(f"({text} ) " if isinstance(parsed, Or) else f"{text} ")

@@ -154,7 +154,7 @@ def test_counts_group_by_the_same_patterns_in_every_step(store, get):
     assert 12 == whole["stats_by"]["User <*> left"]["sum"]
     assert [{"values": ["User <*> left", None], "messages": 1}] == late["groups"]
     found = get("messages", q='@pattern="Disk <*> full"', **{"with": "matches"})["messages"]
-    assert [False, False] == [bool(message.get("matches")) for message in found]
+    assert [[], []] == [message["matches"]["msg"] for message in found]
 
 
 def test_new_kinds_are_neither_merged_into_old_ones_nor_lost_among_them(store, get):
