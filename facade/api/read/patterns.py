@@ -39,7 +39,7 @@ EXAMPLE_CHARACTERS = 4_000
 EXAMPLES_AT_ONCE = 4
 
 
-class Question(NamedTuple):
+class PatternQuestion(NamedTuple):
     """What a client asks.
 
     Attributes:
@@ -53,14 +53,14 @@ class Question(NamedTuple):
     top: int
 
 
-def parse(parameters: query.Parameters) -> Question:
+def parse(parameters: query.Parameters) -> PatternQuestion:
     """What the parameters ask for; raises RequestError."""
     query.refuse_unknown(parameters, PARAMETERS)
     given = query.options(parameters)
     now_ns = time.time_ns()
     wanted = query.parse({name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}, now_ns)
     end = ids.first_id(query.ms_of(given["new_since"], "new_since", now_ns)) if given.get("new_since") else ""
-    return Question(wanted, end, query.number(given, "top", TOP))
+    return PatternQuestion(wanted, end, query.number(given, "top", TOP))
 
 
 @dataclass(slots=True)
@@ -94,7 +94,7 @@ class PatternSearch:
         self._notes: list[str] = []  # on what was left out
         self._unmatched: int | UnsetType = UNSET
 
-    def answer(self, question: Question) -> PatternList:
+    def answer(self, question: PatternQuestion) -> PatternList:
         """The patterns of the newest matches that can be examined within the limits."""
         wanted, history_end = question.messages, question.history_end
         after = max(wanted.after, ids.previous(history_end)) if history_end else wanted.after
@@ -184,9 +184,9 @@ class PatternSearch:
                 for tally in self._paced(tallies.values()):
                     tally.trend = _coarser(tally.trend, step_ms)
         if reply.next:
-            reason = "have too many different texts" if is_full() else "take too long"
+            reason = "they have too many different texts" if is_full() else "time ran out"
             self._notes.append(
-                f"Only the messages since {ids.time_text(reply.next)} were examined, because all would {reason}; "
+                f"Only the messages since {ids.time_text(reply.next)} were examined, because {reason}; "
                 "narrow the query or the time range."
             )
         return tallies

@@ -102,6 +102,7 @@ def test_a_cluster_is_upgraded_and_taken_back_without_a_failed_request(tmp_path,
                 "/v1/counts?of=n",
                 "/v1/counts?by=@shape(a)",
                 "/v1/fields",
+                "/v1/patterns",
             )  # need a new node
             assert all("finish the upgrade" in http.call("GET", path).document["message"] for path in queries)
             mixed.switch("logging-1")  # what the earlier version has written since is not taken for damage
