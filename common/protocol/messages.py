@@ -22,12 +22,15 @@ from common.protocol.content import (
     Vector,
     text_bytes,
 )
+from common.protocol.forms import REPLY_FORMS, FormCount
 from common.protocol.packed import Packed
 from common.protocol.position import PositionText
 from common.protocol.search import NAME_CHARACTERS, NO_SEARCH, FieldName, Search, Wanted
-from common.protocol.summaries import SentSummary
+from common.protocol.summaries import SentHistogram, SentSummary
+from common.query.dimensions import DIMENSIONS
+from common.query.histograms import MOST_BINS
 from common.query.steps import HOUR_MS
-from common.query.summaries import FIELD_NAMES
+from common.query.summaries import FIELD_NAMES, STATISTIC
 from common.telemetry.request_context import RequestContext
 
 OLDEST_WIRE = 4  # the lowest version of the protocol that this process runs beside; it stands in each frame
@@ -58,6 +61,9 @@ Timestamp = Annotated[int, Meta(ge=0, lt=2**48)]  # milliseconds since 1970, as 
 Ticket = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 Scanners = Annotated[int, Meta(ge=0, le=SCANNERS)]
 Cuts = Annotated[tuple[MessageId, ...], Meta(max_length=CUT_ROUNDS * SCANNERS)]
+# Messages that did not fit a stage of the search: their number up to each of some cursors, from the one before it on.
+# The cursor "" is the end of the request's range.
+Unmatched = Annotated[tuple[tuple[Cursor, Annotated[int, Meta(ge=0)]], ...], Meta(max_length=PAGE_MESSAGES + 2)]
 ClusterIdText = Annotated[str, Meta(pattern=r"^[0-9a-z.]{0,64}\Z")]  # empty: the process has none yet
 PackedKeys = Annotated[tuple[str, ...], Meta(max_length=PAGE_MESSAGES)]  # see `check_packed_keys`
 REASON_CHARACTERS = 1_000  # two sentences with a path and an address; `failure` cuts longer ones
@@ -278,9 +284,12 @@ class Count(WireMessage, frozen=True, kw_only=True):
         top: the number of values that the client wants for each step.
         of: the name of a field whose numbers are summarised, or "".
         tz: the time zone whose clocks the steps follow; "" for UTC.
+        group: group by all of these dimensions instead of `by`; the values in the reply are their keys.
+        sort: the statistic of `of` that chooses the `top` values; "" for their frequency.
+        bins: the reply has histograms of `of` for this many bins; 0 for none.
     """
 
-    ADDED = ("session", "by_level", "top", "of", "tz", "ticket", "scanners", "brief")
+    ADDED = ("session", "by_level", "top", "of", "tz", "ticket", "scanners", "brief", "group", "sort", "bins")
     newest_first: ClassVar[bool] = False
 
     step_ms: Annotated[int, Meta(ge=1_000)]
@@ -297,11 +306,19 @@ class Count(WireMessage, frozen=True, kw_only=True):
     ticket: Ticket = 0
     scanners: Scanners = 0
     brief: bool = False
+    group: Annotated[tuple[FieldName, ...], Meta(max_length=DIMENSIONS)] = ()
+    sort: Annotated[str, Meta(pattern=rf"^({STATISTIC})?\Z")] = ""
+    bins: Annotated[int, Meta(ge=0, le=MOST_BINS)] = 0
+
+    @property
+    def is_grouped(self) -> bool:
+        """True if values are counted."""
+        return bool(self.by or self.by_level or self.group)
 
     @property
     def needs_scan(self) -> bool:
         """False for unfiltered counts of whole hours, which are precomputed."""
-        return bool(self.search or self.by or self.by_level or self.of or self.tz or self.step_ms % HOUR_MS)
+        return bool(self.search or self.is_grouped or self.of or self.tz or self.step_ms % HOUR_MS)
 
 
 class Survey(WireMessage, frozen=True, kw_only=True):
@@ -326,7 +343,28 @@ class Survey(WireMessage, frozen=True, kw_only=True):
     brief: bool = False
 
 
-ScanRequest = Read | Count | Survey
+class Classify(WireMessage, frozen=True, kw_only=True):
+    """Asks a logging node for the forms of messages (`common.query.forms`), newest first. Answered by Classified.
+
+    Attributes:
+        after, before, search, session, ticket, scanners, brief: as in Read.
+        dated: False leaves out the times, trend and example of each form, which is faster.
+    """
+
+    newest_first: ClassVar[bool] = True
+    needs_scan: ClassVar[bool] = True
+
+    after: Cursor = ""
+    before: Cursor = ""
+    search: Search = NO_SEARCH
+    session: Vector = ()
+    dated: bool = True
+    ticket: Ticket = 0
+    scanners: Scanners = 0
+    brief: bool = False
+
+
+ScanRequest = Read | Count | Survey | Classify
 
 
 class Describe(WireMessage, frozen=True, kw_only=True):
@@ -397,9 +435,10 @@ class Page(WireReply, frozen=True, kw_only=True):
         vector: the version vector of the node at the time of the read; only entries that changed since it started.
         cuts: ids that divide the rest of the range into parts of similar work; each is the last one of its part. If
             there are CUT_ROUNDS for each of the request's `scanners`, the last part may be much longer.
+        unmatched: the messages up to `next` that did not fit a stage of the search.
     """
 
-    ADDED = ("cuts",)
+    ADDED = ("cuts", "unmatched")
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     next: Cursor | None
@@ -407,6 +446,7 @@ class Page(WireReply, frozen=True, kw_only=True):
     took_ms: Milliseconds = 0.0
     vector: Vector = ()
     cuts: Cuts = ()
+    unmatched: Unmatched = ()
 
 
 class Arrived(WireReply, frozen=True, kw_only=True):
@@ -419,9 +459,10 @@ class Arrived(WireReply, frozen=True, kw_only=True):
         more: the node has further records already.
         node, took_ms, vector: as in Page.
         truncated: retention has removed records that the position had not read.
+        unmatched: the number of messages up to `next` that did not fit a stage of the search.
     """
 
-    ADDED = ("truncated",)
+    ADDED = ("truncated", "unmatched")
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     positions: Annotated[tuple[PositionText, ...], Meta(max_length=PAGE_MESSAGES)]
@@ -431,6 +472,7 @@ class Arrived(WireReply, frozen=True, kw_only=True):
     took_ms: Milliseconds = 0.0
     vector: Vector = ()
     truncated: bool = False
+    unmatched: Annotated[int, Meta(ge=0)] = 0
 
 
 class Tailed(WireReply, frozen=True, kw_only=True):
@@ -472,11 +514,12 @@ class Counted(WireReply, frozen=True, kw_only=True):
     """The steps that have messages, in the order of time; `next` as in Page. A step may go on in the next answer.
 
     Attributes:
-        vector, cuts: as in Page.
+        vector, cuts, unmatched: as in Page.
         summaries: for each step, all that a scan has found; `steps` has only what version 5 understands.
+        histograms: for each step, if the request has `bins`.
     """
 
-    ADDED = ("vector", "summaries", "cuts")
+    ADDED = ("vector", "summaries", "cuts", "unmatched", "histograms")
 
     steps: Annotated[tuple[StepCount, ...], Meta(max_length=PAGE_MESSAGES)]
     next: Cursor | None
@@ -484,6 +527,8 @@ class Counted(WireReply, frozen=True, kw_only=True):
     vector: Vector = ()
     summaries: Annotated[tuple[SentSummary, ...], Meta(max_length=PAGE_MESSAGES)] = ()
     cuts: Cuts = ()
+    unmatched: Unmatched = ()
+    histograms: Annotated[tuple[SentHistogram, ...], Meta(max_length=PAGE_MESSAGES)] = ()
 
 
 class Surveyed(WireReply, frozen=True, kw_only=True):
@@ -494,10 +539,10 @@ class Surveyed(WireReply, frozen=True, kw_only=True):
         fields: the most frequent names, each with a summary of its values.
         has_more: less frequent names were left out.
         next: the `before` with which to continue; None if everything was scanned.
-        vector, node, cuts: as in Page; version 6 does not name its node.
+        vector, node, cuts, unmatched: as in Page; version 6 does not name its node.
     """
 
-    ADDED = ("cuts",)
+    ADDED = ("cuts", "unmatched")
 
     messages: Annotated[int, Meta(ge=0)]
     fields: Annotated[tuple[tuple[Wanted, SentSummary], ...], Meta(max_length=FIELD_NAMES)]
@@ -506,6 +551,25 @@ class Surveyed(WireReply, frozen=True, kw_only=True):
     vector: Vector = ()
     node: Annotated[str, Meta(max_length=64)] = ""
     cuts: Cuts = ()
+    unmatched: Unmatched = ()
+
+
+class Classified(WireReply, frozen=True, kw_only=True):
+    """The forms of all matches that a node has scanned.
+
+    Attributes:
+        forms: each once.
+        step_ms: the length of the steps of their trends.
+        next, vector, node, cuts, unmatched: as in Surveyed.
+    """
+
+    forms: Annotated[tuple[FormCount, ...], Meta(max_length=REPLY_FORMS)]
+    step_ms: Annotated[int, Meta(ge=1)]
+    next: Cursor | None
+    vector: Vector = ()
+    node: Annotated[str, Meta(max_length=64)] = ""
+    cuts: Cuts = ()
+    unmatched: Unmatched = ()
 
 
 class Description(WireReply, frozen=True, kw_only=True):

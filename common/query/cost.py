@@ -9,9 +9,12 @@ import time
 from collections import Counter
 
 from common.errors import OverrunError
-from common.query.tree import Condition, Regex, Subject, Term, Wildcard, compiled, terms
+from common.query.stages import Stage
+from common.query.tree import Condition, HasShape, Pattern, Regex, Subject, Term, Wildcard, WildWord, compiled, terms
 
 FIELDS_PER_TEXT = 4  # reading so many fields takes about as long as searching the texts
+SHAPE_COST = 32  # a shape takes 20 ns for a byte as a rule, and 350 ns at worst
+FORM_COST = 8  # of the forms of texts that have no index
 # Work is a cost times the bytes that are searched.
 STEP_WORK = 48_000_000  # of one step of a scan; at worst 0.35 s
 INLINE_WORK = 1_000_000  # limit on the work that a facade does without letting other requests run; at worst 7 ms
@@ -54,4 +57,13 @@ def cost_of(condition: Condition) -> int:
 
 def term_cost(term: Term) -> int:
     """The same for one term."""
-    return max(1, compiled(term.expression).programsize // 2) if isinstance(term, Regex | Wildcard) else 1
+    if isinstance(term, HasShape):
+        return SHAPE_COST
+    if isinstance(term, Pattern):
+        return FORM_COST
+    return max(1, compiled(term.expression).programsize // 2) if isinstance(term, Regex | Wildcard | WildWord) else 1
+
+
+def stage_cost(stage: Stage) -> int:
+    """The same for the pattern of a stage."""
+    return max(1, int(compiled(stage.expression, captures=True).programsize) // 2)

@@ -15,7 +15,9 @@ from typing import Annotated, Any, Literal
 import re2
 from msgspec import Meta, Struct
 
+from common.query import forms
 from common.query.text import composed, folded
+from common.query.value_shapes import shape_of
 
 NUMBER = r"[-+]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][-+]?[0-9]{1,3})?"  # a text that counts as a number
 EXACT_FLOATS = 2**53  # from here on, different integers may be equal as floats
@@ -91,6 +93,28 @@ class Wildcard(Term, frozen=True):
         return True
 
 
+class WildWord(Term, frozen=True):
+    """The value contains `parts`, which are folded, with anything but blanks between them: a word with a `*` inside.
+
+    The constructor raises ValueError for a large one.
+    """
+
+    parts: Annotated[tuple[str, ...], Meta(min_length=2)]
+
+    def __post_init__(self) -> None:
+        if compiled(self.expression).programsize > PATTERN_INSTRUCTIONS:
+            raise ValueError("pattern too large")
+
+    @property
+    def expression(self) -> str:
+        """The equivalent regular expression."""
+        return r"\S*?".join(map(re2.escape, self.parts))
+
+    def accepts(self, value: str) -> bool:
+        """Search the folded value."""
+        return bool(compiled(self.expression).search(folded(value)))
+
+
 class Regex(Term, frozen=True):
     """The value contains a match of an RE2 pattern. The constructor raises ValueError for an invalid or large one."""
 
@@ -122,6 +146,30 @@ class Compare(Term, frozen=True):
         return bool(re.fullmatch(NUMBER, value) and RELATIONS[self.relation](convert(value), convert(self.number)))
 
 
+class Pattern(Term, frozen=True):
+    """The form of the value fits a template; see `common.query.forms`."""
+
+    template: Annotated[str, Meta(max_length=forms.FORM_CHARACTERS)]
+
+    def __post_init__(self) -> None:
+        if self.subject is not Builtin.TEXT:
+            raise ValueError("only texts have patterns")
+
+    def accepts(self, value: str) -> bool:
+        """Compute the form."""
+        return forms.fits(forms.form_of(value), self.template)
+
+
+class HasShape(Term, frozen=True):
+    """The value has a shape of `common.query.value_shapes`. Case matters, as it does for the groups of a count."""
+
+    shape: str
+
+    def accepts(self, value: str) -> bool:
+        """Compare the shape."""
+        return shape_of(value) == self.shape
+
+
 class Not(Expression, frozen=True):
     """The operand is false."""
 
@@ -140,7 +188,7 @@ class Or(Expression, frozen=True):
     operands: "tuple[Condition, ...]"
 
 
-Condition = Contains | Equals | Wildcard | Regex | Compare | Not | And | Or
+Condition = Contains | Equals | Wildcard | WildWord | Regex | Compare | HasShape | Pattern | Not | And | Or
 EVERYTHING = And(())
 
 
@@ -157,10 +205,10 @@ def terms(condition: Condition, *, is_positive: bool = True) -> Iterator[tuple[T
 
 
 @functools.lru_cache(maxsize=128)
-def compiled(expression: str) -> Any:
+def compiled(expression: str, *, captures: bool = False) -> Any:
     """A compiled RE2 expression; raises ValueError with the reason if it is invalid."""
     options = re2.Options()
-    options.log_errors, options.never_capture, options.max_mem = False, True, 1 << 20
+    options.log_errors, options.never_capture, options.max_mem = False, not captures, 1 << 20
     try:
         return re2.compile(expression, options)
     except re2.error as error:

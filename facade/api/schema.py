@@ -46,7 +46,8 @@ Key = Annotated[
     Meta(description="Idempotency key: a message with the same key is stored once", pattern="^[!-~]{1,255}$"),
 ]
 Truncated = Annotated[bool, Meta(description="With `position`: retention removed unread messages before this point")]
-Hint = Annotated[str, Meta(description="Why a query may have found nothing")]
+Hint = Annotated[str, Meta(description="Why a query may not mean what was intended")]
+Unmatched = Annotated[int, Meta(description="Messages that did not fit an `extract` or `regexp` stage of the query")]
 Statistics = Annotated[dict[str, float], Meta(description="count, sum, mean, min, max, and percentiles such as p99")]
 Spans = Annotated[list[tuple[int, int]], Meta(description="Start and end of each match, in code points")]
 
@@ -126,6 +127,30 @@ class MessagePage(Struct, frozen=True):
     more: Annotated[bool, Meta(description="With `position`: false if everything was read")] | UnsetType = UNSET
     truncated: Truncated | UnsetType = UNSET
     hint: Hint | UnsetType = UNSET
+    unmatched: Unmatched | UnsetType = UNSET
+
+
+class CountedGroup(Struct, frozen=True):
+    """The messages that have the same value in each dimension."""
+
+    values: Annotated[list[str | None], Meta(description="The value of each dimension in `group`; null if absent")]
+    messages: Annotated[int, Meta(description="Number of messages")]
+    stats: Statistics | UnsetType = UNSET
+
+
+class CountedRest(Struct, frozen=True):
+    """The messages of a step that are in no listed group."""
+
+    messages: Annotated[int, Meta(description="Number of messages")]
+    stats: Statistics | UnsetType = UNSET
+
+
+class Bin(Struct, frozen=True, rename={"start": "from", "end": "to"}):
+    """The messages whose number is in a range."""
+
+    start: Annotated[float, Meta(description="Start of the range")]
+    end: Annotated[float, Meta(description="End of the range, which is not included")]
+    messages: Annotated[int, Meta(description="Number of messages")]
 
 
 class CountedStep(Struct, frozen=True):
@@ -136,10 +161,13 @@ class CountedStep(Struct, frozen=True):
     by: Annotated[dict[str, int], Meta(description="Number of messages by the value of a field; at most `top`")] | (
         UnsetType
     ) = UNSET
-    more_values: Annotated[bool, Meta(description="`by` leaves out less frequent values")] | UnsetType = UNSET
-    approximate: Annotated[bool, Meta(description="`by` and `stats_by` may be inexact")] | UnsetType = UNSET
+    more_values: Annotated[bool, Meta(description="Groups beyond `top` are left out")] | UnsetType = UNSET
+    approximate: Annotated[bool, Meta(description="The groups and `rest` may be inexact")] | UnsetType = UNSET
     stats: Statistics | UnsetType = UNSET
     stats_by: Annotated[dict[str, Statistics], Meta(description="`stats` for each value in `by`")] | UnsetType = UNSET
+    groups: Annotated[list[CountedGroup], Meta(description="With `group`: at most `top`")] | UnsetType = UNSET
+    rest: CountedRest | UnsetType = UNSET
+    distribution: Annotated[list[Bin], Meta(description="With `bins`: bins of equal width")] | UnsetType = UNSET
 
 
 class Counts(Struct, frozen=True):
@@ -151,6 +179,8 @@ class Counts(Struct, frozen=True):
         str | None, Meta(description="Cursor to continue from, for `after`; null if everything was counted")
     ]
     hint: Hint | UnsetType = UNSET
+    unmatched: Unmatched | UnsetType = UNSET
+    sort: Annotated[str, Meta(description="The statistic by which the groups are sorted")] | UnsetType = UNSET
 
 
 class ListedValue(Struct, frozen=True):
@@ -176,6 +206,49 @@ class FieldList(Struct, frozen=True):
     messages: Annotated[int, Meta(description="Number of matching messages that were examined")]
     fields: Annotated[list[ListedField], Meta(description="At most 200 fields, the most frequent first")]
     approximate: Annotated[bool, Meta(description="Older messages or rare fields were left out")]
+    hint: Hint | UnsetType = UNSET
+    unmatched: Unmatched | UnsetType = UNSET
+
+
+class PatternExample(Struct, frozen=True):
+    """The newest message of a pattern."""
+
+    id: Id
+    time: Time
+    msg: Annotated[str, Meta(description="Its text, up to 4,000 characters")]
+    text: Annotated[str, Meta(description="The message inside it, if it is a wrapper")] | UnsetType = UNSET
+
+
+class ListedPattern(Struct, frozen=True):
+    """A kind of messages."""
+
+    pattern: Annotated[str, Meta(description="Their text, with `<*>` for what varies")]
+    query: Annotated[str, Meta(description="The search of the request, narrowed to exactly these messages")]
+    messages: Annotated[int, Meta(description="Number of these messages")]
+    level: Annotated[str | None, Meta(description="The highest level among them; null if none has one")]
+    trend: Annotated[list[int], Meta(description="Their number in each step of time")]
+    first: Time
+    last: Time
+    example: Annotated[PatternExample | None, Meta(description="null if it was just removed, or time ran out")]
+
+
+class Trend(Struct, frozen=True, rename={"start": "from"}):
+    """The steps of time of all trends."""
+
+    start: Time
+    step_s: Annotated[int, Meta(description="Length of a step in seconds")]
+
+
+class PatternList(Struct, frozen=True):
+    """The kinds of the matching messages."""
+
+    messages: Annotated[int, Meta(description="Number of matches that were examined, with `new_since` since then")]
+    trend: Trend
+    patterns: Annotated[list[ListedPattern], Meta(description="At most `top` patterns, the most frequent first")]
+    more_patterns: Annotated[bool, Meta(description="Patterns were left out because of `top`")]
+    approximate: Annotated[bool, Meta(description="The answer is partial; `note` says how")]
+    note: Annotated[str, Meta(description="What was left out, in a sentence for people")] | UnsetType = UNSET
+    unmatched: Unmatched | UnsetType = UNSET
     hint: Hint | UnsetType = UNSET
 
 

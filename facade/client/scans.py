@@ -10,13 +10,16 @@ The first part runs as an undivided scan does. The others run *ahead*, only on n
 import asyncio
 import contextvars
 import math
+import operator
 from dataclasses import dataclass
 from typing import Generic, Self, TypeVar
 
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.messages import CUT_ROUNDS, SCANNERS, Counted, Page, Read, ScanRequest, Surveyed
+from common.protocol.messages import CUT_ROUNDS, SCANNERS, Classified, Counted, Page, Read, ScanRequest, Surveyed
+from common.protocol.search import stages_of
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.scheduler import connection_closed, set_from_call
@@ -27,7 +30,7 @@ MOST_PARTS = 100  # a scan that has so many parts asks for no further cuts
 FEW_PARTS = 3  # while more have not started, a part that slightly exceeds its time is continued, not cut
 BRIEF_WORK = 0.25  # of a brief request, compared with a part
 
-ScanReply = TypeVar("ScanReply", Page, Counted, Surveyed)
+ScanReply = TypeVar("ScanReply", Page, Counted, Surveyed, Classified)
 
 
 @dataclass(eq=False)
@@ -49,7 +52,7 @@ class _ScanPart(Generic[ScanReply]):
         return BRIEF_WORK if self.request.brief else 1.0
 
 
-def rest_of(request: ScanRequest, reply: Page | Counted | Surveyed) -> list[ScanRequest]:
+def rest_of(request: ScanRequest, reply: Page | Counted | Surveyed | Classified) -> list[ScanRequest]:
     """The requests that cover what a reply has left of its range, in the order of the scan."""
     if reply.next is None:
         return []
@@ -99,6 +102,8 @@ class DividedScan(Generic[ScanReply]):
         self._work = 0.0  # of all replies
         self._runs_ahead = self._needs_scan
         self.was_brief = False
+        self._newest_first = request.newest_first
+        self._unmatched: list[tuple[str | None, int]] | None = [] if stages_of(request.search) else None
         self._abandoned = client.scheduler.event()
 
     def __enter__(self) -> Self:
@@ -118,6 +123,7 @@ class DividedScan(Generic[ScanReply]):
         if not self._parts:
             raise StopIteration
         part = self._parts[0]
+        reply: ScanReply
         if part.reply:
             self._start_ahead()
             closed = connection_closed.get() or self._abandoned
@@ -130,10 +136,19 @@ class DividedScan(Generic[ScanReply]):
             reply = outcome.result()
         self._release(self._parts.pop(0))
         self._returned += _length(reply)
-        if not self._parts:
-            return reply
-        following = self._parts[0].request
-        return replace(reply, next=following.before if following.newest_first else following.after)
+        if self._parts:
+            following = self._parts[0].request
+            reply = replace(reply, next=following.before if following.newest_first else following.after)
+        if self._unmatched is not None:
+            self._unmatched += [(cursor or reply.next, count) for cursor, count in reply.unmatched]
+        return reply
+
+    def unmatched(self, end: str | None = None) -> int | UnsetType:
+        """The messages that did not fit a stage, in the replies so far or up to a cursor; UNSET without stages."""
+        if self._unmatched is None:
+            return UNSET
+        is_covered = operator.ge if self._newest_first else operator.le
+        return sum(count for cursor, count in self._unmatched if not end or (cursor and is_covered(cursor, end)))
 
     def wind_down(self) -> bool:
         """Start no further part ahead. Returns True if the next one has started: stopping now would waste it."""
@@ -213,6 +228,6 @@ class DividedScan(Generic[ScanReply]):
         self._ahead.discard(part)
 
 
-def _length(reply: Page | Counted | Surveyed) -> int:
+def _length(reply: Page | Counted | Surveyed | Classified) -> int:
     """The number of messages or steps in a reply."""
     return len(reply.entries) if isinstance(reply, Page) else len(reply.steps) if isinstance(reply, Counted) else 0

@@ -14,18 +14,23 @@ from .client import Client
 from .errors import Error, HintWarning, RefusedError, TruncatedWarning, UnavailableError
 from .handler import Handler
 from .messages import Message, Sent
+from .patterns import Pattern, Patterns
 from .search import Results
-from .summaries import Counts, Field, Fields, Step
+from .summaries import Bin, Counts, Field, Fields, Group, Step
 
 __all__ = [
+    "Bin",
     "Client",
     "Counts",
     "Error",
     "Field",
     "Fields",
+    "Group",
     "Handler",
     "HintWarning",
     "Message",
+    "Pattern",
+    "Patterns",
     "RefusedError",
     "Results",
     "Sent",

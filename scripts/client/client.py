@@ -17,6 +17,7 @@ from .context import stored_context
 from .errors import BrokenStreamError, HintWarning, TruncatedWarning, UnavailableError
 from .keys import new_key, new_keys
 from .messages import BATCH_BYTES, BATCH_MESSAGES, Lookahead, Message, Sent, Value, batches, encoded, message_line
+from .patterns import PATTERNS, PATTERNS_TIMEOUT_S, Patterns
 from .records import KEY, MSG, TIME
 from .search import (
     PAGE_MESSAGES,
@@ -215,7 +216,7 @@ class Client:
         fields: Mapping[str, Value] | None = None,
         **more: Value,
     ) -> Results:
-        """Iterate over the matching messages, the oldest first. A query that matches none may issue a HintWarning.
+        """Iterate over the matching messages, the oldest first. A query with a likely mistake issues a HintWarning.
 
         Args:
             query: such as `status>=500 -host=web-1`.
@@ -254,10 +255,13 @@ class Client:
         matches = self.find(search, limit, on_progress)
 
         def messages() -> Iterator[dict[str, Any]]:
-            yield from stored_context(self.find, matches, context_lines, newest_first=newest_first)
-            if query and matches.hint:
-                warnings.warn(matches.hint, HintWarning, stacklevel=3)
-            elif not matches.count and limit != 0 and more.keys() & {"q", "query"}:
+            found = stored_context(self.find, matches, context_lines, newest_first=newest_first)
+            first = list(itertools.islice(found, 1))
+            if hint := query and matches.hint:  # before the first message, because the caller may stop there
+                warnings.warn(hint, HintWarning, stacklevel=3)
+            yield from first
+            yield from found
+            if not hint and not matches.count and limit != 0 and more.keys() & {"q", "query"}:
                 warnings.warn('pass the query without a name: read("status>=500")', HintWarning, stacklevel=3)
 
         return Results(messages(), matches)
@@ -274,6 +278,9 @@ class Client:
         tz: str = "",
         of: str = "",
         percentiles: Sequence[float] = (),
+        group: str | Sequence[str] = (),
+        sort: str = "",
+        bins: int = 0,
         on_progress: OnProgress | None = None,
     ) -> Counts:
         """Count the matching messages.
@@ -282,15 +289,22 @@ class Client:
             query: such as `level>=warn`.
             since: the start, as for `read`.
             until: the end, which is not included.
-            by: a field whose values are counted, such as `service`; `level` is the normalised level.
-            top: how many of its most frequent values are returned.
+            by: a field whose values are counted, such as `service` or `@shape(path)`; `level` is the normalised level.
+            top: how many groups are returned.
             step: the length of a step, such as `5m` or `1d`; by default the whole range is one step.
             tz: the time zone in which days begin, such as `Europe/Berlin`; by default UTC.
             of: a numeric field whose sum, mean, maximum and percentiles are returned.
             percentiles: such as `[50, 99.9]`.
+            group: instead of `by`, up to 4 dimensions at once, such as `["host", "status"]`.
+            sort: the statistic that chooses and orders the groups, such as `p95`; by default their size.
+            bins: also the distribution of the field `of`, in at most so many bins.
             on_progress: as for `read`.
         """
-        asked = count_parameters(by=by, top=top, step=step, tz=tz, of=of, percentiles=",".join(map(str, percentiles)))
+        names = group if isinstance(group, str) else ",".join(group)
+        percents = ",".join(map(str, percentiles))
+        asked = count_parameters(
+            by=by, group=names, top=top, sort=sort, step=step, tz=tz, of=of, percentiles=percents, bins=bins
+        )
         return Counts.of(self.find_counts({"q": query, **time_parameters(since, until), **asked}, on_progress))
 
     def fields(
@@ -299,6 +313,15 @@ class Client:
         """The fields of the matching messages, or only the field `name`, each with its `top` most frequent values."""
         asked = {"q": query, "top": str(top)} | ({"name": name} if name else {})
         return Fields.of(self.find_fields(asked | time_parameters(since, until)))
+
+    def patterns(
+        self, query: str = "", *, since: Time = "", until: Time = "", new_since: Time = "", top: int = PATTERNS
+    ) -> Patterns:
+        """The `top` kinds of the matching messages; with `new_since`, those that did not occur before that time."""
+        asked = {"q": query, "top": str(top)}
+        if new_since:
+            asked["new_since"] = time_parameters(new_since, "")["from"]
+        return Patterns.of(self.find_patterns(asked | time_parameters(since, until)))
 
     def find(self, query: Parameters, limit: int | None = None, on_progress: OnProgress | None = None) -> Search:
         """As `read`, with the parameters and the JSON objects of `GET /v1/messages`."""
@@ -311,6 +334,10 @@ class Client:
     def find_fields(self, query: Parameters) -> dict[str, Any]:
         """As `fields`, with the parameters and the JSON of `GET /v1/fields`."""
         return self._connection.answer("GET", path_of("fields", query))[0]
+
+    def find_patterns(self, query: Parameters) -> dict[str, Any]:
+        """As `patterns`, with the parameters and the JSON of `GET /v1/patterns`."""
+        return self._connection.answer("GET", path_of("patterns", query), timeout_s=PATTERNS_TIMEOUT_S)[0]
 
     def follow(
         self,

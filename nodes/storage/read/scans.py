@@ -9,6 +9,8 @@ from common import ids
 from common.protocol.messages import (
     COUNTED_VALUES,
     PAGE_MESSAGES,
+    Classified,
+    Classify,
     Count,
     Counted,
     Page,
@@ -21,7 +23,7 @@ from common.protocol.messages import (
 from common.protocol.summaries import SentSummary
 from nodes.storage.log import totals
 from nodes.storage.log.snapshot import Log
-from nodes.storage.read import cuts
+from nodes.storage.read import cuts, unmatched
 from nodes.storage.read.limits import ScanLimits
 from nodes.storage.values import ABOVE_ALL, HOUR_MS
 
@@ -32,7 +34,8 @@ def search(log: Log, request: Read, limits: ScanLimits) -> Page:
 
     began_s = time.perf_counter()
     entries, cursor = pages.scan(log, request, limits)
-    return Page(entries=tuple(entries), next=cursor, node="", cuts=_cuts(log, request, limits, cursor, began_s))
+    page = Page(entries=tuple(entries), next=cursor, node="", cuts=_cuts(log, request, limits, cursor, began_s))
+    return replace(page, unmatched=unmatched.of_page(request, page, limits))
 
 
 def survey(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
@@ -44,19 +47,31 @@ def survey(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
     return replace(reply, cuts=_cuts(log, request, limits, reply.next, began_s))
 
 
+def classify(log: Log, request: Classify, limits: ScanLimits) -> Classified:
+    """The forms of the newest messages that match a search."""
+    from nodes.storage.read import form_counts  # noqa: PLC0415 (imports pyarrow)
+
+    began_s = time.perf_counter()
+    reply = form_counts.scan(log, request, limits)
+    return replace(reply, cuts=_cuts(log, request, limits, reply.next, began_s))
+
+
 def count(log: Log, request: Count, limits: ScanLimits) -> Counted:
     """The steps that have messages, as far as they are counted in time; the service fills in `node`."""
     if request.needs_scan:
         from nodes.storage.read import counts  # noqa: PLC0415 (imports pyarrow)
 
         began_s = time.perf_counter()
-        summaries, cursor = counts.scan(log, request, limits)
+        summaries, histograms, cursor = counts.scan(log, request, limits)
         suggested = _cuts(log, request, limits, cursor, began_s)
     else:
-        (by_step, cursor), suggested = _precomputed(log, request), ()
+        (by_step, cursor), suggested, histograms = _precomputed(log, request), (), []
         summaries = {begin_ms: SentSummary(messages) for begin_ms, messages in by_step.items() if messages}
-    steps = (StepCount(begin_ms, step.messages, step.values[:COUNTED_VALUES]) for begin_ms, step in summaries.items())
-    return Counted(steps=tuple(steps), summaries=tuple(summaries.values()), next=cursor, node="", cuts=suggested)
+    listed = 0 if request.group else COUNTED_VALUES
+    steps = tuple(StepCount(begin_ms, step.messages, step.values[:listed]) for begin_ms, step in summaries.items())
+    sent = tuple(summaries.values())
+    reply = Counted(steps=steps, summaries=sent, histograms=tuple(histograms), next=cursor, node="", cuts=suggested)
+    return replace(reply, unmatched=unmatched.of_steps(request, summaries, cursor, limits))
 
 
 def _cuts(log: Log, request: ScanRequest, limits: ScanLimits, cursor: str | None, began_s: float) -> tuple[str, ...]:

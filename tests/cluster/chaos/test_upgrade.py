@@ -97,7 +97,13 @@ def test_a_cluster_is_upgraded_and_taken_back_without_a_failed_request(tmp_path,
             if earlier != "50c0d90":  # the new facade with old nodes
                 paths = ("/v1/counts?by=level", "/v1/messages?since=&contains=a", "/v1/cluster")
                 assert {200} == {http.call("GET", path).status for path in paths}
-            queries = ("/v1/messages?q=-a", "/v1/counts?of=n", "/v1/fields")  # they need one new node
+            queries = (
+                "/v1/messages?q=-a",
+                "/v1/counts?of=n",
+                "/v1/counts?by=@shape(a)",
+                "/v1/fields",
+                "/v1/patterns",
+            )  # need a new node
             assert all("finish the upgrade" in http.call("GET", path).document["message"] for path in queries)
             mixed.switch("logging-1")  # what the earlier version has written since is not taken for damage
             assert {200} == {http.call("GET", path).status for path in queries}
