@@ -65,6 +65,8 @@ class Middleware:
 
         Raises: see `Origins.check`; MissingError for a path with a slash at its end.
         """
+        if request.path.startswith("/elastic/") and request.path not in self._routes:
+            request.path = request.path.removesuffix("/")  # Elasticsearch allows it, and Fluent Bit sends `_bulk/`
         request.context.route = route = self._routes.get(request.path, _NO_ROUTE)  # until the request is routed
         headers = (request.get_header(name) for name in ("X-Request-ID", "traceparent", "tracestate"))
         request.context.span = tracing.start_request(f"HTTP {request.method}", *headers)

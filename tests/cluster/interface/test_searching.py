@@ -87,6 +87,19 @@ def test_commands_show_hints_and_point_at_syntax_errors(log, name):
     assert (1, ["  日本 ) full", "       ^"]) == (refused.returncode, refused.stderr.splitlines()[-2:])
 
 
+def test_commands_show_extracted_fields_and_what_did_not_fit(log, client):
+    """A hint comes with the matches, too."""
+    query = '"password for root" OR "for guest" OR rhost=1 | extract "for <user> from <ip> "'
+    read, counted = run(log, "read", "--all", "-o", "ndjson", query), run(log, "count", query, "--by", "ip")
+
+    assert 370 == [message["fields"].get("user") for message in objects(read.stdout)].count("root")
+    assert ["10.0.0.7", "370"] in table(counted)
+    assert 90 == client.fields(query).unmatched
+    for ended in (read, counted):
+        assert "note: 90 messages did not fit" in ended.stderr
+        assert "hint: No message has a field rhost" in ended.stderr
+
+
 def test_the_client_has_hints_and_the_position_of_an_error(client):
     """A query that is passed by name is a field, as in earlier releases, which deserves a warning."""
     with pytest.warns(HintWarning, match="level=error"):

@@ -7,7 +7,7 @@ import pytest
 from common import ids
 from common.errors import UnavailableError
 from common.protocol.content import Message
-from common.protocol.messages import PENDING_S, Append, Code, Count, Failure, Read, ReadSince, Survey
+from common.protocol.messages import PENDING_S, Append, Classify, Code, Count, Failure, Read, ReadSince, Survey
 from facade.client.client import OLDER_S
 from tests.support.facade import NODES, MemorySystem
 from tests.support.memory_node import MemoryNode
@@ -106,6 +106,7 @@ def test_an_older_node_refuses_one_request_in_a_while():
         ("messages?position=", ReadSince, NDJSON),
         ("counts?q=x", Count, {}),
         ("fields?q=x", Survey, {}),
+        ("patterns?q=x", Classify, {}),
     ],
 )
 def test_a_scan_continues_at_the_node_that_began_it(system, path, kind, headers):
