@@ -249,6 +249,7 @@ class Feed {
       if (this.missed) {
         this.replace();
       } else {
+        if (!this.pages.count) this.hint = ""; // it explained why nothing matched
         const cursor = this.below?.after ?? ""; // what is older still, such as an import, comes with its page
         this.pages.insert(this.arrived.filter(({ id }) => id >= cursor));
         if (this.pages.shorten(LIVE)) this.below = { after: this.pages.oldest.id };
