@@ -374,7 +374,8 @@ class FileReader(Reader):
     def _take(self, rows: Sequence[int]) -> pa.RecordBatch:
         ordered = sorted(rows)
         parts = [self._whole_group(group).take(within) for group, within in self._by_group(ordered)]
-        taken = pa.concat_batches(parts) if len(parts) > 1 else parts[0]
+        names = parts[0].column_names  # their order depends on which columns were cached
+        taken = pa.concat_batches([part.select(names) for part in parts]) if len(parts) > 1 else parts[0]
         return taken if ordered == rows else taken.take(pc.index_in(pa.array(rows), pa.array(ordered)))
 
     def _by_group(self, rows: Sequence[int]) -> Iterator[tuple[int, pa.Array]]:

@@ -429,6 +429,15 @@ async def test_questions_read_only_the_segments_that_their_indexes_leave(journal
     assert (7_200, 1) == (messages, fields["service"][1]["classified"])
 
 
+async def test_a_page_may_span_row_groups_of_which_only_some_have_cached_texts(journal):
+    """A search for an id caches the texts of one row group."""
+    await searched(journal, Search.of(parse(UUID)))
+
+    found = await searched(journal, Search.of(parse("service=*")), ids.first_id(START_MS + 250 * 2_900))
+
+    assert (1_000, True) == (len(found), journal.secret_id in found)
+
+
 async def test_an_erased_value_leaves_the_index(journal, tmp_path):
     """No answer has it from the commit on, and no section once the file is rewritten."""
 
