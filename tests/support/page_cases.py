@@ -37,7 +37,7 @@ def store_slow_endpoint(url, now):
         }
         [path] = chance.choices(list(endpoints), [30, 25, 25, 12, 8])
         lines.append(
-            f'10.0.{chance.randrange(4)}.{chance.randrange(250)} - - [{time:%d/%b/%Y:%H:%M:%S %z}] '
+            f"10.0.{chance.randrange(4)}.{chance.randrange(250)} - - [{time:%d/%b/%Y:%H:%M:%S %z}] "
             f'"GET {path} HTTP/1.1" {chance.choices([200, 404, 502], [96, 3, 1])[0]} {chance.randrange(200, 9_000)} '
             f'"-" "curl/8.5.0" rt={endpoints[path] * chance.lognormvariate(0, 0.2):.3f}'
         )

@@ -103,11 +103,17 @@ def test_errors_have_a_position_and_empty_results_a_hint(page, log):
     expect(texts(page)).to_have_count(0)
     search(page, "rhost=10.0.0.7")
     expect(page.locator(".hint")).to_contain_text("No message has a field rhost")
-    expect(live(page)).to_have_text("Live")
-    post(log, {"msg": "now it has", "fields": {"rhost": "10.0.0.7"}})
-    expect(page.locator(".hint")).to_have_count(0)
     search(page, "timeouterror")
     expect(page.locator(".value:first-child mark")).to_have_text(["TimeoutError"] * 3)
+    expect(page.locator(".hint")).to_have_count(0)
+
+
+def test_the_hint_of_an_empty_result_goes_when_a_match_arrives(page, log):
+    """It would no longer be true."""
+    page.goto(url(log, q="late_field=1"))
+    expect(page.locator(".hint")).to_contain_text("No message has a field late_field")
+    post(log, {"msg": "now it has", "fields": {"late_field": 1}})
+    expect(texts(page)).to_have_text(["now it has"])
     expect(page.locator(".hint")).to_have_count(0)
 
 
