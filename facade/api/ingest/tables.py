@@ -10,7 +10,7 @@ from typing import Self
 
 from common import times
 from common.lines.timestamps import EARLIEST_NS, Timestamps
-from common.query.levels import NAMES, level_fields
+from common.query.levels import NAMES, level_fields, level_of
 
 TITLE_LINES = 10  # limit on the lines above the header
 COLUMNS = 2_000  # limit on the cells of a row; the last one has the rest
@@ -30,6 +30,7 @@ _LEVELS = ("status", "leveldisplayname", "entrytype", "severitylevel", "detected
 _NAME = re.compile(r"(?:[@_#$]*+[^\W\d][\w.@/()\[\]%#-]*+(?: [\w./()\[\]%#-]++){0,4}|#)?")
 _INTEGER = re.compile(r"0|-?[1-9][0-9]{0,14}")
 _CLOCK = re.compile(r"\d\d?:\d\d")
+_TIME = re.compile(r"\d[-/.:]\d|\d{9}")
 _QUOTED = r' *+"((?:[^"]++|"")*+)'
 
 
@@ -69,7 +70,8 @@ class Table:
             separator = max(SEPARATORS, key=line.count)
             if 0 < line.count(separator) < COLUMNS and len(line) < COLUMNS * 50:
                 table = cls(line, separator, timestamps, named)
-                if table._is_header_of(lines[index + 1 : index + 1 + TITLE_LINES]):
+                rows = lines[index + 1 : index + 1 + TITLE_LINES]
+                if (rows or not index) and table._is_header_of(rows):
                     return index, table
         return None
 
@@ -94,17 +96,20 @@ class Table:
             yield from self._objects(line)
 
     def _is_header_of(self, lines: Sequence[str]) -> bool:
-        """A header has only names, some of them usual ones, and rows that fit it."""
+        """A header has only names, some of them usual ones, and a row with a time or a level in its column."""
         if not all(map(_NAME.fullmatch, self._names)):
             return False
-        if self._text is not None and self._time is not None:
-            return True
         rows = [self._cells(line) for line in lines if line.strip(f" {self._separator}")]
+        if self._text is not None and self._time is not None:
+            if not rows or self._ends_in_quotes(lines[0]):
+                return True  # the first time has not been read yet
+            return any(_TIME.search(cell) for row in rows for cell in row[self._time :])
         if not rows or len(rows[0]) < len(self._names):
             return False
         if self._time is not None:
-            return bool(re.search(r"\d[-/.:]\d|\d{9}", rows[0][self._time]))
-        return self._text is not None and (self._level is not None or bool(level_fields(tuple(self._names))))
+            return bool(_TIME.search(rows[0][self._time]))
+        levels = [self._names.index(name) for name, _ in level_fields(tuple(self._names))] or [self._level]
+        return self._text is not None and levels[0] is not None and bool(level_of("", {"level": rows[0][levels[0]]}))
 
     def _matches(self, row: str) -> Iterator[re.Match[str]]:
         position = 0

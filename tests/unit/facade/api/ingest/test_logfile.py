@@ -186,10 +186,14 @@ def test_a_stray_quote_swallows_no_rows(http, monkeypatch, limit, last):
 
 @pytest.mark.parametrize(
     "log",
-    ["Starting, please wait\nDone, bye", "retrying, time\nfailed, again", "error, message\na, b", "a,b,c\n1,2,3"],
+    [
+        *("Starting, please wait\nDone, bye", "retrying, time\nfailed, again", "error, message\na, b", "a,b,c\n1,2,3"),
+        *("up\nChecking date, time, message\na, b, c", "importing\nid,date,text\n5 rows, 3 skipped"),
+        *("got event, status, line\na, b, c", "columns are\ntime,message"),
+    ],
 )
 def test_commas_do_not_make_a_table(http, log):
-    """A header has the usual names."""
+    """A header has the usual names, and rows that fit them."""
     post(http, log)
 
     assert log.splitlines() == texts(http)
