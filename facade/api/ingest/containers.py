@@ -16,13 +16,11 @@ from facade.api.ingest.records import line_of
 STREAMS = 16  # limit on the streams with an unfinished line
 JSON_BYTES = 1_048_576  # limit on a line of JSON that is joined; any other is split before it would be truncated
 DOCKER_PIECE = 16_384  # bytes, after which Docker splits a line
-CRASH_GAP_NS = 10**9  # a runtime prints a crash at once, so a later line is not part of it
+TRACE_GAP_NS = 10**9  # a crash or a stack trace is printed at once, so a later line is not part of it
 
 _CRI = re.compile(r"(\d{4}-\d\d-\d\dT[\d:.]++(?:Z|[+-]\d\d:\d\d)) (stdout|stderr) ([PF])(?: |$)")
 _PIECE = "\0piece"  # marks the pieces in a CRI file; unlike the tags of Fluent Bit, it is not stored
-_OF_LINE = frozenset(
-    ("log", "message", "time", "date", "logtag", "_p", _PIECE)
-)  # the other members identify the stream
+_OF_LINE = frozenset(("log", "message", "time", "date", "logtag", "_p", _PIECE))  # the others identify its stream
 
 Line = dict[str, Any]
 
@@ -120,15 +118,22 @@ class ContainerLines:
 
     def _join(self, line: Line, text: str) -> Iterator[Line]:
         stream = _stream(line)
-        is_same = stream == self._stream
-        if not is_same or (self._joiner.is_joining and self._waiting and _is_later(line, self._waiting[-1])):
+        if stream != self._stream or (self._waiting and self._is_later(line)):
             yield from self.pause()
         self._stream = stream
         if text.strip():
             self._waiting.append(line)
-        elif not is_same:
-            yield line  # it may be an event with data of its own
+        elif not self._waiting:
+            yield line  # it is part of no entry, and may be an event with data of its own
         yield from self._lines_of(self._joiner.add(text))
+
+    def _is_later(self, line: Line) -> bool:
+        """Without times, a stack trace goes on, but not a crash, which would take any line."""
+        try:
+            now_ns, before_ns = map(_time_ns, (line, self._waiting[-1]))
+        except (KeyError, ValueError, OverflowError):
+            return self._joiner.is_joining
+        return now_ns - before_ns > TRACE_GAP_NS
 
     def _lines_of(self, entries: Iterable[LogEntry]) -> Iterator[Line]:
         """The first line of each entry, with the text of all."""
@@ -157,9 +162,5 @@ def _stream(line: Line) -> Line:
     return {name: value for name, value in line.items() if name not in _OF_LINE}
 
 
-def _is_later(line: Line, previous: Line) -> bool:
-    try:
-        now_ns, before_ns = (times.ns_of_text(str(each.get("time") or each["date"]), UTC) for each in (line, previous))
-    except (KeyError, ValueError, OverflowError):
-        return True
-    return now_ns - before_ns > CRASH_GAP_NS
+def _time_ns(line: Line) -> int:
+    return times.ns_of_text(str(line.get("time") or line["date"]), UTC)
