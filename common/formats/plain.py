@@ -12,10 +12,13 @@ from typing import Any
 from common import times
 
 LINE_CHARACTERS = 65_536  # a longer line is only text, which bounds the time that one line takes
+# The start of a statement, or of its conditions. What follows is data. Blanks are escaped for verbose patterns.
+SQL = re.compile(r"\b(?:SELECT|WHERE|INSERT\ INTO|UPDATE\ \S++\ SET|statement:)(?:\s|\Z)")
 
 _QUOTED = r'[^"\\]*+(?:\\.[^"\\]*+)*+'
 _ACCESS = re.compile(
-    r"(?:(?P<vhost>[\w.:*\[\]-]++) (?!- ))?(?P<client>[\w.:%-]++) (?:-|\w++(?= \S+ \[)) "
+    r"(?:(?P<vhost>[\w.:*\[\]-]++) (?!- ))?(?P<client>[\w.:%-]++|\[[\w.:%]++\])"
+    r"(?:, ?[\w.:]++)*+ (?:-|\w++(?= \S+ \[)) "  # X-Forwarded-For lists proxies after the client
     r'(?P<user>-|""|[^"]{1,256}?) '  # the visitor chooses it, but cannot write a quote: the last time is the server's
     r"\[(?:(?P<minute>\d\d/\w{3}/\d{4}:\d\d:\d\d):(?P<second>[0-5]\d)(?P<offset> [+-]\d{4})"
     r"|(?P<time>\d[\w/:.,+ -]{15,40}))\] "
@@ -24,16 +27,17 @@ _ACCESS = re.compile(
     rf'(?: "(?P<referer>{_QUOTED})" "(?P<agent>{_QUOTED})")?(?P<rest>[ \t].*)?',
     re.ASCII,
 )
-_NAME = r"[A-Za-z_@][\w.@/-]{0,99}+"
+_NAME = r"[A-Za-z_@\xc0-\U0010ffff][\w.@/#\xc0-\U0010ffff-]{0,99}+"
 _PAIR = (  # its groups are the name, and the value as one of: an integer, a fraction, a plain text, a word, any text
     rf"({_NAME})=(?:(0|-?[1-9]\d{{0,14}}+)(?!\S)|(-?(?:0|[1-9]\d{{0,14}}+)\.\d{{1,15}}+)(?!\S)"
     rf'|"([^"\\]*+)"|(?!")(\S*+)|"({_QUOTED})")'
 )
 _PAIRS = re.compile(rf"{_PAIR}(?:\s++|\Z)|.++", re.ASCII | re.DOTALL)  # anything else has no name
+_PAIRS_AND_FLAGS = re.compile(rf"(?:{_PAIR}|({_NAME}))(?:\s++|\Z)|.++", re.ASCII | re.DOTALL)
 _TRAILING = re.compile(rf'{_PAIR}|(?:[^\s"]++|"{_QUOTED}"?)++', re.ASCII)
-_STARTS_WITH_PAIR = re.compile(f"{_NAME}=", re.ASCII)
+STARTS_WITH_PAIR = re.compile(rf'{_NAME}=(?![^\s"]*+(?<=,))', re.ASCII)  # a=1, b=2 is rather SQL or a sentence
 _NOT_A_QUANTITY = re.compile(r"(?:version|(?<![a-z])(?:v|ver|release|id))\Z", re.IGNORECASE)  # 1.10 is not 1.1
-_LEVEL_NAME = re.compile("level|lvl|severity|priority|@l", re.IGNORECASE)
+_LEVEL_NAME = re.compile("level|lvl|severity|priority|@l|^(?:s|at)$", re.IGNORECASE)
 _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
 _ESCAPED = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\"}
 _BOOLEANS = {"true": True, "false": False}
@@ -49,7 +53,7 @@ def access_line(line: str) -> tuple[dict[str, Any], int | str] | None:
     vhost, client, user, minute, second, offset, time, method, path, status, size, referer, agent, rest = match.groups()
     fields: dict[str, Any] = {  # None is not stored; lines that have the same names are encoded faster
         "vhost": vhost,
-        "client": client,
+        "client": None if client == "-" else client.strip("[]"),
         "user": None if user in ("-", '""') else user,
         "method": method,
         "path": path or None,
@@ -69,11 +73,18 @@ def access_line(line: str) -> tuple[dict[str, Any], int | str] | None:
 
 
 def logfmt_line(line: str) -> dict[str, Any] | None:
-    """The fields of a line that consists of two or more `name=value`; None for any other line."""
-    if len(line) > LINE_CHARACTERS or not _STARTS_WITH_PAIR.match(line):
+    """The fields of a line that consists of two or more `name=value`; None for any other line.
+
+    A name without a value is true, but only beside a quoted `msg`. Elsewhere it is rather a word of a sentence.
+    """
+    if len(line) > LINE_CHARACTERS or not STARTS_WITH_PAIR.match(line):
         return None
     pairs = _PAIRS.findall(line)
-    return _fields_of(pairs) if len(pairs) > 1 and pairs[-1][0] else None
+    if pairs[-1][0]:
+        return _fields_of(pairs) if len(pairs) > 1 else None
+    if 'msg="' not in line or not any((parts := _PAIRS_AND_FLAGS.findall(line))[-1]):
+        return None
+    return _fields_of([(flag, "", "", "", "true", "") if flag else tuple(pair) for *pair, flag in parts])
 
 
 def _fields_of(pairs: list[tuple[str, ...]]) -> dict[str, Any]:

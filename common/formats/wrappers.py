@@ -19,21 +19,26 @@ TIME_NAMES = (
     *("timereported", "__REALTIME_TIMESTAMP", "ISODATE", "timeMillis", "eventTime", "time_iso8601", "time_local"),
     *("instant", "datetime", "date", "DATE", "Date", "created", "asctime", "dt", "t"),
 )
+LOGFMT_TIME_NAMES = tuple(name for name in TIME_NAMES if name != "created")  # there it is that of a file or an order
 # Applications log what their visitors have sent under these names, so such a text is not read as a line of a log.
 DATA_NAMES = frozenset(("text", "body", "@mt", "MessageTemplate"))
 LAYERS = 4  # limit on the wrappers around a message, such as a shipper's, Docker's and the application's
 
 _TIME = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,9})?(?:Z|[+-]\d\d:\d\d)"
 _SYSLOG_TIME = r"[A-Z][a-z]{2} [ \d]\d \d\d:\d\d:\d\d(?:\.\d+)?|\d{4}-\d\d-\d\dT[\d:.]+(?:Z|[+-][\d:]+)"
-# What is put before a line: by syslog and journalctl; by Docker Compose; by CRI runtimes, or `logs --timestamps`.
+# What is put before a line.
 PREFIX = re.compile(
-    rf"(?:(?:{_SYSLOG_TIME}) (?P<host>[\w.-]+) (?P<program>[\w./-]+)(?:\[\d+\])?: |(?P<container>[\w.-]+) +\| )?"
-    rf"(?:(?P<time>{_TIME}) (?:(?P<stream>stdout|stderr) [FP] )?)?",
+    rf"(?:(?:{_SYSLOG_TIME}) (?:(?P<host>[\w.-]+) (?P<program>[\w./-]+)(?:\[\d+\])?"  # by syslog and journalctl
+    r"|(?:heroku|app)\[(?P<process>[\w.-]+)\]): "  # by Heroku
+    r"|(?P<container>[\w.-]+) +\| )?"  # by Docker Compose
+    rf"(?:(?P<time>{_TIME}) (?:(?P<stream>stdout|stderr) [FP] )?"  # by CRI runtimes, or `logs --timestamps`
+    r"|\d{4}[-/]\d\d[-/]\d\d \d\d:\d\d:\d\d(?:[.,]\d+)? )?",  # by simple loggers, such as Go's
     re.ASCII,
 )
+_LEVELS = frozenset(("trace", "debug", "info", "notice", "warn", "warning", "error", "critical", "fatal"))
 # A pattern, also for RE2, that finds at least the lines that `unwrapped` changes.
 MAY_WRAP = (
-    r"^" + re.sub(r"\?P<\w+>", "?:", PREFIX.pattern) + r"(?:\s*\{|std(?:out|err) |(?:[\w.@/-]+=.*)?(?:msg|message)=)"
+    r"^" + re.sub(r"\?P<\w+>", "?:", PREFIX.pattern) + r"(?:\s*\{|std(?:out|err) |(?:[^\s=]+=.*)?(?:msg|message)=)"
 )
 _may_wrap = re.compile(MAY_WRAP, re.ASCII).match
 _decode = json.JSONDecoder(strict=False).decode
@@ -65,10 +70,11 @@ def unwrapped(line: str) -> tuple[str, dict[str, Any]]:
 
 
 def split_prefix(line: str) -> tuple[str, dict[str, str]]:
-    """A line without its PREFIX, and the parts of that by name."""
+    """A line without its PREFIX, and the parts of that by name. A level, as in `ERROR | x`, is part of no prefix."""
     if line[:1] == "{" or not (match := PREFIX.match(line)) or not match.end():
         return line, {}
-    return line[match.end() :], {name: part for name, part in match.groupdict().items() if part}
+    parts = {name: part for name, part in match.groupdict().items() if part}
+    return (line[match.end() :], parts) if _LEVELS.isdisjoint(map(str.lower, parts.values())) else (line, {})
 
 
 def text_name(members: Mapping[str, object]) -> str:

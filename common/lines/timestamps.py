@@ -7,6 +7,7 @@ from contextlib import suppress
 from datetime import UTC
 
 from common import times
+from common.zones import zone_of
 
 EARLIEST_NS = 10**17  # 1973; an earlier time comes from a clock that was never set
 AHEAD_NS = 86_400 * 10**9  # a time without a year may be this far ahead, because its zone may be wrong
@@ -22,7 +23,7 @@ _ABBREVIATIONS = (  # of zones; they have one meaning, unlike CST, IST or PST
     "CET+01 CEST+02 EET+02 EEST+03 MSK+03 HKT+08 JST+09 KST+09 AEST+10 AEDT+11 NZST+12 NZDT+13 "
     "EDT-04 EST-05 MDT-06 MST-07 PDT-07"
 )
-_ZONES = {zone[:-3]: zone[-3:] for zone in _ABBREVIATIONS.split()}
+ZONES = {zone[:-3]: zone[-3:] for zone in _ABBREVIATIONS.split()}
 _SOURCE = (  # what a tool puts before the lines of a program
     r"(?:[\w.-]++ ++\| "  # Docker Compose
     r"|\[[A-Za-z][\w./-]*+\] ++(?:\d++ ++- )?"  # [GIN], [Nest] 7 - and `kubectl logs --prefix`
@@ -43,11 +44,12 @@ _BEFORE = (
 _LEADING = re.compile(
     f"{_BEFORE}(?:"
     rf"(?P<date>\d{{4}}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.]\d{{4}})(?:[Tt_\t-]| - |,?  ?)"
-    rf"(?P<clock>{_CLOCK}{_OFFSET})(?: (?P<zone>{'|'.join(_ZONES)})\b)?"
+    rf"(?P<clock>{_CLOCK}{_OFFSET})(?: (?P<zone>{'|'.join(ZONES)})\b)?"
     rf"|(?P<whole>(?:\d\d?[ /-]{_MONTH}[ /-]|{_MONTH} +\d\d?,? )\d{{4}},?(?:[ :]| @ ){_CLOCK}{_OFFSET}"
     rf"|{_MONTH} +\d\d? {_CLOCK}{_OFFSET} (?:19|20)\d\d(?![\w.:-]\w)\b"
     rf"|\d{{8}}T\d{{6}}(?:\.\d{{1,9}})?{_OFFSET}"
     r"|1\d{9}\.\d{3,9}\b)"  # seconds since 1970; an integer could be anything
+    r"(?: (?P<region>(?:A[a-z]++|Europe|Indian|Pacific)/[\w/+-]++)\])?"  # PHP names its zone
     rf"|(?P<day>{_MONTH} +\d\d?) (?P<of_day>{_CLOCK})(?![\d:]| [A-Z]{{3,4}} \d{{4}})"
     rf"|[IWEF](?P<klog>\d{{4}}) (?P<of_klog>{_CLOCK})"
     r"|[IWEF]?(?P<compact>20\d{6})[ _-](?P<of_compact>\d\d?:\d\d?:\d\d?)(?::(?P<ms>\d{1,3})\b|(?P<fraction>[.,]\d+))?"
@@ -89,12 +91,13 @@ class Timestamps:
         if match["date"]:
             clock = match["clock"]
             if match["zone"] and not re.search("[-+ZUG]", clock):
-                clock += _ZONES[match["zone"]]
+                clock += ZONES[match["zone"]]
             with suppress(ValueError):  # most need no rewriting
                 return times.ns_of_text(f"{match['date']}T{clock}", self.zone)
             return times.ns_of_text(f"{_iso_date(match['date'])}T{_iso_clock(clock)}", self.zone)
         if whole := match["whole"] or match["seconds"]:
-            return times.ns_of_text(re.sub(r"(?<=:\d\d),", ".", whole.replace(" @", "")), self.zone)
+            zone = zone_of(match["region"]) if match["region"] else self.zone
+            return times.ns_of_text(re.sub(r"(?<=:\d\d),", ".", whole.replace(" @", "")), zone)
         if day := match["compact"]:
             clock = ":".join(part.zfill(2) for part in match["of_compact"].split(":"))
             clock += (match["fraction"] or f".{match['ms'] or '':0>3}") + match["offset"]

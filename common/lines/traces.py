@@ -12,6 +12,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
+from common.formats.plain import SQL
 from common.lines.timestamps import Timestamps
 
 HELD_LINES = 50  # limit on the lines that are held back in a log without times
@@ -71,7 +72,7 @@ _IN_ERROR = (_After.PYTHON_ERROR, _After.JAVA_ERROR)
 _START_CHARACTERS = 300  # of a line are matched, which bounds the time that a pattern takes
 
 _RECORD = re.compile(  # JSON, logfmt, or an access line
-    r'(?:[\w.-]++ ++\| )?\{\s*"|\[\s*\{\s*"|[a-z_@][\w.-]*+=(?:"(?:[^"\\]|\\.)*+"|\S*+) ++[\w.@-]++='
+    r'(?:[\w.-]++ ++\| )?\{\s*"|\[\s*\{\s*"|[a-z_@][\w.-]*+=(?:"(?:[^"\\]|\\.)*+"|\S*+(?<!,)) ++[\w.@-]++='
     r'|\S[^"]*+"[A-Z]{3,7} \S++ HTTP/[\d.]++" \d|\S++ (?:\S++ ){2,3}\[\d\d/\w{3}/\d{4}:'
 )
 _UNREAD_TIME = re.compile(  # a timestamp that is ambiguous, incomplete, or after an unknown word
@@ -145,6 +146,8 @@ class EntryJoiner:
                 self._bytes += size
             return []
         start = line[:_START_CHARACTERS] if line.isascii() and "\x1b" not in line else _start(line)
+        if self.is_joining and start.startswith(("  ", "\t")) and self._lines and not self._lines[0][0].isspace():
+            return self._add_undated(line, start, size)  # a time in an indented line is a value
         time_ns = self._timestamps.leading(start) if self._timestamps and start[:1] != "{" else None
         if time_ns is None:
             if ('"' in start or "=" in start or "[" in start) and _RECORD.match(start):
@@ -246,7 +249,8 @@ def _is_unlogged_error(entry: list[str], lines: list[str], level_of: LevelOf) ->
         return False
     if _LOGGED_STACK.match(_start(lines[0])):
         return any(line.endswith(", in <module>") for line in lines[1:2])  # it has reached the top of the program
-    return level_of("\n".join(lines), {}) in ("error", "fatal")
+    statement = "SELECT " if SQL.search(_start(entry[0])) else ""  # in the rest of one, only a stack gives a level
+    return level_of(statement + "\n".join(lines), {}) in ("error", "fatal")
 
 
 def _without_blank_ends(lines: list[str]) -> list[str]:

@@ -4,7 +4,7 @@ import functools
 import re
 from collections.abc import Mapping
 
-from common.formats.plain import access_line
+from common.formats.plain import SQL, access_line
 from common.formats.wrappers import MAY_WRAP, split_prefix, unwrapped
 
 LEVELS = TRACE, DEBUG, INFO, WARN, ERROR, FATAL = ("trace", "debug", "info", "warn", "error", "fatal")
@@ -57,6 +57,7 @@ _LEVEL = rf"""
     | :(?:\d\d[\d.,Z]*+)?\ ((?i:{_WORDS}))(?::\ |\ \ )               # 08:00:00Z error: x, sshd[7]: error: x
     | \t((?i:{_WORDS}))\t
     | "(?i:(?:log[._]?)?level|lvl|severity)":\ ?"?(\w+)              # "level":"warn"
+    | \b(trce|dbug|fail|crit):\ [\w.]++\[\d++\]                      # .NET
     | \.({_WORDS}):                                                  # app.ERROR:
     | (?=[A-Zls])(?<![\w/.=])(?:
         (?!TRACE\ /)({_WORDS}|DBG|INF|WRN|ERR|FTL)(?![\w/=]|\.\w)    # ERROR, but not ERROR_CODE or an HTTP method
@@ -71,7 +72,7 @@ _STEP = r"""
     | (?:[Uu]ser(?:name)?|state|status|for|from|to|is):?\ \w++(?!:)  # Invalid user ERROR
     | (?:STATEMENT|DETAIL|HINT|CONTEXT|QUERY):\ \ (?s:.*)            # PostgreSQL repeats what it was sent
     | \w++(?:\ =\ \w++|=\{[^}]*+|=\[[^\]]*+|\ )?
-    | "(?!log")\w++":\ ?\{[^}]*+                                     # a nested object
+    | "(?!log")[\w.-]++":\ ?[\[{](?:[^][{}]++|[\[{](?:[^][{}]++|[\[{][^]}]*+[]}]?)*+[]}]?)*+  # a nested value
     | "(?:[^"\\]++|\\.)*+"?
     | '(?<!\w')[^']*+'?
     | /(?<![\w.]/)[^\s\]]*+                                          # a path
@@ -79,8 +80,11 @@ _STEP = r"""
     | \[\d\d/\w{3}/\d{4}:[^\]]*+\]\ "(?s:.*)                         # the rest of an access line
     | (?s:.)
 """
-_ACCESS = r"(?:\S++\ )?[\w%-]*+[.:][\w.:%-]++\ -\ [^\"]*?\[\d\d/\w{3}/\d{4}:"  # even its user is a visitor's text
-_IN_TEXT = re.compile(f"{_AT_START} | (?!{_ACCESS}) (?>{_STEP})*? (?:{_LEVEL})", re.VERBOSE)
+_ACCESS = r"""
+      (?:\S++\ )?[\w%-]*+[.:][\w.:%-]++\ -\ [^\"]*?\[\d\d/\w{3}/\d{4}:  # even its user is a visitor's text
+    | [\d-]{10}\ [\d:]{8}\ (?:W3SVC\d++\ (?:\S+\ )??)?[\da-f]*+[.:][\da-f.:%]++\ [A-Z]{3,7}\ /  # IIS quotes nothing
+"""
+_IN_TEXT = re.compile(f"{_AT_START} | (?!{_ACCESS}) (?>{SQL.pattern}(?s:.*) | {_STEP})*? (?:{_LEVEL})", re.VERBOSE)
 _OF_PROGRAMS = {"LOG": INFO, "Parse": FATAL, "Deprecated": WARN}  # words that are no level elsewhere
 # How runtimes start the report of a crash, which has no level of its own.
 _FATAL_START = (
@@ -99,7 +103,7 @@ CRASH_CHARACTERS = 2_000  # of a text are searched for a stack frame
 
 # An RE2 pattern that finds at least the same texts, so that scans can rule out most others without Python.
 MAY_NAME_LEVEL = (
-    rf"^(?:[IWEF<]\d|\d\d-\d\d |{_FATAL_START}|{_ERROR_START})|[\x1b\n]|DBG|INF|WRN|FTL|LOG:|PHP "
+    rf"^(?:[IWEF<]\d|\d\d-\d\d |{_FATAL_START}|{_ERROR_START})|[\x1b\n]|DBG|INF|WRN|FTL|LOG:|PHP |trce|dbug|fail: "
     rf"|(?i:{_WORDS}|err|crit|alert|emerg|level|lvl|severity)|{MAY_WRAP}"
 )
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
@@ -152,4 +156,5 @@ def _level_of_value(value: str, kind: str) -> str:
     value = _COLOUR.sub("", value).strip().lower().removesuffix(".0")
     if value.isdecimal():
         return _FIELDS[kind].get(int(value), "")
-    return NAMES.get(value.removeprefix("severity_number_").rstrip("12345"), "")  # OpenTelemetry has ERROR2
+    name = value.removeprefix("severity_number_").rstrip("12345")  # OpenTelemetry has ERROR2
+    return NAMES.get(name.removesuffix("+"), "")  # and Go ERROR+2

@@ -8,27 +8,29 @@ from typing import Any
 
 from common import times
 from common.formats.wrappers import TIME_NAMES
-from common.lines.timestamps import Timestamps
+from common.lines.timestamps import ZONES, Timestamps
 
 CLOCK_NAMES = ("time", "Time", "TIME", "clock", "timestamp", "ts")  # of a time of day whose date is another member
 ZONE_NAMES = ("tz", "timezone")
 
 _SECONDS = {"epochSecond": "nanoOfSecond", "seconds": "nanos", "secs_since_epoch": "nanos_since_epoch"}
 _USUAL_TIME = re.compile(r"20\d\d-\d\d-\d\d[T ]\d\d:[\d:.,]++(?:Z|[+-]\d\d:?\d\d)?")  # the pipeline converts these
-_DATE = re.compile(r"\d{1,4}[-/.]\w{1,3}[-/.]\d{1,4}")
+_DATE = re.compile(r"\d{1,4}[-/. ]\w{1,9}[-/. ]\d{1,4}|[A-Za-z]{3,9} \d\d?,? \d{4}|20\d{6}")
 _CLOCK = re.compile(r"\d\d?:\d\d")
 _OFFSET = re.compile(r"Z|UTC|GMT|[+-]\d\d:?\d\d")
-_EXACT = re.compile(r"\d{9}|.*?:\d\d[\d.,]*+ ?(?:[Zz]\b|UTC|GMT|[+-]\d\d)")
+_EXACT = re.compile(rf"\d{{9}}|.*?:\d\d[\d.,]*+ ?(?:[Zz]\b|UTC|GMT|[+-]\d\d|(?:{'|'.join(ZONES)})\b)")
 _SINCE_NS = times.SINCE_S * 10**9
 
 
-def time_in(members: Mapping[str, Any], timestamps: Timestamps) -> tuple[tuple[str, ...], Any, Any]:
-    """The first time that a record holds. A duration or a date of birth is none.
+def time_in(
+    members: Mapping[str, Any], timestamps: Timestamps, names: tuple[str, ...] = TIME_NAMES
+) -> tuple[tuple[str, ...], Any, Any]:
+    """The first time that a record holds under one of the names. A duration or a date of birth is none.
 
     Returns:
         The names of its members, the time as `LogRecord` takes it, and as it is written; no names if there is none.
     """
-    for name in filter(members.get, TIME_NAMES):
+    for name in filter(members.get, names):
         written = members[name]
         if type(written) is str and timestamps.zone is UTC and _USUAL_TIME.fullmatch(written):
             return (name,), written, written

@@ -97,7 +97,7 @@ class Inference:
         if isinstance(record := record_of(value, _shape(text_name, *time_names[:1])), LogRecord):
             record.time = time
             if time_names:
-                record.dated = Dated.LOGGED if self.time_field else Dated.by(time_names[0])
+                record.dated = Dated.LOGGED if self.time_field else Dated.by(time_names[0], value)
             if time_names[1:]:
                 record.fields = {name: member for name, member in record.fields.items() if name not in time_names}
             if text_name in ("", self.msg_field) or text_name in wrappers.DATA_NAMES or not value[text_name]:

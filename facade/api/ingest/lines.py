@@ -13,8 +13,18 @@ from itertools import groupby
 from typing import Any
 
 from common.config import Limits
-from common.formats.plain import access_line, logfmt_line
-from common.formats.wrappers import DATA_NAMES, LAYERS, PREFIX, hoisted, logfmt_text_name, split_prefix, text_name
+from common.formats.plain import STARTS_WITH_PAIR, access_line, logfmt_line
+from common.formats.wrappers import (
+    DATA_NAMES,
+    LAYERS,
+    LOGFMT_TIME_NAMES,
+    PREFIX,
+    TIME_NAMES,
+    hoisted,
+    logfmt_text_name,
+    split_prefix,
+    text_name,
+)
 from common.lines.timestamps import Timestamps
 from common.protocol.search import NAME_CHARACTERS
 from common.query import levels
@@ -30,12 +40,12 @@ SAME_TIME_NS = 1_000_000  # a member that is closer to the time of its record sa
 CHECKPOINT_CHARACTERS = 1_000  # a longer line may take long, so others get a turn after it
 
 _MAY_HAVE_FIELDS = re.compile(
-    rf'{PREFIX.pattern}(?:\s*+\{{|[\w.@/-]++=|stdout |stderr )|[^"]*+(?:(?<=\] )"|""\ \[)', re.ASCII
+    rf'{PREFIX.pattern}(?:\s*+\{{|{STARTS_WITH_PAIR.pattern}|stdout |stderr )|[^"]*+(?:(?<=\] )"|""\ \[)', re.ASCII
 )
 _MONGODB = {"F": levels.FATAL, "E": levels.ERROR, "W": levels.WARN, "I": levels.INFO, "D": levels.DEBUG}
 _POSTGRESQL = levels.NAMES | {"log": levels.INFO}
 _DATADOG = frozenset(("emergency", "alert", "critical", "error", "warn", "warning", "notice", "info", "debug"))
-_LEVEL_HINTS = ("s", "error_severity", "PRIORITY")
+_LEVEL_HINTS = ("s", "error_severity", "PRIORITY", "dyno")
 
 
 class LineReader:
@@ -89,7 +99,7 @@ class LineReader:
         if pairs := logfmt_line(line):
             if name := logfmt_text_name(pairs):
                 del pairs[name]
-            names, time, _ = time_in(pairs, self._timestamps)
+            names, time, _ = time_in(pairs, self._timestamps, LOGFMT_TIME_NAMES)
             if len(names) == 1 and not _may_have_level(pairs):
                 del pairs[names[0]]
                 return pairs, time, names[0]
@@ -102,8 +112,10 @@ class LineReader:
             text = self._unwrap(record)
             if len(record.text) > CHECKPOINT_CHARACTERS:
                 checkpoint()
-        if not record.time and (time_ns := self._timestamps.leading(text)):
-            record.time = time_ns
+        if not record.time:
+            leading = self._timestamps.leading
+            time = (text is not record.text and leading(record.text)) or leading(text) or record.nearby_time
+            record.time = time or record.time
         if _may_have_level(record.fields) and (level := _level_in(record, text)):
             record.fields = {**record.fields, "level": level}
         return record
@@ -127,24 +139,24 @@ class LineReader:
                 self._add(record, prefix | fields)
             elif pairs := logfmt_line(first):
                 text = pairs.pop(name) if (name := logfmt_text_name(pairs)) else text
-                self._take_members(record, prefix | pairs)
+                self._take_members(record, prefix | pairs, LOGFMT_TIME_NAMES)
             elif isinstance(members := json_in(rest), dict):
                 name = text_name(hoisted(members))
                 inner = line_of(members.pop(name)) if name and members[name].strip() else ""
                 if reading in (Reading.SPLIT, Reading.DOCKER) and rest is text:
                     record.text = inner or (line_of(json_in(rest)) if reading is Reading.DOCKER else text)
-                self._take_members(record, prefix | members)
+                self._take_members(record, prefix | members, TIME_NAMES)
                 text, reading = inner or text, Reading.KEEP
                 if inner and name not in DATA_NAMES:
                     continue
             break
         return text
 
-    def _take_members(self, record: LogRecord, members: dict[str, Any]) -> None:
-        names, time, written = time_in(members, self._timestamps)
+    def _take_members(self, record: LogRecord, members: dict[str, Any], time_names: tuple[str, ...]) -> None:
+        names, time, written = time_in(members, self._timestamps, time_names)
         if names:
             may_be_other_event = names[0] == "created" and record.time
-            is_taken = not may_be_other_event and self._take_time(record, time, written, Dated.by(names[0]))
+            is_taken = not may_be_other_event and self._take_time(record, time, written, Dated.by(names[0], members))
             if is_taken or abs(ns_of(time) - ns_of(record.time)) < SAME_TIME_NS:
                 for name in names:
                     del members[name]
@@ -214,6 +226,8 @@ def _level_in(record: LogRecord, text: str) -> str:
         level = _POSTGRESQL.get(severity.lower().rstrip("12345"), "")
     elif isinstance(letter := fields.get("s"), str) and "c" in fields and "ctx" in fields:
         level = _MONGODB.get(letter.rstrip("12345"), "")
+    elif "dyno" in fields and fields.get("at") in ("info", "warning", "error"):  # Heroku's router
+        level = levels.NAMES[fields["at"]]
     elif fields.get("PRIORITY") == "6":  # the journal gives it to all that a service prints
         fields = {name: value for name, value in fields.items() if name != "PRIORITY"}
         level = levels.level_of(text, {}).replace(levels.INFO, "")

@@ -51,6 +51,7 @@ class LogFile:
         self._table: Table | None = None
         self._has_started = self._is_in_container = False
         self.latest_time: object = None
+        self._text_time: object = None  # the same, unless it is that of JSON or logfmt, which have times of their own
 
     def add(self, lines: list[str]) -> Iterator[Item]:
         """Take the next lines. The first ones decide whether the file is a table."""
@@ -65,6 +66,7 @@ class LogFile:
         """Pause, and give later undated lines the time of their arrival."""
         yield from self.pause()
         self._joiner.forget_time()
+        self.latest_time = self._text_time = None
 
     def end(self) -> Iterator[Item]:
         """Yield all that is left."""
@@ -142,14 +144,21 @@ class LogFile:
         """Count each record. Its time is known only after it was yielded, when `LineReader` has read its line."""
         for record in records:
             if not isinstance(record, LogRecord):
+                self._text_time = None
                 yield record
                 continue
             if record.dated is Dated.GUESSED and record.text.startswith(('{"', '[{"', '{ "')):
                 self._counts.broken_json += 1
-                record.time = record.time or self.latest_time
+                record.nearby_time = self.latest_time
+            elif record.dated is Dated.GUESSED and record.time:
+                self._text_time = record.time
+            else:
+                record.nearby_time = self._text_time
             yield record
             if record.time:
                 self.latest_time = record.time
+                if record.time != self._text_time:
+                    self._text_time = None
             else:
                 self._counts.undated += 1
 

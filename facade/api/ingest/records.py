@@ -20,6 +20,7 @@ TOO_MANY_RECORDS = f"the body is over the limit of {RECORDS} records; send small
 TOO_MANY_VALUES = f"a record is over the limit of {VALUES} values"
 KEY = re.compile("[!-~]+")  # visible ASCII
 NO_FIELDS: Mapping[str, Any] = MappingProxyType({})
+_LEVEL_NAMES = ("level", "log.level", "levelname", "severity")
 
 # Members that shippers add to every line: where and when it was read. A namespace may hold anything.
 _NAMESPACES = re.compile(
@@ -50,9 +51,14 @@ class Dated(enum.Enum):
     LOGGED = enum.auto()  # from the application or its runtime, or the user has named it
 
     @staticmethod
-    def by(name: str) -> "Dated":
-        """That of a time in the member with this name. Beats, Logstash, Vector and Fluent Bit add the listed ones."""
-        return Dated.SHIPPED if name in ("@timestamp", "timestamp", "date") else Dated.LOGGED
+    def by(name: str, members: Mapping[str, Any]) -> "Dated":
+        """That of the time in one of the members.
+
+        Beats, Logstash, Vector and Fluent Bit add the listed names, but no level. An object with a level is that of an
+        application, whose text may be what a visitor has sent.
+        """
+        is_shipped = name in ("@timestamp", "timestamp", "date") and members.keys().isdisjoint(_LEVEL_NAMES)
+        return Dated.SHIPPED if is_shipped else Dated.LOGGED
 
 
 class LogRecord(Struct, gc=False):
@@ -63,6 +69,7 @@ class LogRecord(Struct, gc=False):
         time: a text or a number. If it is unreadable or in the future, it becomes the field `time_field`.
         key: a valid idempotency key, or "".
         shared: further fields, such as labels. They are encoded once for consecutive records with the same object.
+        nearby_time: that of its neighbours in a file, which it gets if its line has none.
     """
 
     text: str
@@ -73,6 +80,7 @@ class LogRecord(Struct, gc=False):
     shared: Mapping[str, Any] = NO_FIELDS
     reading: Reading = Reading.KEEP
     dated: Dated = Dated.SHIPPED
+    nearby_time: object = None
 
 
 class RecordRun(Struct, gc=False):

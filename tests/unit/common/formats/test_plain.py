@@ -13,6 +13,7 @@ USUAL = {"client": "::1", "method": "GET", "path": "/a", "status": 200, "bytes":
     ("line", "changes"),
     [
         (START, {}),
+        (START.replace("::1", "[::1], 10.0.0.1"), {}),
         (f"shop.example:80 {START}", {"vhost": "shop.example:80"}),
         (f'::1 - ann {TIME} "GET /a" 200 -', {"user": "ann", "bytes": 0}),
         (f'::1 - "" {TIME} "\\x16\\x03" 200 5 "" "-"', {"method": None, "path": None}),
@@ -44,6 +45,7 @@ def test_an_access_line_gives_its_fields_and_its_time(line, changes):
             r'err="a \"b\" c=1\n\u00e9\ud800\d" url=/a?level=error',
             {"err": 'a "b" c=1\né\\ud800\\d', "url": "/a?level=error"},
         ),
+        ('msg="a b" dry_run größe#1=2', {"msg": "a b", "dry_run": True, "größe#1": 2}),
         ("level=info user=x level=error", {"level": "info", "user": "x"}),
     ],
 )
@@ -54,7 +56,10 @@ def test_logfmt_gives_typed_fields(line, fields):
 
 @pytest.mark.parametrize(
     "line",
-    ["a=1", "login failed user=x level=error", "a=1 b=2 and more", 'a=1 b="open', f"got it: {START}", f"{START}x"],
+    [
+        *("a=1", "a=1, b=2", "login failed user=x level=error", "a=1 b=2 and more", 'a=1 msg="open'),
+        *(f"got it: {START}", f"{START}x"),
+    ],
 )
 def test_a_line_that_only_contains_a_format_has_no_fields(line):
     """It must fit from its start to its end."""

@@ -13,6 +13,8 @@ VALUES = (
     *("GET /search?level=error 200", "GET /a/[error] 200", "GET https://a.example/?a=1&level=fatal", "GET /a-ERROR"),
     *("SET state = 'ERROR'", "SET result = ERROR", 'searched "FATAL: x"', "sshd[7]: Invalid user ERROR from ::1"),
     *('body={"level":"error"}', "sent <error>none</error>", "08:00:00 UTC [8] STATEMENT:  SELECT ERROR", "a=[ERROR]"),
+    *('SELECT a FROM t WHERE level="error"', '{"req":{"a":{"b":1},"level":"error"}}', '{"a":[{"level":"error"}]}'),
+    "2026-12-20 10:00:01 192.0.2.1 GET /search level=error 200",
 )
 
 
@@ -69,6 +71,9 @@ def test_a_field_takes_precedence_over_the_text(fields, level):
         ('{"msg":"ERROR","req":{"level":"error"},"level":"info"}', "info"),
         ('{"log":{"level":"warn"}}', "warn"),
         ("08:00:00 [/app/a.py] can't stop WARN x", "warn"),
+        ("ERROR | msg=a b=1", "error"),
+        ("level=ERROR+2 msg=a", "error"),
+        ("fail: Shop.Orders[0]", "error"),
         ("==== ERROR ====", "error"),
         ("[20-Dec-2026 10:00:04 UTC] PHP Parse error:  x", "fatal"),
         ("03-17 16:13:38.811  1702  2395 W Window: x", "warn"),

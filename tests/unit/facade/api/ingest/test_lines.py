@@ -325,3 +325,33 @@ def test_a_retry_of_a_document_that_4a33425_stored_is_replayed(document, text, f
         http.simulate_put("/elastic/logs/_doc/7", json=one).status_code for one in (document, *others)
     ]
     assert [text] == [message[0] for message in stored(http)]
+
+
+@pytest.mark.parametrize("send", [_by_file, _by_loki])
+def test_the_text_of_an_application_does_not_set_the_time(http, send):
+    """It may be what a visitor has sent."""
+    send(http, [json.dumps({"timestamp": AT, "level": "info", "message": '{"time":"2020-01-01T00:00:00Z"}'})])
+
+    assert [AT] == [time for _, time, _ in stored(http)]
+
+
+@pytest.mark.parametrize(
+    ("line", "level", "fields"),
+    [
+        (
+            f"{AT} heroku[router]: at=error dyno=web.1",
+            "error",
+            {"process": "router", "at": "error", "dyno": "web.1", "level": "error"},
+        ),
+        ("2025/11/24 08:00:00 msg=a status=500", None, {"status": 500}),
+        (f'{AT} ERROR app: {{"msg":"a"}}', "error", {}),
+        (f"{AT} n=1 created=2020-01-01T00:00:00Z", None, {"n": 1, "created": "2020-01-01T00:00:00Z"}),
+        ('{"date":"Nov 24, 2025","time":"8:00:00 AM","msg":"a"}', None, {}),
+    ],
+)
+def test_what_precedes_the_fields_of_a_line(http, line, level, fields):
+    """A level is not the name of a host."""
+    http.simulate_post("/v1/ingest", json={"message": line})
+    ((_, *meaning),) = meanings(http)
+
+    assert [AT, level, fields] == meaning

@@ -234,3 +234,27 @@ def test_a_trace_of_a_container_is_one_message(http, trace, form):
     post(http, *{"cri": cri, "docker": objects, "fluent bit": [f"[{','.join(objects)}]"]}[form])
 
     assert ["up", "  and running", trace, "again"] == texts(http)
+
+
+def test_records_of_a_shipper_are_not_joined_over_a_pause(http):
+    """Nor is an event lost because its text is empty."""
+    lines = [{"log": "up", "time": TIME}, {"log": "  at home (Ann)", "time": LATER}]
+    post(http, json.dumps([*lines, *[{"log": "", "kind": "beat", "time": LATER}] * 2]))
+
+    assert 4 == len(texts(http))
+    assert ["up", "  at home (Ann)"] == texts(http)[:2]
+
+
+def test_undated_json_among_dated_text_stays_at_its_place(http):
+    """Among other JSON, it gets the time of its arrival."""
+    assert {"stored": 4, "undated": 1} == post(http, f"{TIME} got:", '{"a":1}', RECORDS["json"], '{"a":2}')
+
+    assert ('{"a":1}', TIME, {"a": 1}) == stored(http)[1]
+
+
+def test_a_statement_is_one_entry_whatever_its_lines_resemble(http):
+    """They are neither logfmt, nor an error, nor dated."""
+    entry = f'{TIME} LOG:  statement: UPDATE t SET\na=1, b=2\nWHERE level="error" AND t IN (\n  "2020-01-01 10:00:00")'
+    post(http, entry)
+
+    assert [(entry, TIME, {})] == stored(http)
