@@ -13,7 +13,7 @@ from common import times
 
 LINE_CHARACTERS = 65_536  # a longer line is only text, which bounds the time that one line takes
 # The start of a statement, or of its conditions. What follows is data. Blanks are escaped for verbose patterns.
-SQL = re.compile(r"\b(?:SELECT|WHERE|INSERT\ INTO|UPDATE\ \S++\ SET|statement:)(?:\s|\Z)")
+SQL = re.compile(r"(?=[SWIUs])\b(?:SELECT|WHERE|INSERT\ INTO|UPDATE\ \S++\ SET|statement:)(?:\s|\Z)")
 
 _QUOTED = r'[^"\\]*+(?:\\.[^"\\]*+)*+'
 _ACCESS = re.compile(

@@ -57,12 +57,12 @@ _LEVEL = rf"""
     | :(?:\d\d[\d.,Z]*+)?\ ((?i:{_WORDS}))(?::\ |\ \ )               # 08:00:00Z error: x, sshd[7]: error: x
     | \t((?i:{_WORDS}))\t
     | "(?i:(?:log[._]?)?level|lvl|severity)":\ ?"?(\w+)              # "level":"warn"
-    | \b(trce|dbug|fail|crit):\ [\w.]++\[\d++\]                      # .NET
     | \.({_WORDS}):                                                  # app.ERROR:
-    | (?=[A-Zls])(?<![\w/.=])(?:
+    | (?=[A-Zcdflst])(?<![\w/.=])(?:
         (?!TRACE\ /)({_WORDS}|DBG|INF|WRN|ERR|FTL)(?![\w/=]|\.\w)    # ERROR, but not ERROR_CODE or an HTTP method
       | (?i:(?:log[._]?)?level|lvl|severity)="?(\w+)                 # level=warn
       | (LOG|DEBUG[1-5]):\ \                                         # PostgreSQL
+      | (trce|dbug|fail|crit):\ [\w.]++\[\d++\]                      # .NET
       | PHP\ (Fatal|Parse|Warning|Notice|Deprecated)(?:\ error)?:
     )
 """
@@ -118,7 +118,8 @@ def level_of(text: str, fields: Mapping[str, object]) -> str:
         members["log.level"] = log.get("level")
     if members and (level := _level_in({name: members[name] for name in members if _kind(name) in _FIELDS})):
         return level
-    return "" if access_line(split_prefix(text)[0]) else _level_of_text(text)  # a visitor writes most of an access line
+    is_access = '] "' in text and access_line(split_prefix(text)[0])  # a visitor writes most of such a line
+    return "" if is_access else _level_of_text(text)
 
 
 def _level_of_text(text: str) -> str:

@@ -108,8 +108,10 @@ class Table:
             return False
         if self._time is not None:
             return bool(_TIME.search(rows[0][self._time]))
-        levels = [self._names.index(name) for name, _ in level_fields(tuple(self._names))] or [self._level]
-        return self._text is not None and levels[0] is not None and bool(level_of("", {"level": rows[0][levels[0]]}))
+        cells = (
+            dict(zip(self._names, rows[0], strict=False)) if self._level is None else {"level": rows[0][self._level]}
+        )
+        return self._text is not None and bool(level_of("", cells))
 
     def _matches(self, row: str) -> Iterator[re.Match[str]]:
         position = 0
