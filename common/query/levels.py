@@ -4,7 +4,7 @@ import functools
 import re
 from collections.abc import Mapping
 
-from common.formats.plain import access_line
+from common.formats.plain import SQL, access_line
 from common.formats.wrappers import MAY_WRAP, split_prefix, unwrapped
 
 LEVELS = TRACE, DEBUG, INFO, WARN, ERROR, FATAL = ("trace", "debug", "info", "warn", "error", "fatal")
@@ -58,10 +58,11 @@ _LEVEL = rf"""
     | \t((?i:{_WORDS}))\t
     | "(?i:(?:log[._]?)?level|lvl|severity)":\ ?"?(\w+)              # "level":"warn"
     | \.({_WORDS}):                                                  # app.ERROR:
-    | (?=[A-Zls])(?<![\w/.=])(?:
+    | (?=[A-Zcdflst])(?<![\w/.=])(?:
         (?!TRACE\ /)({_WORDS}|DBG|INF|WRN|ERR|FTL)(?![\w/=]|\.\w)    # ERROR, but not ERROR_CODE or an HTTP method
       | (?i:(?:log[._]?)?level|lvl|severity)="?(\w+)                 # level=warn
       | (LOG|DEBUG[1-5]):\ \                                         # PostgreSQL
+      | (trce|dbug|fail|crit):\ [\w.]++\[\d++\]                      # .NET
       | PHP\ (Fatal|Parse|Warning|Notice|Deprecated)(?:\ error)?:
     )
 """
@@ -71,7 +72,7 @@ _STEP = r"""
     | (?:[Uu]ser(?:name)?|state|status|for|from|to|is):?\ \w++(?!:)  # Invalid user ERROR
     | (?:STATEMENT|DETAIL|HINT|CONTEXT|QUERY):\ \ (?s:.*)            # PostgreSQL repeats what it was sent
     | \w++(?:\ =\ \w++|=\{[^}]*+|=\[[^\]]*+|\ )?
-    | "(?!log")\w++":\ ?\{[^}]*+                                     # a nested object
+    | "(?!log")[\w.-]++":\ ?[\[{](?:[^][{}]++|[\[{](?:[^][{}]++|[\[{][^]}]*+[]}]?)*+[]}]?)*+  # a nested value
     | "(?:[^"\\]++|\\.)*+"?
     | '(?<!\w')[^']*+'?
     | /(?<![\w.]/)[^\s\]]*+                                          # a path
@@ -79,8 +80,11 @@ _STEP = r"""
     | \[\d\d/\w{3}/\d{4}:[^\]]*+\]\ "(?s:.*)                         # the rest of an access line
     | (?s:.)
 """
-_ACCESS = r"(?:\S++\ )?[\w%-]*+[.:][\w.:%-]++\ -\ [^\"]*?\[\d\d/\w{3}/\d{4}:"  # even its user is a visitor's text
-_IN_TEXT = re.compile(f"{_AT_START} | (?!{_ACCESS}) (?>{_STEP})*? (?:{_LEVEL})", re.VERBOSE)
+_ACCESS = r"""
+      (?:\S++\ )?[\w%-]*+[.:][\w.:%-]++\ -\ [^\"]*?\[\d\d/\w{3}/\d{4}:  # even its user is a visitor's text
+    | [\d-]{10}\ [\d:]{8}\ (?:W3SVC\d++\ (?:\S+\ )??)?[\da-f]*+[.:][\da-f.:%]++\ [A-Z]{3,7}\ /  # IIS quotes nothing
+"""
+_IN_TEXT = re.compile(f"{_AT_START} | (?!{_ACCESS}) (?>{SQL.pattern}(?s:.*) | {_STEP})*? (?:{_LEVEL})", re.VERBOSE)
 _OF_PROGRAMS = {"LOG": INFO, "Parse": FATAL, "Deprecated": WARN}  # words that are no level elsewhere
 # How runtimes start the report of a crash, which has no level of its own.
 _FATAL_START = (
@@ -99,7 +103,7 @@ CRASH_CHARACTERS = 2_000  # of a text are searched for a stack frame
 
 # An RE2 pattern that finds at least the same texts, so that scans can rule out most others without Python.
 MAY_NAME_LEVEL = (
-    rf"^(?:[IWEF<]\d|\d\d-\d\d |{_FATAL_START}|{_ERROR_START})|[\x1b\n]|DBG|INF|WRN|FTL|LOG:|PHP "
+    rf"^(?:[IWEF<]\d|\d\d-\d\d |{_FATAL_START}|{_ERROR_START})|[\x1b\n]|DBG|INF|WRN|FTL|LOG:|PHP |trce|dbug|fail: "
     rf"|(?i:{_WORDS}|err|crit|alert|emerg|level|lvl|severity)|{MAY_WRAP}"
 )
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
@@ -114,7 +118,8 @@ def level_of(text: str, fields: Mapping[str, object]) -> str:
         members["log.level"] = log.get("level")
     if members and (level := _level_in({name: members[name] for name in members if _kind(name) in _FIELDS})):
         return level
-    return "" if access_line(split_prefix(text)[0]) else _level_of_text(text)  # a visitor writes most of an access line
+    is_access = '] "' in text and access_line(split_prefix(text)[0])  # a visitor writes most of such a line
+    return "" if is_access else _level_of_text(text)
 
 
 def _level_of_text(text: str) -> str:
@@ -152,4 +157,5 @@ def _level_of_value(value: str, kind: str) -> str:
     value = _COLOUR.sub("", value).strip().lower().removesuffix(".0")
     if value.isdecimal():
         return _FIELDS[kind].get(int(value), "")
-    return NAMES.get(value.removeprefix("severity_number_").rstrip("12345"), "")  # OpenTelemetry has ERROR2
+    name = value.removeprefix("severity_number_").rstrip("12345")  # OpenTelemetry has ERROR2
+    return NAMES.get(name.removesuffix("+"), "")  # and Go ERROR+2
