@@ -12,7 +12,7 @@ from msgspec import UNSET, UnsetType
 
 from common import ids
 from common.errors import QueryError
-from common.lines.wrappers import unwrapped
+from common.formats.wrappers import unwrapped
 from common.protocol.forms import FormCount
 from common.protocol.messages import Classified, Classify
 from common.query import forms, parser, templates
