@@ -24,10 +24,17 @@ _IDS = (
     r"\w*[0-9]{4}\w*|\w+_[0-9]+|[a-uw-zA-Z][0-9]{2,}",  # ORD12345, order_7 or u42, but not sha256 or v10
     r"\w*[0-9][a-zA-Z]+[0-9]+[a-zA-Z]\w*|\w*[0-9][a-z]*[A-Z][a-zA-Z]*[0-9]\w*",  # a short token, but not v1beta1
 )
+# What gives away a random path segment, unlike `oauth2callback`, `getS3Object`, `OAuth2` or `getUserID`.
+_RANDOM = (
+    r"[\w-]+[A-Z]{2}[\w-]*[0-9]|[\w-]*[0-9][\w-]*(?:[A-Z]{2}|[A-Z][a-z]?[0-9]|[A-Z][a-z]?\b)",  # capitals and a digit
+    r"[\w-]*[A-Z]{2}[a-z]+[A-Z]{2}",  # case that keeps changing
+    r"(?:[a-uw-zA-Z][a-zA-Z]*|v[a-zA-Z]+)?[0-9]+[a-zA-Z]+[0-9]",  # digits at two places, but not v1beta1
+)
 # Each expression with its replacement, in the order in which they apply.
 RULES = (
     (r"\?\S*|\b[#;]\S+", ""),  # a query string, a fragment or a session id
     (rf"\b(?:{'|'.join(_IDS)})\b", "*"),
+    (rf"/(?:{'|'.join(_RANDOM)})[\w-]*", "/*"),
     (r"/(?:[\w%=+~-]+\*|\*[\w*%=+~-])[\w*%=+~-]*", "/*"),  # a path segment that contains an id is an id
 )
 _COMPILED = [(re2.compile(expression), replacement) for expression, replacement in RULES]

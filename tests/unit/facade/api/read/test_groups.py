@@ -22,6 +22,8 @@ SHAPES = {
     "/e/01ARZ3NDEKTSV4RRFFQ69G5FAV": "/e/*",
     "/pay/cus_NffrFeUfNV2Hib": "/pay/*",
     "/n/V1StGXR8_Z5jdHi6B-myT": "/n/*",
+    "/o/R27GBW/FOM61E/xsbkZFQcY7B/yrhxkd1yg3/ord_uHOgRCkcSDpzT": "/o/*/*/*/*/*",
+    "/oauth2callback/getS3Object/OAuth2/getUserByID/ListObjectsV2/EC2/en-US": None,
     "/o/ORD-12345/ORD12345/order_7/u42": "/o/*/*/*/*",
     "/posts/123-a-title": "/posts/*",
     "/day/2026-12-20/10.0.0.1/5.json": "/day/*/*/*.json",
