@@ -1,22 +1,25 @@
 """Forms: what is left of a text without its values. "Took 12 ms on web-1" has the form "took 0 ms on 0".
 
 A form depends only on the text's shape (`nodes.storage.segments.index.shapes`), so an index spares reading the texts.
+The form of a message also has that of its error, because structured loggers write "request failed" for any cause.
 A *template* is a form in which ANY_WORD may stand for a word. Neither has other digits than VALUE and ANY_WORD.
 Nodes apply the same STEPS to whole columns (`nodes.storage.read.forms`).
 """
 
 import functools
 import re
+from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 import re2
 
-from common.query.text import folded
+from common.query.text import FieldValue, as_text, folded
 
 VALUE, ANY_WORD = "0", "1"
 MARKS = {VALUE: "<#>", ANY_WORD: "<*>"}  # how queries spell them
 READ_CHARACTERS = 1_000  # of a message, without its wrapper and its stack frames, decide its form
 FORM_CHARACTERS = 400
+ERROR_FIELDS = ("error", "err", "error.message", "err.message", "exception.message")  # the first that exists counts
 
 _DELIMITERS = r""" ,;:=|"'()\[\]{}<>"""
 _WORD = f"[^{_DELIMITERS}]+"
@@ -24,6 +27,7 @@ _PART = r"[a-z0_.@$%+~*#&?!^/\\\x{c0}-\x{52f}-]"  # of a value; scripts without 
 _STRING = r'"((?:[^"\\]|\\.)*)"'
 _MONTH, _DAY = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)", "(?:mon|tue|wed|thu|fri|sat|sun)"
 _DOMAIN = r"(?:(?:com?|net|org|edu|gov|ac)(?:\.[a-z]{2})?|io|dev|cn|de|uk|jp|ru|fr|local|internal)"
+_EXTENSION = "(?:exe|dll|pdf|png|jpe?g|gif|svg|txt|csv|json|xml|ya?ml|html?|docx?|xlsx?|zip|gz|tmp)"
 
 
 class Step(NamedTuple):
@@ -64,18 +68,23 @@ STEPS = (
     Step(r"<[*#]>|\b[a-z]+://[^ \"'<>)\]]*|\b[a-z]:\\[^ \"',]*", VALUE),  # our own marks, URLs, paths of Windows
     Step(rf"(^|[{_DELIMITERS}])\.{{0,2}}/(?:{_PART}|=)+", r"\10"),  # paths
     Step(rf"[a-z]@[a-z]|[a-z]\.{_DOMAIN}($|[{_DELIMITERS}])|\b[a-f]{{8,}}\b", r"0\1"),  # addresses, ids
+    Step(rf"[a-z]\.{_EXTENSION}($|[{_DELIMITERS}])", r"0\1"),  # names of files
+    Step(r"[a-z]\.[a-z]+(:0)", r"0\1"),  # a host with its port, or a file with its line
     Step(rf"\b{_MONTH} 0 0:0:0 [^ ]+( [^ ]+\[0\]| kernel:)", r"0\1"),  # the time and host of syslog
     Step(r" \[[^\[\]]+\]( [a-z]+(?:\.[a-z0]+){2})", r" [0]\1"),  # the thread before a logger, as Log4j writes it
     Step(r"0([a-z]*(?:rror|xception))\b", r"#\1"),  # Http2Error is not a value
     Step(f"{_PART}*0{_PART}*", VALUE),
     Step(r"\b[a-f]{2}((?::(?:0|[a-f]{1,4}\b)){2,})|0(?::+(?:0|[a-f]{1,4}\b)){2,}", VALUE),  # MAC and IPv6 addresses
-    Step(rf"\b(?:{_DAY},? )?(?:0 )?{_MONTH} 0|0 (?:[kmgt]i?)?b\b", VALUE),
+    Step(rf"\b(?:{_DAY},? )?(?:0 )?{_MONTH} 0|0 (?:(?:[kmgt]i?)?b|sec)\b", VALUE),
+    Step(r" <0($|[ ,])", r" 0\1"),  # a bound, as in "took <1 ms"
+    Step(r"(0 [a-z]+) \(0\)", r"\1"),  # the same in another unit, as in "2048 bytes (2 KB)"
     Step(r"0(?:[ ,;:|]+0| ?\(0?\))+", VALUE),  # times, lists of any length, and a name with its address
     Step(r"0(?: -)* 0|0(?: -)+($|[ \]])", r"0\1"),  # a dash for an absent value
     Step(r"^ | $", ""),
 )
 
 _RUN = re.compile("(?<![a-f])[a-f]*+[0-9][0-9a-f]*")  # as in shapes
+_NO_ERRORS = frozenset(("<nil>", "nil", "null", "none", "true", "false", "-", VALUE))
 _MARK = re.compile("(<[*#]>)")
 _WORDS = re.compile(f"({_WORD})")
 
@@ -87,6 +96,16 @@ def form_of(text: str) -> str:
         if _compiled(expression).search(form):
             form = _applied(steps, form)
     return _applied(STEPS, _applied(CLEANING, form)[:READ_CHARACTERS])[:FORM_CHARACTERS]
+
+
+def error_of(fields: Mapping[str, FieldValue]) -> str:
+    """The error that the fields of a message name, or ""."""
+    return next((as_text(fields[name]) for name in ERROR_FIELDS if name in fields), "")
+
+
+def with_error(form: str, error: str) -> str:
+    """The form of a message, given those of its text and of its error."""
+    return form if error in form or error in _NO_ERRORS else f"{form}: {error}"[:FORM_CHARACTERS]
 
 
 def split(template: str) -> list[str]:

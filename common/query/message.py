@@ -8,6 +8,7 @@ import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 
+from common.query.forms import error_of
 from common.query.levels import level_of
 from common.query.stages import Stage, StagedQuery
 from common.query.text import FieldValue, as_text, composed, fields_of, folded
@@ -88,6 +89,8 @@ class DecodedMessage:
                 return False
             case Contains(subject, text):
                 return any(text in self._folded(value) for value in self._values(subject).values())
+            case Pattern():
+                return term.accepts(self._text, error_of(self._fields))
             case _:
                 return any(map(term.accepts, self._values(term.subject).values()))
 

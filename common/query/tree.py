@@ -155,9 +155,9 @@ class Pattern(Term, frozen=True):
         if self.subject is not Builtin.TEXT:
             raise ValueError("only texts have patterns")
 
-    def accepts(self, value: str) -> bool:
-        """Compute the form."""
-        return forms.fits(forms.form_of(value), self.template)
+    def accepts(self, value: str, error: str = "") -> bool:
+        """Compute the form of a text, with the value of the first of `forms.ERROR_FIELDS` in its message."""
+        return forms.fits(forms.with_error(forms.form_of(value), error and forms.form_of(error)), self.template)
 
 
 class HasShape(Term, frozen=True):

@@ -39,7 +39,7 @@ def patterns(terminal: Terminal, /, search: Parameters, top: int, *, queries: bo
         output.listing(document, "patterns", terminal.form)
     notify_about_query(found.hint, found.unmatched)
     if given["new_since"] and found.messages and not found.patterns:
-        notify("note", f"none of {found.messages:,} messages is of a new kind")
+        notify("note", f"none of {found.messages:,} messages is of a new kind; numbers and paths are not compared")
     if found.more_patterns:
         notify("note", f"only {top} patterns are listed; --top raises the limit")
     if found.approximate:

@@ -20,6 +20,7 @@ from common.query.levels import LEVELS
 from common.query.stages import StagedQuery
 from common.query.steps import trend_step_ms
 from common.query.templates import Seen
+from common.query.text import fields_of
 from common.query.tree import Or
 from common.telemetry.metrics import Timing
 from facade.api import query
@@ -78,6 +79,13 @@ class _Tally:
         self.first_ms, self.last_id = min(self.first_ms, other.first_ms), max(self.last_id, other.last_id)
 
 
+class _Example(NamedTuple):
+    """A message as it is listed, and the text from which its pattern takes the case of words; empty if it is unread."""
+
+    listed: PatternExample | None = None
+    words: str = ""
+
+
 class PatternSearch:
     """Finds the patterns for one request. Its methods raise UnavailableError."""
 
@@ -119,14 +127,14 @@ class PatternSearch:
                 trend.update(_coarser(tallies[form].trend, step_ms))
             listed.append(
                 ListedPattern(
-                    pattern=_shown(template, example),
+                    pattern=forms.shown(template, example.words),
                     query=self._query(template, search),
                     messages=total.messages,
                     level=LEVELS[total.level] if total.level >= 0 else None,
                     trend=[trend[begin_ms] for begin_ms in steps],
                     first=ids.text_of_ms(total.first_ms),
                     last=ids.time_text(total.last_id),
-                    example=example,
+                    example=example.listed,
                 )
             )
         return PatternList(
@@ -150,7 +158,7 @@ class PatternSearch:
         totals = self._totals(members, tallies)
         chosen = heapq.nlargest(max(top, TOP), totals, lambda key: (totals[key].messages, key))
         examples = dict(zip(chosen, self._examples([totals[key].last_id for key in chosen], NAMES_S), strict=True))
-        names = {template: _shown(template, examples.get(template)) for template in self._paced(members)}
+        names = {key: forms.shown(key, examples.get(key, _Example()).words) for key in self._paced(members)}
         return {form: names[template] for template, similar in self._paced(members.items()) for form in similar}
 
     def _totals(self, members: dict[str, list[str]], tallies: dict[str, _Tally]) -> dict[str, _Tally]:
@@ -231,14 +239,15 @@ class PatternSearch:
                 if is_enough() or self._must_end() or self._clock() >= ends_s:
                     return
 
-    def _examples(self, message_ids: list[str], limit_s: float) -> list[PatternExample | None]:
+    def _examples(self, message_ids: list[str], limit_s: float) -> list[_Example]:
         ends_s = self._clock() + limit_s
 
-        def example(message_id: str) -> PatternExample | None:
+        def example(message_id: str) -> _Example:
             if self._must_end() or self._clock() >= ends_s or not (message := self._client.find(message_id)[0]):
-                return None
+                return _Example()
             stored, inner = message.msg[:EXAMPLE_CHARACTERS], unwrapped(message.msg)[0][:EXAMPLE_CHARACTERS]
-            return PatternExample(message_id, ids.time_text(message_id), stored, UNSET if inner == stored else inner)
+            listed = PatternExample(message_id, ids.time_text(message_id), stored, UNSET if inner == stored else inner)
+            return _Example(listed, f"{inner} {forms.error_of(fields_of(message.fields))[:EXAMPLE_CHARACTERS]}")
 
         calls, examples = [partial(example, message_id) for message_id in message_ids], []
         for start in range(0, len(calls), EXAMPLES_AT_ONCE):
@@ -276,10 +285,6 @@ def _as_one_query(given: query.Parameters) -> str | None:
     except QueryError:
         return None
     return combined if len(pipelines) <= 1 else None
-
-
-def _shown(template: str, example: PatternExample | None) -> str:
-    return forms.shown(template, (example.text or example.msg) if example else "")
 
 
 def _is_full(number: int, characters: int) -> bool:

@@ -4,6 +4,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query import forms
+from nodes.storage.read.extraction import ExtractedBatch
 from nodes.storage.segments import strings
 from nodes.storage.segments.batch import Batch
 from nodes.storage.segments.index.shapes import shapes_of
@@ -14,6 +15,27 @@ SLICE_BYTES = 500_000  # of texts whose shapes are made at once, which holds the
 def of_batch(batch: Batch, mask: pa.Array | None = None) -> pa.Array:
     """The form of each message, or of at least one that a mask selects, as a dictionary array without unused values."""
     mask = mask if mask is not None and mask.false_count else None
+    stored = batch.stored if isinstance(batch, ExtractedBatch) else batch  # as the term `@pattern` sees it
+    found = _of_stored_texts(stored, mask)
+    if not (columns := [column for column in map(stored.field, forms.ERROR_FIELDS) if column is not None]):
+        return found
+    errors = pc.coalesce(
+        *((column if mask is None else column.filter(mask)).cast(pa.string()) for column in columns), ""
+    )
+    return _with_errors(found, errors.dictionary_encode())
+
+
+def _with_errors(found: pa.Array, errors: pa.Array) -> pa.Array:
+    """`forms.with_error` for each form and error in two dictionary arrays."""
+    of_errors = of_texts(errors.dictionary).take(errors.indices)
+    size = len(of_errors.dictionary)
+    pairs = pc.add(pc.multiply(found.indices, pa.scalar(size, pa.int64())), of_errors.indices).dictionary_encode()
+    starts, ends = found.dictionary.to_pylist(), of_errors.dictionary.to_pylist()
+    joined = [forms.with_error(starts[pair // size], ends[pair % size]) for pair in pairs.dictionary.to_pylist()]
+    return pa.array(joined, pa.string()).dictionary_encode().take(pairs.indices)
+
+
+def _of_stored_texts(batch: Batch, mask: pa.Array | None) -> pa.Array:
     if (shapes := batch.shapes()) is None:
         return of_texts(batch.texts() if mask is None else batch.texts_where(mask))
     used = (shapes.indices if mask is None else shapes.indices.filter(mask)).dictionary_encode()
@@ -21,7 +43,7 @@ def of_batch(batch: Batch, mask: pa.Array | None = None) -> pa.Array:
 
 
 def of_texts(texts: pa.Array) -> pa.Array:
-    """The same for at least one text."""
+    """The form of each of at least one text, as such an array."""
     shapes = pa.concat_arrays([shapes_of(strings.folded(some)) for some in strings.slices(texts, SLICE_BYTES)])
     return _of_shapes(shapes.dictionary).take(shapes.indices)
 

@@ -74,12 +74,14 @@ def test_each_query_finds_exactly_the_messages_of_its_pattern(system, store, get
     """So each match is in one pattern: in indexed segments, in recent rows, and for followers."""
     rng, journal = random.Random(seed), system.tables.journal
     records = [{"_msg": text, "host": rng.choice("ab")} for text in odd_texts(rng, 200)]
+    for record in records[::2]:
+        record[rng.choice(forms.ERROR_FIELDS)] = rng.choice(["Disk 7 full", "", 7, 1.5, True, *NAMES[:5], "é" * 500])
     store(records[:140], every_ms=700)
     journal.sealing, journal.sizes = True, SegmentLimits(segment_rows=70, group_rows=32, indexed_rows=0)
     asyncio.run(journal.sealer.seal_all())
     assert system.tables.folder.files
     store(records[140:], every_ms=900)
-    search = [{}, {"q": "host=a OR a(b"}, {"field.host": "a", "contains": "e"}, {"q": '| regexp "(?P<x>e.)"'}][seed]
+    search = [{}, {"q": "host=a OR a(b"}, {"field.host": "a", "contains": "e"}, {"q": '| regexp "(?P<error>e.)"'}][seed]
     matches = get("messages", limit=1_000, **search)["messages"]
 
     answer, found = get("patterns", top=1_000, **search), []
@@ -88,7 +90,8 @@ def test_each_query_finds_exactly_the_messages_of_its_pattern(system, store, get
         assert kind["messages"] == len(messages) == sum(kind["trend"])
         assert (kind["first"], kind["last"]) == (messages[0]["time"], messages[-1]["time"])
         assert kind["example"]["id"] == messages[-1]["id"]
-        follower, last = Matcher(query.search({"q": kind["query"]})), messages[-1]
+        follower = Matcher(query.search({"q": kind["query"]}))
+        last = get(f"messages/{messages[-1]['id']}")  # without extracted fields
         assert follower.matches(Message(last["id"], last["msg"], json.dumps(last["fields"])))
         found += messages
     assert [message["id"] for message in matches] == sorted(message["id"] for message in found)
@@ -110,6 +113,7 @@ def test_nodes_and_facades_compute_the_same_forms():
     [
         ("Took 12 ms on web-1", "Took <*> ms on <*>"),
         ("Mon Dec 21 10:00:01 2026 GET /a/b?c=d from ann@example.org", "<*> GET <*> from <*>"),
+        ("Report.pdf from shop.asia:443 in <1 ms, 2048 bytes (2 KB)", "<*> from <*> in <*> ms, <*> bytes"),
         ("用户123登录失败", "用户<*>登录失败"),
         ("Upload failed: Http2Error", "Upload failed: Http2Error"),
         ("Traceback:\n  File x, line 3\n    run()\nKeyError: 'id'", "Traceback: KeyError: 'id'"),
@@ -173,6 +177,18 @@ def test_new_kinds_are_neither_merged_into_old_ones_nor_lost_among_them(store, g
     for kind in answer["patterns"]:
         assert kind["messages"] == len(get("messages", q=kind["query"])["messages"])
     assert [] == get("patterns", new_since=LATER, q="payment -bank")["patterns"]
+
+
+def test_a_new_error_under_an_old_text_is_a_new_kind(store, get):
+    """Structured loggers put the cause into a field."""
+    old = [{"_msg": "Request failed", "err": f"order {number} not found"} for number in range(9)]
+    store([*old, {"_msg": "Request done"}])
+    new = [*lines(["Request failed"] * 5, error="No column VAT"), *lines(["Request done"], err="<nil>")]
+    store([*old, *new], begin_ms=BEGIN_MS + 3_600_000)
+    [counted] = get("counts", by="@pattern", step="all")["counts"]
+
+    assert {"Request failed: No column VAT": 5} == listed(get("patterns", new_since=LATER))
+    assert listed(get("patterns")) == counted["by"]
 
 
 def test_a_node_ends_a_reply_before_it_drops_a_form(system, store):
