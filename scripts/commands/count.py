@@ -5,26 +5,32 @@ import os
 import re
 import shutil
 import sys
-from collections.abc import Iterator, Mapping, Sequence
-from datetime import datetime, tzinfo
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime, timedelta, tzinfo
+from functools import cache, partial
 from zoneinfo import ZoneInfo
 
 import click
 from rich.bar import Bar
 from rich.table import Column, Table
 
+from common.query.dimensions import is_field
+from common.query.value_shapes import shape_of
 from common.zones import zone_of
 from scripts import output
 from scripts.client import Counts, Fields, Step
 from scripts.client.search import Parameters
 from scripts.client.summaries import GROUPS, VALUES, WHOLE_RANGE, count_parameters
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
-from scripts.commands.shifts import groups_of, shifts
+from scripts.commands.shifts import groups_of, onset, shifts
 from scripts.commands.terminal import Terminal, form_option
 
 NAMED_SHIFTS = 5  # limit on the notes about changes
 DISPENSABLE = ("min", "sum", "p90", "mean", "max")  # statistics that a narrow terminal leaves out, in this order
 SHORTEST_BAR = 4  # columns
+SHORTER_STEPS = 60  # into which a step is divided to find the start of a change
+
+_UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
 
 
 @click.command(cls=SearchCommand)
@@ -57,13 +63,14 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
     elif labels or given["of"] or given["step"] != WHOLE_RANGE:
         _print_steps(counts.steps, labels, document.get("sort", ""), zone_of(tz))
         _print_distributions(counts.steps, given["of"], zone_of(tz))
-        _report_shifts(counts.steps, given["of"], zone_of(tz))
+        _report_shifts(counts.steps, given["of"], zone_of(tz), partial(_around, terminal, parameters, given["step"]))
     else:
         click.echo(counts.messages)
     notify_about_query(counts.hint, counts.unmatched)
     if any(step.more_values for step in counts.steps):
         chosen = f"values with the highest {document['sort']}" if "sort" in document else "most frequent values"
         notify("note", f"only the {top} {chosen} are listed; --top raises the limit")
+    _report_groups(counts.steps, labels)
     if any(step.approximate for step in counts.steps):
         notify("note", "the counts of the values are approximate; narrow the query or the time range")
     if given["of"] and counts.messages and not any(step.stats for step in counts.steps):
@@ -155,16 +162,38 @@ def _print_table(
     output.PlainConsole().print(table)
 
 
-def _report_shifts(steps: Sequence[Step], field: str, zone: tzinfo) -> None:
+def _around(terminal: Terminal, parameters: Parameters, step: str, time: datetime) -> Sequence[Step]:
+    """The same count in shorter steps, for the step that begins at a time and the one before it."""
+    length = timedelta(**{_UNITS[step[-1]]: int(step[:-1])})
+    shorter_s = min(max(length // SHORTER_STEPS, timedelta(seconds=1)), timedelta(days=1)) // timedelta(seconds=1)
+    start = max(time - length, datetime.fromtimestamp(0, UTC))
+    changes = {"from": start.isoformat(), "to": (time + length).isoformat(), "step": f"{shorter_s}s"}
+    return Counts.of(terminal.client().find_counts({**parameters, **changes})).steps
+
+
+def _report_groups(steps: Sequence[Step], dimensions: Sequence[str]) -> None:
+    """Name the dimensions that no message has, and those whose ids make too many groups."""
+    groups, has_more = [group for step in steps for group in groups_of(step)], any(step.more_values for step in steps)
+    for place, name in enumerate(dimensions if steps else ()):
+        values = {group.values[place] or "" for group in groups} - {""}
+        if not values and not has_more:
+            notify("note", f"no matching message has a value for {name}; `threefold fields` lists the fields")
+        elif has_more and is_field(name) and any("/*" in shape_of(value) for value in values):
+            notify("note", f"'@shape({name})' counts paths that differ only in an id together")
+
+
+def _report_shifts(
+    steps: Sequence[Step], field: str, zone: tzinfo, around: Callable[[datetime], Sequence[Step]]
+) -> None:
     """Name the groups whose numbers changed much at some time, which is hard to see in a long table."""
-    found = shifts(steps)
+    found, around = shifts(steps), cache(around)
     for shift in found[:NAMED_SHIFTS]:
         group = f" of {', '.join(map(_label, shift.values))}" if shift.values else ""
         times = f"{shift.factor:.0f} times {'higher' if shift.after > shift.before else 'lower'}"
-        since = shift.time.astimezone(zone).isoformat()
-        until = f" until {shift.until.astimezone(zone).isoformat()}" if shift.until else ""
+        since = onset(shift, around(shift.time)).astimezone(zone).isoformat()
+        until = f" until the step at {shift.until.astimezone(zone).isoformat()}" if shift.until else ""
         figures = f"{shift.statistic} {_figure(shift.after)}, before {_figure(shift.before)}"
-        notify("note", f"{field}{group} is {times} from the step at {since}{until} ({figures})")
+        notify("note", f"{field}{group} is {times} since about {since}{until} ({figures})")
     if len(found) > NAMED_SHIFTS:
         notify("note", f"{len(found) - NAMED_SHIFTS} smaller changes are not named")
 

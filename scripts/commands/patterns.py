@@ -40,6 +40,8 @@ def patterns(terminal: Terminal, /, search: Parameters, top: int, *, queries: bo
     notify_about_query(found.hint, found.unmatched)
     if given["new_since"] and found.messages and not found.patterns:
         notify("note", f"none of {found.messages:,} messages is of a new kind; numbers and paths are not compared")
+    elif given["new_since"] and not found.messages:
+        notify("note", f"no message matches since {given['new_since']}")
     if found.more_patterns:
         notify("note", f"only {top} patterns are listed; --top raises the limit")
     if found.approximate:

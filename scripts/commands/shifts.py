@@ -1,5 +1,6 @@
 """Finds the times at which the typical number of a group changes by a large factor."""
 
+import math
 import statistics
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -43,14 +44,31 @@ def groups_of(step: Step) -> Sequence[Group]:
 def shifts(steps: Sequence[Step]) -> list[Shift]:
     """The changes of the median, or without one of the mean, the largest first."""
     name = "p50" if any("p50" in step.stats for step in steps) else "mean"
+    series = _series(steps, name).items()
+    found = [Shift(values, name, *change) for values, points in series for change in _changes(points)]
+    return sorted(found, key=lambda shift: -shift.factor)
+
+
+def onset(shift: Shift, shorter: Sequence[Step]) -> datetime:
+    """When a change began, by some shorter steps around it. A median follows only if most of its step has changed."""
+    middle, sign = math.sqrt(shift.before * shift.after), 1 if shift.after > shift.before else -1
+    time, best, changed = shift.time, 0.0, 0.0
+    for point in reversed(_series(shorter, shift.statistic).get(shift.values, [])):
+        changed += point.numbers * (sign if point.value > middle else -sign)
+        if changed > best:
+            time, best = point.time, changed
+    return time
+
+
+def _series(steps: Sequence[Step], name: str) -> dict[tuple[str | None, ...], list[_Point]]:
+    """The positive values of a statistic in each group."""
     is_grouped = any(step.groups or step.by for step in steps)
     series = defaultdict(list)
     for step in steps:
         for group in groups_of(step) if is_grouped else [Group((), step.messages, step.stats)]:
             if step.time and group.stats.get(name, 0) > 0:
                 series[group.values].append(_Point(step.time, group.stats[name], group.stats["count"]))
-    found = [Shift(values, name, *change) for values, points in series.items() for change in _changes(points)]
-    return sorted(found, key=lambda shift: -shift.factor)
+    return series
 
 
 def _changes(points: Sequence[_Point]) -> Iterator[tuple[datetime, datetime | None, float, float]]:

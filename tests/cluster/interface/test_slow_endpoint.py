@@ -49,7 +49,20 @@ def test_one_count_names_the_endpoint_that_became_slow_and_the_moment(log):
 
     assert (["time", "@shape(path)", "messages"], 30_000) == (header[:3], sum(int(row[2]) for row in rows))
     assert {"/api/orders/*", "/api/users/*", "/search", "/api/report"} == {row[1] for row in rows}
-    assert re.search(r"/api/orders/\* is 2[4-6] times higher .* 2025-03-04T13:40:00", note), note
+    assert re.search(r"/api/orders/\* is 2[4-6] times higher .* 2025-03-04T13:42:00", note), note
+
+
+def test_the_moment_does_not_depend_on_the_step(log):
+    """The median of the hour in which the change begins stays as it was."""
+    ended = run(log, "count", "--by", "@shape(path)", "--of", "rt", "--step", "1h", *RANGE)
+
+    assert "since about 2025-03-04T13:42:00" in ended.stderr
+
+
+def test_notes_lead_to_a_useful_dimension(log):
+    """From a field with ids, and from one that does not exist."""
+    assert "'@shape(path)' counts" in run(log, "count", "--by", "path", *RANGE).stderr
+    assert "has a value for url" in run(log, "count", "--group", "method,url", *RANGE).stderr
 
 
 def test_a_terminal_has_one_line_for_each_row_and_bars_for_the_median(log):
