@@ -204,6 +204,11 @@ def _answer(
         summaries = [step for _, step in chosen if isinstance(step, Summary)]
         patterns_of = partial(patterns.names, question.messages, question.listing.top)
         merge_similar(summaries, question.listing.dimensions, patterns_of, client.scheduler.paced)
+        if patterns.is_partial and (
+            cursor or "after" in question.messages.given
+        ):  # other responses may merge otherwise
+            for summary in summaries:
+                summary.values.is_approximate = True
     steps = [
         _step(question, begin_ms, step, is_part=not complete) if isinstance(step, Summary) else step
         for begin_ms, step in client.scheduler.paced(chosen)

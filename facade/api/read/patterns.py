@@ -102,6 +102,11 @@ class PatternSearch:
         self._notes: list[str] = []  # on what was left out
         self._unmatched: int | UnsetType = UNSET
 
+    @property
+    def is_partial(self) -> bool:
+        """True if it has left something out."""
+        return bool(self._notes)
+
     def answer(self, question: PatternQuestion) -> PatternList:
         """The patterns of the newest matches that can be examined within the limits."""
         wanted, history_end = question.messages, question.history_end
@@ -142,7 +147,7 @@ class PatternSearch:
             trend=Trend(ids.text_of_ms(steps.start), step_ms // 1_000),
             patterns=listed,
             more_patterns=len(totals) > len(listed),
-            approximate=bool(self._notes),
+            approximate=self.is_partial,
             note=" ".join(dict.fromkeys(self._notes)) or UNSET,
             unmatched=self._unmatched,
         )
@@ -150,7 +155,7 @@ class PatternSearch:
     def names(self, wanted: query.Query, top: int, counted: set[str]) -> dict[str, str]:
         """The pattern of each of some forms that a count has found.
 
-        A count may take several responses. They agree because each looks at the whole range, not only at its own part.
+        A count may take several responses. Unless `is_partial`, they agree, because each looks at the whole range.
         """
         whole = query.parse({name: value for name, value in wanted.given.items() if name != "after"})
         tallies = self._tallies(Classify(after=whole.after, before=whole.before, search=whole.search), NAMES_S)

@@ -215,6 +215,17 @@ def test_an_answer_says_what_it_has_left_out(system, store):
     assert "may not be new" in answer.note
 
 
+@pytest.mark.usefixtures("short_scans")
+def test_a_later_response_of_a_count_says_that_it_may_merge_other_forms(store, get, monkeypatch):
+    """It has had no time to see the names of the earlier responses."""
+    store(lines(f"User {name} left" for name in NAMES[:9]))
+    store(lines(["User zed left"] * 2_000), begin_ms=BEGIN_MS + 3_600_000)
+    monkeypatch.setattr(patterns, "NAMES_S", 0.0)
+    [step] = get("counts", by="@pattern", after=ids.last_id(BEGIN_MS + 3_599_999))["counts"]
+
+    assert (["user zed left"], True) == (list(step["by"]), step["approximate"])
+
+
 def test_a_search_that_fits_no_query_is_reported(store, get):
     """A query has at most 4,000 characters and 100 terms."""
     store(lines(["text"]))
