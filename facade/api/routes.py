@@ -193,7 +193,7 @@ ROUTES: Mapping[str, Route] = {
             query={
                 "step": (Annotated[str, Meta(pattern="^([1-9][0-9]{0,4}[smhd]|all)$")], "Step length, by default 1h"),
                 "by": (str, "Group by the first of up to 4 fields that a message has, or by one dimension"),
-                "group": (str, "Group by up to 4 dimensions at once: fields, `@level` or `@shape(NAME)`"),
+                "group": (str, "Group by up to 4 dimensions at once: fields, `@level`, `@pattern`, `@shape(NAME)`"),
                 "sort": (Annotated[str, Meta(pattern=f"^({SORT})$")], "Choose the groups by this statistic of `of`"),
                 "bins": (Annotated[int, Meta(ge=2, le=MOST_BINS)], "With `of`: a distribution in at most so many bins"),
                 "after": (_Cursor, "Continue after this cursor"),
