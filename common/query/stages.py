@@ -11,6 +11,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from common.formats.wrappers import unwrapped
 from common.query.text import composed
 from common.query.tree import (
     EVERYTHING,
@@ -39,7 +40,7 @@ class Stage(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """Makes fields from the first match of a pattern. The constructor raises ValueError for an invalid or large one.
 
     Attributes:
-        source: the text, or the name of a field.
+        source: the text, or the name of a field. If the text is a wrapper, the message inside it is tried first.
         pattern: for RE2. All its groups have names, which Arrow needs.
         names: the field that each group makes, unless it is empty. Of equal names, the last one with a value counts.
         condition: what a message must meet afterwards.
@@ -66,10 +67,12 @@ class Stage(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
 
     def fields(self, value: str) -> dict[str, str]:
         """The fields in a value; none if it does not fit."""
-        found = compiled(self.expression, captures=True).search(composed(value).encode())  # bytes need no offsets
-        if not found:
-            return {}
-        return {name: text.decode() for name, text in zip(self.names, found.groups(), strict=True) if text}
+        regex = compiled(self.expression, captures=True)
+        inner = unwrapped(value)[0] if self.source is Builtin.TEXT else value
+        for candidate in dict.fromkeys((inner, value)):
+            if found := regex.search(composed(candidate).encode()):  # bytes need no offsets
+                return {name: text.decode() for name, text in zip(self.names, found.groups(), strict=True) if text}
+        return {}
 
 
 class StagedQuery(Expression, frozen=True):

@@ -9,6 +9,7 @@ from common.protocol.content import Message
 from common.query.cost import STEP_WORK, TimeBudget, stage_cost
 from common.query.stages import Stage
 from common.query.text import composed
+from nodes.storage.read.unwrapping import inner_texts
 from nodes.storage.segments import strings
 from nodes.storage.segments.batch import Batch
 from nodes.storage.segments.fields import FieldArrays
@@ -117,6 +118,12 @@ def _groups(stage: Stage, values: pa.Array, budget: TimeBudget) -> pa.Array:
         values = values.dictionary_decode()
     parts = []
     for some in strings.slices(values, STEP_WORK // stage_cost(stage)):
+        inner = None if isinstance(stage.source, str) else inner_texts(some)
         with budget:
-            parts.append(pc.extract_regex(strings.composed(some), stage.expression))
+            texts = strings.composed(some)
+            if inner is not None and inner.null_count < len(inner):
+                inner = strings.composed(inner)
+                fits = pc.match_substring_regex(inner, stage.expression).fill_null(fill_value=False)
+                texts = pc.if_else(fits, inner, texts)
+            parts.append(pc.extract_regex(texts, stage.expression))
     return pa.concat_arrays(parts)
