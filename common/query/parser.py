@@ -6,7 +6,7 @@
     operand = ("NOT" | "-") operand | "(" any ")" | name operator value | phrase | word
 
 What ends a word depends on its context, so that pasted URLs and calls stay words; there is no separate lexer. A `|`
-is a word too, unless it stands alone before a stage, or anywhere after one.
+is a word too, unless it stands alone before a stage. After a stage, no word begins with it.
 """
 
 import json
@@ -52,8 +52,10 @@ _KEYWORD_END = r'(?![^\s()"])'
 _WORD_END = r"(?![^\s)])"
 _LOOSE_OPERATOR = rf"(?:{_OPERATOR}|==)(?:{NUMBER})?{_WORD_END}|[!<>]?=[\w\"]"  # as in `status >= 500`
 _STAGE = r'\|\s+(?:extract|regexp)\s*"'
-_PIPE = r"\|(?!\S)"
-_FOREIGN_STAGE = r"(?:stats|sort|limit|head|top|uniq|count|fields|json|logfmt|pattern|parse|rex|grep)(?![^\s(])"
+_FOREIGN_STAGE = (  # of other tools; as words, they would find nothing without saying why
+    r"(?i:stats|sort|order|group|limit|head|tail|top|uniq|dedup|count|sum|avg|min|max|fields|table|keep|drop|rename"
+    r"|eval|math|json|logfmt|unpack\w*|\w+_format|pattern|parse|rex|regexp?|extract\w*|grep|wc)(?![^\s(])|[=~|]"
+)
 _ESCAPES = re.compile(r'(?:\\["\\nrt]|\\u[0-9a-fA-F]{4})+')  # any other backslash stands for itself
 
 
@@ -77,7 +79,7 @@ class _QueryParser:
         if len(self._query) > QUERY_CHARACTERS:
             self._fail(f"a query has at most {QUERY_CHARACTERS} characters", "disk full", QUERY_CHARACTERS)
         condition, found = self._filter(), list[Stage]()
-        self._pipe = rf"{_PIPE}|\|(?:extract|regexp)\b"
+        self._pipe = r"\|"
         while self._take(r"\|\s*"):
             if kind := self._take(r"(extract|regexp)(?![^\s\"'])\s*"):
                 if len(found) == stages.STAGES:
@@ -104,7 +106,7 @@ class _QueryParser:
             self._fail(f"a pattern has at most {PATTERN_CHARACTERS} characters", example, start)
         source: Subject = Builtin.TEXT
         if self._take(rf"\s*(?i:from){_KEYWORD_END}\s*"):
-            if bare := self._take(rf"{_LETTER}(?:[./-]*{_LETTER})*(?!\S)"):
+            if bare := self._take(rf"{_LETTER}(?:[./-]*{_LETTER})*(?![^\s|])"):
                 source = Builtin.TEXT if bare[0] == "msg" else composed(bare[0])
             elif not (source := composed(self._quoted() or "")):
                 self._fail("expected the name of a field after from", '| extract "/orders/<order>" from path')

@@ -58,6 +58,24 @@ def test_a_pattern_makes_the_same_values_in_messages_and_field_lists(get, store,
     assert shown == {field["name"]: field["values"][0]["value"] for field in get("fields", q=f"| {stage}")["fields"]}
 
 
+@pytest.mark.parametrize(
+    ("text", "host"),
+    [
+        ('{"msg":"took 5ms on web","level":"info"}', "web"),
+        (r'{"log":"{\"message\":\"took 5ms on \\\"caf\\u00e9\\\"\"}\n","stream":"stdout"}', '"café"'),
+        ('level=info msg="took 5ms on web" user=7', "web"),
+        ('level=info msg="done" note=took 5ms on web', "web"),
+        ('{"msg":"done","note":"took 5ms on web"}', 'web"}'),
+    ],
+)
+def test_a_stage_reads_the_message_inside_a_wrapper_first(get, store, text, host):
+    """On a facade and on a node."""
+    store([{"_msg": text}, {"_msg": "started"}])
+
+    assert [{"ms": "5", "host": host}] == [one["fields"] for one in get("messages", q=f"{TOOK} ms=5")["messages"]]
+    assert {host: 1} == get("counts", q=f"{TOOK} ms=5", by="host", step="all")["counts"][0]["by"]
+
+
 def test_extracted_fields_are_counted_listed_and_highlighted(get, store):
     """They replace stored ones, and a message that does not fit stays as it is."""
     store(LINES)
@@ -82,6 +100,8 @@ def test_extracted_fields_are_counted_listed_and_highlighted(get, store):
         {"q": [TOOK, '| extract "<digit>00" from ms | where digit=7']},
         {"q": f"{TOOK} | ms>1 | level=error"},
         {"q": f"-host=* {TOOK} host=*"},
+        {"q": f"{TOOK} |ms>1 |host=db"},
+        {"q": f'{TOOK} | extract "<digit>00" from ms|digit=7'},
     ],
 )
 def test_further_filters_see_the_extracted_fields(get, store, params):
@@ -141,6 +161,7 @@ def test_a_bar_without_a_stage_is_text(get, store, q):
             ('| regexp "(?P<1>a)(?P<b>b)"', "letter"),
         ),
         *(('(a | extract "<b>")', "parentheses"), (f"{TOOK} | stats count()", "a filter"), (f"{TOOK} |", "a filter")),
+        *((f'{TOOK} |= "web"', "a filter"), (f"{TOOK} | avg(ms)", "a filter"), (f"{TOOK} | tail 5", "a filter")),
         *((f"{TOOK} from", "after from"), (f"{TOOK} | extract <a>", "double quotes"), (f"a OR {TOOK}", "a word")),
         *((f"{TOOK} " * 9, "8 stages"), ([f"{TOOK} " * 5] * 2, "8 stages"), (f'| extract "<a>{"b" * 999}"', "1000")),
         *(('| regexp "(?P<a>.{999})"', "too large"), ("a*" * 999, "too long")),
@@ -153,6 +174,16 @@ def test_a_wrong_stage_is_explained(get, q, reason):
 
     assert 400 == answer["status"]
     assert reason in answer["detail"]
+
+
+@pytest.mark.parametrize(
+    ("q", "hint"), [(f"{TOOK} | host=db| ms>1", "a space before"), ('-*"took long"*', "without *"), (r"a\*b", "escape")]
+)
+def test_a_misplaced_bar_or_star_gets_a_hint(get, store, q, hint):
+    """These queries are valid, but search for other words than they seem to."""
+    store(LINES)
+
+    assert hint in get("messages", q=q)["hint"]
 
 
 def test_a_wildcard_stays_within_a_word(get, store):
