@@ -10,6 +10,7 @@ import click
 from click.core import ParameterSource
 
 from common.config import expanded
+from common.protocol.position import NOW
 from scripts import bookmark, output
 from scripts.client.context import arriving_context, stored_context
 from scripts.client.search import Parameters
@@ -98,7 +99,9 @@ def tail(terminal: Terminal, *, search: Parameters, count: int, follow: bool, co
     with SearchProgress() as progress:
         matches = client.find({"order": "desc", **search}, count if follow else max(count, 1), progress.update)
         newest = list(stored_context(client.find, list(matches)[:count][::-1], context, newest_first=False))
-    notify_about_query(matches.hint, matches.unmatched)
+    has_searched = count or not follow
+    hint = matches.hint if has_searched or not search.get("q") else client.page_since(NOW, search).get("hint", "")
+    notify_about_query(hint, matches.unmatched)
     arriving: Iterable[dict[str, Any]] = ()
     if follow and context:
         arriving = arriving_context(terminal.client(FOLLOW_S).page_since, position, search, context)

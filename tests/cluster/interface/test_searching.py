@@ -177,6 +177,16 @@ def test_following_applies_the_query(log, client):
     assert "followed second" == next(followed).text
 
 
+def test_following_without_old_messages_shows_the_hint(log):
+    """Else a mistyped filter would wait in silence."""
+    arguments = command(log, "tail", "-f", "-n", "0", "level:error")
+    with subprocess.Popen(arguments, cwd=ROOT, stderr=subprocess.PIPE, text=True) as tail:
+        try:
+            assert "write level=error" in tail.stderr.readline()
+        finally:
+            tail.kill()
+
+
 def on_terminal(log, *arguments):
     """What a command writes to a terminal."""
     screen, terminal = pty.openpty()
