@@ -54,9 +54,9 @@ _FOREIGN = (
 _NAME = r"(?<![^\s(])([^\W\d][\w.-]*)"
 _EQUALS = r"(?<![^\s(])-?([^\W\d][\w.-]*)!?="  # also negated
 _FOREIGN_CONDITIONS = (
-    (r'\| (?:extract|regexp) ?".*[^\s"|]\| ', "Put a space before each |, or it is a part of the word before it."),
+    (r'\| (?:extract|regexp) ?".*(?<!from) [^\s"|]+\| ', "Put a space before each |, or it is a part of a word."),
     (r'(?<![^\s(-])\*"', 'A phrase matches any part of a text. Write it without *, such as "disk full".'),
-    (r"(?<![^\s(])[^\s=]*\\\*", 'A backslash does not escape *. In quotes, it is an ordinary character: "a*b".'),
+    (r"(?<![^\s(])[^\s=~\\]*\\\*", 'A backslash does not escape *. In quotes, it is an ordinary character: "a*b".'),
     (rf'{_NAME}=[^\s"]*(?:[&;,] ?|&&)[\w.-]+[=<>~]', "Separate conditions by spaces, such as app=web env=production."),
     (rf"{_EQUALS}([\w.-]+)[,|]+([\w.-]+)", r"For any of several values, use OR: (\1=\2 OR \1=\3)."),
     (rf"{_NAME} (?i:in) ?[(\[]([\w.-]+), ?([\w.-]+)", r"For any of several values, use OR: (\1=\2 OR \1=\3)."),
