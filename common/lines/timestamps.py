@@ -61,6 +61,7 @@ _LEADING = re.compile(
     re.ASCII,
 )
 _HAS_TIME = re.compile(r"\d(?::\d|\d{5})")  # rules out most other lines at a fraction of the cost
+_NOTHING_MORE = re.compile(r'[\])"\s]*+(?:[A-Z]{2,5})?')  # at most the abbreviation of a zone
 _HOUR = re.compile(r"(\d+)([\d:.,]+)(?: ?([ap])m)?(.*)", re.IGNORECASE)
 
 
@@ -121,6 +122,13 @@ class Timestamps:
                 if (time_ns := times.ns_of_text(template.format(year), self.zone)) <= latest_ns:
                     return time_ns
         raise ValueError("no year has this day")
+
+
+def says_more(value: object) -> bool:
+    """True for a text in which something follows the timestamp."""
+    if not isinstance(value, str) or not (match := _LEADING.match(text := value.strip(), 0, times.LONGEST)):
+        return False
+    return not _NOTHING_MORE.fullmatch(text, match.end())
 
 
 def _iso_date(date: str) -> str:

@@ -14,6 +14,7 @@ CLOCK_NAMES = ("time", "Time", "TIME", "clock", "timestamp", "ts")  # of a time 
 ZONE_NAMES = ("tz", "timezone")
 
 _SECONDS = {"epochSecond": "nanoOfSecond", "seconds": "nanos", "secs_since_epoch": "nanos_since_epoch"}
+_OF_TIME_OBJECTS = {"$date", "date", "timezone", "timezone_type", *_SECONDS, *_SECONDS.values()}
 _USUAL_TIME = re.compile(r"20\d\d-\d\d-\d\d[T ]\d\d:[\d:.,]++(?:Z|[+-]\d\d:?\d\d)?")  # the pipeline converts these
 _DATE = re.compile(r"\d{1,4}[-/. ]\w{1,9}[-/. ]\d{1,4}|[A-Za-z]{3,9} \d\d?,? \d{4}|20\d{6}")
 _CLOCK = re.compile(r"\d\d?:\d\d")
@@ -68,6 +69,8 @@ def is_exact(written: object) -> bool:
 
 def _of_object(value: Mapping[str, Any]) -> object:
     """The time in an object of MongoDB, Log4j2, protobuf, Rust or PHP; None for any other object."""
+    if not value.keys() <= _OF_TIME_OBJECTS:
+        return None
     match value:
         case {"$date": {"$numberLong": written}} | {"$date": written}:
             return written

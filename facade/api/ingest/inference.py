@@ -10,7 +10,7 @@ from typing import Any
 from common.errors import RequestError, TooLargeError
 from common.formats import wrappers
 from common.lines.decoding import LINE_BYTES
-from common.lines.timestamps import Timestamps
+from common.lines.timestamps import Timestamps, says_more
 from common.lines.traces import LogEntry
 from facade.api.ingest.dating import as_time, time_in
 from facade.api.ingest.jsontext import LENIENT, SAFE_BYTES
@@ -92,13 +92,15 @@ class Inference:
         """The record of a JSON object; an error for any other value."""
         if not isinstance(value, dict):
             return record_of(value, _shape(""))
-        time_names, time = self._time(wrappers.hoisted(value))
+        time_names, time, written = self._time(wrappers.hoisted(value))
         text_name = self.text_name(value)
         if isinstance(record := record_of(value, _shape(text_name, *time_names[:1])), LogRecord):
             record.time = time
             if time_names:
                 record.dated = Dated.LOGGED if self.time_field else Dated.by(time_names[0], value)
-            if time_names[1:]:
+            if written is not time and says_more(written):
+                record.fields = {**record.fields, **{name: value.get(name, written) for name in time_names}}
+            elif time_names[1:]:
                 record.fields = {name: member for name, member in record.fields.items() if name not in time_names}
             if text_name in ("", self.msg_field) or text_name in wrappers.DATA_NAMES or not value[text_name]:
                 record.reading = Reading.VERBATIM
@@ -143,12 +145,12 @@ class Inference:
                         return name
         return ""
 
-    def _time(self, members: dict[str, Any]) -> tuple[tuple[str, ...], object]:
-        """The names of the members that hold the time, and the time."""
+    def _time(self, members: dict[str, Any]) -> tuple[tuple[str, ...], object, object]:
+        """As `time_in`, but a member that the user has named is the time, whatever it holds."""
         if self.time_field:
             given = pop_member(members.copy(), self.time_field)
-            return (self.time_field,), as_time(given, self.timestamps) or given
-        return time_in(members, self.timestamps)[:2]
+            return (self.time_field,), as_time(given, self.timestamps) or given, given
+        return time_in(members, self.timestamps)
 
 
 def _other_protocol(value: object) -> RequestError | None:

@@ -25,7 +25,7 @@ from common.formats.wrappers import (
     split_prefix,
     text_name,
 )
-from common.lines.timestamps import Timestamps
+from common.lines.timestamps import Timestamps, says_more
 from common.protocol.search import NAME_CHARACTERS
 from common.query import levels
 from facade.api.ingest.dating import as_time, is_exact, time_in
@@ -99,8 +99,8 @@ class LineReader:
         if pairs := logfmt_line(line):
             if name := logfmt_text_name(pairs):
                 del pairs[name]
-            names, time, _ = time_in(pairs, self._timestamps, LOGFMT_TIME_NAMES)
-            if len(names) == 1 and not _may_have_level(pairs):
+            names, time, written = time_in(pairs, self._timestamps, LOGFMT_TIME_NAMES)
+            if len(names) == 1 and not _may_have_level(pairs) and (written is time or not says_more(written)):
                 del pairs[names[0]]
                 return pairs, time, names[0]
         return None
@@ -157,7 +157,8 @@ class LineReader:
         if names:
             may_be_other_event = names[0] == "created" and record.time
             is_taken = not may_be_other_event and self._take_time(record, time, written, Dated.by(names[0], members))
-            if is_taken or abs(ns_of(time) - ns_of(record.time)) < SAME_TIME_NS:
+            is_same = is_taken or abs(ns_of(time) - ns_of(record.time)) < SAME_TIME_NS
+            if is_same and (written is time or not says_more(written)):
                 for name in names:
                     del members[name]
             if is_taken:

@@ -355,3 +355,19 @@ def test_what_precedes_the_fields_of_a_line(http, line, level, fields):
     ((_, *meaning),) = meanings(http)
 
     assert [AT, level, fields] == meaning
+
+
+@pytest.mark.parametrize("send", [_by_file, _by_loki])
+@pytest.mark.parametrize(
+    ("members", "fields"),
+    [
+        ({"t": f"{AT} by ann"}, {"t": f"{AT} by ann"}),
+        ({"date": "2025-11-24", "time": "08:00 to 09:00"}, {"date": "2025-11-24", "time": "08:00 to 09:00"}),
+        ({"t": {"$date": AT, "by": "ann"}}, {"t.$date": AT, "t.by": "ann"}),
+    ],
+)
+def test_a_member_that_holds_more_than_a_time_remains_a_field(http, send, members, fields):
+    """The line is not stored, so the rest would be lost."""
+    send(http, [json.dumps({"msg": "a", **members})])
+
+    assert fields == meanings(http)[0][3]
