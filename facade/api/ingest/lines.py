@@ -180,17 +180,21 @@ class LineReader:
         outer, labels = record.fields, record.shared
         if not outer and not labels:
             record.fields = members
-        elif members.keys().isdisjoint([*outer, *labels]) and dict not in map(type, members.values()):
+        elif _are_apart(members, {**labels, **outer}):
             record.fields = {**outer, **members}
         else:
             record.fields = fields = dict(_leaves(outer))
+            labels = dict(_leaves(labels))
             for name, value in _leaves(members):
                 if (known := fields.get(name)) is None:
                     known = labels.get(name)
                 if known is None:
                     fields[name] = value
                 elif value is not None and known not in (value, line_of(value)):  # a label is always a text
-                    fields.setdefault(f"{name}_extracted", value)
+                    free = f"{name}_extracted"
+                    while fields.get(free, labels.get(free)) not in (None, value):
+                        free += "_extracted"
+                    fields[free] = value
         if labels and len(record.fields) + len(labels) > self._most_fields:  # the last ones are dropped
             record.fields = {**labels, **record.fields}
 
@@ -200,6 +204,13 @@ def _is_plain(run: RecordRun) -> bool:
     if not all(run.times) or any(map(_MAY_HAVE_FIELDS.match, run.texts)):
         return False
     return not any(map(_may_have_level, run.fields))
+
+
+def _are_apart(members: Mapping[str, Any], outer: Mapping[str, Any]) -> bool:
+    """True if no member can get the name of an outer field, also when nested ones get dotted names."""
+    if not members.keys().isdisjoint(outer) or dict in map(type, members.values()):
+        return False
+    return dict not in map(type, outer.values()) or "." not in "".join(members)
 
 
 def _leaves(members: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:

@@ -20,7 +20,7 @@ from facade.api.ingest.lines import LineReader
 from facade.api.ingest.records import LogRecord, Reading, line_of
 
 OLD_DEFAULTS = Limits(fields=32, fields_bytes=4_096)
-_SUFFIX = re.compile(r"_extracted(?=\.|\Z)")
+_SUFFIX = re.compile(r"(?:_extracted)++(?=\.|\Z)")
 
 # Takes a retry and the message that owns its key, None if that cannot be read. If both stem from the same record,
 # returns the retry with the content that was stored.

@@ -371,3 +371,20 @@ def test_a_member_that_holds_more_than_a_time_remains_a_field(http, send, member
     send(http, [json.dumps({"msg": "a", **members})])
 
     assert fields == meanings(http)[0][3]
+
+
+@pytest.mark.parametrize("is_batch", [False, True])
+@pytest.mark.parametrize(
+    ("outer", "inner", "fields"),
+    [
+        ({"ecs": {"version": "8"}}, {"ecs.version": "1"}, {"ecs.version": "8", "ecs.version_extracted": "1"}),
+        ({"ecs": {"version": "8"}}, {"ecs": {"version": "1"}}, {"ecs.version": "8", "ecs.version_extracted": "1"}),
+        ({"a": 1, "a_extracted": 2}, {"a": 3}, {"a": 1, "a_extracted": 2, "a_extracted_extracted": 3}),
+    ],
+)
+def test_a_member_neither_replaces_an_outer_field_nor_is_lost(http, is_batch, outer, inner, fields):
+    """Filebeat nests the names that ECS loggers write with dots."""
+    record = {"message": json.dumps({"msg": "a", **inner})}
+    http.simulate_post("/v1/ingest", json=outer | ({"logs": [record]} if is_batch else record))
+
+    assert fields == stored(http)[0][2]
