@@ -80,12 +80,25 @@ def same_document(retry: Message, stored: Message | None, limits: Limits) -> Mes
         record = LineReader().read(LogRecord(retry.msg, kept, reading=reading))
         if _undated(encoder.encode_one(record.text, record.fields)[1]) == _undated(retry.fields):
             return retry._replace(msg=stored.msg, fields=stored.fields)
+    if _is_crowded_version(retry.fields, json.loads(stored.fields or "{}")):
+        return retry._replace(msg=stored.msg, fields=stored.fields)
     return same_record(retry, stored)
 
 
 def same_text(retry: Message, stored: Message | None) -> Message:
     """Reconcile whatever the fields are: in 0.0.2, `/facade` stored none."""
     return retry._replace(fields=stored.fields if stored else "")
+
+
+def _is_crowded_version(fields: str, kept: dict[str, object]) -> bool:
+    """True if the fields were truncated, perhaps because of those of their line, and contradict none that was kept."""
+    given = json.loads(fields or "{}")
+    cut, dropped = given.pop(CUT, ""), given.pop(DROPPED, 0)
+    return bool(cut or dropped) and all(
+        value == given[name] or (cut and _same_start(value, given[name])) if name in given else dropped
+        for name, value in kept.items()
+        if name not in (CUT, DROPPED) and not _is_time(name, value)
+    )
 
 
 def _undated(fields: str) -> set[tuple[str, str]]:

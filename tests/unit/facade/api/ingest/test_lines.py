@@ -388,3 +388,16 @@ def test_a_member_neither_replaces_an_outer_field_nor_is_lost(http, is_batch, ou
     http.simulate_post("/v1/ingest", json=outer | ({"logs": [record]} if is_batch else record))
 
     assert fields == stored(http)[0][2]
+
+
+def test_a_retry_is_replayed_although_its_line_now_exceeds_the_limit_on_fields():
+    """4a33425 stored none of the pairs. A document with another outer field remains a conflict."""
+    line = json.dumps({"log": " ".join(f"name{number}=1" for number in range(400))})
+    system = MemorySystem()
+    key = hashlib.blake2b(msgspec.json.encode(("logs", "7")), digest_size=16).hexdigest()
+    system.client.append(Message(ids.new_id(), line, canonical({"n": 1, "_index": "logs"}), key=key))
+    http = system.http()
+
+    assert [200, 409] == [
+        http.simulate_put("/elastic/logs/_doc/7", json={"message": line, "n": n}).status_code for n in (1, 2)
+    ]
