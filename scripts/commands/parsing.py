@@ -3,6 +3,7 @@
 import json
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from copy import copy
 from typing import Any
 
 from common import times
@@ -12,7 +13,8 @@ from common.lines.timestamps import Timestamps
 from facade.api.ingest.inference import Inference
 from facade.api.ingest.lines import LineReader
 from facade.api.ingest.logfile import LineCounts, LogFile
-from facade.api.ingest.records import Item, LogRecord, RecordRun
+from facade.api.ingest.maker import FUTURE_MS, ns_of
+from facade.api.ingest.records import Dated, Item, LogRecord, RecordRun
 from scripts.api import ApiError
 from scripts.client import Client
 from scripts.client.keys import new_key
@@ -38,7 +40,6 @@ class ParsingSender:
         self._client = client
         self._fields = fields
         self._inference = Inference(Timestamps(zone))
-        self._reader = LineReader(self._inference.timestamps)
         self._may_repeat = may_repeat
         self.counts = LineCounts()
 
@@ -69,19 +70,35 @@ class ParsingSender:
             yield f"{count} {'line is' if count == 1 else 'lines are'} broken JSON, and stored as text"
 
     def _store(self, inferred: Iterable[Item]) -> Iterator[dict[str, Any]]:
+        storable_ns = range(1, time.time_ns() + FUTURE_MS * 1_000_000)
+        reader = LineReader(self._inference.timestamps, storable_ns)
         records: list[Item] = []
-        for item in self._reader.read_all(inferred):
-            if item:
-                records += item.records() if isinstance(item, RecordRun) else [item]
-        lines = (self._line(record) for record in records if isinstance(record, LogRecord))
-        results = self._client.store(lines, are_records=True, may_repeat=self._may_repeat)
-        for record in records:
-            yield next(results) if isinstance(record, LogRecord) else {"message": str(record)}
+        unread: dict[int, LogRecord] = {}  # by index, those whose shipper's time has given way to that of their line
+        for item in filter(None, inferred):
+            if isinstance(item, LogRecord):
+                before = copy(item) if item.time and item.dated is Dated.SHIPPED else None
+                reader.read(item)
+                if before and before.time != item.time:
+                    unread[len(records)] = before
+            records += item.records() if isinstance(item, RecordRun) else [item]
+        results = self._results([record for record in records if isinstance(record, LogRecord)], storable_ns)
+        for index, record in enumerate(records):
+            result = next(results) if isinstance(record, LogRecord) else {"message": str(record)}
+            if index in unread and "id" not in result:  # only the facade knows that a time is older than retention
+                shipped = LineReader(self._inference.timestamps, range(0)).read(unread[index])
+                (result,) = self._results([shipped], storable_ns)
+            yield result
         yield from results  # raises the error of a batch that was not confirmed
 
-    def _line(self, record: LogRecord) -> bytes:
+    def _results(self, records: list[LogRecord], storable_ns: range) -> Iterator[dict[str, Any]]:
+        lines = (self._line(record, storable_ns) for record in records)
+        return self._client.store(lines, are_records=True, may_repeat=self._may_repeat)
+
+    def _line(self, record: LogRecord, storable_ns: range) -> bytes:
         own = {MSG: record.text, TIME: record.time, KEY: new_key() if self._may_repeat else None}
         given = {name: value for name, value in record.fields.items() if value is not None}
+        if (time_ns := ns_of(record.time)) and time_ns not in storable_ns:  # the facade would name the field TIME
+            given, own[TIME] = {record.time_field or "time": record.time, **given}, None
         fields = {**self._fields, **record.shared, **given}
         renamed = {f"extra.{name}": fields[name] for name in own if name in fields}  # as in the logging handler
         return json.dumps(fields | renamed | own).encode() + b"\n"

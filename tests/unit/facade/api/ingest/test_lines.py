@@ -401,3 +401,22 @@ def test_a_retry_is_replayed_although_its_line_now_exceeds_the_limit_on_fields()
     assert [200, 409] == [
         http.simulate_put("/elastic/logs/_doc/7", json={"message": line, "n": n}).status_code for n in (1, 2)
     ]
+
+
+@pytest.mark.parametrize("send", [_by_file, _by_command])
+@pytest.mark.parametrize("inner", ["2001-01-01T00:00:00Z", "2999-01-01T00:00:00Z"])
+def test_a_file_of_a_shipper_keeps_its_time_if_that_of_a_line_cannot_be_stored(system, send, inner):
+    """It is older than retention, or in the future."""
+    http = system.http(maker=MessageMaker(retention_days=3_650))
+    send(http, [json.dumps({"@timestamp": READ_AT, "message": json.dumps({"msg": "a", "ts": inner})})])
+
+    assert [("a", READ_AT, None, {"ts": inner})] == meanings(http)
+
+
+@pytest.mark.parametrize("send", [_by_file, _by_command])
+@pytest.mark.parametrize("written", ["2099-01-01T00:00:00Z", "2025-13-45T00:00:00Z"])
+def test_a_time_that_cannot_be_stored_keeps_its_name(http, send, written):
+    """It is in the future, or does not exist."""
+    send(http, [json.dumps({"msg": "a", "ts": written})])
+
+    assert {"ts": written} == stored(http)[0][2]
