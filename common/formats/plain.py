@@ -17,9 +17,10 @@ SQL = re.compile(r"(?=[SWIUs])\b(?:SELECT|WHERE|INSERT\ INTO|UPDATE\ \S++\ SET|s
 
 _QUOTED = r'[^"\\]*+(?:\\.[^"\\]*+)*+'
 _ACCESS = re.compile(
-    r"(?:(?P<vhost>[\w.:*\[\]-]++) (?!- ))?(?P<client>[\w.:%-]++|\[[\w.:%]++\])"
+    r"(?:(?:(?P<vhost>[\w.:*\[\]-]++) (?!- ))?(?P<client>[\w.:%-]++|\[[\w.:%]++\])"
     r"(?:, ?[\w.:]++)*+ (?:-|\w++(?= \S+ \[)) "  # X-Forwarded-For lists proxies after the client
     r'(?P<user>-|""|[^"]{1,256}?) '  # the visitor chooses it, but cannot write a quote: the last time is the server's
+    r")??"  # Django starts with the time
     r"\[(?:(?P<minute>\d\d/\w{3}/\d{4}:\d\d:\d\d):(?P<second>[0-5]\d)(?P<offset> [+-]\d{4})"
     r"|(?P<time>\d[\w/:.,+ -]{15,40}))\] "
     rf'"(?:(?P<method>[A-Z][A-Z_-]*+) (?P<path>[^"\\? ]*+(?:\\.[^"\\? ]*+)*+))?{_QUOTED}" '
@@ -44,7 +45,7 @@ _BOOLEANS = {"true": True, "false": False}
 
 
 def access_line(line: str) -> tuple[dict[str, Any], int | str] | None:
-    """The fields and the time of a line in the common, combined or vhost format; None for any other line.
+    """The fields and the time of a line in the common, combined, vhost or Django format; None for any other line.
 
     The time is in nanoseconds since 1970, or a text if its format is unusual. `path` has no query string.
     """
@@ -53,7 +54,7 @@ def access_line(line: str) -> tuple[dict[str, Any], int | str] | None:
     vhost, client, user, minute, second, offset, time, method, path, status, size, referer, agent, rest = match.groups()
     fields: dict[str, Any] = {  # None is not stored; lines that have the same names are encoded faster
         "vhost": vhost,
-        "client": None if client == "-" else client.strip("[]"),
+        "client": None if client in (None, "-") else client.strip("[]"),
         "user": None if user in ("-", '""') else user,
         "method": method,
         "path": path or None,

@@ -17,7 +17,7 @@ TEXT_NAMES = (
 TIME_NAMES = (
     *("@timestamp", "timestamp", "time", "ts", "_time", "Timestamp", "TimeStamp", "TIMESTAMP", "Time", "TIME", "@t"),
     *("timereported", "__REALTIME_TIMESTAMP", "ISODATE", "timeMillis", "eventTime", "time_iso8601", "time_local"),
-    *("instant", "datetime", "date", "DATE", "Date", "created", "asctime", "dt", "t"),
+    *("instant", "datetime", "date", "DATE", "Date", "created", "asctime", "dt", "t", "T"),
 )
 LOGFMT_TIME_NAMES = tuple(name for name in TIME_NAMES if name != "created")  # there it is that of a file or an order
 # Applications log what their visitors have sent under these names, so such a text is not read as a line of a log.

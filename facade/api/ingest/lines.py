@@ -32,7 +32,7 @@ from facade.api.ingest.dating import as_time, is_exact, time_in
 from facade.api.ingest.flattening import FEWEST_ROWS
 from facade.api.ingest.inference import json_in
 from facade.api.ingest.maker import ns_of
-from facade.api.ingest.records import Dated, Item, LogRecord, Reading, RecordRun, line_of
+from facade.api.ingest.records import Dated, Item, LogRecord, Reading, RecordRun, line_of, pop_member
 from facade.api.ingest.turns import checkpoint
 
 ANY_TIME = range(1, 2**63)
@@ -45,7 +45,7 @@ _MAY_HAVE_FIELDS = re.compile(
 _MONGODB = {"F": levels.FATAL, "E": levels.ERROR, "W": levels.WARN, "I": levels.INFO, "D": levels.DEBUG}
 _POSTGRESQL = levels.NAMES | {"log": levels.INFO}
 _DATADOG = frozenset(("emergency", "alert", "critical", "error", "warn", "warning", "notice", "info", "debug"))
-_LEVEL_HINTS = ("s", "error_severity", "PRIORITY", "dyno")
+_LEVEL_HINTS = ("s", "error_severity", "PRIORITY", "dyno", "L", "record")
 
 
 class LineReader:
@@ -240,6 +240,10 @@ def _level_in(record: LogRecord, text: str) -> str:
         level = _MONGODB.get(letter.rstrip("12345"), "")
     elif "dyno" in fields and fields.get("at") in ("info", "warning", "error"):  # Heroku's router
         level = levels.NAMES[fields["at"]]
+    elif "M" in fields and isinstance(name := fields.get("L"), str):  # zap's settings for development
+        level = levels.NAMES.get(name.lower(), "")
+    elif isinstance(name := pop_member(dict(fields), "record.level.name"), str):  # loguru
+        level = levels.NAMES.get(name.lower(), "")
     elif fields.get("PRIORITY") == "6":  # the journal gives it to all that a service prints
         fields = {name: value for name, value in fields.items() if name != "PRIORITY"}
         level = levels.level_of(text, {}).replace(levels.INFO, "")
