@@ -350,6 +350,8 @@ def test_the_text_of_an_application_does_not_set_the_time(http, send):
             None,
             {"method": "GET", "path": "/ERROR", "status": 200, "bytes": 5},
         ),
+        (f'<11>{AT} web shop[7]: {{"msg":"a","n":1}}', "error", {"syslog.severity": "3", "n": 1}),
+        (f'<14>1 {AT} web shop 7 - - {{"msg":"a","level":"warn"}}', "warn", {"syslog.severity": "6", "level": "warn"}),
         ("2025/11/24 08:00:00 msg=a status=500", None, {"status": 500}),
         (f'{AT} ERROR app: {{"msg":"a"}}', "error", {}),
         (f"{AT} n=1 created=2020-01-01T00:00:00Z", None, {"n": 1, "created": "2020-01-01T00:00:00Z"}),
