@@ -74,13 +74,14 @@ class ParsingSender:
         reader = LineReader(self._inference.timestamps, storable_ns)
         records: list[Item] = []
         unread: dict[int, LogRecord] = {}  # by index, those whose shipper's time has given way to that of their line
-        for item in filter(None, inferred):
+        for item in inferred:
             if isinstance(item, LogRecord):
                 before = copy(item) if item.time and item.dated is Dated.SHIPPED else None
                 reader.read(item)
                 if before and before.time != item.time:
                     unread[len(records)] = before
-            records += item.records() if isinstance(item, RecordRun) else [item]
+            if item:
+                records += item.records() if isinstance(item, RecordRun) else [item]
         results = self._results([record for record in records if isinstance(record, LogRecord)], storable_ns)
         for index, record in enumerate(records):
             result = next(results) if isinstance(record, LogRecord) else {"message": str(record)}

@@ -242,8 +242,8 @@ def _level_in(record: LogRecord, text: str) -> str:
         level = levels.NAMES[fields["at"]]
     elif "M" in fields and isinstance(name := fields.get("L"), str):  # zap's settings for development
         level = levels.NAMES.get(name.lower(), "")
-    elif isinstance(name := pop_member(dict(fields), "record.level.name"), str):  # loguru
-        level = levels.NAMES.get(name.lower(), "")
+    elif "record" in fields and (of_loguru := pop_member(dict(fields), "record.level.name")):
+        level = levels.NAMES.get(str(of_loguru).lower(), "")
     elif fields.get("PRIORITY") == "6":  # the journal gives it to all that a service prints
         fields = {name: value for name, value in fields.items() if name != "PRIORITY"}
         level = levels.level_of(text, {}).replace(levels.INFO, "")
