@@ -219,6 +219,11 @@ class EntryJoiner:
         return entries
 
 
+def shows_time(line: str) -> bool:
+    """True if a line starts with something like a timestamp, so that the time of its neighbours is not its own."""
+    return bool(_UNREAD_TIME.match(_start(line)))
+
+
 def _split(first: list[str], undated: list[str], level_of: LevelOf) -> list[list[str]]:
     """Divide a dated line, if there is one, and the undated lines after it into entries."""
     head = _start(first[0]) if first else ""

@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from common import times
-from common.lines.traces import EntryJoiner, LogEntry
+from common.lines.traces import EntryJoiner, LogEntry, shows_time
 from common.query.levels import level_of
 from facade.api.ingest.containers import ContainerLines, cri_line
 from facade.api.ingest.inference import Inference, Inferred, json_in
@@ -152,6 +152,8 @@ class LogFile:
                 record.nearby_time = self.latest_time
             elif record.dated is Dated.GUESSED and record.time:
                 self._text_time = record.time
+            elif self._text_time and record.dated is Dated.GUESSED and shows_time(record.text):
+                self._text_time = None
             else:
                 record.nearby_time = self._text_time
             yield record

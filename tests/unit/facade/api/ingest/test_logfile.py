@@ -258,3 +258,8 @@ def test_a_statement_is_one_entry_whatever_its_lines_resemble(http):
     post(http, entry)
 
     assert [(entry, TIME, {})] == stored(http)
+
+
+def test_an_ambiguous_date_among_dated_lines_is_counted(http):
+    """It may be months from the line before it."""
+    assert {"stored": 2, "undated": 1} == post(http, f"{TIME} up", "01/02/2026 08:00 a")
