@@ -25,14 +25,14 @@ from common.formats.wrappers import (
     split_prefix,
     text_name,
 )
-from common.lines.timestamps import Timestamps
+from common.lines.timestamps import Timestamps, says_more
 from common.protocol.search import NAME_CHARACTERS
 from common.query import levels
 from facade.api.ingest.dating import as_time, is_exact, time_in
 from facade.api.ingest.flattening import FEWEST_ROWS
 from facade.api.ingest.inference import json_in
 from facade.api.ingest.maker import ns_of
-from facade.api.ingest.records import Dated, Item, LogRecord, Reading, RecordRun, line_of
+from facade.api.ingest.records import Dated, Item, LogRecord, Reading, RecordRun, line_of, pop_member
 from facade.api.ingest.turns import checkpoint
 
 ANY_TIME = range(1, 2**63)
@@ -45,7 +45,7 @@ _MAY_HAVE_FIELDS = re.compile(
 _MONGODB = {"F": levels.FATAL, "E": levels.ERROR, "W": levels.WARN, "I": levels.INFO, "D": levels.DEBUG}
 _POSTGRESQL = levels.NAMES | {"log": levels.INFO}
 _DATADOG = frozenset(("emergency", "alert", "critical", "error", "warn", "warning", "notice", "info", "debug"))
-_LEVEL_HINTS = ("s", "error_severity", "PRIORITY", "dyno")
+_LEVEL_HINTS = ("s", "error_severity", "PRIORITY", "dyno", "L", "record")
 
 
 class LineReader:
@@ -99,8 +99,8 @@ class LineReader:
         if pairs := logfmt_line(line):
             if name := logfmt_text_name(pairs):
                 del pairs[name]
-            names, time, _ = time_in(pairs, self._timestamps, LOGFMT_TIME_NAMES)
-            if len(names) == 1 and not _may_have_level(pairs):
+            names, time, written = time_in(pairs, self._timestamps, LOGFMT_TIME_NAMES)
+            if len(names) == 1 and not _may_have_level(pairs) and (written is time or not says_more(written)):
                 del pairs[names[0]]
                 return pairs, time, names[0]
         return None
@@ -157,7 +157,8 @@ class LineReader:
         if names:
             may_be_other_event = names[0] == "created" and record.time
             is_taken = not may_be_other_event and self._take_time(record, time, written, Dated.by(names[0], members))
-            if is_taken or abs(ns_of(time) - ns_of(record.time)) < SAME_TIME_NS:
+            is_same = is_taken or abs(ns_of(time) - ns_of(record.time)) < SAME_TIME_NS
+            if is_same and (written is time or not says_more(written)):
                 for name in names:
                     del members[name]
             if is_taken:
@@ -179,17 +180,21 @@ class LineReader:
         outer, labels = record.fields, record.shared
         if not outer and not labels:
             record.fields = members
-        elif members.keys().isdisjoint([*outer, *labels]) and dict not in map(type, members.values()):
+        elif _are_apart(members, {**labels, **outer}):
             record.fields = {**outer, **members}
         else:
             record.fields = fields = dict(_leaves(outer))
+            labels = dict(_leaves(labels))
             for name, value in _leaves(members):
                 if (known := fields.get(name)) is None:
                     known = labels.get(name)
                 if known is None:
                     fields[name] = value
                 elif value is not None and known not in (value, line_of(value)):  # a label is always a text
-                    fields.setdefault(f"{name}_extracted", value)
+                    free = f"{name}_extracted"
+                    while fields.get(free, labels.get(free)) not in (None, value):
+                        free += "_extracted"
+                    fields[free] = value
         if labels and len(record.fields) + len(labels) > self._most_fields:  # the last ones are dropped
             record.fields = {**labels, **record.fields}
 
@@ -199,6 +204,13 @@ def _is_plain(run: RecordRun) -> bool:
     if not all(run.times) or any(map(_MAY_HAVE_FIELDS.match, run.texts)):
         return False
     return not any(map(_may_have_level, run.fields))
+
+
+def _are_apart(members: Mapping[str, Any], outer: Mapping[str, Any]) -> bool:
+    """True if no member can get the name of an outer field, also when nested ones get dotted names."""
+    if not members.keys().isdisjoint(outer) or dict in map(type, members.values()):
+        return False
+    return dict not in map(type, outer.values()) or "." not in "".join(members)
 
 
 def _leaves(members: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
@@ -228,6 +240,10 @@ def _level_in(record: LogRecord, text: str) -> str:
         level = _MONGODB.get(letter.rstrip("12345"), "")
     elif "dyno" in fields and fields.get("at") in ("info", "warning", "error"):  # Heroku's router
         level = levels.NAMES[fields["at"]]
+    elif "M" in fields and isinstance(name := fields.get("L"), str):  # zap's settings for development
+        level = levels.NAMES.get(name.lower(), "")
+    elif "record" in fields and (of_loguru := pop_member(dict(fields), "record.level.name")):
+        level = levels.NAMES.get(str(of_loguru).lower(), "")
     elif fields.get("PRIORITY") == "6":  # the journal gives it to all that a service prints
         fields = {name: value for name, value in fields.items() if name != "PRIORITY"}
         level = levels.level_of(text, {}).replace(levels.INFO, "")

@@ -247,6 +247,8 @@ def test_a_doubtful_time_does_not_replace_that_of_the_shipper(system, members):
         ({"date": AT, "service": "shop", "status": "error", "severity": "info"}, "info"),
         ({"date": AT, "job_id": 7, "status": "error", "s": "E"}, None),
         ({"date": "2025-11-24", "time": "09:00:00", "tz": "+0100"}, None),
+        ({"T": AT, "L": "WARN", "M": "a"}, "warn"),
+        ({"time": AT, "record": {"level": {"name": "ERROR", "no": 40}}}, "error"),
         ({"Date": "24.11.2025", "Time": "08:00:00,000"}, None),
         ({"timestamp": {"seconds": 1763971200, "nanos": 0}, "time": {"took": 1}}, None),
         ({"datetime": {"date": "2025-11-24 09:00:00.000000", "timezone": "+01:00"}, "level": 400}, "error"),
@@ -343,6 +345,13 @@ def test_the_text_of_an_application_does_not_set_the_time(http, send):
             "error",
             {"process": "router", "at": "error", "dyno": "web.1", "level": "error"},
         ),
+        (
+            '[24/Nov/2025 08:00:00] "GET /ERROR?level=error HTTP/1.1" 200 5',
+            None,
+            {"method": "GET", "path": "/ERROR", "status": 200, "bytes": 5},
+        ),
+        (f'<11>{AT} web shop[7]: {{"msg":"a","n":1}}', "error", {"syslog.severity": "3", "n": 1}),
+        (f'<14>1 {AT} web shop 7 - - {{"msg":"a","level":"warn"}}', "warn", {"syslog.severity": "6", "level": "warn"}),
         ("2025/11/24 08:00:00 msg=a status=500", None, {"status": 500}),
         (f'{AT} ERROR app: {{"msg":"a"}}', "error", {}),
         (f"{AT} n=1 created=2020-01-01T00:00:00Z", None, {"n": 1, "created": "2020-01-01T00:00:00Z"}),
@@ -355,3 +364,68 @@ def test_what_precedes_the_fields_of_a_line(http, line, level, fields):
     ((_, *meaning),) = meanings(http)
 
     assert [AT, level, fields] == meaning
+
+
+@pytest.mark.parametrize("send", [_by_file, _by_loki])
+@pytest.mark.parametrize(
+    ("members", "fields"),
+    [
+        ({"t": f"{AT} by ann"}, {"t": f"{AT} by ann"}),
+        ({"date": "2025-11-24", "time": "08:00 to 09:00"}, {"date": "2025-11-24", "time": "08:00 to 09:00"}),
+        ({"t": {"$date": AT, "by": "ann"}}, {"t.$date": AT, "t.by": "ann"}),
+    ],
+)
+def test_a_member_that_holds_more_than_a_time_remains_a_field(http, send, members, fields):
+    """The line is not stored, so the rest would be lost."""
+    send(http, [json.dumps({"msg": "a", **members})])
+
+    assert fields == meanings(http)[0][3]
+
+
+@pytest.mark.parametrize("is_batch", [False, True])
+@pytest.mark.parametrize(
+    ("outer", "inner", "fields"),
+    [
+        ({"ecs": {"version": "8"}}, {"ecs.version": "1"}, {"ecs.version": "8", "ecs.version_extracted": "1"}),
+        ({"ecs": {"version": "8"}}, {"ecs": {"version": "1"}}, {"ecs.version": "8", "ecs.version_extracted": "1"}),
+        ({"a": 1, "a_extracted": 2}, {"a": 3}, {"a": 1, "a_extracted": 2, "a_extracted_extracted": 3}),
+    ],
+)
+def test_a_member_neither_replaces_an_outer_field_nor_is_lost(http, is_batch, outer, inner, fields):
+    """Filebeat nests the names that ECS loggers write with dots."""
+    record = {"message": json.dumps({"msg": "a", **inner})}
+    http.simulate_post("/v1/ingest", json=outer | ({"logs": [record]} if is_batch else record))
+
+    assert fields == stored(http)[0][2]
+
+
+def test_a_retry_is_replayed_although_its_line_now_exceeds_the_limit_on_fields():
+    """4a33425 stored none of the pairs. A document with another outer field remains a conflict."""
+    line = json.dumps({"log": " ".join(f"name{number}=1" for number in range(400))})
+    system = MemorySystem()
+    key = hashlib.blake2b(msgspec.json.encode(("logs", "7")), digest_size=16).hexdigest()
+    system.client.append(Message(ids.new_id(), line, canonical({"n": 1, "_index": "logs"}), key=key))
+    http = system.http()
+
+    assert [200, 409] == [
+        http.simulate_put("/elastic/logs/_doc/7", json={"message": line, "n": n}).status_code for n in (1, 2)
+    ]
+
+
+@pytest.mark.parametrize("send", [_by_file, _by_command])
+@pytest.mark.parametrize("inner", ["2001-01-01T00:00:00Z", "2999-01-01T00:00:00Z"])
+def test_a_file_of_a_shipper_keeps_its_time_if_that_of_a_line_cannot_be_stored(system, send, inner):
+    """It is older than retention, or in the future."""
+    http = system.http(maker=MessageMaker(retention_days=3_650))
+    send(http, [json.dumps({"@timestamp": READ_AT, "message": json.dumps({"msg": "a", "ts": inner})})])
+
+    assert [("a", READ_AT, None, {"ts": inner})] == meanings(http)
+
+
+@pytest.mark.parametrize("send", [_by_file, _by_command])
+@pytest.mark.parametrize("written", ["2099-01-01T00:00:00Z", "2025-13-45T00:00:00Z"])
+def test_a_time_that_cannot_be_stored_keeps_its_name(http, send, written):
+    """It is in the future, or does not exist."""
+    send(http, [json.dumps({"msg": "a", "ts": written})])
+
+    assert {"ts": written} == stored(http)[0][2]
