@@ -5,7 +5,6 @@ import { useRedraw } from "./elements.js";
 import { Pages } from "./pages.js";
 import { urlOf } from "./search.js";
 
-const ANNOTATED = { with: "level,matches,text" };
 const FIRST = 100; // messages of the first request, which are shown soonest
 const PAGE = 1000; // of all others
 const NEIGHBOURS = 20; // newer messages above a linked one
@@ -19,6 +18,14 @@ const LIVE = 5000; // messages in the list while new ones come in at its top
 function successor(id) {
   const digits = (BigInt(`0x${id.replaceAll("-", "")}`) + 1n).toString(16).padStart(32, "0");
   return digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+}
+
+/** Call `request` with a URL that asks for annotated messages. During an upgrade, a facade may not know `text` yet. */
+function annotated(url, request) {
+  return request(`${url}&with=level,matches,text`).catch((error) => {
+    if (error.status !== 400 || !error.message.startsWith("with must be")) throw error;
+    return request(`${url}&with=level,matches`);
+  });
 }
 
 /** The feed of a view, which is replaced when the view changes. */
@@ -87,7 +94,11 @@ class Feed {
   }
 
   urlAt(position) {
-    return urlOf("messages", this.view, { ...ANNOTATED, position, from: "" }); // a stream has no time range
+    return urlOf("messages", this.view, { position, from: "" }); // a stream has no time range
+  }
+
+  read(url) {
+    return annotated(url, (full) => jsonOf(full, { signal: this.stopped.signal }, decoded));
   }
 
   stop() {
@@ -118,7 +129,7 @@ class Feed {
   }
 
   async page(params) {
-    const page = await jsonOf(urlOf("messages", this.view, { ...ANNOTATED, limit: PAGE, ...params }), { signal: this.stopped.signal }, decoded);
+    const page = await this.read(urlOf("messages", this.view, { limit: PAGE, ...params }));
     this.hint = page.hint ?? this.hint;
     return page;
   }
@@ -207,7 +218,7 @@ class Feed {
         this.missed = true;
         this.flush();
       }
-      if (this.position) await follow(this.urlAt(this.position), signal, { onOpen, onPage });
+      if (this.position) await annotated(this.urlAt(this.position), (url) => follow(url, signal, { onOpen, onPage }));
     } catch (error) {
       if (isFinal(error)) {
         this.connected = false;
@@ -215,7 +226,7 @@ class Feed {
         return;
       }
       // A facade limits its streams, but not pages.
-      if (error.status) await jsonOf(`${this.urlAt(this.position)}&limit=${PAGE}`, { signal }, decoded).then(onPage, () => {});
+      if (error.status) await this.read(`${this.urlAt(this.position)}&limit=${PAGE}`).then(onPage, () => {});
     }
     if (signal.aborted) return;
     this.connected = false;
