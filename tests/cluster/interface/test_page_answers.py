@@ -60,6 +60,52 @@ def test_which_endpoint_became_slow_and_since_when(browser, log, now):
         expect(texts(page).filter(has_not_text="/api/orders/")).to_have_count(0)
 
 
+def test_a_group_that_became_slow_is_charted_among_slower_ones(strict_page, log, now):
+    """It is not one of the eight highest. The groups are not searched for, which would be slow."""
+    timed = []
+    for minute in range(30):
+        took = {f"slow{at}": 900 + at for at in range(9)} | {"quick": 2 if minute < 20 else 50}
+        time = now - timedelta(minutes=30 - minute)
+        timed += [(time, {"msg": "paced", "task": task, "took": ms}) for task, ms in took.items()]
+    post_at(log, *timed)
+    asked = []
+    strict_page.on("request", lambda request: asked.append(request.url))
+    strict_page.goto(url(log, q="paced", of="took", by="task"))
+    expect(series(strict_page).filter(has_text="since")).to_contain_text([re.compile("quick 50.*25. higher")])
+    assert not [address for address in asked if "slow8" in address]
+
+
+def test_a_split_counts_a_value_also_in_steps_where_it_is_rare(strict_page, log, now):
+    """There, it is not among the values that a step lists."""
+    early, late = now - timedelta(minutes=9), now - timedelta(minutes=3)
+    crowd = [(late, {"msg": "crowded", "guest": f"g{at // 2}"}) for at in range(420)]
+    post_at(log, *crowd, *((time, {"msg": "crowded", "guest": "regular"}) for time in [early] * 5 + [late]))
+    strict_page.goto(url(log, q="crowded", by="guest"))
+    expect(series(strict_page).first).to_have_text("regular 6")
+    expect(series(strict_page).last).to_have_text("all others 406")
+
+
+def test_odd_names_and_numbers_do_not_mislead(strict_page, log):
+    """A split by such a name would show other fields, and all digits of such a number would widen the page."""
+    post(log, {"msg": "peculiar", "fields": {"a,b": "x", "@pattern": "y", "vast": 1e300}})
+    strict_page.goto(url(log, q="peculiar", of="vast") + "&field=a,b&field=@pattern&field=vast")
+    expect(series(strict_page)).to_have_text(["p95 1E300", "p50 1E300"])
+    expect(strict_page.get_by_role("button", name=re.compile("^Column "))).to_have_count(3)
+    expect(strict_page.get_by_role("button", name="Split the chart")).to_have_count(1)
+    expect(strict_page.get_by_label("Split by").locator("option")).to_have_text(["nothing", "level", "vast"])
+
+
+def test_messages_are_read_from_a_facade_that_lacks_with_text(page, log):
+    """During an upgrade, a load balancer may pass the requests of this page to the previous release."""
+    refusal = {"message": "with must be level, matches or level,matches, not 'level,matches,text'"}
+    page.route(re.compile("with=[^&]*text"), lambda route: route.fulfill(status=400, json=refusal))
+    post(log, {"msg": "upgrading one"})
+    page.goto(url(log, q="upgrading"))
+    expect(live(page)).to_have_text("Live")
+    post(log, {"msg": "upgrading two"})
+    expect(texts(page)).to_have_text(["upgrading two", "upgrading one"])
+
+
 def test_which_kinds_of_errors_are_new(strict_page, log):
     """Three steps: patterns, a range, only new ones. A click shows the messages of one."""
     strict_page.goto(url(log))
@@ -125,7 +171,7 @@ def test_a_split_adds_up_and_keeps_values_as_text(strict_page, log):
     """Further values and messages without one are a series too. The keyboard reads a step, and zooms in."""
     values = ["<b>x</b>"] * 4 + ["__proto__"] * 3 + ['a "b" | c'] * 2 + [f"v{at}" for at in range(9)]
     post(log, {"msg": "divided"}, *({"msg": "divided", "fields": {"part": value}} for value in values))
-    strict_page.goto(url(log, q="divided", by="part", range="15m"))
+    strict_page.goto(url(log, q="divided", by="part"))
     expect(series(strict_page)).to_contain_text(["<b>x</b> 4", "__proto__ 3", 'a "b" | c 2', "all others 5"])
     strict_page.locator(".plot").press("End")
     expect(strict_page.locator(".tip")).to_contain_text("4 <b>x</b>")

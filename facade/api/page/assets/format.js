@@ -7,9 +7,10 @@ export function number(value) {
   return value.toLocaleString("en");
 }
 
-/** A measured number with about three significant digits; whole digits are never rounded away. */
+/** A measured number with about three significant digits; whole digits stay, unless it needs an exponent. */
 export function amount(value, digits = 3) {
-  return value.toLocaleString("en", { maximumSignificantDigits: Math.min(Math.max(digits, Math.abs(value).toFixed().length), 21) });
+  if (value && (Math.abs(value) >= 1e21 || Math.abs(value) < 1e-6)) return value.toLocaleString("en", { notation: "scientific", maximumSignificantDigits: digits });
+  return value.toLocaleString("en", { maximumSignificantDigits: Math.max(digits, Math.abs(value).toFixed().length) });
 }
 
 export function milliseconds(value) {

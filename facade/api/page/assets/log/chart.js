@@ -5,6 +5,7 @@ import { isNumeric } from "./fields.js";
 import { amount, moment, number, visible } from "./format.js";
 import { LEVELS } from "./levels.js";
 import { useAnswer } from "./refresh.js";
+import { isDimension } from "./search.js";
 import { changeOf, loadSeries } from "./series.js";
 import { iso } from "./span.js";
 import { Value } from "./text.js";
@@ -19,9 +20,9 @@ function Menu({ label, value, options, onChoose }) {
 }
 
 function Menus({ fields, display: { by, of, stat }, go }) {
-  const sorted = fields.filter(({ name }) => !/[,"]/.test(name)).sort((one, other) => one.name.localeCompare(other.name)); // the others cannot be grouped by
-  const hasShapes = (field) => !isNumeric(field) && !/[()]/.test(field.name) && (field.values.some(({ value }) => /[\d/]/.test(value)) || by === `@shape(${field.name})`);
-  const dimensions = sorted.flatMap((field) => [
+  const sorted = [...fields].sort((one, other) => one.name.localeCompare(other.name));
+  const hasShapes = (field) => !isNumeric(field) && !/[()]|^msg$/.test(field.name) && (field.values.some(({ value }) => /[\d/]/.test(value)) || by === `@shape(${field.name})`);
+  const dimensions = sorted.filter(({ name }) => isDimension(name)).flatMap((field) => [
     [field.name, field.name === "level" ? "level as stored" : field.name],
     ...(hasShapes(field) ? [[`@shape(${field.name})`, `shape of ${field.name}`]] : []),
   ]);
@@ -75,7 +76,7 @@ export function Chart({ counts, fields, display, go, onTerm, children }) {
       ${series.map((one) => html`<${Key} key=${one.kind} series=${one} isNumber=${Boolean(of)} onTerm=${onTerm} />`)}
       ${!answer && !problem && html`<li>Counting …</li>`}
       ${answer && of && !series.length && html`<li>No message has a number in ${visible(of)}${by && ` and a value of ${visible(by)}`}.</li>`}
-      ${of && answer?.hasMore && html`<li>Only the groups with the highest ${stat}.</li>`}
+      ${of && answer?.hasMore && html`<li>Only the groups with the highest ${stat} or the largest change.</li>`}
       ${answer?.approximate && html`<li>Approximate: there are too many values to count each.</li>`}
     </ul>`}
   </section>`;

@@ -37,8 +37,14 @@ export function fieldTerm(field) {
   return `${nameTerm(field.name)}=${valueTerm(field)}`;
 }
 
-/** The term for a group of a count: the dimension is the name of a field, `@level` or `@shape(NAME)`. */
+/** False if `by` would refuse the name of a field, or take it for something else. */
+export function isDimension(name) {
+  return !/[,"]|^@(level$|pattern$|shape\()/.test(name);
+}
+
+/** The term for a group of a count by a field, `@level` or `@shape(NAME)`; "" for the first of several fields. */
 export function dimensionTerm(dimension, group) {
+  if (dimension.includes(",")) return "";
   if (dimension === "@level") return `level=${group.value}`;
   return dimension.startsWith("@shape(") ? `${dimension}=${quoted(group.value)}` : fieldTerm({ ...group, name: dimension });
 }

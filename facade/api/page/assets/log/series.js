@@ -3,9 +3,10 @@ import { dimensionTerm, urlOf, withTerm } from "./search.js";
 import { iso } from "./span.js";
 
 const SERIES = 8; // as many as style.css has colours
-const STEP_GROUPS = 200; // requested for each step, so that the groups of the series are nearly always among them
+const STEP_GROUPS = 200; // requested for each step, so that the groups of the series are mostly among them
 const VALUE_CHARACTERS = 100; // of a field's value, by which the server groups
 const CHANGE = { points: 3, ratio: 2, explained: 0.8 }; // least points on each side, factor, and share of the variance
+const CHANGED = { series: 4, points: 12 }; // most groups that are drawn for their change, and least points: few may be chance
 
 /** All steps of a count. A step without statistics may come in several parts. */
 export async function allSteps(get, view, parameters) {
@@ -37,30 +38,41 @@ export async function loadSeries(get, { view, scale }, { by, of, stat }) {
     }
     return points;
   }
-  const whole = await allSteps(get, range, { step: "all", by, of, percentiles, top: by && SERIES, sort: by && of && stat });
+  const whole = await allSteps(get, range, { step: "all", by, of, percentiles, top: by && (of ? STEP_GROUPS : SERIES), sort: by && of && stat });
+  const frequent = await stepsOf(view.search);
   if (!by) {
-    const steps = await stepsOf(view.search);
     const names = whole[0]?.stats ? [...new Set([stat, ...(stat.startsWith("p") ? ["p50"] : [])])] : [];
-    return { series: names.map((name, at) => ({ name, kind: `series${at}`, total: whole[0].stats[name], points: pointsOf(steps, (step) => step.stats?.[name]) })) };
+    return { series: names.map((name, at) => ({ name, kind: `series${at}`, total: whole[0].stats[name], points: pointsOf(frequent, (step) => step.stats?.[name]) })) };
   }
 
   const valueOf = (step, name) => (of ? valueIn(step.stats_by, name)?.[stat] : valueIn(step.by, name));
   const totalOf = (name) => sum(whole.map((part) => valueOf(part, name) ?? 0));
   const known = [...new Set(whole.flatMap((part) => Object.keys((of ? part.stats_by : part.by) ?? {})))];
-  const names = known.sort((one, other) => totalOf(other) - totalOf(one)).slice(0, SERIES);
+  const highestFirst = (one, other) => totalOf(other) - totalOf(one);
+  const pointsIn = (steps, name) => pointsOf(steps, (step) => valueOf(step, name));
+  const changed = of ? mostChanged(known, (name) => pointsIn(frequent, name)) : [];
+  const names = [...new Set([...changed, ...known.sort(highestFirst)])].slice(0, SERIES).sort(highestFirst);
   const terms = names.map((value) => dimensionTerm(by, { value, truncated: [...value].length === VALUE_CHARACTERS }));
   const hasMore = known.length > SERIES || whole.some((part) => part.more_values);
-  // The slowest groups may be rare, and so not among the most frequent ones of a step.
-  const steps = await stepsOf(of && hasMore && names.length ? withTerm(view.search, `(${terms.join(" OR ")})`) : view.search);
+  const isShort = (step) => step.more_values && names.some((name) => valueOf(step, name) === undefined);
+  // A group may not be among the most frequent ones of each step. Asking for the groups by name is exact, but slower.
+  const steps = frequent.some(isShort) && terms.every(Boolean) ? await stepsOf(withTerm(view.search, `(${terms.join(" OR ")})`)) : frequent;
   const series = names.map((name, at) => {
-    const points = pointsOf(steps, (step) => valueOf(step, name));
+    const points = pointsIn(steps, name);
     return { name, term: terms[at], kind: by === "@level" ? name : `series${at}`, total: of ? totalOf(name) : sum([...points.values()]), points };
   });
-  const rest = pointsOf(of ? [] : steps, (step) => step.messages - sum(names.map((name) => valueOf(step, name) ?? 0)));
+  const drawnAt = (time) => sum(series.map(({ points }) => points.get(time) ?? 0));
+  const rest = new Map([...pointsOf(of ? [] : frequent, (step) => step.messages)].map(([time, all]) => [time, Math.max(all - drawnAt(time), 0)]));
   const total = sum([...rest.values()]);
   if (total) series.push({ name: hasMore ? "all others" : "no value", kind: "other", total, points: rest });
-  const isShort = (step) => step.more_values && names.some((name) => valueOf(step, name) === undefined);
   return { series, hasMore, approximate: [...whole, ...steps].some((step) => step.approximate) || steps.some(isShort) };
+}
+
+/** The groups whose statistic changed by the largest factors. One that became slow need not be among the slowest. */
+function mostChanged(names, pointsBy) {
+  const factorOf = (points) => Math.abs(Math.log((points.size >= CHANGED.points && changeOf(points)?.ratio) || 1));
+  const factors = names.map((name) => ({ name, factor: factorOf(pointsBy(name)) })).filter(({ factor }) => factor > 0);
+  return factors.sort((one, other) => other.factor - one.factor).slice(0, CHANGED.series).map(({ name }) => name);
 }
 
 /** The `time` from which a series stays higher or lower by a `ratio`; null unless one such change explains its course. */
