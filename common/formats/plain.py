@@ -18,7 +18,7 @@ SQL = re.compile(r"(?=[SWIUs])\b(?:SELECT|WHERE|INSERT\ INTO|UPDATE\ \S++\ SET|s
 _QUOTED = r'[^"\\]*+(?:\\.[^"\\]*+)*+'
 _ACCESS = re.compile(
     r"(?:(?:(?P<vhost>[\w.:*\[\]-]++) (?!- ))?(?P<client>[\w.:%-]++|\[[\w.:%]++\])"
-    r"(?:, ?[\w.:]++)*+ (?:-|\w++(?= \S+ \[)) "  # X-Forwarded-For lists proxies after the client
+    r"(?>(?:, ?[\w.:]++)*) (?:-|\w++(?= \S+ \[)) "  # X-Forwarded-For lists proxies after the client
     r'(?P<user>-|""|[^"]{1,256}?) '  # the visitor chooses it, but cannot write a quote: the last time is the server's
     r")??"  # Django starts with the time
     r"\[(?:(?P<minute>\d\d/\w{3}/\d{4}:\d\d:\d\d):(?P<second>[0-5]\d)(?P<offset> [+-]\d{4})"

@@ -68,7 +68,7 @@ _LEVEL = rf"""
 """
 # One step through a text. A value, which anybody may have written, is passed as a whole.
 _STEP = r"""
-      [0-9]\w*+(?:-[0-9]++)*+\ ?
+      [0-9]\w*+(?>(?:-[0-9]++)*)\ ?
     | (?:[Uu]ser(?:name)?|state|status|for|from|to|is):?\ \w++(?!:)  # Invalid user ERROR
     | (?:STATEMENT|DETAIL|HINT|CONTEXT|QUERY):\ \ (?s:.*)            # PostgreSQL repeats what it was sent
     | \w++(?:\ =\ \w++|=\{[^}]*+|=\[[^\]]*+|\ )?

@@ -18,7 +18,7 @@ PLACEHOLDERS = 100  # the same for a template with more; each could repeat the l
 
 _FORM = re.compile(rb"(?:[\w.%+-]++=[^&\s]*+&){0,100}?(?:msg|message)=[^=&\n]*+(?:&[^\n]*+)?\Z")
 _HUGE_WIDTH = re.compile(r"[%)][-+ #\d.]*?(?:\d{4}|\*)")
-_STRING_OR_OBJECT = re.compile(r"""'(?:[^'\\]|\\.)*+'?|"(?:[^"\\]|\\.)*+"?|(<(?:[^<>]|<[^<>]*+>)*+>)""")
+_STRING_OR_OBJECT = re.compile(r"""'(?:[^'\\]|\\.)*+'?|"(?:[^"\\]|\\.)*+"?|(<(?>(?:[^<>]++|<[^<>]*+>)*)>)""")
 _REDUNDANT = ("msecs", "relativeCreated", "asctime")  # `created` has the time
 _OPTIONAL = ("args", "exc_info", "exc_text", "stack_info", "taskName")
 

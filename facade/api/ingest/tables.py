@@ -48,7 +48,8 @@ class Table:
         self._header, self._separator, self._timestamps = header, separator, timestamps
         mark = re.escape(separator)
         self._cell = re.compile(rf'{_QUOTED}" *+(?={mark}|\Z)|([^{mark}]*+)')
-        self._ends_in_quotes = re.compile(rf'(?:(?:{_QUOTED}" *+|(?! *")[^{mark}]*+){mark})*+{_QUOTED}\Z').match
+        # An atomic group, because before Python 3.11.5 `(...)*+` keeps the characters of a repetition that fails.
+        self._ends_in_quotes = re.compile(rf'(?>(?:(?:{_QUOTED}" *+|(?! *")[^{mark}]*+){mark})*){_QUOTED}\Z').match
         self._names = [name.strip() for name in self._cells(header.removeprefix("# "))]
         keys = list(map(_key, self._names))
         self._text, self._time = (
@@ -120,7 +121,7 @@ class Table:
                 return
             yield cell
             position = cell.end() + 1
-        if rest := re.compile("(?s)(?:(?!)())?(.+)").match(row, position):
+        if rest := re.compile("(?s)(?:(?!)())?(.+)").match(row, position):  # the groups of an unquoted cell
             yield rest
 
     def _cells(self, row: str) -> list[str]:
