@@ -16,7 +16,8 @@ from facade.api.schema import (
 )
 from facade.auth.tokens import Scope
 
-OF_EVERY_PATH = (403, 408, 421, 500)  # a page of another site, a slow request, an unknown host, a defect
+# A page of another site, a slow request, an unknown host, too large headers, a defect.
+OF_EVERY_PATH = (403, 408, 421, 431, 500)
 _BEARER = "Needed only if `[security] tokens` is set"
 
 OPERATIONS: Mapping[str, Mapping[str, Operation]] = {  # the documented ones, by path and method
