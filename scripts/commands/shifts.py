@@ -27,7 +27,7 @@ class Shift(NamedTuple):
     @property
     def factor(self) -> float:
         """How many times higher or lower it is."""
-        return _factor(self.before, self.after)
+        return max(self.before / self.after, self.after / self.before)
 
 
 class _Point(NamedTuple):
@@ -96,7 +96,3 @@ def _changes(points: Sequence[_Point]) -> Iterator[tuple[datetime, datetime | No
 
 def _typical(points: Sequence[_Point]) -> float:
     return statistics.median(point.value for point in points)
-
-
-def _factor(first: float, second: float) -> float:
-    return max(first / second, second / first)

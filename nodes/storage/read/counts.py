@@ -20,7 +20,7 @@ from nodes.storage.log.snapshot import Log
 from nodes.storage.read import aggregates, dimensions, filters
 from nodes.storage.read.cube_counts import CubeCounter, StepPart
 from nodes.storage.read.limits import ScanLimits
-from nodes.storage.segments.batch import Batch
+from nodes.storage.segments.batch import Batch, columns_named
 
 POINT_BYTES = 12  # of one point of a distribution in a reply
 SORTED_VALUES = 100_000  # a reply ends when a step has more values to sort by a statistic
@@ -185,8 +185,8 @@ def _columns(batch: Batch, request: Count) -> dict[str, pa.Array]:
     columns = {}
     if request.by_level:
         columns["group"] = batch.levels()
-    elif named := [column for name in request.by for column in filters.columns_named(batch, name)]:
+    elif named := [column for name in request.by for column in columns_named(batch, name)]:
         columns["group"] = aggregates.groups(aggregates.first_of(named))
-    if request.of and (named := filters.columns_named(batch, request.of)):
+    if request.of and (named := columns_named(batch, request.of)):
         columns["number"] = aggregates.numbers_of(aggregates.first_of(named))
     return columns

@@ -6,9 +6,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.dimensions import END, ESCAPES, LEVEL, PATTERN, PRESENT, TEXT, characters_of, is_field, shaped_field
-from nodes.storage.read import aggregates, filters, forms
+from nodes.storage.read import aggregates, forms
 from nodes.storage.segments import strings
-from nodes.storage.segments.batch import Batch
+from nodes.storage.segments.batch import Batch, columns_named
 
 COMPUTED_COST = 8  # of a dimension that is computed from each value, in the unit of `common.query.cost`
 
@@ -44,7 +44,7 @@ def _column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
     if dimension == LEVEL:
         columns = [batch.levels()]
     else:
-        columns = [batch.texts()] if shaped == TEXT else filters.columns_named(batch, shaped or dimension)
+        columns = [batch.texts()] if shaped == TEXT else columns_named(batch, shaped or dimension)
     if mask.false_count:
         columns = [column.filter(mask) for column in columns]
     column = aggregates.compact(aggregates.first_of(columns or [pa.nulls(mask.true_count, pa.string())]))

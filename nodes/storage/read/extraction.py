@@ -11,7 +11,7 @@ from common.query.stages import Stage
 from common.query.text import composed
 from nodes.storage.read.unwrapping import inner_texts
 from nodes.storage.segments import strings
-from nodes.storage.segments.batch import Batch
+from nodes.storage.segments.batch import Batch, columns_named
 from nodes.storage.segments.fields import FieldArrays
 
 _NO_TEXT = pa.scalar(None, pa.string())
@@ -62,10 +62,7 @@ class ExtractedBatch(Batch):
         """The values of a field. A message in which no stage has found one keeps its stored value."""
         if (extracted := self._extracted.get(composed(name))) is not None:
             return extracted
-        spellings = (
-            [name] if name.isascii() else [one for one in self.stored.names() if composed(one) == composed(name)]
-        )
-        columns = [column for column in map(self.stored.field, spellings) if column is not None]
+        columns = columns_named(self.stored, name)
         if len(columns) > 1:
             return pc.coalesce(*(column.cast(pa.string()) for column in columns))
         return columns[0] if columns else None

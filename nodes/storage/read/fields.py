@@ -12,7 +12,7 @@ from nodes.storage.log.snapshot import Log
 from nodes.storage.read import aggregates, filters, unmatched
 from nodes.storage.read.extraction import ExtractedBatch
 from nodes.storage.read.limits import ScanLimits
-from nodes.storage.segments.batch import Batch
+from nodes.storage.segments.batch import Batch, columns_named
 from nodes.storage.segments.index.layout import Values
 from nodes.storage.segments.index.parts import PartIndex
 
@@ -65,7 +65,7 @@ def _add(fields: dict[str, Summary], name: str, batch: Batch, mask: pa.Array, re
         fields[name].messages += known.messages
         fields[name].values.add(list(zip(known.values, known.counts, strict=True)), has_more=known.has_more)
         return
-    for column in filters.columns_named(batch, name) if request.name else [batch.field(name)]:
+    for column in columns_named(batch, name) if request.name else [batch.field(name)]:
         if column is not None and len(values := column.filter(mask).drop_null()):
             fields[name].messages += len(values)
             aggregates.add_values(fields[name].values, aggregates.groups(values.dictionary_encode(), keeps_empty=True))

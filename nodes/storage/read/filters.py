@@ -16,7 +16,6 @@ from common.protocol.messages import Read, ScanRequest
 from common.protocol.search import Search, condition_of, search_cost, staged_of, stages_of
 from common.query import tree
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
-from common.query.text import composed
 from common.query.tree import Builtin
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.windows import ScanWindow, Shortcuts, windows
@@ -24,7 +23,7 @@ from nodes.storage.read import forms, pruning
 from nodes.storage.read.extraction import ExtractedBatch
 from nodes.storage.read.limits import UNLIMITED_COST, ScanLimits
 from nodes.storage.segments import strings
-from nodes.storage.segments.batch import Batch
+from nodes.storage.segments.batch import Batch, columns_named
 from nodes.storage.segments.columns import FIELD
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN
 from nodes.storage.segments.index.parts import PartIndex
@@ -102,12 +101,6 @@ def reads_texts(search: Search) -> bool:
     staged = staged_of(search)
     subjects = [term.subject for term, _ in tree.terms(staged.conditions)] + [stage.source for stage in staged.stages]
     return any(isinstance(subject, Builtin) and subject is not Builtin.LEVEL for subject in subjects)
-
-
-def columns_named(batch: Batch, name: str) -> list[pa.Array]:
-    """The values of a field; there are several columns if its name is stored in several Unicode compositions."""
-    spellings = [name] if name.isascii() else [stored for stored in batch.names() if composed(stored) == composed(name)]
-    return [column for column in map(batch.field, spellings) if column is not None]
 
 
 class _Evaluator:

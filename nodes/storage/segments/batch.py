@@ -9,6 +9,7 @@ import pyarrow.compute as pc
 
 from common.protocol.content import Message
 from common.query.levels import LEVELS, MAY_NAME_LEVEL, level_fields, level_of
+from common.query.text import composed
 from nodes.storage.segments.fields import FieldArrays, split
 from nodes.storage.segments.index.parts import PartIndex
 
@@ -106,6 +107,12 @@ class Batch(ABC):
     def is_text(self, name: str) -> pa.Array:
         """Whether the value of one of the `columns` is a JSON string."""
         raise KeyError(name)
+
+
+def columns_named(batch: Batch, name: str) -> list[pa.Array]:
+    """The values of a field; there are several columns if its name is stored in several Unicode compositions."""
+    spellings = [name] if name.isascii() else [stored for stored in batch.names() if composed(stored) == composed(name)]
+    return [column for column in map(batch.field, spellings) if column is not None]
 
 
 class JsonBatch(Batch):
