@@ -144,7 +144,7 @@ class DividedScan(Generic[ScanReply]):
         return reply
 
     def unmatched(self, end: str | None = None) -> int | UnsetType:
-        """The messages that did not fit a stage, in the replies so far or up to a cursor; UNSET without stages."""
+        """The number of messages that did not fit a stage, so far or up to a cursor; UNSET without stages."""
         if self._unmatched is None:
             return UNSET
         is_covered = operator.ge if self._newest_first else operator.le

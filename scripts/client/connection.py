@@ -247,7 +247,7 @@ class Connection:
 
 
 def _then(body: bytes, work: Callable[[], object]) -> Iterator[bytes]:
-    """A body in one chunk. urllib3 asks for another one when it has sent that, which is the moment for `work`."""
+    """Yield the body as one chunk, then call `work`. urllib3 resumes the generator after it has sent the chunk."""
     yield body
     work()
 

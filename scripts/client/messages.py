@@ -115,14 +115,14 @@ def batches(lines: Iterable[bytes]) -> Iterator[bytes]:
 
 
 class Lookahead(Iterator[bytes]):
-    """Some bodies, of which the next one can be made before it is needed."""
+    """An iterator of request bodies that can encode the next one in advance."""
 
     def __init__(self, bodies: Iterator[bytes]) -> None:
         self._bodies = bodies
         self._prepared: bytes | Exception | None = None
 
     def prepare(self) -> None:
-        """Make the next body. An error, like the end, is raised only when its turn comes."""
+        """Encode the next body now. Any exception, including StopIteration, is kept for `__next__`."""
         if self._prepared is None:
             try:
                 self._prepared = next(self._bodies)

@@ -73,7 +73,7 @@ class ParsingSender:
         storable_ns = range(1, time.time_ns() + FUTURE_MS * 1_000_000)
         reader = LineReader(self._inference.timestamps, storable_ns)
         records: list[Item] = []
-        unread: dict[int, LogRecord] = {}  # by index, those whose shipper's time has given way to that of their line
+        unread: dict[int, LogRecord] = {}  # by index: the originals of records that took the time in their line
         for item in inferred:
             if isinstance(item, LogRecord):
                 before = copy(item) if item.time and item.dated is Dated.SHIPPED else None

@@ -3,8 +3,8 @@
 A line is read from the outside in: the prefix of a container runtime, JSON objects whose text may be a line again, and
 at last an access line or logfmt. An outer field wins, and an inner one that contradicts it is named NAME_extracted.
 
-The time is that of the outermost layer, but a shipper only knows when it has read a line. So its time gives way to an
-inner one, unless that lacks its offset, or could not be stored.
+The outermost layer supplies the time, unless it is a shipper, which only knows when it read the line. An inner time
+then replaces it, provided that the inner time has an offset and can be stored.
 """
 
 import re

@@ -40,7 +40,7 @@ class LogFile:
         joins_containers: the lines in Docker's and Fluent Bit's JSON are joined like those of a CRI file.
 
     Attributes:
-        latest_time: that of the latest record that has one.
+        latest_time: the time of the last dated record.
     """
 
     def __init__(self, inference: Inference, counts: LineCounts, *, joins_containers: bool = True) -> None:
@@ -51,7 +51,7 @@ class LogFile:
         self._table: Table | None = None
         self._has_started = self._is_in_container = False
         self.latest_time: object = None
-        self._text_time: object = None  # the same, unless it is that of JSON or logfmt, which have times of their own
+        self._text_time: object = None  # `latest_time` if that record is plain text; undated lines inherit it
 
     def add(self, lines: list[str]) -> Iterator[Item]:
         """Take the next lines. The first ones decide whether the file is a table."""

@@ -1,7 +1,7 @@
 """Amends messages that nodes have refused because of an earlier release, so that they can be sent again.
 
-Earlier releases have lower limits. While one of them runs, nodes refuse large fields. And a record that one of them has
-truncated, or of whose line it has read less, differs from its own retry, although both have the same idempotency key.
+Earlier releases have lower limits. While one of them runs, nodes refuse large fields. They also truncate more and parse
+less, so a record that they stored can differ from its retry, although both have the same idempotency key.
 """
 
 import json

@@ -34,7 +34,7 @@ _FOREIGN = (
     (
         r"(?:localhost|\S+\.(?:com|net|org|io|local|internal|c|cc|cpp|cs|go|java|js|php|py|rb|rs|ts)):\d+",
         "",
-    ),  # no field
+    ),  # host:port or file:line needs no hint
     (r"_exists_:(.+)", r"To find messages that have a field, write \1=*."),
     (r"(?i:_?msg|message):(.*)", 'Words and phrases search the text, such as "disk full"; they need no field name.'),
     (r"_time:.*", "The time range is not part of a query. Use from=1h, or --from 1h on the command line."),
@@ -85,7 +85,10 @@ def for_text(wanted: query.Query) -> str:
 
 
 def for_search(services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool) -> str:
-    """The same, or that the query names a field which no message has. `has_matches` only saves looking for some."""
+    """Like `for_text`, but also warns of a field that no message has.
+
+    If the search `has_matches`, the fields that it requires exist, so they are not looked up.
+    """
     if (hint := for_text(wanted)) or not (typed := _typed(wanted)):
         return hint
     whole, staged = _range(wanted), staged_of(wanted.search)
@@ -128,7 +131,7 @@ def _stored_fields(staged: StagedQuery) -> Iterator[str]:
 
 
 def _required_fields(condition: Condition) -> set[Subject]:
-    """What every match has."""
+    """The subjects that every matching message must have."""
     match condition:
         case And(operands):
             return set[Subject]().union(*map(_required_fields, operands))

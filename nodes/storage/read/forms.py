@@ -43,7 +43,7 @@ def _of_stored_texts(batch: Batch, mask: pa.Array | None) -> pa.Array:
 
 
 def of_texts(texts: pa.Array) -> pa.Array:
-    """The form of each of at least one text, as such an array."""
+    """The form of each text, as a dictionary array. `texts` must not be empty."""
     shapes = pa.concat_arrays([shapes_of(strings.folded(some)) for some in strings.slices(texts, SLICE_BYTES)])
     return _of_shapes(shapes.dictionary).take(shapes.indices)
 
