@@ -195,7 +195,8 @@ def _not_erased(log: LogWriter, cache: WriterCache, change: Change, new: list[Nu
         traced, kept = erasures.traced(log, (record.key for _, record in new if record.key)), []
         for number, record in new:
             is_erased = record.id in cache.erased or record.id in change.erased
-            if not ((is_erased or record.key in traced) and erasures.absorbs(log, change, record, is_erased=is_erased)):
+            is_suspect = is_erased or record.key in traced
+            if not (is_suspect and erasures.absorbs(log, change, number, record, is_erased=is_erased)):
                 kept.append((number, record))
         if len(kept) == len(new):
             return kept

@@ -1,7 +1,8 @@
 """Erasures: records that remove a message for good, under all of its ids.
 
 A replica that was away may hold the message under an id that nobody else knows. So the erasure of a keyed message also
-applies to each message with the same key, time of arrival and fingerprint.
+applies to each message with the same key, time of arrival and fingerprint. The record of such a message
+becomes an erasure of its id, because a gap would not tell that id to the replicas that copy it.
 """
 
 import hashlib
@@ -20,7 +21,7 @@ from nodes.storage.db.cache import Change
 from nodes.storage.db.schema import ERASURE_FORMAT
 from nodes.storage.db.tables import insert_many, raise_format, select_among
 from nodes.storage.log.snapshot import Log
-from nodes.storage.log.writer import LogWriter
+from nodes.storage.log.writer import LogWriter, Numbered
 from nodes.storage.values import Unresolved, is_same_use, key_time_ms
 from nodes.storage.write import aliases, keys
 
@@ -144,10 +145,12 @@ def has_trace(log: Log, record: Record) -> bool:
     return any(Trace(*trace).matches(record) for trace in traces)
 
 
-def absorbs(log: LogWriter, change: Change, record: Record, *, is_erased: bool) -> bool:
-    """True if a record carries an erased message; then its id and its key count as erased, too."""
+def absorbs(log: LogWriter, change: Change, number: int, record: Record, *, is_erased: bool) -> bool:
+    """True if a record of an origin carries an erased message; then its id and its key count as erased, too."""
     if record.key and (is_erased or has_trace(log, record)):
         erase_by_key(log, change, [(record.id, record)])
+        if not is_erased:
+            _replace_by_erasures(log, [(number, record)])
         return True
     return is_erased
 
@@ -164,6 +167,9 @@ def erase_by_key(log: LogWriter, change: Change, wanted: Sequence[tuple[str, Rec
         trace = Trace.of(keyed)
         shown = [message_id, *(holder.id for holder in holders[trace.key] if trace.matches(holder))]
         erased = [message_id, *(own_id for one in dict.fromkeys(shown) for own_id in aliases.ids_of(log, one))]
+        if unnamed := {*erased} - {message_id} - change.announced:
+            records = [numbered for holder in dict.fromkeys(shown) for numbered in aliases.records_of(log, holder)]
+            _replace_by_erasures(log, [(number, record) for number, record in records if record.id in unnamed])
         uses.append((trace.key, trace.made_ms, list(dict.fromkeys(erased))))
         for erased_id in dict.fromkeys(erased):
             if log.sql.execute("INSERT OR IGNORE INTO erased_keys VALUES (?, ?, ?, ?)", (erased_id, *trace)).rowcount:
@@ -175,6 +181,12 @@ def erase_by_key(log: LogWriter, change: Change, wanted: Sequence[tuple[str, Rec
     _note_topics(log, topics)
     change.erased.update(erased)
     _hide_sealed(log, change, new)
+
+
+def _replace_by_erasures(log: LogWriter, records: Sequence[Numbered]) -> None:
+    """Store an erasure under the origin and the sequence number of each record."""
+    rows = [(number, record.sequence, record.id) for number, record in records]
+    insert_many(log.sql, "INSERT OR IGNORE INTO erasures", rows)
 
 
 def _note_topics(log: LogWriter, topics_by_id: Iterable[tuple[str, str]]) -> None:

@@ -110,8 +110,9 @@ def apply(log: LogWriter, cache: WriterCache, findings: Findings) -> Change:
     restored = to_rows(log, change, displaced)
     by_key = {record.id: record for record, *_ in restored if record.key and record.id in erased_ids}
     erasures.erase_by_key(log, change, list(by_key.items()))
-    for record in (record for record, *_ in restored if by_key.get(record.id) is not record):
-        if erasures.absorbs(log, change, record, is_erased=record.id in erased_ids or record.id in change.erased):
+    for record, origin, _ in (stored for stored in restored if by_key.get(stored.record.id) is not stored.record):
+        is_erased = record.id in erased_ids or record.id in change.erased
+        if erasures.absorbs(log, change, log.number(origin), record, is_erased=is_erased):
             aliases.remove(log, change, [record.id])
     keys.merge(log, change, [record for record, *_ in restored if record.key and record.id not in change.erased])
     log.mark_urgent(erased_ids | change.erased)

@@ -129,6 +129,20 @@ async def test_an_erasure_by_either_id_removes_the_message_everywhere(erased_ms,
         assert knows_both != bool(journal.unannounced)
 
 
+@pytest.mark.parametrize("kind", [MemoryJournal, SealingJournal])
+@pytest.mark.parametrize("order", [1, -1])
+async def test_a_replica_that_drops_an_erased_twin_passes_on_its_id(kind, order):
+    """The erasing side has the twin only from an import, without its key. It is gone there with the catch-up."""
+    eraser, away = await journal_of(keyed(1, 1)), kind(MemoryTables(), lambda: 9)
+    erasure = await commit_own(eraser, await eraser.plan_erasure(last_id(1)))
+    await eraser.commit([Range(3, 0, 1, (Record(1, last_id(2), "secret"),))], None)
+    for part in [keyed(2, 2), erasure][::order]:
+        await away.commit([part], None)
+    assert ["secret"] == eraser.tables.texts
+
+    assert [] == (await pull(eraser, away)).tables.texts
+
+
 async def test_an_erasure_of_version_5_reaches_the_other_id():
     """It carries neither key nor fingerprint."""
     erasure = Range(3, 0, 1, (Record(1, last_id(1), "", term=ERASURE),))
