@@ -4,6 +4,7 @@ import asyncio
 from dataclasses import replace
 
 import msgpack
+import pytest
 
 from common.protocol.content import Message
 from common.protocol.messages import LEASE_S, WIRE, Append, Appended, Code, Erase, Erased
@@ -255,9 +256,9 @@ def test_all_disks_full_leaves_one_replica_that_reads():
 
 
 def test_a_slow_disk_is_fenced_and_does_not_slow_the_others():
-    """Each flush of one node takes 0.3 s: writes wait for it once, and rarely again while it tries to rejoin."""
+    """Each flush of one node takes longer than members may: writes wait for it once, and rarely while it rejoins."""
     simulation = started()
-    simulation.nodes[B].disk.slow_s = 0.3
+    simulation.nodes[B].disk.slow_s = DEFAULT.usual_max_s + 0.1
     assert simulation.written("m0", within_s=2.0)
     slow = []
     for number in range(1, 60):
@@ -425,15 +426,16 @@ def test_nobody_founds_a_set_beside_another_version():
     assert "another version" in simulation.nodes[A].core.membership.why_joining()
 
 
-def test_a_replica_that_cannot_erase_stays_outside_and_stops_nobody():
+@pytest.mark.parametrize("seed", range(4))
+def test_a_replica_that_cannot_erase_stays_outside_and_stops_nobody(seed):
     """C was down during an upgrade and an erasure, and returns with its version. Then the others restart."""
-    simulation = started(5)  # with other seeds it may be admitted between two refusals, and is then fenced again
+    simulation = started(seed)
     simulation.nodes[C].kill()
     assert simulation.written("secret", within_s=2.0)
     assert simulation.ask(Erase(id=simulation.history.writes[0].ids[0]), Erased).known
     simulation.nodes[C].refuses = lambda request: any(one.term == ERASURE for one in getattr(request, "records", ()))
     simulation.nodes[C].start()
-    simulation.pass_time(5.0)
+    simulation.pass_time(2 * DEFAULT.source_s)  # it has refused the erasure from each source
     term = simulation.nodes[A].core.in_sync.term
     simulation.pass_time(30.0)
     assert ({A, B}, term) == (simulation.listed(), simulation.nodes[A].core.in_sync.term)

@@ -316,6 +316,8 @@ class Membership:
             if not joins or not peer.join or not peer.join.can_serve or peer.address in self._of_other_versions():
                 continue
             lag = sum(max(upto - peer.vector.get(origin, 0), 0) for origin, upto in replica.vector.items())
+            if lag and peer.other_version_s > peer.stored_s:  # it has refused what it lacks, and would be fenced again
+                continue
             may_join = self._is_quick(peer) and replica.now_s >= self.held_down_s(peer.address)
             if may_join and lag <= replica.settings.join_lag:
                 self._ask(Admit(node=replica.own, incarnation=replica.incarnation, joiner=peer.identity))
