@@ -52,6 +52,7 @@ CLIENT_COMMANDS = (send, read, tail, count, fields, patterns, get, erase, alerts
 WITH_ENGINE = ("cluster", "demo", "serve")  # the commands that have `--engine`
 # The commands that act on a host of `threefold serve` if one runs, or if `--data` names its folder.
 ON_SERVED_HOST = ("backup", "cluster", "export", "import", "restore")
+FIND_HOST = ("config", "tokens")  # their subcommands find that host themselves; see `selection.data_option`
 HTTPS_PORT = "this port serves HTTPS"  # in the answer of a facade that was started with another configuration
 LOCAL = f"{NAME}.local"  # in the context's `meta` if no URL was given: the value of `--data`
 REFUSED = "connection refused"  # in the client's error, before its advice
@@ -80,6 +81,9 @@ class LazyCommand(click.Command):
             args = ["--engine", engine, *args]
         if self.name == "serve" and options.get("data"):
             args = ["--data", str(options["data"]), *args]
+        if self.name in FIND_HOST:
+            data, args = process.take_option("--data", args)
+            options["data"] = Path(data) if data else options.get("data")
         if self.name in ON_SERVED_HOST:
             data, args = process.take_option("--data", args)
             if not set(args) & set(process.HELP["help_option_names"]):
@@ -218,7 +222,7 @@ def main(
     name = context.invoked_subcommand
     if engine and name not in WITH_ENGINE:
         raise click.UsageError(f"--engine applies to {', '.join(WITH_ENGINE)}, not to {name}")
-    if data and name not in ("serve", *ON_SERVED_HOST, *(command.name for command in CLIENT_COMMANDS)):
+    if data and name not in ("serve", *ON_SERVED_HOST, *FIND_HOST, *(command.name for command in CLIENT_COMMANDS)):
         raise click.UsageError(f"--data does not apply to {name}")
     # A later option takes precedence over an earlier one, which may come from a shell alias.
     if context.get_parameter_source("urls") is ParameterSource.COMMANDLINE:

@@ -1,4 +1,4 @@
-"""`threefold config check|show|init`: the configuration that a program would start with."""
+"""`threefold config check|show|init`: the configuration in a file, and that of the running host."""
 
 import json
 import os
@@ -15,7 +15,7 @@ from common.process import printable
 from facade.auth import tokens
 from facade.server import certificate
 from nodes.alerts.destinations import Destinations
-from scripts import output
+from scripts import output, selection
 
 
 @click.group()
@@ -24,32 +24,45 @@ def main() -> None:
 
 
 @main.command()
+@selection.data_option
 @config_option
-def check(path: Path) -> None:
-    """Validate the configuration. Exit with 1 and the reason if it is invalid."""
+def check(path: Path, data: Path | None = None) -> None:
+    """Validate the configuration, and the files of the running host. Exit with 1 and the reason if one is invalid."""
     settings = config.load(path, os.environ)
-    if settings.security.tokens:
-        tokens.read(path.parent / settings.security.tokens)
-    certificate.check(settings, path.parent)
+    _check_files(settings, path.parent)
     if problems := Destinations(settings, path.parent).problems():
         raise FatalError("; ".join(problems))
+    if (served := selection.host_config(path, data)) != path:
+        _check_files(config.load(served, {}), served.parent)
+        click.echo(f"note: also checked {served}, with which the host was started", err=True)
     click.echo(f"the configuration {config.readable(path, os.environ)} is valid")
 
 
 @main.command()
+@selection.data_option
 @config_option
 @click.option("-o", "--output", "form", type=click.Choice(output.FORMATS), help="Output format.")
 @click.pass_context
-def show(context: click.Context, path: Path, form: output.Format | None) -> None:
-    """Show each setting with its value and source: `default`, `file:PATH`, or an environment variable."""
+def show(context: click.Context, path: Path, form: output.Format | None, data: Path | None = None) -> None:
+    """Show each setting with its value and source: `default`, `file:PATH`, or an environment variable.
+
+    If a host runs, these are its values. Those that differ from the configuration have its serve.toml as their source.
+    """
+    served = selection.host_config(path, data)
     file = config.readable(path, os.environ)
     settings, in_file = config.load(path, os.environ), config.by_heading(config.tables_in(file))
     variables = {(one.table, one.key): one.variable for one in config.overrides(os.environ)}
+    configured = config.by_heading(msgspec.to_builtins(settings))
+    if served != path:
+        settings = config.load(served, os.environ)
+        click.echo(f"note: these are the settings with which the host of {served.parent} was started", err=True)
     found = []
     for table, keys in config.by_heading(msgspec.to_builtins(settings)).items():
         written = in_file.get(table, {})
         for key, value in keys.items():
             source = f"file:{file}" if isinstance(written, dict) and key in written else "default"
+            if value != configured.get(table, {}).get(key):
+                source = f"file:{served}"
             shown = config.HIDDEN if value and config.is_secret(table, key) else value
             found.append({"table": table, "key": key, "value": shown, "source": variables.get((table, key), source)})
     match form or context.find_root().params.get("form"):
@@ -88,6 +101,13 @@ def keys() -> None:
             (meta,) = (one for one in key.type.__metadata__ if isinstance(one, msgspec.Meta) and one.description)
             default = "required" if key.default is msgspec.NODEFAULT else json.dumps(key.default)
             click.echo(f"  {key.encode_name} = {default}  # {meta.description}")
+
+
+def _check_files(settings: config.Config, folder: Path) -> None:
+    """Raise FatalError if the tokens or the certificate cannot be used."""
+    if settings.security.tokens:
+        tokens.read(folder / settings.security.tokens)
+    certificate.check(settings, folder)
 
 
 if __name__ == "__main__":

@@ -7,6 +7,7 @@
 import contextlib
 import os
 import shlex
+from collections.abc import Mapping
 from pathlib import Path
 
 import click
@@ -22,6 +23,13 @@ USES_PROCESSES = ("cluster down", "cluster status")
 USES_FILES = ("backup", "restore", "cluster wipe", *USES_PROCESSES)
 USES_NODES = ("export", "import", "cluster verify", "cluster compact", "cluster remove")
 ELSEWHERE = "If `threefold serve` was started with --data or --config, add that option to this command"
+
+data_option = click.option(
+    "--data",
+    type=click.Path(path_type=Path),
+    callback=lambda context, _option, data: data or context.find_root().params.get("data"),
+    help="Data folder of `threefold serve`. Default: that of the host that runs on this machine.",
+)
 
 
 def served_config(path: Path, data: Path | str | None) -> Path:
@@ -67,6 +75,35 @@ def select(path: Path, data: Path | None, command: str) -> None:
         if command in USES_NODES:
             check_no_other_cluster(file)
         click.echo(f"note: {_stopped(file.parent)}", err=True)
+
+
+def host_config(path: Path, data: Path | None) -> Path:
+    """The effective configuration of the host in `data`, or of the only one that runs with `path`; else `path`."""
+    if (file := served_config(path, data)) != path:
+        return file
+    running = [*filter(data_folder.is_running, data_folder.folders_of(path, os.environ))]
+    if len(running) > 1:
+        click.echo(f"note: {_other_host(running, 'config', _launcher_folder(path))}", err=True)
+    return running[0] / CONFIG if len(running) == 1 else path
+
+
+def host_tokens(path: Path, data: Path | None) -> Path | None:
+    """The token file of the host in `data`, or of those that run with `path`; None if `path` alone decides.
+
+    Raises:
+        FatalError: several files may be meant, or only a stopped host has used another one.
+    """
+    if (file := served_config(path, data)) != path:
+        return _token_file(file, {})
+    folder, configured = _launcher_folder(path), _token_file(path, os.environ)
+    files = {host: tokens for host in _likelier_hosts(path, folder) if (tokens := _token_file(host / CONFIG, {}))}
+    if {*files.values()} <= {configured}:
+        return None
+    if configured or len({*files.values()}) > 1 or not all(map(data_folder.is_running, files)):
+        uses = ", and ".join(f"the host of {host} uses {tokens}" for host, tokens in files.items())
+        option = f"--data {shlex.quote(str(next(iter(files))))}"
+        raise FatalError(f"{uses}: add `{option}` to this command, or the folder of a tokens.toml as --secrets")
+    return next(iter(files.values()))
 
 
 def why_no_facade(path: Path, data: Path | str | None) -> str:
@@ -155,6 +192,11 @@ def _start_command(folder: Path) -> str:
 def _launcher_folder(path: Path) -> Path:
     """The folder of `threefold cluster up`, and of processes that are started by hand."""
     return (path.parent / config.load(path, os.environ).storage.directory).resolve()
+
+
+def _token_file(path: Path, environ: Mapping[str, str]) -> Path | None:
+    name = config.load(path, environ).security.tokens
+    return path.parent.resolve() / name if name else None
 
 
 def _journals(folder: Path) -> list[Path]:

@@ -17,7 +17,7 @@ from common.files import write_private
 from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE
 from common.topics import NAME as TOPIC_NAME
 from facade.auth.tokens import KEY_BYTES, NAME, TOKEN_BYTES, Scope, Token, TokenFile, digest_of, load
-from scripts import output
+from scripts import output, selection
 
 FILE = "tokens.toml"  # beside config.toml, unless [security] tokens names another file
 
@@ -52,19 +52,28 @@ def main() -> None:
     help="Limit the token to this topic; may be repeated. A write that names no topic goes to the first.",
 )
 @_secrets
+@selection.data_option
 @config_option
-def add(name: str, scopes: Sequence[str], topics: Sequence[str], folder: Path | None, path: Path) -> None:
+def add(
+    name: str,
+    scopes: Sequence[str],
+    topics: Sequence[str],
+    folder: Path | None,
+    path: Path,
+    *,
+    data: Path | None = None,
+) -> None:
     """Make a token with the given NAME and print it. It cannot be shown again: the file has only its hash.
 
     Scopes: read (read messages), write (store messages), admin (both, erase, and status and metrics of the cluster).
     """
-    click.echo(append(_file(path, folder), name, [Scope(scope) for scope in scopes], topics))
+    click.echo(append(_file(path, folder, data), name, [Scope(scope) for scope in scopes], topics))
     if folder:
         return
-    settings = config.load(path, os.environ)
+    settings = config.load(selection.served_config(path, data) if data else path, os.environ)
     for topic in sorted({*topics} - {DEFAULT, *settings.topics}):
         click.echo(f"{path} does not declare the topic {topic}: to write to it, add [topics.{topic}]", err=True)
-    if not settings.security.tokens:
+    if not (settings.security.tokens or selection.host_tokens(path, data)):
         click.echo(
             f'facades do not check tokens yet: to do so, add to {path}\n\n[security]\ntokens = "{FILE}"', err=True
         )
@@ -72,10 +81,11 @@ def add(name: str, scopes: Sequence[str], topics: Sequence[str], folder: Path | 
 
 @main.command("list")
 @_secrets
+@selection.data_option
 @config_option
-def list_tokens(folder: Path | None, path: Path) -> None:
+def list_tokens(folder: Path | None, path: Path, *, data: Path | None = None) -> None:
     """Show the names, scopes and topics of all tokens."""
-    known = _content(_file(path, folder)).token
+    known = _content(_file(path, folder, data)).token
     any_limited = any(token.topics for token in known)
     table = Table("name", "scopes", *(["topics"] if any_limited else []))
     for token in known:
@@ -87,10 +97,11 @@ def list_tokens(folder: Path | None, path: Path) -> None:
 @main.command()
 @click.argument("name")
 @_secrets
+@selection.data_option
 @config_option
-def remove(name: str, folder: Path | None, path: Path) -> None:
+def remove(name: str, folder: Path | None, path: Path, *, data: Path | None = None) -> None:
     """Remove the token with the given NAME. Facades refuse it within a second."""
-    file = _file(path, folder)
+    file = _file(path, folder, data)
     content = _content(file)
     rest = [token for token in content.token if token.name != name]
     if len(rest) == len(content.token):
@@ -131,8 +142,10 @@ def write(file: Path, tokens: Sequence[Token], position_key: str = "") -> None:
     write_private(file, "\n".join(tables))
 
 
-def _file(path: Path, folder: Path | None) -> Path:
-    return folder / FILE if folder else path.parent / (config.load(path, os.environ).security.tokens or FILE)
+def _file(path: Path, folder: Path | None, data: Path | None) -> Path:
+    if folder:
+        return folder / FILE
+    return selection.host_tokens(path, data) or path.parent / (config.load(path, os.environ).security.tokens or FILE)
 
 
 def _content(file: Path) -> TokenFile:

@@ -1,5 +1,6 @@
 """Tests of the folder that the commands of `threefold` choose, and of their advice."""
 
+import json
 import os
 import shutil
 import socket
@@ -28,7 +29,7 @@ class Machine:
         write_config(self.config)
         self.environ = {"THREEFOLD_CONFIG": str(self.config), "XDG_STATE_HOME": str(folder / "state")}
 
-    def host(self, name, registry=None):
+    def host(self, name, registry=None, tokens=""):
         """The folder of a stopped host."""
         folder, own = self.folder / name, free_addresses(1)[0]
         write_roster(folder, Roster(own).joined())
@@ -36,6 +37,7 @@ class Machine:
             "serve": {"host": own},
             "facade": {"address": own},
             "registry": {"addresses": [registry or ports_of(own).registry]},
+            "security": {"tokens": str(tokens)},
             "storage": {"directory": str(folder)},
             "service_ips": {"logging-service": [ports_of(own).node]},
         }
@@ -153,3 +155,34 @@ def test_a_folder_with_a_copied_journal_does_not_select_the_processes_of_another
     code, text = machine.run(f"cluster down --data {folder}")
 
     assert (1, True) == (code, f"nothing runs in {folder}" in text), text
+
+
+@pytest.mark.parametrize("name", ["data/serve", "elsewhere"])
+def test_tokens_and_config_find_the_running_host(machine, name):
+    """A rotation edits the file of its `--secrets`. A check also covers the file for the next start."""
+    file = machine.folder / "secrets.toml"
+    folder = machine.host(name, tokens=file)
+    with served.locked(folder):
+        for line in ("add old --scope read", "add new --scope read", "remove old"):
+            code, text = machine.run(f"tokens {line}")
+            assert (0, 1) == (code, len(text.splitlines())), text
+        assert (True, False) == ('"new"' in file.read_text(), '"old"' in file.read_text())
+        shown = {row["key"]: row for row in json.loads(machine.run("config show -o json")[1].splitlines()[-1])}
+        assert (str(file), f"file:{folder / served.CONFIG}") == (shown["tokens"]["value"], shown["tokens"]["source"])
+        assert ("default", 0) == (shown["retention_gb"]["source"], machine.run("config check")[0])
+        for broken in (file, machine.config):
+            broken.write_text("[")
+            code, text = machine.run("config check")
+            assert (1, True) == (code, str(broken) in text), text
+
+
+def test_tokens_does_not_guess_between_the_files_of_hosts(machine):
+    """Neither if two run, nor if they are stopped. `--data` decides, in any position."""
+    one, two = (machine.host(name, tokens=machine.folder / f"{name}.toml") for name in ("one", "two"))
+    with served.locked(one), served.locked(two):
+        assert "add `--data" in machine.run("tokens add app --scope read")[1]
+    assert "add `--data" in machine.run("tokens add app --scope read")[1]
+    for line in (f"--data {two} tokens add a", f"tokens --data {two} add b", f"tokens add c --data {two}"):
+        assert 0 == machine.run(f"{line} --scope read")[0]
+
+    assert {"config.toml", "two.toml"} == {file.name for file in machine.folder.glob("*.toml")}
