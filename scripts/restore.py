@@ -34,7 +34,10 @@ def main(source: str, node: int, path: Path, *, merge: bool = False) -> None:
     try:
         if journal.exists() and backup.manifest_of(journal).vector:
             wipe = f"threefold cluster wipe --data {shlex.quote(str(cluster.folder))}"
-            raise FatalError(f"{journal} has messages: stop the nodes, and remove them with `{wipe}`")
+            raise FatalError(
+                f"{journal} has messages, which {source} may lack: save them in a new folder with `threefold backup`, "
+                f"then stop the nodes, and remove them with `{wipe}`"
+            )
         if "://" in source:
             _restore_archive(source, journal, settings)
         else:
@@ -48,7 +51,8 @@ def main(source: str, node: int, path: Path, *, merge: bool = False) -> None:
     if hosts and are_of_different_families(restored.family, hosts.roster.cluster_id):
         click.echo(
             f"warning: {source} is of another cluster (id {restored.text}, not {hosts.roster.cluster_id}): "
-            "hosts that still have their journals will refuse this one, unless you wipe it and restore with --merge",
+            "hosts that still have their journals will refuse this one, "
+            "unless you wipe it before its first start and restore with --merge",
             err=True,
         )
     if not settings.serve.host:
