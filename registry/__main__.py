@@ -13,6 +13,7 @@ import uvloop
 from common import config, hostport, keyring, process
 from common.cluster.gate import Gate
 from common.cluster.identity import IdFollower
+from common.cluster.token_digest import TokenDigest
 from common.config import config_option
 from common.errors import FatalError
 from common.roster import UNSTORED_SIGNAL, Roster, RosterFile, write_roster
@@ -52,6 +53,8 @@ async def _serve(address: str, settings: config.Config, folder: Path) -> None:
     directory = Directory.from_config(settings, is_known=keys.has_key_of if keys else lambda _address: True)
     hosts = RosterFile.of(settings, folder)
     identity = IdFollower.of(settings, hosts, address, is_registry=True)
+    if settings.security.tokens:
+        identity.token_digest = TokenDigest(folder / settings.security.tokens, is_required=bool(hosts)).current
     # A host that has not heard of this one does not know this registry's key, but it knows that of the operator.
     transport = PipelinedTransport(process.keyring_of(settings, folder, keyring.OPERATOR) if hosts else keys)
     with contextlib.closing(transport):

@@ -248,7 +248,8 @@ def _enter(
 ) -> Roster:
     """Ask the other hosts, and return the roster with which this one starts; raises FatalError if it must not."""
     own, shared = settings.serve.host, shared_settings(settings)
-    journal_id, former = _origin_of(folder / journal_name(ports_of(own).node))
+    journal = folder / journal_name(ports_of(own).node)
+    journal_id, former = _origin_of(journal)
     if key:
         known = [entry.address for entry in stored.entries] if stored else []
         secret.write_keys(folder / secret.KEYS, key, own, [*peers, *known, *former])
@@ -258,6 +259,14 @@ def _enter(
         roster = client.enter(own, peers, stored, journal_id=journal_id, settings=shared)
         if settings.archive.url and roster.cluster_id != journal_id.text:
             check_own_archive(journal_id.text, shared, client.profiles(former - {*roster.active}))
+        if not stored and roster.has_joined:
+            client.announce(roster, peers)
+    if stored and stored.cluster_id != roster.cluster_id:
+        log.info("joining the cluster that lists this host; its messages are kept", cluster_id=roster.cluster_id)
+        try:
+            backup.make_cluster_id_provisional(journal)
+        except (OSError, sqlite3.Error) as error:
+            raise FatalError(f"cannot write to {journal}: {error}; keep it, free some space, and try again") from error
     return roster
 
 

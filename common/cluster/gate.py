@@ -90,7 +90,8 @@ class Gate(Generic[Inner]):
                 return self.identity.refusal(_mismatch_of(request))
             reply = await handler(request)
             if isinstance(request, Inspect) and request.wire and isinstance(reply, Report):
-                return structs.replace(reply, profile=self.identity.report())
+                profile = structs.replace(self.identity.report(), token_digest=self.identity.token_digest())
+                return structs.replace(reply, profile=profile)
             return reply
 
         def guarded(request: Request) -> Awaitable[Reply]:

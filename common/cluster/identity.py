@@ -66,11 +66,13 @@ class ProcessIdentity(ABC):
     Attributes:
         profile: its current profile.
         on_change: called with each new id.
+        token_digest: returns the digest of this host's tokens, if this process reports it.
     """
 
     def __init__(self, profile: Profile, clock: Callable[[], float] = time.monotonic) -> None:
         self.profile = profile
         self.on_change: Callable[[ClusterId], object] = lambda _id: None
+        self.token_digest: Callable[[], str] = lambda: ""
         self._clock = clock
         self._reviewed_s: dict[Mismatch, float] = {}  # when each one was last reviewed
         self._older_s: dict[str, float] = {}  # when each address last turned out to run a version without ids
@@ -150,8 +152,9 @@ class ProcessIdentity(ABC):
             if caller.is_lasting and self._clock() - caller.last_s < QUIET_S and other_id != self.profile.cluster_id:
                 return (
                     f"{self.profile.address} refuses calls from {caller.address or 'a process'} of another cluster "
-                    f"(id {other_id}), which still lists this address: remove it there or, if this host has lost its "
-                    "disk, start it on an empty folder with a host of that cluster as --peers"
+                    f"(id {other_id}), which still lists this address. If this host has lost its disk, keep its data "
+                    "folder and restart it with a host of that cluster as --peers: it joins with the messages that it "
+                    "has accepted. Otherwise remove the address in that cluster"
                 )
         return ""
 

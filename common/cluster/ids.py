@@ -41,6 +41,11 @@ def are_of_different_families(one: str, other: str) -> bool:
     return bool(one and other) and family_of(one) != family_of(other)
 
 
+def is_younger(one: str, other: str) -> bool:
+    """True if the first id belongs to a log that was founded after that of the second; False if one is unknown."""
+    return are_of_different_families(one, other) and family_of(one) > family_of(other)
+
+
 def id_at_start(stored: ClusterId, *, is_copy: bool, of_host: str, fresh: str) -> ClusterId:
     """The id with which a logging node starts; NO_ID if it must ask its peers first.
 

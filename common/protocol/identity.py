@@ -31,6 +31,7 @@ class Profile(Struct, frozen=True, kw_only=True):
         founders: under `threefold serve`, the nodes with which the cluster was founded.
         settings: the values of the settings on which all hosts must agree, by key.
         foreign_calls: a sentence if a process of another cluster keeps calling it; else empty.
+        token_digest: in the report of a registry, a digest of the token file of its host; else empty.
     """
 
     address: str = ""
@@ -42,6 +43,7 @@ class Profile(Struct, frozen=True, kw_only=True):
     founders: Addresses = ()
     settings: Annotated[dict[str, str], Meta(max_length=100)] = {}
     foreign_calls: Reason = ""
+    token_digest: Annotated[str, Meta(max_length=64)] = ""
 
 
 class Identify(WireMessage, frozen=True, kw_only=True):

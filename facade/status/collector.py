@@ -22,6 +22,7 @@ from facade.scheduler import SingleFlight
 from facade.status import topics
 from facade.status.agreement import agreement_warnings, disagreements
 from facade.status.alerts import AlertInquiry, AlertStatus, alert_warnings
+from facade.status.hosts import listed_elsewhere, token_warnings
 from facade.status.inquiry import Inquiry, TimedReply
 from facade.status.judgement import (
     DOWN,
@@ -209,8 +210,10 @@ class StatusCollector:
             self._has_alerts = any(report.has_alerts for report in reports.values())
         self.alerts = self._scheduler.wait(alerts) if alerts else ask_alerts() if self._has_alerts else AlertStatus()
         engine = next((report.engine for report in reports.values() if report.engine), "")
-        reason = next(why_not_safe(nodes, registry_answers=bool(leases), disagreements=disagreements(reports)), "")
-        one_copy = self._is_single_host() and is_one_copy(nodes, registry_answers=bool(leases))
+        profiles = {address: answer.reply.profile for address, answer in answers.items() if answer.reply.profile}
+        conflicts = [*listed_elsewhere(profiles, len(nodes)), *disagreements(reports)]
+        reason = next(why_not_safe(nodes, registry_answers=bool(leases), disagreements=conflicts), "")
+        one_copy = self._is_single_host() and not conflicts and is_one_copy(nodes, registry_answers=bool(leases))
         steady = self._steady(reports)
         has_settled = len(steady) == len(reports) and not any(answer.is_stale for answer in answers.values())
         is_quiet = (one_copy or not reason) and has_settled
@@ -241,6 +244,7 @@ class StatusCollector:
                 *self._warnings,
                 *agreement_warnings(reports, [answer.reply for answer in answers.values()], self._foreign),
                 *topics.topic_warnings(reports),
+                *token_warnings(profiles),
                 *clock_warnings(nodes, self._own),
                 *disk_warnings(nodes),
                 *sealing_warnings(reports),

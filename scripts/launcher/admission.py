@@ -13,6 +13,11 @@ from common.protocol.hosts import HostsShared
 from common.protocol.identity import Certainty, Profile
 from common.roster import FILE, Roster
 
+MOVE_MESSAGES = (
+    "keep this folder, which may have the only copy of its messages. To move them, start it without --peers and run "
+    "`threefold export`; then join with another folder as --data, and run `threefold import`"
+)
+
 
 class RunningPeer(NamedTuple):
     """A peer that has answered: its host:port, its roster, and its profile unless it runs an earlier version."""
@@ -31,6 +36,19 @@ class RunningPeer(NamedTuple):
         return bool(self.profile and journal_id.family and journal_id.family == ids.family_of(self.profile.cluster_id))
 
 
+def has_strayed_from(stored: Roster, journal_id: ClusterId, peer: RunningPeer) -> bool:
+    """True if the cluster in a data folder was founded later than that of a peer, which lists all of its hosts.
+
+    That happens when a host loses its disk, and starts without `--peers`.
+    """
+    return (
+        peer.profile is not None
+        and stored.cluster_id == journal_id.text  # else the folder or its journal comes from elsewhere
+        and ids.is_younger(journal_id.text, peer.profile.cluster_id)
+        and {*stored.active} < {*peer.roster.active}
+    )
+
+
 def check_same_cluster(stored: Roster, named: Sequence[str], journal_id: ClusterId, peer: RunningPeer) -> None:
     """Raise FatalError if a restarting host has a peer of another cluster in `named`, its `--peers`."""
     own = Profile(name="-", cluster_id=stored.cluster_id or journal_id.text, certainty=journal_id.certainty)
@@ -39,7 +57,7 @@ def check_same_cluster(stored: Roster, named: Sequence[str], journal_id: Cluster
     ):
         return
     is_copy = peer.shares_family_with(journal_id)
-    advice = f"to merge this copy into it, delete {FILE} in the folder" if is_copy else "to join it, use a new folder"
+    advice = f"to merge this copy into it, delete {FILE} in the folder" if is_copy else MOVE_MESSAGES
     raise FatalError(f"{peer.address} belongs to another cluster than this data folder: {advice}")
 
 
@@ -58,8 +76,8 @@ def check_may_join(
     if not first.roster.overlaps(peer.shared.hosts) or _are_apart(first.profile, peer.profile):
         raise FatalError(f"{peer.address} belongs to another cluster than {first.address}: check --peers")
     known = {*peer.roster.active, *peer.shared.invited}
-    if not peer.profile and {*peer.roster.active} <= {*named}:
-        known.add(own)  # an earlier version does not tell whom it expects
+    if {*peer.roster.active} <= {*named}:
+        known.add(own)  # that cluster grows
     if peer.shares_family_with(journal_id):
         known.add(own)  # it was removed, or is a copy
     if own in named and known.isdisjoint({*named} - {peer.address}):
@@ -73,7 +91,7 @@ def check_may_join(
     if peer.profile.certainty is not Certainty.PROVISIONAL or own not in peer.roster.active:
         raise FatalError(
             f"{peer.address} belongs to another cluster (id {peer.profile.cluster_id}) than the journal in this "
-            f"data folder (id {journal_id.text}): use a new folder. `threefold export` and `import` move messages"
+            f"data folder (id {journal_id.text}): {MOVE_MESSAGES}"
         )
 
 

@@ -20,7 +20,7 @@ from common.protocol.identity import Identified, Identify, Profile
 from common.protocol.messages import WIRE, Code, State
 from common.roster import FILE, Roster, ports_of
 from common.rpc.client import Transport, ask
-from scripts.launcher.admission import RunningPeer, check_may_join, check_same_cluster
+from scripts.launcher.admission import RunningPeer, check_may_join, check_same_cluster, has_strayed_from
 
 log = structlog.get_logger()
 
@@ -69,6 +69,7 @@ class HostsClient:
 
         A host without a `stored` roster joins the cluster of any peer that answers. If none does and `peers` names
         the host itself, it founds a cluster of these peers; if the peers were only slow, the rosters merge later.
+        A host that has strayed from the cluster of a peer joins it like a new one, and so gets another cluster id.
 
         Args:
             own: the host:port of this host.
@@ -86,6 +87,8 @@ class HostsClient:
         answers = self._first_rosters(others, FOUND_S if can_start else JOIN_S) if others else {}
         profiles = self.profiles(answers)
         running = [RunningPeer(host, shared, profiles.get(host)) for host, shared in answers.items()]
+        if stored and any(has_strayed_from(stored, journal_id, peer) for peer in running):
+            stored, journal_id = None, NO_ID
         roster = stored or Roster(own)
         for peer in running:
             if stored:
@@ -110,6 +113,18 @@ class HostsClient:
                 "with that --host and the same --secrets. To found a new cluster, name this host in --peers, too"
             )
         return roster.merged(HostEntry(host) for host in (own, *peers))
+
+    def announce(self, roster: Roster, peers: Sequence[str]) -> None:
+        """Have the peers store the entry of this new host, so that the cluster calls it even if they are removed.
+
+        Raises:
+            FatalError: none of them answers any more. A peer with a full disk answers, and stores the entry later.
+        """
+        others = [peer for peer in peers if peer != roster.own and peer in roster.active]
+        profiles = self.profiles(others)  # one that `enter` has not reached may belong to another cluster
+        others = [peer for peer in others if peer not in profiles or profiles[peer].cluster_id == roster.cluster_id]
+        if others and not (self._rosters(others, roster.entries) or profiles or self._rosters(others)):
+            raise FatalError(f"{', '.join(others)} stopped answering before this host had joined: start it again")
 
     def move(self, stored: Roster, own: str) -> Roster:
         """The roster of a host whose address is now `own`; raises FatalError if it still runs at the old one."""
@@ -259,11 +274,11 @@ def why_needed_by(reports: Mapping[str, Report], host: str, *, force: bool = Fal
     if own is None:
         return (
             "it does not answer, so it may have the only copy of messages that it accepted alone. "
-            "Start it and try again, or add --force if it is gone for good"
+            "Start it and try again, or add --force if it is gone for good; keep its data folder if there is one"
         )
     return (
         "it is not in sync with the other hosts, so it may have the only copy of some messages. "
-        "Try again when `threefold status` shows it in sync, or add --force"
+        "Try again when `threefold status` shows it in sync, or add --force and keep its data folder"
     )
 
 

@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import shutil
 import sys
 
 import pytest
@@ -115,6 +116,46 @@ def test_a_host_joins_with_the_secret_and_takes_over_from_the_first(site, tmp_pa
     again = site.serve(1, *site.data(1), *secrets)
     assert 1 == again.wait()
     assert "this host was removed" in again.log.read_text()
+
+
+def test_a_host_that_served_alone_on_an_empty_disk_returns_with_its_messages(site, tmp_path):
+    """Its status fails until then. The cluster has grown by a list of all hosts, and ends with different tokens."""
+    site.config.write_text(site.config.read_text() + "[topics.audit]\n")
+    token = site.run("keys", "init", str(tmp_path / "secrets1")).stdout.strip()
+    shutil.copytree(tmp_path / "secrets1", tmp_path / "secrets2")
+    one, two = site.address(1), site.address(2)
+
+    def serve(number, *options):
+        host = site.serve(number, *site.data(number), "--secrets", str(tmp_path / f"secrets{number}"), *options)
+        host.wait_for("ready")
+        return host
+
+    def run(*arguments):
+        return site.run(*arguments, *site.data(1), FACADE_TOKEN=token)
+
+    def says_that_tokens_differ():
+        return any("the tokens differ" in warning for warning in eventually(lambda: status_of(two, token))["warnings"])
+
+    first = serve(1)
+    assert 0 == run("send", "before").returncode
+    serve(2, "--peers", f"{one},{two}")
+    cluster_id = wait_until_in_sync(one, two, token=token)["cluster_id"]
+    assert 0 == first.stop()
+    shutil.rmtree(site.data(1)[1])
+    first = serve(1)
+    for topic in ("default", "audit"):
+        assert 0 == run("send", "--retry", "60s", "--topic", topic, f"in-{topic}").returncode
+    eventually(lambda: (found := status_of(one, token)) and "--peers" in found["reason"], timeout_s=90)
+    assert 3 == run("status").returncode
+    assert 0 == first.stop()
+    serve(1, "--peers", two)
+
+    assert cluster_id == wait_until_in_sync(one, two, token=token)["cluster_id"]
+    exported = [(line["msg"], line.get("topic")) for line in map(json.loads, run("export").stdout.splitlines())]
+    assert [("before", None), ("in-default", None), ("in-audit", "audit")] == exported
+    assert not says_that_tokens_differ()
+    assert 0 == run("tokens", "add", "app", "--scope", "read").returncode
+    eventually(says_that_tokens_differ)
 
 
 def test_a_process_that_cannot_start_ends_the_command(site):

@@ -40,6 +40,8 @@ class Answers:
                 if part.address == address and part.runs and self._served.network.accepts(self._source, address):
                     if isinstance(request, Identify):
                         return Identified(profile=part.identity.profile)
+                    if request.hosts:
+                        return machine.share(request)
                     return HostsShared(hosts=machine.roster.entries, invited=machine.roster.invited)
         raise UnreachableError(address, "no connection")
 
@@ -86,6 +88,18 @@ class Machine:
         self.gossip = Gossip(self.roster, CLUSTER, directory, gate, store, identity=gate.identity)
         self._gossiping = process.create_task(self.gossip.run())
         return self.gossip
+
+    def share(self, request):
+        """What its registry answers to ShareHosts, which it handles without waiting for anything."""
+        process, replies = self.registry.process, []
+
+        async def answer():
+            replies.append(await self.gossip.handle(request))
+
+        process.run_now(lambda: process.create_task(answer()))
+        if not replies:
+            raise UnreachableError(self.registry.address, "no answer")
+        return replies[0]
 
     def follow(self, process, *users):
         """Called by its node at each start, which then reads the roster as often as the product does."""
@@ -153,10 +167,11 @@ class ServedRun(Run):
         return HostsClient(Answers(self, machine.node.address), CLUSTER, clock=clock, sleep=sleep)
 
     def join(self, machine, peer):
-        """Start a new machine that has fetched the roster and the cluster id of a peer."""
+        """Start a new machine that has fetched the roster and the cluster id of a peer, and has told it so."""
         self.fault(f"{machine.address} joins through {peer.address}")
-        roster = Roster(machine.address, cluster_id=peer.roster.cluster_id)
-        self.add(machine, roster.merged(peer.roster.entries).joined())
+        roster = Roster(machine.address, cluster_id=peer.roster.cluster_id).merged(peer.roster.entries).joined()
+        self.client(peer).announce(roster, [peer.address])  # a split begins for the new machine only after that
+        self.add(machine, roster)
 
     def remove(self, machine, at, *, force=False):
         """Run `cluster remove` at a machine, which alone is told; returns why it refuses."""
@@ -186,6 +201,16 @@ class ServedRun(Run):
         }
         return why_needed_by(reports, machine.address, force=force)
 
+    def _hand_over(self, machine):
+        """Retire a removed machine as soon as a remaining one has stored its roster."""
+        request = ShareHosts(cluster=CLUSTER, hosts=machine.roster.entries)
+        for other in self.members:
+            is_reached = other.answers and self.network.works(machine.node.address, other.node.address)
+            if other.address in machine.roster.active and is_reached:
+                other.share(request)
+                self.retire(machine)
+                return
+
     def retire(self, machine):
         """Stop a machine for good, as SIGTERM does."""
         machine.node.leave()
@@ -203,7 +228,7 @@ class ServedRun(Run):
         """Stop removed machines that have handed over, let facades read their roster, and compare the rosters."""
         for machine in tuple(self.members):
             if machine.roster.is_removed and not self._why_needed(machine, machine.roster, machine):
-                self.retire(machine)
+                self._hand_over(machine)
         staying = [machine for machine in self.members if not machine.roster.is_removed]
         for facade, machine in zip(self.simulation.facades, (staying[0], staying[-1]), strict=True):
             facade.use_roster(machine.roster)

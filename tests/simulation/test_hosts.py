@@ -104,6 +104,22 @@ def test_a_new_host_that_loses_its_peers_does_not_serve_an_empty_log():
     assert {"old"} == simulation.read(facade=1, within_s=10.0)
 
 
+def test_a_new_host_is_found_although_all_hosts_that_it_knows_were_removed():
+    """It dies at its start, and returns when its only peer has been replaced."""
+    served = ServedRun(1, founders=(1,))
+    one, two, three = (served.machines[number] for number in (1, 2, 3))
+    assert served.simulation.written("old", within_s=5.0)
+    served.join(two, one)
+    two.kill()
+    served.join(three, one)
+    assert served.simulation.until(lambda: not served.remove(one, three), 20.0)
+    assert served.simulation.until(lambda: not one.registry.runs, 5.0)
+    two.start()
+
+    assert served.settles()
+    assert ["old"] == two.node.disk.tables.texts
+
+
 @pytest.mark.parametrize("seed", range(4))
 def test_two_deciding_registries_do_not_let_two_replicas_serve_apart(seed):
     """One node has heard that the first host is removed, the other has not, and their connection breaks."""
@@ -126,7 +142,7 @@ def test_a_removed_host_is_told_although_it_knows_no_remaining_one():
     served = ServedRun(7, founders=(1,))
     one, two = served.machines[1], served.machines[2]
     served.network.cut([(two.registry.address, one.registry.address)])
-    served.join(two, one)
+    served.add(two, replace(one.roster, own=two.address).joined())  # as if the disk of its peer had been full
     assert served.simulation.until(lambda: two.node.ready, 20.0)
     assert "" == served.remove(one, two)
     served.simulation.pass_time(2.0)

@@ -102,6 +102,11 @@ class Process(asyncio.BaseEventLoop):
             self.call_soon(callback, *arguments)
             self._wake(self.world.now_s)
 
+    def run_now(self, callback):
+        """Run a callback in this process before any time passes, unless it hangs. Call this outside of a process."""
+        self.run(callback)
+        self._turn(self._wake_s)
+
     def _wake(self, at_s):
         if at_s < self._wake_s:
             self._wake_s = at_s

@@ -77,8 +77,12 @@ def nodes_of(database: Path) -> set[str]:
 
 
 def make_cluster_id_provisional(journal: Path) -> None:
-    """Make the cluster id of a closed journal provisional, so that its node adopts a running cluster's id."""
+    """Make the cluster id of a closed journal provisional, so that its node adopts a running cluster's id.
+
+    It also forgets its in-sync set, by which it could serve alone before it has that cluster's messages.
+    """
     with exclusive(journal), _connected(journal, "rw") as connection:
+        connection.execute("DELETE FROM meta WHERE name = 'in_sync'")
         tables.set_meta(connection, {tables.CERTAINTY: str(Certainty.PROVISIONAL.value)})
 
 

@@ -144,16 +144,67 @@ def test_other_removals_that_are_refused():
         peers.remove(B)
 
 
-@pytest.mark.parametrize("running", [(C,), (C, D)])
-def test_a_typo_in_the_founders_is_refused(running):
-    """Unless the running host expects this one, or only running hosts are named."""
+@pytest.mark.parametrize("running", [(C,), (B, C)])
+def test_a_cluster_grows_by_a_list_that_has_all_of_its_hosts(running):
+    """One provisioning script serves all hosts. They know of the new one before it starts."""
     peers = Peers(*running).with_id("a")
+    roster = peers.client.enter(A, [A, B, C], None)
+    peers.client.announce(roster, [A, B, C])
+
+    assert {(*running, A)} == {known.active for known in (roster, *peers.rosters.values())}
+
+
+def test_a_new_host_announces_itself_only_to_its_cluster_and_needs_an_answer():
+    """A peer with a full disk does not keep it out."""
+    roster = Peers(B).with_id("a").client.enter(A, [B], None)
+    with pytest.raises(FatalError, match="start it again"):
+        Peers().client.announce(roster, [B])
+    stranger, full = Peers(B).with_id("b"), Peers(B).with_id("a")
+    full.replies[ports_of(B).registry] = Failure(code=Code.FAILED, reason="no space left")
+    for peers in (stranger, full):
+        peers.client.announce(roster, [B])
+        assert (B,) == peers.rosters[ports_of(B).registry].active
+
+
+def restart_with_peer(listed, strayed, cluster_id="b", journal_id="b"):
+    """The roster of A, which has a cluster of the hosts in `strayed`, after a start with C of the cluster "a"."""
+    stored = Roster(A, cluster_id=cluster_id).merged(map(HostEntry, strayed))
+    return Peers(*listed).with_id("a").client.enter(A, [C], stored, journal_id=ClusterId(journal_id, Certainty.FINAL))
+
+
+@pytest.mark.parametrize("strayed", [(A,), (A, B)])
+def test_hosts_that_founded_a_cluster_on_empty_disks_return_to_the_one_that_lists_them(strayed):
+    """`--peers` is enough."""
+    roster = restart_with_peer((A, B, C), strayed)
+
+    assert ("a", (A, B, C)) == (roster.cluster_id, roster.active)
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        pytest.param(((B, C), (A,)), id="not listed"),
+        pytest.param(((A, C), (A, D)), id="with a host that is not listed"),
+        pytest.param(((A, C), (A,), "0", "0"), id="older than the cluster"),
+        pytest.param(((A, C), (A,), "", "b"), id="from another address"),
+        pytest.param(((A, C), (A,), "b", "c"), id="restored from a third cluster"),
+    ],
+)
+def test_any_other_folder_stays_apart_and_is_to_be_kept(case):
+    """The advice saves its messages."""
+    with pytest.raises(FatalError, match=r"keep this folder.*threefold export"):
+        restart_with_peer(*case)
+
+
+def test_a_typo_in_the_founders_is_refused():
+    """Unless the running host expects this one, or only running hosts are named."""
+    peers = Peers(C, D).with_id("a")
     with pytest.raises(FatalError, match="typo"):
         peers.client.enter(A, [A, B, C], None)
     assert "a" == peers.client.enter(A, [C], None).cluster_id
     peers.invited = (A, B)
 
-    assert (*running, A) == peers.client.enter(A, [A, B, C], None).active
+    assert (C, D, A) == peers.client.enter(A, [A, B, C], None).active
 
 
 def test_a_journal_joins_only_its_own_family():
@@ -205,8 +256,8 @@ def test_a_host_hears_of_its_removal_although_its_file_does_not_change(tmp_path)
 
 def test_a_removed_host_in_the_list_does_not_hide_a_typo():
     """Its address may well have gone to the new cluster."""
-    peers = Peers(C, B).with_id("a")
-    peers.rosters = {ports_of(C).registry: founded(C, B, C).without(B)}
+    peers = Peers(C, B, D).with_id("a")
+    peers.rosters = {ports_of(C).registry: founded(C, B, C, D).without(B)}
     with pytest.raises(FatalError, match="typo"):
         peers.client.enter(A, [A, B, C], None)
 
