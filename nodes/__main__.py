@@ -24,7 +24,7 @@ from common.registry_client import Registration
 from common.roster import Roster, RosterFile
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
-from nodes import archiving, retention
+from nodes import archiving, upkeep
 from nodes.agreement import Agreement
 from nodes.alerts.destinations import Destinations
 from nodes.alerts.log_client import LogClient
@@ -50,6 +50,7 @@ from nodes.replication.core.effects import Settings
 from nodes.replication.core.machine import Core
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
+from nodes.retention import RetentionJob
 from nodes.service import LoggingNode
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance.migrations import must_be_converted
@@ -257,6 +258,7 @@ async def _serve(
             agreement=agreement,
             logs_texts=settings.logs.texts,
         )
+        node.use_retention(retention := RetentionJob(journal, replicator, network, agreement, sealing))
         node.offer_snapshots(snapshots := transfer.SnapshotSource(options.journal.resolve()))
         server = Server(
             options.address,
@@ -288,10 +290,10 @@ async def _serve(
             snapshots.run(),
             anti_entropy.repair.run(),
             anti_entropy.run(),
-            retention.run(journal, replicator, network, peers, agreement=agreement),
+            retention.run(),
             agreement.run(),
-            retention.scrub(journal, replicator),
-            retention.check(journal),
+            upkeep.scrub(journal, replicator),
+            upkeep.check(journal),
             *([archiving.run(settings.archive, bucket, journal, replicator, node)] if bucket else []),
         )
         agreeing = asyncio.create_task(identity.run(network, lambda: core.in_sync))

@@ -1,4 +1,4 @@
-"""The settings of topics on which the in-sync nodes agree.
+"""The settings of topics on which all hosts agree.
 
 A removal reaches every disk, so the configuration of one host must not be enough for it. A process never changes its
 settings, so each member of the in-sync set is asked once.
@@ -30,19 +30,17 @@ Declared = Mapping[str, TopicSettings]  # by the name in records; empty for a ve
 
 
 class Answer(NamedTuple):
-    """The settings of one process of a peer, and whether the peer was among the hosts of the cluster then."""
+    """The settings of one process of a peer."""
 
-    incarnation: int  # 0 if the answer is from before this node's restart
+    incarnation: int  # 0 if the answer is from before this node's restart, or from a peer that was not in sync
     topics: Declared
-    was_configured: bool
 
 
 class Agreement:
     """Compares the topics of this node with those of its peers.
 
-    A peer counts while it is in the in-sync set. After that its last answer counts, until it gives another one or is
-    removed from the cluster: otherwise a node that is cut off, or restarts alone, could apply a limit that its peers
-    have rejected.
+    The last answer of a peer counts until it gives another one or is removed from the cluster, and one that has never
+    answered agrees to no limit. So a node that is cut off, or restarts alone, applies only the limits that all had.
 
     Args:
         topics: the settings of this node, as in `Config.all_topics`.
@@ -61,18 +59,18 @@ class Agreement:
         journal: SqliteJournal | None = None,
     ) -> None:
         self.topics = topics
-        self._replicator, self._network, self._peers = replicator, network, peers
+        self._replicator, self._network, self.peers = replicator, network, peers
         self._journal = journal
         stored = _decoded(journal.peer_topics, dict[str, Declared]) if journal else {}
-        self._answers = {address: Answer(0, stored[address], was_configured=True) for address in stored.keys() & peers}
+        self._answers = {address: Answer(0, stored[address]) for address in peers if address in stored}
+        self._configured = set(peers)  # all that `peers` has had, to tell a removed host from an unlisted node
         self._asking: asyncio.Future[list[None]] | None = None
 
     async def settings(self) -> dict[str, TopicSettings]:
         """The agreed settings of `default` and of each topic that any node declares; others are UNDECLARED.
 
         A limit is 0 unless all nodes have the same value for it, and a topic is erasable only if it is on all of them.
-        A node that does not answer agrees to nothing. `default` is always erasable, and has this node's limits as long
-        as no node declares a topic.
+        A node that does not answer agrees to nothing. `default` is always erasable.
         """
         await self.ask_members()
         return self.known_settings()
@@ -87,8 +85,6 @@ class Agreement:
         nodes = [self.topics, *self._of_peers().values()]
         if self._unasked():
             nodes.append({})
-        elif not topic and not any(map(any, nodes)):
-            return self.topics[""]
         return _common(topic, [topics.get(topic, UNDECLARED) for topics in nodes])
 
     def dissenters(self, topic: str) -> list[str]:
@@ -114,20 +110,22 @@ class Agreement:
 
     async def run(self) -> None:
         """Ask each new member at once, so that it is remembered however soon it leaves; until cancelled."""
-        while True:
-            members = self._replicator.core.in_sync.members
-            await self.ask_members()
-            is_complete = not self._unasked()
-            if await self._store_answers() and is_complete:
-                await self._replicator.until(lambda: self._replicator.core.in_sync.members != members)  # noqa: B023
-            else:
-                await asyncio.sleep(RETRY_S)
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                members = self._replicator.core.in_sync.members
+                # A node on a full disk may be unable to join, but its new limit must count, or nothing would make room.
+                for peer in (absent := sorted(set(self.peers) - {member.address for member in members})):
+                    tasks.create_task(self._ask(Identity(peer, 0)))
+                await self.ask_members()
+                is_complete = await self._store_answers() and not (absent or self._unasked())
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(None if is_complete else RETRY_S):
+                        await self._replicator.until(lambda: self._replicator.core.in_sync.members != members)  # noqa: B023
 
     async def _store_answers(self) -> bool:
-        """Write the answers into the journal, unless no node has topics; False if that has failed."""
-        peers = {address: answer.topics for address, answer in self._answers.items() if address in self._peers}
-        has_topics = any(map(any, (self.topics, *peers.values())))
-        text = msgspec.json.encode(peers, order="sorted").decode() if has_topics else ""
+        """Write the answers into the journal; False if that has failed."""
+        peers = {address: answer.topics for address, answer in self._answers.items() if address in self.peers}
+        text = msgspec.json.encode(peers, order="sorted").decode() if peers else ""
         try:
             if self._journal and text != self._journal.peer_topics:
                 await self._journal.store_peer_topics(text)
@@ -145,17 +143,19 @@ class Agreement:
     def _of_peers(self) -> dict[str, Declared]:
         """The last settings of each peer that counts, by address."""
         members = {member.address for member in self._replicator.core.in_sync.members}
-        return {
-            address: answer.topics
-            for address, answer in self._answers.items()
-            if address in members or address in self._peers or not answer.was_configured
-        }
+        self._configured.update(self.peers)
+        removed = self._configured.difference(self.peers, members)
+        answers = {address: answer.topics for address, answer in self._answers.items() if address not in removed}
+        for address in (address for address in self.peers if address not in answers and address not in members):
+            answers[address] = {topic: TopicSettings(erasable=own.erasable) for topic, own in self.topics.items()}
+        return answers
 
     async def _ask(self, peer: Identity) -> None:
         with contextlib.suppress(PeerError):
             reply = await self._network.call(peer.address, Lookup(name=TOPIC_SETTINGS), timeout_s=TIMEOUT_S)
-            if (topics := _topics_in(reply)) is not None:
-                self._answers[peer.address] = Answer(peer.incarnation, topics, peer.address in self._peers)
+            has_joined = any(member.address == peer.address for member in self._replicator.core.in_sync.members)
+            if (topics := _topics_in(reply)) is not None and (peer.incarnation or not has_joined):
+                self._answers[peer.address] = Answer(peer.incarnation, topics)
 
 
 def _topics_in(reply: Reply) -> Declared | None:

@@ -15,7 +15,7 @@ from common.cluster import ids
 from common.cluster.gate import NetworkGate
 from common.cluster.identity import Mismatch, ProcessIdentity
 from common.cluster.ids import ClusterId
-from common.cluster.settings import TOPICS, why_not_join
+from common.cluster.settings import why_not_join
 from common.errors import FatalError, StoreError
 from common.notifier import Notifier
 from common.protocol.identity import Certainty, Profile
@@ -33,12 +33,6 @@ FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.05, 1.0  # between two rounds; doubled each t
 def draw_id() -> str:
     """The id of a new cluster. It stays the same in a process, which reopens a journal that had no room for it."""
     return ids.new_id(time.time(), secrets.randbits(ids.RANDOM_BITS))
-
-
-def _binding_settings(peer: Profile) -> dict[str, str]:
-    """The settings that a new node must respect. Founders start whatever their topics are, and the status warns."""
-    is_founding = peer.certainty is Certainty.PROVISIONAL
-    return {key: value for key, value in peer.settings.items() if not (is_founding and key == TOPICS)}
 
 
 class IdKeeper(ProcessIdentity):
@@ -111,7 +105,7 @@ class IdKeeper(ProcessIdentity):
             profiles = [peer for peer in profiles if own.address in peer.nodes or ids.have_common_origin(own, peer)]
         chosen = ids.id_for_node(own, profiles, self._active)
         if chosen.text != own.cluster_id and not self._journal.opened.vector:
-            cluster = [_binding_settings(profile) for profile in profiles if profile.cluster_id == chosen.text]
+            cluster = [profile.settings for profile in profiles if profile.cluster_id == chosen.text]
             self._refusal = self._refusal or why_not_join(own.settings, cluster)
         if not self._refusal:
             self.hold(chosen)

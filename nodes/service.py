@@ -12,7 +12,17 @@ from msgspec import structs
 
 from common import ids
 from common.errors import InvalidMessageError, RefusedError, StoreError
-from common.protocol.admin import HEALTH, TOPIC_SETTINGS, Compact, Compacted, Health, Inspect, Report, report
+from common.protocol.admin import (
+    HEALTH,
+    TOPIC_SETTINGS,
+    Compact,
+    Compacted,
+    FindExcess,
+    Health,
+    Inspect,
+    Report,
+    report,
+)
 from common.protocol.alert_rules import TOPIC as ALERTS_TOPIC
 from common.protocol.alerts import FindErased, Forget, FoundErased, Match, Matched
 from common.protocol.codec import Reply, Request
@@ -215,6 +225,7 @@ class LoggingNode:
         self.reads = {"map": 0, "disk": 0}
         self._map: MessageMap | None = None
         self._archiver: Archiver | None = None
+        self._retention: retention.RetentionJob | None = None
         self._own_member = ""
         self._resumable = ResumableReads(address)
         self._answers: dict[type[Request], tuple[Callable[[Any], Awaitable[Reply]], float | None]] = {
@@ -248,6 +259,11 @@ class LoggingNode:
     def use_archive(self, archiver: "Archiver") -> None:
         """Report the state of the archive, and let a compaction upload."""
         self._archiver = archiver
+
+    def use_retention(self, job: retention.RetentionJob) -> None:
+        """Measure topics for peers, report the problems of retention, and let it slow floods down."""
+        self._retention = job
+        self._answers[FindExcess] = (job.find_excess, retention.MEASURE_S)
 
     def use_map(self, message_map: MessageMap, *, own_member: str) -> None:
         """Use the Hazelcast map for posts and reads; `own_member` (host:port) is this node's member."""
@@ -368,6 +384,8 @@ class LoggingNode:
         entries = request.messages
         if request.is_batch and not request.forwarded:
             await self._journal.sealer.wait_if_behind()
+            if self._retention:
+                await self._retention.wait_if_behind(request.topics_written)
         is_upgrading = 0 < self._replicator.wire < CUTOFF_WIRE  # older replicas cannot store a time of arrival
         arrived_ms = 0 if is_upgrading else min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS)
         if arrived_ms != request.arrived_ms:
@@ -613,7 +631,7 @@ class LoggingNode:
             if self._gate
             else "",
             inherited=self._journal.inherited,
-            topics=await topic_reports.of_journal(self._journal, size, self._agreement),
+            topics=await topic_reports.of_journal(self._journal, size, self._agreement, self._retention),
             has_alerts=ALERTS_TOPIC in await self._journal.topic_totals(),
             archive=self._archiver.report(size) if self._archiver else None,
             synced_ms=size.flushed_ms,

@@ -2,13 +2,17 @@
 
 from common.config import TopicSettings
 from common.protocol.admin import REPORTED_TOPICS, TopicReport
+from common.protocol.messages import REASON_CHARACTERS
 from common.topics import is_internal
 from nodes.agreement import Agreement
+from nodes.retention import RetentionJob
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import DiskUsage, TopicSize
 
 
-async def of_journal(journal: SqliteJournal, size: DiskUsage, agreement: Agreement | None) -> tuple[TopicReport, ...]:
+async def of_journal(
+    journal: SqliteJournal, size: DiskUsage, agreement: Agreement | None, retention: RetentionJob | None = None
+) -> tuple[TopicReport, ...]:
     """A report for `default`, and for each other topic that the node declares or stores, but no internal one.
 
     Raises:
@@ -36,6 +40,7 @@ async def of_journal(journal: SqliteJournal, size: DiskUsage, agreement: Agreeme
             erasable=settings.erasable,
             dissenters=tuple(agreement.dissenters(topic)),
             disputed=tuple(agreement.disputed(topic)),
+            problem=retention.problem(topic)[:REASON_CHARACTERS] if retention else "",
         )
 
     undeclared = [topic for topic in stored if topic in sizes and topic not in agreement.topics]

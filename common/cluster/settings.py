@@ -6,18 +6,20 @@ from typing import NamedTuple
 
 import msgspec
 
-from common.config import Config, TopicSettings
+from common.config import Config
 
 RETENTION = ("[storage] retention_days", "[storage] retention_gb")
 MIN_IN_SYNC, ARCHIVE_URL, TOKENS = "[storage] min_in_sync", "[archive] url", "[security] tokens"
-TOPICS = "[topics]"  # the declared topics as JSON; only a joining host compares it, because reports have them, too
+TOPICS = (
+    "[topics]"  # the declared topics as JSON; only a joining host of 0.3.0 compares it, because reports have them, too
+)
 NOTIFY = "[notify]"  # the names and kinds of the destinations; nothing else, because URLs are secrets
 NO_ARCHIVE = json.dumps("")  # the value of ARCHIVE_URL
 
 # If one of these differs, the cluster is not safe; each has the reason.
 PROMISED = {
     ARCHIVE_URL: "not every host can read archived messages",
-    **dict.fromkeys(RETENTION, "the strictest limit deletes messages on all hosts"),
+    **dict.fromkeys(RETENTION, "a host of an earlier version deletes by its own limit on all hosts"),
     MIN_IN_SYNC: "some hosts acknowledge fewer copies",
     TOKENS: "some hosts let anyone read and write",
 }
@@ -74,14 +76,6 @@ def differences(settings: Mapping[str, Mapping[str, str]]) -> Iterator[Differenc
 
 def why_not_join(own: Mapping[str, str], cluster: Sequence[Mapping[str, str]]) -> str:
     """Why a new host with some settings would harm a cluster whose hosts have others; empty if it would not."""
-    own, cluster = {**own, **_topic_limits(own)}, [{**values, **_topic_limits(values)} for values in cluster]
-    for key in (*RETENTION, *_topic_limits(own)):
-        limits = [values[key] for values in cluster if key in values]
-        if limits and _limit(own[key]) < min(map(_limit, limits)):
-            return (
-                f"{key} is {own[key]} here and {limits[0]} in the cluster, so this host would delete messages on all "
-                f"hosts: set it to {limits[0]} here, or change it on the other hosts first"
-            )
     urls = [values[ARCHIVE_URL] for values in cluster if ARCHIVE_URL in values]
     if urls and own[ARCHIVE_URL] not in urls and NO_ARCHIVE not in urls:
         return (
@@ -89,21 +83,3 @@ def why_not_join(own: Mapping[str, str], cluster: Sequence[Mapping[str, str]]) -
             f"archived messages: set it to {urls[0]} here, or pass the --config of the other hosts"
         )
     return ""
-
-
-def _topic_limits(settings: Mapping[str, str]) -> dict[str, str]:
-    """The limits of the declared topics among some settings, by key, such as `[topics.audit] retention_days`."""
-    try:
-        topics = msgspec.json.decode(settings.get(TOPICS, "{}"), type=dict[str, TopicSettings])
-    except msgspec.DecodeError:  # of a later version; the nodes still remove only by limits on which they agree
-        return {}
-    return {
-        f"[topics.{name}] {key}": json.dumps(getattr(topic, key)).removesuffix(".0")
-        for name, topic in topics.items()
-        for key in ("retention_days", "retention_gb")
-    }
-
-
-def _limit(text: str) -> float:
-    """A limit of retention, where 0 means none."""
-    return float(text) or float("inf")

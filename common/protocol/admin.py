@@ -8,6 +8,7 @@ import psutil
 from msgspec import UNSET, Meta, Struct
 
 from common import VERSION
+from common.protocol.content import Cursor
 from common.protocol.identity import Profile
 from common.protocol.messages import LookupResult, Name, Reason, State, Wire, WireMessage, WireReply
 from common.topics import Topic
@@ -38,6 +39,19 @@ class Compacted(WireReply, frozen=True, kw_only=True):
     before_bytes: Count
     journal_bytes: Count
     segments: Count
+
+
+class FindExcess(WireMessage, frozen=True, kw_only=True):
+    """Asks a logging node what exceeds a topic's size limit; `exact`: closely, not quickly. Answered by Excess."""
+
+    topic: Topic = ""
+    exact: bool = False
+
+
+class Excess(WireReply, frozen=True, kw_only=True):
+    """The id up to which a node finds the messages of a topic to be in excess; empty if none is."""
+
+    until: Cursor = ""
 
 
 class Sealing(enum.StrEnum):
@@ -99,6 +113,7 @@ class TopicReport(Struct, frozen=True, kw_only=True):
         retention_days, retention_gb, erasable: the settings of this node.
         dissenters: host:port of the peers that had other settings when they last answered; some may be down.
         disputed: the names of the settings that differed at any of them.
+        problem: why the node cannot apply the limits, or ""; None from a version whose nodes decide on their own.
     """
 
     topic: Topic
@@ -111,6 +126,7 @@ class TopicReport(Struct, frozen=True, kw_only=True):
     erasable: bool = True
     dissenters: Annotated[tuple[Name, ...], Meta(max_length=1_000)] = ()
     disputed: Annotated[tuple[Name, ...], Meta(max_length=100)] = ()
+    problem: Reason | None = None
 
 
 class Report(WireReply, frozen=True, kw_only=True):

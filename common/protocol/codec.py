@@ -14,7 +14,7 @@ from msgspec import UNSET
 from msgspec.structs import force_setattr, replace
 
 from common.errors import InvalidMessageError
-from common.protocol.admin import Compact, Compacted, Inspect, Leases, ListLeases, Report
+from common.protocol.admin import Compact, Compacted, Excess, FindExcess, Inspect, Leases, ListLeases, Report
 from common.protocol.alerts import (
     AlertReport,
     FindErased,
@@ -116,6 +116,7 @@ Request = (
     | ListErasures
     | Verify
     | Compact
+    | FindExcess
     | TakeSnapshot
     | ReadSnapshot
     | FetchRecords
@@ -149,6 +150,7 @@ Reply = (
     | ListedErasures
     | Verified
     | Compacted
+    | Excess
     | SnapshotTaken
     | Chunk
     | FetchedRecords

@@ -174,6 +174,13 @@ class Append(WireMessage, frozen=True, kw_only=True):
         return bool(self.topic or self.runs) or any(entry.topic for entry in self.entries)
 
     @property
+    def topics_written(self) -> set[str]:
+        """The topics of its messages."""
+        if self.packed:
+            return {topic for topic, _ in self.runs} or {self.topic}
+        return {entry.topic for entry in self.entries}
+
+    @property
     def is_batch(self) -> bool:
         """True if a client sent these messages together; False for single posts, also if they share this request."""
         return len(self.packed or self.entries) > 1 and not self.contexts

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from common.cluster.settings import PROMISED, RETENTION, Difference, differences
 from common.protocol.admin import Report
 from facade.status.judgement import words
-from facade.status.topics import are_declared
+from facade.status.topics import removes_by_agreement
 
 
 def disagreements(nodes: Mapping[str, Report]) -> Iterator[str]:
@@ -34,8 +34,8 @@ def agreement_warnings(
 
 
 def _differences(nodes: Mapping[str, Report]) -> Iterator[Difference]:
-    """With topics, limits that differ remove nothing, unless an earlier version applies its own; see `topics`."""
-    is_agreed = are_declared(nodes) and all(report.topics for report in nodes.values())
+    """Limits that differ remove nothing, unless an earlier version applies its own; see `topics`."""
+    is_agreed = removes_by_agreement(nodes)
     settings = {address: report.profile.settings for address, report in nodes.items() if report.profile}
     return (difference for difference in differences(settings) if not (is_agreed and difference.key in RETENTION))
 

@@ -26,6 +26,12 @@ def are_declared(nodes: Mapping[str, Report]) -> bool:
     return any(topic.topic and topic.declared for report in nodes.values() for topic in report.topics)
 
 
+def removes_by_agreement(nodes: Mapping[str, Report]) -> bool:
+    """False if a node applies its own limits to all hosts, as 0.2.0 does, and 0.3.0 in a cluster without topics."""
+    has_topics = are_declared(nodes)
+    return all(report.topics and (has_topics or report.topics[0].problem is not None) for report in nodes.values())
+
+
 def combined(nodes: Mapping[str, Report]) -> list[TopicReport]:
     """Each topic with the figures of a node that is in sync, and the settings in effect; [] without topics."""
     by_topic = _by_topic(nodes)
@@ -40,8 +46,6 @@ def combined(nodes: Mapping[str, Report]) -> list[TopicReport]:
         if _absent_dissenters(nodes, reports):  # only the nodes know what these had
             agreed -= {key for report in declared for key in report.disputed}
         days, gb = {report.retention_days for report in declared}, {report.retention_gb for report in declared}
-        if not topic and not are_declared(nodes):  # each node applies its own limits
-            agreed, days, gb = set(EFFECTS), {min(days - {0}, default=0.0)}, {min(gb - {0}, default=0.0)}
         topics.append(
             structs.replace(
                 figures,
@@ -70,8 +74,7 @@ def status_of(report: TopicReport) -> TopicStatus:
 
 def topic_warnings(nodes: Mapping[str, Report]) -> Iterator[str]:
     """Topics that some configurations lack or limit differently, and what that means."""
-    has_topics = are_declared(nodes)
-    if has_topics and (older := [address for address, report in nodes.items() if not report.topics]):
+    if are_declared(nodes) and (older := [address for address, report in nodes.items() if not report.topics]):
         yield f"topics cannot be used, and retention waits, until this is upgraded: {words(older)}"
         return
     missing, absent = defaultdict[str, list[str]](list), defaultdict[str, list[str]](list)  # topics, by where
@@ -81,18 +84,27 @@ def topic_warnings(nodes: Mapping[str, Report]) -> Iterator[str]:
             missing["stored, but missing from the configuration of every host"].append(topic)
         elif lacking := [address for address in nodes if topic and address not in declared]:
             missing[f"missing from the configuration of {words(lacking)}"].append(topic)
-        elif has_topics:
+        elif removes_by_agreement(nodes):
             yield from _differences(topic, declared)
             if dissenters := _absent_dissenters(nodes, reports):
                 absent[words(dissenters)].append(topic)
+    yield from _retention_problems(nodes)
     for where, topics in missing.items():
         verb, whose = ("is", "its") if len(topics) == 1 else ("are", "their")
         yield f"{_named(topics)} {verb} {where}: {whose} messages are kept, and none is removed or erased"
     for where, topics in absent.items():
         yield (
-            f"{_named(topics)} {'was' if len(topics) == 1 else 'were'} missing or had other settings at {where}: what "
-            "differed stays off until each returns with the same settings, or is removed from the cluster"
+            f"{_named(topics)} {'was' if len(topics) == 1 else 'were'} missing or had other settings at {where}, or "
+            "its settings there are unknown: the limits in doubt stay off until each host returns with the same "
+            "settings, or is removed from the cluster"
         )
+
+
+def _retention_problems(nodes: Mapping[str, Report]) -> Iterator[str]:
+    for address, report in nodes.items():
+        if failing := [topic for topic in report.topics if topic.problem]:
+            names = _named([topic.topic for topic in failing])
+            yield f"retention of {names} waits at {address}: {failing[0].problem}"
 
 
 def _named(topics: Sequence[str]) -> str:

@@ -29,6 +29,7 @@ log = structlog.get_logger()
 DECIDE_S = 5.0  # between two decisions, unless the peers change earlier
 DECIDED_S = 60.0  # that pause once every peer has answered, and nothing is awaited
 INSPECT_S = 2.0  # timeout for the report of a peer
+OFF = (Sealing.OFF, Sealing.OPT_IN)
 EARLIER_VERSION = Report(service="logging-service", state=State.READY)  # stands for a peer that refuses the question
 
 
@@ -38,6 +39,7 @@ class SealingGate:
     Attributes:
         state: the last decision.
         reason: why this node does not seal, for operators; empty if it does.
+        sealing_peers: the other nodes that sealed, or were about to, when they last reported.
     """
 
     def __init__(
@@ -55,6 +57,14 @@ class SealingGate:
         self._began_empty = False  # this node was in sync when the log had no record
         self._is_decided = False
         self.state, self.reason = Sealing.WAITING, ""
+        if not setting or (setting == "auto" and journal.inherited):  # no peer can change that
+            self.state, self.reason = self._judge({}, [])
+        self.sealing_peers = journal.sealing_peers
+
+    @property
+    def is_off(self) -> bool:
+        """True if this node does not seal until an operator changes a setting."""
+        return self.state in OFF
 
     def accepts_segments_of(self, peer: Report) -> bool:
         """True if this node may copy the segments of a peer."""
@@ -97,13 +107,18 @@ class SealingGate:
         ):
             journal.sealing = False
             await journal.mark_inherited()
-        decision = self._judge(reports, [peer for peer in peers if peer not in reports])
+        silent = [peer for peer in peers if peer not in reports]
+        sealers = (peer for peer, report in reports.items() if report.sealing and report.sealing not in OFF)
+        self.sealing_peers = self.sealing_peers.intersection(silent).union(sealers)
+        decision = self._judge(reports, silent)
         if decision != (self.state, self.reason):
             self.state, self.reason = decision
             log.info("sealing", state=self.state.value, reason=self.reason)
         journal.sealing = self.state is Sealing.ON
         if journal.sealing and not self._keeps_rollback and self._replicator.wire >= HISTORY_WIRE:
             await journal.end_rollback()
+        if self.sealing_peers != journal.sealing_peers:
+            await journal.store_sealing_peers(self.sealing_peers)
         self._is_decided = len(reports) == len(peers) and all(
             state is not Sealing.WAITING for state in (self.state, *(report.sealing for report in reports.values()))
         )

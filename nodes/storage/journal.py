@@ -58,7 +58,7 @@ from nodes.storage.log import totals
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.verification import MessageCheck
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.maintenance import integrity
+from nodes.storage.maintenance import excess, integrity, settling
 from nodes.storage.maintenance.changes import ChangeSignal
 from nodes.storage.maintenance.compactor import Compactor
 from nodes.storage.maintenance.migrations import EMBEDDED, left_by_embedded
@@ -136,7 +136,7 @@ class SqliteJournal:
         opened: the content when the journal was opened, and the new incarnation.
         name: a UUID of this journal; a copy that another node opens gets a new one.
         cluster_id, holder: the stored id of its cluster, and the address of the node that stored it.
-        peer_topics: the text of the last `store_peer_topics`.
+        peer_topics, sealing_peers: what `store_peer_topics` and `store_sealing_peers` have last stored.
         is_in_memory: it is a read-only copy in memory, because the disk is full; open it again after `wait_for_room`.
         inherited: a version without segments has written to the journal.
         is_young: it was made after 0.2.0, so there is nothing to roll it back to.
@@ -245,6 +245,7 @@ class SqliteJournal:
             self.sizes = self.sizes._replace(has_id_hashes=False)
         self.cluster_id, self.holder = tables.cluster_id(meta), meta.get(tables.HOLDER, self._address)
         self.peer_topics = meta.get(tables.PEER_TOPICS, "")
+        self.sealing_peers = frozenset(meta.get(tables.SEALING_PEERS, "").split())
         if files.is_outdated():
             last = self.opened.in_sync or InSyncSet(1, ())
             self.opened = replace(self.opened, in_sync=last._replace(members=()))
@@ -371,6 +372,12 @@ class SqliteJournal:
         await self._write(partial(self._transact, work=partial(tables.set_meta, values={tables.PEER_TOPICS: text})))
         self.peer_topics = text
 
+    async def store_sealing_peers(self, peers: frozenset[str]) -> None:
+        """Store which other nodes seal."""
+        values = {tables.SEALING_PEERS: " ".join(sorted(peers))}
+        await self._write(partial(self._transact, work=partial(tables.set_meta, values=values)))
+        self.sealing_peers = peers
+
     async def mark_inherited(self) -> None:
         """Set `inherited` for good, because an earlier version has written to the journal of a peer."""
         await self.in_transaction(lambda log: tables.set_meta(log.sql, {INHERITED: "1"}))
@@ -420,11 +427,27 @@ class SqliteJournal:
 
     # Records that remove messages; they take effect when they are numbered and committed
 
-    async def plan_cutoffs(self, until: str, *, above_bytes: int = 0, topic: str = "") -> list[Record]:
-        """Cut-offs for the next batch of the oldest messages of a topic up to the id `until`.
+    async def find_excess(self, topic: str, limit_bytes: int, tolerance_bytes: int = 0, *, seals: bool) -> str:
+        """The id up to which the messages of a topic exceed a size limit, or ""; see `excess.ExcessSearch`."""
 
-        Returns: [] if there is no such message, or if the topic takes at most `above_bytes`.
-        """
+        def begin(log: Log) -> excess.ExcessSearch | None:
+            if any(cutoff.topic == topic for cutoff in log.pending.cutoffs):  # expired rows would count
+                return None
+            return excess.ExcessSearch(log, self, topic, limit_bytes, tolerance_bytes, seals=seals)
+
+        await self.require_checked_catalog()
+        for _ in range(PLANS):
+            await settling.expire_rows(self)
+            async with self.sealer.filling:
+                search = await self.in_background(begin)
+            if search:
+                if (until := await search.bound()) and not topic:
+                    return await self.in_background(partial(excess.sparing_newest, until=until, limits=self.sizes))
+                return until
+        return ""
+
+    async def plan_cutoffs(self, until: str, *, topic: str = "") -> list[Record]:
+        """Cut-offs for the next batch of the oldest messages of a topic up to the id `until`; [] if there is none."""
         failure: StoreError | None = None  # once set, plan past unreadable segments, or they would block retention
 
         def plan(log: Log) -> list[Record] | None:
@@ -432,7 +455,7 @@ class SqliteJournal:
             is_pending = any(cutoff.topic == topic for cutoff in log.pending.cutoffs)
             if is_pending or any(not failure or log.pending.has_expired(segment) for segment in stale):
                 return None
-            return retention.plan(log, until, above_bytes, topic)
+            return retention.plan(log, until, topic)
 
         await self.require_checked_catalog()
         for _ in range(PLANS):
@@ -640,6 +663,10 @@ class SqliteJournal:
     async def topic_totals(self) -> dict[str, dict[str, catalog.Totals]]:
         """`catalog.topic_totals`, which reads one small table."""
         return await self._read(self._readers, lambda log: catalog.topic_totals(log.sql))
+
+    async def usages(self, topics: Collection[str]) -> dict[str, totals.Usage]:
+        """The rough sizes of some topics."""
+        return await self._read(self._readers, partial(totals.usages, topics=topics, limits=self.sizes))
 
     async def topic_sizes(self) -> dict[str, TopicSize]:
         """The size of `default`, and of each other topic that has messages, internal ones included."""

@@ -44,7 +44,7 @@ def measure(folder, flood, *, has_archive):
             "flood s": ended_s - began_s,
             "s until within the limit": time.monotonic() - ended_s,
             "audit messages": cluster.count(topic="audit"),
-            "limit plus a segment MB": most_bytes / 1e6,
+            "limit plus two segments MB": (most_bytes + flood.segment_bytes) / 1e6,
             "median MB": statistics.median(sizes) / 1e6,
             "highest MB": max(sizes) / 1e6,
             "highest files MB": max(files) / 1e6,

@@ -162,19 +162,17 @@ def test_a_hand_configured_cluster_does_not_use_a_stranger(site):
     (config,), lines = blocks("A hand-configured cluster", "toml"), commands("A hand-configured cluster")
     site.environ |= {"THREEFOLD_STORAGE__ENGINE": "embedded", "THREEFOLD_STORAGE__ASSEMBLE_S": "3"}
 
-    def start(number, **environ):
+    def start(number):
         own = config.replace('address = "10.0.0.1:5000"', f'address = "10.0.0.{number}:5000"')
         (path := site.home(number) / "config.toml").write_text(site.translated(own))
         own_lines = [
             line.replace("10.0.0.1", f"10.0.0.{number}").replace("python", sys.executable) for _, line in lines
         ]
-        return [site.start(number, line, THREEFOLD_CONFIG=str(path), **environ) for line in own_lines[:-1]]
+        return [site.start(number, line, THREEFOLD_CONFIG=str(path)) for line in own_lines[:-1]]
 
     running = {number: start(number) for number in (2, 3)}
     site.post(2, "ours")
-    registry, node, facade = start(1, **STRICT)
-    assert (1, True) == (node.wait(), "retention_gb is 1e-05 here and 0 in the cluster" in node.log.read_text())
-    for process in (registry, facade, *running[2], *running[3]):
+    for process in (*running[2], *running[3]):
         process.kill()
     site.serve(1, data="staging", **STRICT)
     site.post(1, "staging")
@@ -213,10 +211,10 @@ def test_settings_that_differ_are_refused_or_not_safe(site, tmp_path):
         site.serve(number, "--peers 10.0.0.1,10.0.0.2", **archive)
     site.in_sync(1, 2)
     assert "[archive] url" in site.refusal(3, "--peers 10.0.0.1")
-    assert "[storage] retention_gb" in site.refusal(3, "--peers 10.0.0.1", **archive, **STRICT)
     assert 2 == len(site.roster(1)["entries"])
-    site.serve(3, "--peers 10.0.0.1", **archive)
+    site.serve(3, "--peers 10.0.0.1", **archive, **STRICT)  # another limit endangers nothing
     assert site.in_sync(1, 2, 3)["safe"]
+    site.says(1, "nothing is removed by size until all hosts agree")
 
     assert 0 == site.running[3].stop()
     shutil.copytree(site.home(3) / "data", site.home(4) / "data", ignore=shutil.ignore_patterns("hosts.json"))

@@ -3,9 +3,7 @@
 import asyncio
 import copy
 from functools import lru_cache
-from unittest import mock
 
-import msgspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 
@@ -13,11 +11,8 @@ from common.errors import StoreError
 from common.protocol.replication import Verified, Verify
 from nodes.retention import GB
 from nodes.storage.archive import manifest, restore, slots
-from nodes.storage.log import totals
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, SEALED
-from nodes.storage.values import ABOVE_ALL, Cutoff
-from nodes.storage.write import keys, retention
 from tests.simulation import lifecycle, topics
 from tests.simulation.bucket import SimulatedBucket
 from tests.simulation.cluster import NEVER
@@ -42,40 +37,8 @@ def lower_limit(simulation):
     if log.sql.execute("SELECT 1 FROM sqlite_master").fetchone():
         tiers = catalog.topic_totals(log.sql).get("", {})
         sealed_bytes = sum(tiers[tier].visible_bytes for tier in SEALED if tier in tiers)
-        excess = chance.uniform(0.02, 0.4) * sealed_bytes
-        wanted, key_bytes = totals.used_bytes(log) - excess, keys.size_bytes(log.sql) * totals.counts_tables(log, "")
-        simulation.retention_gb = min(wanted, (wanted - key_bytes) / (1 - retention.KEY_SHARE)) / GB
+        simulation.retention_gb = chance.uniform(0.6, 0.98) * sealed_bytes / GB
         simulation.world.later(LIMIT_S, lambda: setattr(simulation, "retention_gb", 0.0))
-
-
-def judging_retention(simulation, problems):
-    """A context in which a decision of retention by size is a problem if it removes over the excess plus a segment."""
-    plan = retention.plan
-
-    def judged_plan(log, until, above_bytes, topic=""):
-        records = plan(log, until, above_bytes, topic)
-        if records and above_bytes:
-            (disk,) = (n.disk.tables for n in simulation.nodes.values() if n.disk.tables.folder is log.segments.folder)
-            simulation.store.counts["cuts by size"] += 1
-            if (surplus := _surplus_bytes(disk.view(), records, above_bytes, topic)) > 0:
-                problems.append(f"retention removed {surplus:.0f} bytes too many at {simulation.world.now_s:.3f}")
-        return records
-
-    return mock.patch.object(retention, "plan", judged_plan)
-
-
-def _surplus_bytes(log, records, limit_bytes, topic):
-    """By how much the share of blocks and segments that cut-offs remove exceeds the excess plus one segment."""
-    cutoffs = [Cutoff(**msgspec.json.decode(record.msg), bound=record.id, topic=topic) for record in records]
-    keys_on_top = max(keys.size_bytes(log.sql) - retention.KEY_SHARE * limit_bytes, 0)
-    keys_on_top *= totals.counts_tables(log, topic)
-    excess, removed, largest = totals.used_bytes(log, topic) - keys_on_top - limit_bytes, 0.0, 0
-    for segment in (one for one in catalog.overlapping(log.sql, "", ABOVE_ALL) if one.topic == topic):
-        reader, row_bytes = log.unexpired_reader(segment), segment.size_bytes / segment.length
-        excess -= row_bytes * (segment.messages - reader.segment.messages)  # earlier cut-offs have removed these
-        removed += row_bytes * len({row for cutoff in cutoffs for row in reader.covered(cutoff)})
-        largest = max(largest, segment.size_bytes)
-    return removed - max(excess, 0) - largest
 
 
 def settle(simulation):

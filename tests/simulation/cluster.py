@@ -13,6 +13,7 @@ from typing import ClassVar
 
 from msgspec import structs
 
+from common import ids
 from common.cluster import ids as cluster_ids
 from common.cluster.gate import Gate, NetworkGate
 from common.cluster.identity import IdFollower, with_hosts
@@ -65,7 +66,7 @@ from facade.client.client import (
     with_ticket,
 )
 from facade.client.health import FailureDetector
-from nodes import archiving, retention
+from nodes import archiving, retention, upkeep
 from nodes.agreement import Agreement
 from nodes.cluster_id import IdKeeper
 from nodes.replication.anti_entropy import AntiEntropy
@@ -74,6 +75,7 @@ from nodes.replication.core.state import Phase
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
 from nodes.service import LoggingNode
+from nodes.storage.maintenance.excess import YOUNG_MS
 from nodes.storage.values import Retention, SegmentLimits
 from registry.directory import Directory
 from tests.chaos.checker import FullRead, Write, WriteOutcome
@@ -161,7 +163,8 @@ class SimulatedJournal(MemoryJournal):
     def __init__(self, node, process, bucket=None):
         self._disk, self._process, self._random = node.disk, process, process.world.random
         self._simulation = simulation = node.simulation
-        keeps = Retention(simulation.retention_days, 1.0 if bucket else simulation.retention_gb)  # see `plan_cutoffs`
+        keeps = Retention(simulation.retention_days, 1.0 if bucket else simulation.retention_gb)  # see `find_excess`
+        self._has_own_topics = node.topics is not None
         options = {"address": node.address, "clock": lambda: node.now_ms() / 1_000, "short_s": float("inf")}
         if node.seal:
             options["files"] = lambda *_: SimulatedFiles(node.disk.tables, self._random, bucket)
@@ -202,15 +205,25 @@ class SimulatedJournal(MemoryJournal):
             raise StoreError("the disk is full")
         return await super().in_transaction(work)
 
-    async def plan_cutoffs(self, until, *, above_bytes=0, topic=""):
-        """Retention is switched off, and the limit on the size changes, without the restart that this takes."""
+    async def find_excess(self, topic, limit_bytes, tolerance_bytes=0, *, seals):
+        """Unless the node has `topics` of its own, the limit changes without the restart that this takes."""
         simulation = self._simulation
-        if not (above_bytes or simulation.retention_days):
+        if self._has_own_topics:
+            return await super().find_excess(topic, limit_bytes, tolerance_bytes, seals=seals)
+        if not (limit_bytes := int((simulation.debug_gb if topic else simulation.retention_gb) * retention.GB)):
+            return ""
+        until = await super().find_excess(topic, limit_bytes, limit_bytes // 100, seals=seals)
+        if until and simulation.store:
+            simulation.store.counts["cuts by size"] += 1
+        # The clients of a run would fit into a real segment, so `default` spares their messages.
+        return until if topic else min(until, ids.last_id(simulation.now_ms() - YOUNG_MS))
+
+    async def plan_cutoffs(self, until, *, topic=""):
+        """Retention is switched off without a restart."""
+        simulation = self._simulation
+        if not simulation.retention_days:
             return []
-        limit_gb = simulation.debug_gb if topic else simulation.retention_gb
-        if above_bytes and not (above_bytes := int(limit_gb * retention.GB)):
-            return []
-        cutoffs = await super().plan_cutoffs(until, above_bytes=above_bytes, topic=topic)
+        cutoffs = await super().plan_cutoffs(until, topic=topic)
         simulation.history.cutoffs += [(simulation.world.now_s, record.id, topic) for record in cutoffs]
         await asyncio.sleep(READ_S)
         return cutoffs
@@ -299,6 +312,7 @@ class Node(Host):
         disk: outlives its processes.
         ahead_ms: how far its clock is ahead of the true time.
         seal: `[storage] seal` of its next process.
+        topics: the settings of its next process, by topic; None: those of the simulation.
         refuses: tells which requests its next process does not understand; None: it understands all.
         core, journal: those of the process; None without one.
     """
@@ -309,7 +323,7 @@ class Node(Host):
         self.disk = Disk()
         self.ahead_ms = 0
         self.seal = simulation.seal
-        self.refuses = None
+        self.refuses = self.topics = None
         self.core = self.service = None
         self._stop = None
 
@@ -359,11 +373,13 @@ class Node(Host):
         anti_entropy = AntiEntropy(replicator, journal, wire, now_ms=self.now_ms)
         self.gate = SealingGate(replicator, journal, wire, self.seal)
         peers = [other for other in simulation.nodes if other != self.address]
-        agreement = Agreement(simulation.declared, replicator, wire, peers) if simulation.declared else None
+        agreement = Agreement(self.topics or simulation.declared, replicator, wire, peers, journal)
         shared = {"agreement": agreement, "now_ms": self.now_ms}
         self.service = LoggingNode(
             self.address, "embedded", journal, replicator, anti_entropy, gate=self.gate, **shared
         )
+        self.retention = retention.RetentionJob(journal, replicator, wire, gate=self.gate, **shared)
+        self.service.use_retention(self.retention)
         async with replicator.running():
             self.network.listen(
                 self.address,
@@ -371,13 +387,14 @@ class Node(Host):
                 serving(process, wire.guard(self.service.handle), wire.guard_direct(replicator.direct), self.refuses),
             )
             works = (
-                retention.run(journal, replicator, wire, peers, pause_s=simulation.retention_s, **shared),
-                *((agreement.run(),) if agreement else ()),
-                retention.scrub(journal, replicator),
+                self.retention.run(simulation.retention_s),
+                agreement.run(),
+                upkeep.scrub(journal, replicator),
                 anti_entropy.run(),
                 self.identity.run(wire, lambda: replicator.core.in_sync),
                 journal.compactor.run(),
-                *((self.gate.run(), journal.sealer.run(), anti_entropy.repair.run()) if self.seal else ()),
+                self.gate.run(),
+                *((journal.sealer.run(), anti_entropy.repair.run()) if self.seal else ()),
             )
             if bucket:
                 parts = (store.limits, bucket, journal, replicator, self.service)
@@ -761,7 +778,7 @@ class Simulation:
 
     @cached_property
     def declared(self):
-        """The settings of the topics, with the limits at the start of the first node; empty without topics."""
+        """The settings of the topics, with the limits at the start of the first node."""
         settings = {
             "": TopicSettings(
                 retention_days=self.retention_days, retention_gb=1.0 if self.store else self.retention_gb
@@ -769,7 +786,7 @@ class Simulation:
             AUDIT: TopicSettings(erasable=False),
             DEBUG: TopicSettings(retention_days=DEBUG_DAYS, retention_gb=self.debug_gb),
         }
-        return settings if AUDIT in self.topics else {}
+        return {topic: settings[topic] for topic in self.topics}
 
     def draw_topic(self, *, lasting=False):
         """One of the `topics`, or of the `lasting_topics`."""

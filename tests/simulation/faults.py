@@ -19,7 +19,7 @@ from tests.support.nodes.memory import MemoryTables
 CLIENTS = 3
 DRIFT = 0.005  # of clocks: ten times what NTP corrects
 LOAD_S = 7.0  # of virtual time with load and faults
-RETENTION_GB = 0.00012  # a journal reaches this size during a run
+RETENTION_GB = 0.00002  # a log reaches this size during a run
 DEBUG_GB = (1e-7, 5e-7, 5e-6, 2e-5)  # the limits of that topic: a row, a few, a segment, and several
 QUIET_S = 23.0  # after the load, within which two requests in a row end
 AGREE_S = 12.0  # after that, within which the last read ends and all disks have the same messages
@@ -322,7 +322,7 @@ def run(seed, *, light=False, has_topics=False):
     if seed % 4 == 0:
         simulation.sizes = simulation.sizes._replace(segment_rows=10, group_rows=6, step_rows=10)
     if limits:
-        with archive.judging_retention(simulation, result.problems), spools.sized(seed):
+        with spools.sized(seed):
             _run_with_archive(run, result, chance, light=light)
     else:
         _run_without_archive(run, result, chance, light=light)

@@ -89,16 +89,15 @@ def test_what_is_acknowledged_after_retention_is_on_every_disk():
 
 
 def test_the_decision_of_one_node_removes_messages_at_all_of_them():
-    """Only A has a limit so far, and C is away."""
-    simulation = started()
+    """The other two are away."""
+    simulation = with_tiny_limit()
     post(simulation, "old", hours=2)
+    simulation.pass_time(1)
+    simulation.each(Node.kill, B, C)
     post(simulation, "new")
-    simulation.each(Node.kill, A, C)
-    simulation.retention_gb = 1e-9
-    simulation.nodes[A].start()
     simulation.pass_time(3)
     simulation.retention_gb = 0
-    simulation.nodes[C].start()
+    simulation.each(Node.start, B, C)
 
     assert simulation.becomes_safe(5)
     assert [["new"]] * 3 == on_disks(simulation)

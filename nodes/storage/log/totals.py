@@ -3,20 +3,31 @@
 import contextlib
 import sqlite3
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
 from common import ids
 from common.errors import StoreError
 from common.topics import is_internal
 from nodes.storage.db import schema
-from nodes.storage.db.schema import ROWS
 from nodes.storage.log import unsealed
 from nodes.storage.log.snapshot import Log, together
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Tier, Totals
 from nodes.storage.segments.sums import Sums, last_id_of, negated, sums_of, total
 from nodes.storage.segments.topic_filter import TopicFilter
-from nodes.storage.values import ABOVE_ALL, HOUR_MS, TopicSize, hour_of
+from nodes.storage.values import ABOVE_ALL, HOUR_MS, SegmentLimits, TopicSize, hour_of
+
+
+class Usage(NamedTuple):
+    """Rough sizes of a topic, for scheduling: of all its messages, of the unsealed ones, and of a full segment."""
+
+    stored_bytes: int
+    unsealed_bytes: int
+    segment_bytes: int
+
+
+NO_USAGE = Usage(0, 0, 0)
 
 
 def message_count(connection: sqlite3.Connection) -> int:
@@ -39,27 +50,31 @@ def topic_sizes(log: Log) -> dict[str, TopicSize]:
     tiers = catalog.topic_totals(log.sql)
     counts = {topic: sum(tier.messages for tier in sums.values()) for topic, sums in tiers.items() if topic}
     counts = {"": catalog.all_messages(log.sql) - sum(counts.values()), **counts}
+
+    def size_bytes(topic: str) -> int:
+        counted_bytes = sum(sums.visible_bytes for sums in tiers.get(topic, {}).values())
+        return counted_bytes if topic else counted_bytes + unsealed.row_bytes(log, topic)
+
     return {
-        topic: TopicSize(messages, _used_bytes(log, topic, tiers), _oldest_ms(log, topic) if messages else 0)
+        topic: TopicSize(messages, size_bytes(topic), _oldest_ms(log, topic) if messages else 0)
         for topic, messages in counts.items()
         if messages or not topic
     }
 
 
-def used_bytes(log: Log, topic: str = "") -> int:
-    """The size that a topic would have without free pages and hidden rows, the bucket included.
-
-    That is its rows, blocks, files and objects. See `counts_tables` for the rest of the SQLite file.
-    """
-    return _used_bytes(log, topic, catalog.topic_totals(log.sql))
-
-
-def counts_tables(log: Log, topic: str) -> bool:
-    """True if `used_bytes` includes idempotency keys, aliases and all other tables.
-
-    They are not kept by topic. So they count for `default` while it is the only topic, and otherwise for none.
-    """
-    return not topic and all(is_internal(other) for other in catalog.topic_totals(log.sql) if other)
+def usages(log: Log, topics: Iterable[str], limits: SegmentLimits) -> dict[str, Usage]:
+    """The usage of some topics, without reading the catalog or many rows."""
+    stored, by_topic = catalog.topic_totals(log.sql), {}
+    for topic in topics:
+        tiers = stored.get(topic, {})
+        sealed = Totals(*map(sum, zip((0,) * 5, *(tiers[tier] for tier in SEALED if tier in tiers), strict=True)))
+        size = sum(sums.visible_bytes for sums in tiers.values())
+        if not topic and (rows := unsealed.count_default(log, stored)):
+            size += int(rows * (unsealed.average_bytes(log) + schema.ROW_BYTES))
+        full = max(sealed.messages / limits.segment_rows, sealed.content_bytes / limits.segment_bytes)
+        segment_bytes = min(int(sealed.visible_bytes / full), limits.segment_bytes) if full else limits.segment_bytes
+        by_topic[topic] = Usage(size, size - sealed.visible_bytes, segment_bytes)
+    return by_topic
 
 
 def count_between(log: Log, after: str, before: str) -> int:
@@ -131,18 +146,6 @@ def _hours_within(log: Log, within: TopicFilter, first: int, last: int) -> list[
         sums += log.sql.execute(f"SELECT ?, count(*), sum(crc) {rows}", (hour, after, last_id_of(hour)))
         after = last_id_of(hour)
     return sums
-
-
-def _used_bytes(log: Log, topic: str, tiers: Mapping[str, Mapping[str, Totals]]) -> int:
-    visible_bytes = sum(tier.visible_bytes for tier in tiers.get(topic, {}).values())
-    if topic:
-        return visible_bytes
-    if not counts_tables(log, topic):
-        return visible_bytes + (unsealed.count_default(log, tiers) and unsealed.default_bytes(log))
-    query = """SELECT (page_count - freelist_count) * page_size
-        FROM pragma_page_count, pragma_freelist_count, pragma_page_size"""
-    database = int(log.sql.execute(query).fetchone()[0]) - catalog.totals(log.sql, Tier.BLOCK).size_bytes
-    return database - sum(sums[ROWS].size_bytes for sums in tiers.values() if ROWS in sums) + visible_bytes
 
 
 def _oldest_ms(log: Log, topic: str) -> int:

@@ -2,22 +2,21 @@
 
 import itertools
 from collections.abc import Iterator, Mapping
+from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
 
 from nodes.storage.db.connections import UnusableError, suspecting_damage
-from nodes.storage.db.schema import ROW_BYTES
+from nodes.storage.db.schema import ROW_BYTES, ROWS
 from nodes.storage.db.tables import IN_LIST, as_list
 from nodes.storage.log.pending import ALIAS_TOPIC
 from nodes.storage.log.snapshot import Log
 from nodes.storage.segments import catalog
 from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Tier, Totals
-from nodes.storage.segments.sums import Sums, sums_of
-from nodes.storage.values import ABOVE_ALL, BEFORE_ARRIVALS, RECORD_COLUMNS, Cutoff, checksum_of
-
-ALIAS_BYTES = 120  # what an alias takes, with its index
+from nodes.storage.segments.sums import Sums, last_id_of, sums_of
+from nodes.storage.values import ABOVE_ALL, BEFORE_ARRIVALS, RECORD_COLUMNS, Cutoff, checksum_of, hour_of
 
 # A row hides the sealed copies of its id until they are looked up, so it must stay a row until then.
 _RESOLVED = """id NOT IN (SELECT id FROM unresolved)
@@ -61,9 +60,24 @@ def count_default(log: Log, topics: Mapping[str, Mapping[str, Totals]]) -> int:
     return catalog.all_messages(log.sql) - sum(tier.messages for tiers in topics.values() for tier in tiers.values())
 
 
-def default_bytes(log: Log) -> int:
-    """The size of the rows of `default` in the file. No table sums it up, so this reads all rows."""
-    return int(log.sql.execute(f"SELECT total({_BYTES}) FROM messages WHERE +topic = ''").fetchone()[0])  # noqa: S608
+def row_bytes(log: Log, topic: str) -> int:
+    """The size of the rows of a topic. No table has it for `default`, so each changed hour is summed again."""
+    topics = catalog.topic_totals(log.sql)
+    if topic or not count_default(log, topics):
+        return sum(sums.size_bytes for tier, sums in topics.get(topic, {}).items() if tier == ROWS)
+    rows, size, after = "FROM messages WHERE id > ? AND id <= ? AND +topic = ''", 0, ""
+    state = """SELECT messages, digest, (SELECT total(messages) FROM segment_hours WHERE hour = :hour)
+        FROM hours WHERE hour = :hour"""
+
+    def measure(after: str, until: str) -> tuple[int, int]:
+        return int(log.sql.execute(f"SELECT total({_BYTES}) {rows}", (after, until)).fetchone()[0]), 300
+
+    while lowest := log.sql.execute(f"SELECT min(id) {rows}", (after, ABOVE_ALL)).fetchone()[0]:
+        hour = hour_of(lowest)
+        key = "row bytes", hour, log.sql.execute(state, {"hour": hour}).fetchone()
+        size += log.segments.footers.get(key, partial(measure, after, last_id_of(hour)))
+        after = last_id_of(hour)
+    return size
 
 
 def oldest_id(log: Log, topic: str) -> str:
@@ -171,11 +185,10 @@ def oldest(log: Log, until: str, topic: str) -> Iterator[tuple[str, int]]:
     return log.sql.execute(query, (until, topic))
 
 
-def oldest_aliases(log: Log, until: str, topic: str, limit: int) -> list[tuple[str, int]]:
-    """The id and the size in the file of the first aliases of a topic up to an id, in id order; without twins."""
-    query = f"""SELECT a.id, ? FROM aliases AS a LEFT JOIN twins USING (origin, sequence)
-        WHERE a.id <= ? AND twins.id IS NULL AND {ALIAS_TOPIC} = ? ORDER BY a.id LIMIT ?"""  # noqa: S608
-    return log.sql.execute(query, (ALIAS_BYTES, until, topic, limit)).fetchall()
+def content_after(log: Log, after: str) -> int:
+    """The bytes of text and fields in the rows of `default` above an id."""
+    query = "SELECT total(length(CAST(msg || fields AS BLOB))) FROM messages WHERE id > ? AND +topic = ''"
+    return int(log.sql.execute(query, (after,)).fetchone()[0])
 
 
 def last_sequences(log: Log, bound: str, topic: str) -> dict[int, int]:

@@ -48,7 +48,7 @@ class Compactor:
         self._woken = asyncio.Event()
         self._sweeping = asyncio.Lock()  # two sweeps could take the other locks in opposite orders
         self._blocked_by = ""
-        self._is_trimmed = False  # a declared topic has lost segments, which a flood cannot leave for the next TIDY_S
+        self._is_trimmed = False  # a topic has lost segments, which a flood cannot leave for the next TIDY_S
         self.lock, self.error = asyncio.Lock(), ""
         self._planner = MergePlanner(journal, Tier.FILE, self._may_merge)
         self._large = LargeMerger(journal, self._prepare)
@@ -158,9 +158,8 @@ class Compactor:
                 async with self._sealer.filling:  # so that none of them is half filled
                     segments = await stale()
                 await settling.expire_segments(self._journal, segments)
-            if any(segment.topic for segment in segments):
-                self._is_trimmed = True
-                self.wake()
+            self._is_trimmed = True
+            self.wake()
             await settling.expire_rows(self._journal)
 
     async def rewrite(self, waste: float = 0, *, is_background: bool = False) -> None:

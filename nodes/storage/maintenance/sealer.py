@@ -50,7 +50,7 @@ class Sealer:
 
     def __init__(self, journal: JobHost) -> None:
         self._journal = journal
-        self._pace, self._is_hurried = Pace(journal.last_arrival, journal.sleep), False
+        self._pace, self._hurrying = Pace(journal.last_arrival, journal.sleep), 0
         self._has_freed = bool(journal.segments.last_id)  # SQLite may have free pages
         self._schedule = SealingSchedule()
         self._keeps_up = asyncio.Event()
@@ -123,16 +123,14 @@ class Sealer:
             return await self._seal(read)
 
     async def hurry(self, topic: str) -> None:
-        """`seal` a topic without rests, or else let the running seal end without them."""
-        self._is_hurried = self._journal.sealing
+        """Seal the present rows and blocks of a topic without rests, if `sealing` is set."""
+        has_unsealed = partial(_has_unsealed, topic=topic, upto=self._journal.last_arrival())
+        self._hurrying += 1
         try:
-            if self.lock.locked():  # only a few messages may be left afterwards, so the caller must decide again
-                async with self.lock:
-                    self._journal.changes.note()
-            else:
-                await self.seal(topic)
+            while await self._journal.in_background(has_unsealed) and await self.seal(topic):
+                pass
         finally:
-            self._is_hurried = False
+            self._hurrying -= 1
 
     async def seal_wasteful_blocks(self, waste: float) -> None:
         """Seal the blocks that have erased messages, or more than a share of expired ones; also if `sealing` is off."""
@@ -190,7 +188,7 @@ class Sealer:
         return True
 
     def _rest(self) -> None:
-        if not self._is_hurried:
+        if not self._hurrying:
             self._pace.rest()
 
     async def _end_retries(self, arrival: int) -> None:

@@ -4,23 +4,21 @@ A cut-off is a record. It removes the records of one origin and one topic up to 
 above a bound, so it never affects a record that is accepted later. A message stays as long as any of its records does.
 """
 
-import bisect
 import itertools
-import math
 import sqlite3
-import uuid
 from collections.abc import Iterable, Sequence
 from typing import Annotated
 
 import msgspec
 
+from common.errors import StoreError
 from common.ids import HIGHEST_MS, last_id
 from common.protocol.content import Incarnation
 from common.protocol.position import Position
 from common.protocol.replication import CUTOFF, Record
 from nodes.storage.db.cache import Change
 from nodes.storage.db.schema import CUTOFF_COLUMNS
-from nodes.storage.log import pending, totals, unsealed
+from nodes.storage.log import pending, unsealed
 from nodes.storage.log.snapshot import Log, together
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments import catalog
@@ -32,8 +30,6 @@ from nodes.storage.write import aliases, keys
 EXPIRE_MESSAGES = 900
 EXPIRE_BYTES = 1_000_000
 EXPIRE_SEGMENTS = 200  # limit on the segments that end within one decision; its commit marks each of them
-EXPIRE_ALIASES = 50_000  # limit on the aliases that one decision by size weighs
-KEY_SHARE = 0.05  # of a size limit that keys may take from messages. They last a day, whatever room they need.
 
 _PENDING = f"SELECT origin, sequence, {CUTOFF_COLUMNS} FROM cutoffs WHERE pending"  # noqa: S608 (a constant)
 
@@ -53,37 +49,33 @@ def record_of(sequence: int, origin: int, upto: int, bound: str, topic: str = ""
     return Record(sequence, bound, msgspec.json.encode(Extent(origin, upto)).decode(), term=CUTOFF, topic=topic)
 
 
-def plan(log: Log, until: str, above_bytes: int, topic: str = "") -> list[Record]:
-    """Unnumbered cut-offs for the oldest messages of a topic up to the id `until`, as far as it exceeds `above_bytes`.
+def plan(log: Log, until: str, topic: str = "") -> list[Record]:
+    """Unnumbered cut-offs for the next batch of the oldest messages of a topic up to the id `until`.
 
-    It opens only the segments within which the bound lies. No cut-off of the topic may be pending for rows, or
-    cover a whole segment that is still counted.
+    It opens only the segments within which the bound lies, and raises StoreError only if nothing but an unreadable one
+    is left. No cut-off of the topic may be pending for rows.
     """
-    excess, counts_tables = math.inf, bool(above_bytes) and totals.counts_tables(log, topic)
-    if above_bytes:
-        keys_on_top = max(keys.size_bytes(log.sql) - KEY_SHARE * above_bytes, 0) if counts_tables else 0
-        excess = totals.used_bytes(log, topic) - keys_on_top - above_bytes
-    if excess <= 0:
+    if not until:
         return []
-    log = log.within([topic])
+    log, failures = log.within([topic]), list[StoreError]()
     rows, is_cut_short = _first(unsealed.oldest(log, until, topic))
-    until = rows[-1][0] if is_cut_short else min(until, last_id(HIGHEST_MS))
-    if counts_tables:  # each retry has left an alias, which takes more room than a sealed message and goes with it
-        repeats = unsealed.oldest_aliases(log, until, topic, EXPIRE_ALIASES)
-        until = repeats[-1][0] if len(repeats) == EXPIRE_ALIASES else until
-        rows = sorted(rows + repeats)
-    if len(first := list(itertools.islice(log.overlapping("", f"{until}~"), EXPIRE_SEGMENTS))) == EXPIRE_SEGMENTS:
-        until = min(until, max(segment.last_id for segment in first))
-    segments = list(log.overlapping("", f"{until}~"))
-    bound = _bound_for(log, excess, until, rows, segments) if above_bytes else until
+    bound = rows[-1][0] if is_cut_short else min(until, last_id(HIGHEST_MS))
+    if len(first := list(itertools.islice(log.overlapping("", f"{bound}~"), EXPIRE_SEGMENTS))) == EXPIRE_SEGMENTS:
+        bound = min(bound, max(segment.last_id for segment in first))
 
     def last_sequences(segment: Segment) -> Iterable[tuple[int, int]]:
         if segment.last_id <= bound:
             return [(span.origin, span.upto) for span in catalog.spans(log.sql, segment.name)]
-        return log.reader(segment, with_duplicates=True).last_sequences(f"{bound}~").items()
+        try:
+            return log.reader(segment, with_duplicates=True).last_sequences(f"{bound}~").items()
+        except StoreError as error:
+            failures.append(error)
+            return ()
 
-    reached = together(last_sequences, (segment for segment in segments if segment.first_id <= bound))
+    reached = together(last_sequences, list(log.overlapping("", f"{bound}~")))
     last = dict(sorted(itertools.chain(unsealed.last_sequences(log, bound, topic).items(), *reached)))
+    if failures and not last:
+        raise failures[0]
     return [record_of(0, origin, upto, bound, topic) for origin, upto in last.items() if origin]
 
 
@@ -106,30 +98,6 @@ def plan_forgetting(log: Log, topic: str, position: Position) -> list[Record]:
             ends += [(min(old.upto, got[origin]), old.bound) for old in earlier]
             cutoffs.append(record_of(0, origin, max(upto for upto, _ in ends), max(bound for _, bound in ends), topic))
     return cutoffs
-
-
-def _bound_for(
-    log: Log, excess: float, until: str, rows: Sequence[tuple[str, int]], segments: Sequence[Segment]
-) -> str:
-    """The lowest id up to which the messages take `excess` bytes; `until` if those up to it take less."""
-    row_ids, row_bytes = [row[0] for row in rows], list(itertools.accumulate((row[1] for row in rows), initial=0))
-
-    def is_enough(bound: str) -> bool:
-        def bytes_of(segment: Segment) -> float:
-            return segment.size_bytes * log.stored_reader(segment).count_between("", f"{bound}~") / segment.length
-
-        certain = row_bytes[bisect.bisect(row_ids, bound)]
-        certain += sum(segment.share(segment.size_bytes) for segment in segments if segment.last_id <= bound)
-        divided = [segment for segment in segments if segment.first_id <= bound < segment.last_id]
-        if certain >= excess or certain + sum(segment.size_bytes for segment in divided) < excess:
-            return certain >= excess
-        return certain + sum(together(bytes_of, divided)) >= excess
-
-    low, high = 0, uuid.UUID(until).int
-    while low < high:
-        middle = (low + high) // 2
-        low, high = (low, middle) if is_enough(str(uuid.UUID(int=middle))) else (middle + 1, high)
-    return str(uuid.UUID(int=low))
 
 
 def _first(messages: Iterable[tuple[str, int]]) -> tuple[list[tuple[str, int]], bool]:

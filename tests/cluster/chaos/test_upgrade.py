@@ -312,7 +312,7 @@ def test_an_erased_text_leaves_the_map_after_an_upgrade_from_another_key_form(ru
 
 def test_an_earlier_version_joins_after_retention_has_decided(tmp_path):
     """It refuses cut-offs, and gets the log without them."""
-    mixed = MixedCluster(tmp_path, "b5032b9", "embedded", "[storage]\nretention_gb = 0.000001\n")
+    mixed = MixedCluster(tmp_path, "b5032b9", "embedded", "[storage]\nretention_gb = 0.0000001\n")
     mixed.new = {part.name for part in mixed.parts}
     with up_until_killed(mixed), client(mixed.settings.facade.address) as http:
         ship(http, [{"log": "old"}])

@@ -7,7 +7,7 @@ from tests.support.history import history_cluster, repeating, wait_until
 from tests.support.ledger import DAY_S, Ledger, between, time_of
 from tests.support.s3 import s3_mock
 
-SIZE = "threefold_journal_bytes"
+SIZE = "threefold_sealed_bytes"
 STEADY_S = 4.0  # several passes of retention, with `shorten_minutes`
 
 

@@ -6,7 +6,9 @@ import time
 from contextlib import closing
 
 from tests.support.clusters import quiet, running_cluster
+from tests.support.history import history_cluster, wait_until
 from tests.support.http_client import client
+from tests.support.ledger import Ledger
 from tests.support.waiting import eventually
 
 RECORDS = "/v1/messages?msg_field=log&time_field=time&key_field=key&results=all"
@@ -45,11 +47,13 @@ def test_the_size_limit_holds_at_every_node_beside_the_keys(tmp_path):
         assert ship(http, records[:1_500])[-3:] == ship(http, records[1_497:1_500])
         http.post("new")
         restart()
-        eventually(lambda: max(map(size, (1, 2, 3))) < 1_100_000 + 350 * 1_500)  # unsealed keys take about 300 bytes
+        eventually(lambda: len(http.read()) < 1_200)
+        # SQLite's other tables and the gaps in its pages come on top, and so do unsealed keys of about 300 bytes.
+        eventually(lambda: max(map(size, (1, 2, 3))) < 1_400_000 + 350 * 1_500)
         eventually(
             lambda: 1 == len({tuple(query(cluster, n, "SELECT id FROM messages ORDER BY id")) for n in (1, 2, 3)})
         )
-        assert 500 < len(http.read()) < 1_200
+        assert 1_100 < len(http.read()) < 1_200
         assert http.call("GET", f"/v1/messages?since={position}").document["truncated"]
 
 
@@ -70,3 +74,18 @@ def test_reads_are_served_after_a_restore(tmp_path):
 
         eventually(lambda: "session reset" in (cluster.folder / "logs" / "facade.log").read_text())
         assert ["saved"] == http.read()
+
+
+def test_a_typo_on_one_host_removes_nothing_until_all_have_it(tmp_path):
+    """A rolling restart changes the limit. The cluster is safe after each step, and says that the limits differ."""
+    with history_cluster(tmp_path, retention_gb=50) as cluster:
+        ledger = Ledger(cluster)
+        ledger.ship(ledger.records(time.time() - 3_600 + number for number in range(500)))
+        cluster.configure(retention_gb=0.000001)
+        for number in cluster.numbers[:2]:
+            cluster.restart(f"logging-{number}")
+            wait_until(lambda: cluster.get("/v1/cluster")["safe"] and "until all hosts agree" in cluster.warnings())
+            assert 500 == cluster.count()
+        cluster.restart("logging-3")
+
+        wait_until(lambda: cluster.count() <= 61)  # the newest minute

@@ -149,8 +149,8 @@ def test_retention_removes_sealed_messages_at_every_node(sealed, api):
         api.send("young")
         compact(sealed)
         sealed.path.write_text(sealed.path.read_text() + "retention_gb = 0.000001\n")
-        sealed.kill([1])
-        sealed.start([1], quiet)
+        sealed.kill(NODES)
+        sealed.start(NODES, quiet)
         eventually(lambda: "expired" not in str(http.read()))
         assert "young" in http.read()
         assert http.call("GET", f"/v1/messages?since={position}").document["truncated"]

@@ -2,6 +2,7 @@
 
 import sqlite3
 from contextlib import closing
+from functools import partial
 
 from pyarrow import parquet
 
@@ -12,6 +13,7 @@ from common.protocol.replication import PackedRecords, Record
 from nodes.storage.db.files import segments_of
 from nodes.storage.journal import SHORT_S, SqliteJournal
 from nodes.storage.maintenance import backup
+from nodes.storage.maintenance.excess import ExcessSearch
 from nodes.storage.segments.catalog import is_intact
 from nodes.storage.values import Range
 from tests.support.nodes.entries import bare
@@ -61,7 +63,10 @@ async def commit_own(journal, records):
 async def expire(journal, until, *, above_bytes=0):
     """Apply retention to one journal; returns the number of removed messages."""
     before = (await journal.size()).messages
-    while cutoffs := await journal.plan_cutoffs(until, above_bytes=above_bytes):
+    if above_bytes:
+        search = partial(ExcessSearch, journal=journal, topic="", limit_bytes=above_bytes, tolerance_bytes=0)
+        until = min(until, await (await journal.in_background(partial(search, seals=journal.sealing))).bound())
+    while cutoffs := await journal.plan_cutoffs(until):
         await commit_own(journal, cutoffs)
         await journal.compactor.settle()
     return before - (await journal.size()).messages

@@ -9,14 +9,12 @@ import pytest
 from common import ids
 from common.config import TopicSettings
 from common.errors import StoreError, TimedOutError
+from common.protocol.admin import HEALTH, Excess, FindExcess, Health
 from common.protocol.content import Message
 from common.protocol.messages import Code, failure
 from common.protocol.replication import InSyncSet, Member
 from nodes import agreement, erasure, retention, topic_reports
 from nodes.agreement import UNDECLARED, Agreement
-from nodes.storage.db.schema import ROWS
-from nodes.storage.segments.catalog import Tier
-from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import commit_own, range_of
 from tests.support.nodes.replicas import new_journal
 
@@ -27,16 +25,21 @@ KEEP = TopicSettings()
 
 
 class Cluster:
-    """The node `a:1` and what it sees of its peer `b:1`; it stands in for the replicator and the network."""
+    """The node `a:1` and what it sees of its peer `b:1`; it stands in for the replicator, network and sealing gate."""
 
-    wire = 7
+    wire, sealing_peers = 7, frozenset()
 
     def __init__(self, own, peer):
         self.peers, self.calls, self.journal = ["b:1"], 0, new_journal()
         replica = SimpleNamespace(own="a:1", pending={})
         self.core = SimpleNamespace(replica=replica, why_not_written=str)
         self.agreement, self._incarnation = Agreement(own, self, self, self.peers), 0
+        self.retention, self.peer_excess = None, ids.last_id(ids.HIGHEST_MS)
         self.start_peer(peer)
+
+    @property
+    def is_off(self):
+        return not self.journal.sealing
 
     def start_peer(self, answer):
         """A new process of the peer joins. It has some topics, or answers with a failure, or with None not at all."""
@@ -46,7 +49,11 @@ class Cluster:
     def stop_peer(self):
         self.core.in_sync = InSyncSet(2, self.core.in_sync.members[:1])
 
-    async def call(self, address, _request, **_timeout):
+    async def call(self, address, request, **_timeout):
+        if isinstance(request, FindExcess):
+            return Excess(until=self.peer_excess) if isinstance(self.peer_excess, str) else self.peer_excess
+        if request.name == HEALTH:
+            return Health(ids.now_ms()).result()
         self.calls += 1
         if self._answer is None:
             raise TimedOutError(address, "no answer")
@@ -74,9 +81,8 @@ class Cluster:
 
     @contextlib.asynccontextmanager
     async def running(self, pause_s=60):
-        task = asyncio.create_task(
-            retention.run(self.journal, self, self, [], agreement=self.agreement, pause_s=pause_s)
-        )
+        self.retention = retention.RetentionJob(self.journal, self, self, self.agreement, self)
+        task = asyncio.create_task(self.retention.run(pause_s))
         try:
             async with asyncio.timeout(30):
                 yield
@@ -107,10 +113,23 @@ async def test_only_what_every_member_says_applies(peer, default, audit):
     assert {"": default, "audit": audit} == await Cluster(OWN, peer).agreement.settings()
 
 
-@pytest.mark.parametrize(("peer", "default"), [({"": KEEP}, DEFAULT), (OLDER, DEFAULT), (OWN | {"": KEEP}, KEEP)])
-async def test_default_needs_agreement_once_any_node_declares_topics(peer, default):
-    """Until then, each node applies its own limits."""
+@pytest.mark.parametrize(("peer", "default"), [({"": DEFAULT}, DEFAULT), ({"": KEEP}, KEEP), (OLDER, KEEP)])
+async def test_default_needs_agreement_without_topics(peer, default):
+    """One host's limit is not enough."""
     assert default == (await Cluster({"": DEFAULT}, peer).agreement.settings())[""]
+
+
+async def test_a_host_that_has_never_answered_agrees_to_no_limit():
+    """It does not forbid erasures. Its answer counts although it is not in sync, as on a full disk."""
+    cluster = Cluster(OWN, OWN)
+    cluster.stop_peer()
+    assert {"": KEEP, "audit": KEEP} == await cluster.agreement.settings()
+    assert ["b:1"] == cluster.agreement.dissenters("")
+
+    asking = asyncio.create_task(cluster.agreement.run())
+    async with asyncio.timeout(30):
+        await cluster.until(lambda: cluster.agreement.known_settings() == OWN)
+    asking.cancel()
 
 
 async def test_a_disagreement_outlasts_the_peer():
@@ -161,15 +180,16 @@ async def test_a_node_that_restarts_alone_remembers_its_peers(monkeypatch):
 async def test_a_growing_topic_is_trimmed_at_once_unless_its_limit_is_disputed(monkeypatch):
     """Its messages are young, and no minute passes. Another topic fails meanwhile."""
     monkeypatch.setattr(retention, "GROWTH_S", 0.001)
+    monkeypatch.setattr(retention, "QUIET_S", 0.01)
     small = TopicSettings(retention_gb=1e-5)
     own = {"": KEEP, "broken": small, "disputed": small, "debug": small}
     cluster = Cluster(own, own | {"disputed": KEEP})
     plan = cluster.journal.plan_cutoffs
 
-    async def plan_unless_broken(until, *, topic, above_bytes):
+    async def plan_unless_broken(until, *, topic):
         if topic == "broken":
             raise StoreError("a segment is damaged")
-        return await plan(until, topic=topic, above_bytes=above_bytes)
+        return await plan(until, topic=topic)
 
     cluster.journal.plan_cutoffs = plan_unless_broken
     async with cluster.running():
@@ -181,85 +201,56 @@ async def test_a_growing_topic_is_trimmed_at_once_unless_its_limit_is_disputed(m
     assert [40, 40, 40, 10] == list(map(cluster.count, own))
 
 
-async def sealed_cluster(limit_segments):
-    """A node with a topic `debug`, a full segment of 20 messages in it, and a limit of some such segments."""
-    own = {"": KEEP, "debug": KEEP}
+async def overfull(limit_bytes, *, seals=False):
+    """A node whose `debug` has 100 messages. They take 100 kB as rows, and a few in a segment."""
+    own = {"": KEEP, "debug": TopicSettings(retention_gb=limit_bytes / 1e9)}
     cluster = Cluster(own, own)
-    journal = cluster.journal
-    journal.sealing, journal.sizes = True, SegmentLimits(segment_rows=20)
-    await cluster.store("debug", 20)
-    await journal.sealer.seal_all()
-    own["debug"] = TopicSettings(retention_gb=limit_segments * (await journal.topic_sizes())["debug"].bytes / 1e9)
-    return cluster
-
-
-async def until_debug(journal, condition):
-    """Return when a condition holds for the totals of `debug` by tier."""
-    while not condition((await journal.topic_totals()).get("debug", {})):
-        await asyncio.sleep(0.001)
-
-
-async def test_trimming_does_not_wait_for_sealing():
-    """A seal takes as long as the test. The sealed messages are the oldest, so they go, and no others."""
-    cluster = await sealed_cluster(1.2)
-    journal = cluster.journal
-    await cluster.store("", 5)
-    async with journal.sealer.lock:
-        await cluster.store("debug", 10)
-        sweep = asyncio.create_task(journal.compactor.sweep())
-        async with cluster.running():
-            await until_debug(journal, lambda tiers: tiers[Tier.FILE].messages < 20)
-    await sweep
-
-    sizes = await journal.topic_sizes()
-    assert (5, 10) == (sizes[""].messages, cluster.count("debug"))
-    assert 22 <= sizes["debug"].messages <= 24
-
-
-async def test_a_full_topic_is_sealed_early_and_keeps_what_fits_then(monkeypatch):
-    """Its writes never pause, and it exceeds its limit only until the new messages are sealed."""
-    monkeypatch.setattr(retention, "QUIET_S", 60)
-    cluster = await sealed_cluster(2.5)
-    async with cluster.running():
-        await asyncio.sleep(0.05)  # the removal at the start finds nothing to do
-        await cluster.store("debug", 15)
-        await until_debug(cluster.journal, lambda tiers: ROWS not in tiers)
-
-    assert 35 == (await cluster.journal.topic_sizes())["debug"].messages
-
-
-async def burst_after_one_message():
-    """A node whose `debug` has a file of one message, and then twice its limit in messages that compress well."""
-    own = {"": KEEP, "debug": TopicSettings(retention_gb=5e-5)}
-    cluster = Cluster(own, own)
-    cluster.journal.sealing = True
-    await cluster.store("debug", 1)
-    await cluster.journal.sealer.seal_all()
+    cluster.journal.sealing = seals
     await cluster.store("debug", 100)
     return cluster
 
 
-async def test_a_burst_that_fits_when_sealed_removes_nothing():
-    """The small file of a quiet topic is no measure for the size of later messages."""
-    cluster = await burst_after_one_message()
+async def test_the_node_that_finds_least_decides():
+    """The node finds 90 messages in excess, and its peer 30."""
+    cluster = await overfull(10_000)
+    cluster.peer_excess = cluster.journal.tables.query("SELECT id FROM messages ORDER BY id")[29][0]
     async with cluster.running():
-        async with cluster.journal.sealer.lock:
-            await asyncio.sleep(0.05)  # the removal at the start comes before the seal
-        await cluster.journal.sealer.seal_all()
+        await cluster.until(lambda: cluster.count("debug") < 100)
 
-    assert 101 == (await cluster.journal.topic_sizes())["debug"].messages
+    assert 70 == cluster.count("debug")
 
 
-async def test_a_burst_that_cannot_be_sealed_is_trimmed():
-    """A full disk needs the removal all the more."""
-    cluster = await burst_after_one_message()
+@pytest.mark.parametrize(
+    ("answer", "problem"), [(OLDER, "b:1 must be upgraded"), (failure(Code.OVERLOADED, "busy"), "busy")]
+)
+async def test_a_peer_that_cannot_measure_keeps_everything(answer, problem):
+    """The report says why."""
+    cluster = await overfull(10_000)
+    cluster.peer_excess = answer
+    async with cluster.running():
+        await cluster.until(lambda: cluster.retention.problem("debug"))
+    size = await cluster.journal.size()
+    _, report = await topic_reports.of_journal(cluster.journal, size, cluster.agreement, cluster.retention)
+
+    assert (100, True) == (report.messages, problem in report.problem)
+
+
+@pytest.mark.parametrize(
+    ("is_full", "limit_bytes", "has_excess"), [(False, 50_000, False), (True, 50_000, False), (True, 1_000, True)]
+)
+async def test_a_burst_counts_with_its_sealed_size(is_full, limit_bytes, has_excess):
+    """It is sealed first, or measured in memory if the disk is full."""
+    cluster = await overfull(limit_bytes, seals=True)
 
     async def fail(_topic):
         raise StoreError("the disk is full")
 
-    cluster.journal.sealer.seal = fail
-    async with cluster.running():
-        await cluster.until(lambda: cluster.count("debug") <= 50)
+    if is_full:
+        cluster.journal.sealer.seal = fail
+    job = retention.RetentionJob(cluster.journal, cluster, cluster, cluster.agreement, cluster)
+    excess = await job.find_excess(FindExcess(topic="debug", exact=True))
+
+    assert (has_excess, 100 * is_full) == (bool(excess.until), cluster.count("debug"))
 
 
 async def test_each_topic_has_its_own_age():

@@ -120,15 +120,11 @@ def test_a_backup_joins_another_cluster_only_if_it_is_told_to(tmp_path, options,
     assert expected == started(tmp_path / "data" / "journal-5002.sqlite", profile(A, A, B), peer, draws="x").held.text
 
 
-@pytest.mark.parametrize(
-    ("days", "cluster_days", "joins"), [(7, 30, False), (7, 0, False), (30, 7, True), (0, 7, True)]
-)
-def test_a_new_node_with_a_stricter_retention_does_not_join(tmp_path, days, cluster_days, joins):
-    """No limit is the least strict one."""
-    peer = replace(profile(B, A, B, retention_days=cluster_days), cluster_id="b", certainty=Certainty.FINAL)
-    own = profile(A, A, B, retention_days=days)
-    if joins:
-        assert "b" == started(tmp_path / "a", own, peer).held.text
-    else:
-        with pytest.raises(FatalError, match=f"retention_days is 7 here and {cluster_days} in the cluster"):
-            started(tmp_path / "a", own, peer)
+def test_a_new_node_joins_with_another_retention_but_not_without_the_archive(tmp_path):
+    """Only the second would do harm."""
+    peer = replace(profile(B, A, B, retention_days=30), cluster_id="b", certainty=Certainty.FINAL)
+    own = profile(A, A, B, retention_days=7)
+    assert "b" == started(tmp_path / "a", own, peer).held.text
+
+    with pytest.raises(FatalError, match="could not read archived messages"):
+        started(tmp_path / "b", own, replace(peer, settings=peer.settings | {"[archive] url": '"s3://logs"'}))

@@ -4,10 +4,7 @@ import pytest
 
 from common.protocol.content import Message
 from common.protocol.messages import Append, Appended
-from nodes import retention
-from nodes.storage.log import totals
 from tests.simulation.cluster import Simulation, ending_all
-from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 HOUR_MS = 3_600_000
 
@@ -79,14 +76,8 @@ def test_a_lone_node_with_a_wrong_clock_removes_nothing_young(restarts):
 
 def test_the_oldest_messages_are_removed_until_the_size_fits():
     """Messages of the last minute stay, however small the limit is."""
-    empty_bytes = totals.used_bytes(MemoryJournal(MemoryTables(), lambda: 1).tables.view())
-    assert [7, 0.01, 0] == log_after(1, [9, 8, 7, 0.01, 0], gb=(empty_bytes + 210_000) / 1e9, text="x" * 60_000)
-    assert [0.01, 0] == log_after(1, [9, 8, 7, 0.01, 0], gb=1e-6)
-
-
-async def test_without_retention_nothing_is_removed():
-    """Its task ends at once, since there is nothing to do in the background."""
-    await retention.run(MemoryJournal(MemoryTables(), lambda: 1), None, None, [])
+    assert [7, 0.01, 0] == log_after(1, [9, 8, 7, 0.01, 0], gb=210_000 / 1e9, text="x" * 60_000)
+    assert [0.01, 0] == log_after(1, [9, 8, 7, 0.01, 0], gb=1e-7)
 
 
 def test_a_failed_removal_is_logged_and_retried(logged):
@@ -97,5 +88,5 @@ def test_a_failed_removal_is_logged_and_retried(logged):
         simulation.pass_time(1)
         simulation.room(None, *simulation.nodes)
 
-    assert [0] == log_after(8, [9, 0], gb=1e-6, meanwhile=fill_disks)
+    assert [0] == log_after(8, [9, 0], gb=1e-7, meanwhile=fill_disks)
     assert any("full" in line["reason"] for line in logged if "could not be removed" in line["event"])

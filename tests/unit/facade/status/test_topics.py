@@ -5,7 +5,6 @@ import pytest
 
 from common import config
 from common.cluster.identity import profile_of
-from common.cluster.settings import shared_settings, why_not_join
 from common.protocol.admin import TopicReport
 from facade.status.metrics import FacadeMetrics
 from scripts import output
@@ -41,11 +40,11 @@ def test_the_status_and_the_metrics_show_each_topic(capsys):
 
 
 def test_without_topics_nothing_is_added():
-    """Limits that differ are still not safe."""
+    """Limits that differ are not safe while nodes of 0.3.0 run."""
     collector, status = collected(*3 * [(DEFAULT,)], last_storage={"retention_days": 1})
 
     assert ("topics" not in status, False) == (True, status["safe"])
-    assert "the strictest limit deletes" in status["reason"]
+    assert "an earlier version deletes" in status["reason"]
     assert b"threefold_topic" not in FacadeMetrics(collector).text()
 
 
@@ -85,19 +84,17 @@ def test_with_topics_a_stricter_limit_of_default_deletes_nothing():
     )
 
 
-@pytest.mark.parametrize(
-    ("topics", "refused_for"),
-    [
-        ({"audit": {"retention_days": 3}}, "[topics.audit] retention_days is 3 here and 400"),
-        ({"audit": {"retention_days": 400, "retention_gb": 1}}, "[topics.audit] retention_gb is 1 here and 0"),
-        ({"audit": {}, "new": {"retention_days": 1}}, ""),
-        ({}, ""),
-    ],
-)
-def test_a_new_host_with_a_stricter_limit_of_a_topic_is_refused(topics, refused_for):
-    """It could apply the limit when it runs alone."""
-    own, cluster = (
-        shared_settings(config.check({"topics": some})) for some in (topics, {"audit": {"retention_days": 400}})
-    )
+def test_limits_that_differ_are_only_a_warning_without_topics():
+    """So a rolling restart that waits for a safe cluster can change them."""
+    usual = changed(DEFAULT, problem="")
+    _, status = collected((usual,), (usual,), (changed(usual, retention_gb=1.0),), last_storage={"retention_gb": 1})
+    (warning,) = status["warnings"]
 
-    assert refused_for == why_not_join(own, [cluster]).partition(" in the cluster")[0]
+    assert (True, True) == (status["safe"], f"but 1 at {NODES[2]}: nothing is removed by size" in warning)
+
+
+def test_retention_that_waits_is_a_warning():
+    """It names the topic, the node and the reason."""
+    _, status = collected((DEFAULT, AUDIT), (DEFAULT, AUDIT), (DEFAULT, changed(AUDIT, problem="no answer")))
+
+    assert [f"retention of the topic audit waits at {NODES[2]}: no answer"] == status["warnings"]

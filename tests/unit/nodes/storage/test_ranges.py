@@ -100,7 +100,8 @@ async def test_keys_do_not_count_for_the_size():
     await commit_own(journal := new_journal(), records)
     await journal.forget_keys(KEY_S)
     assert 400_000 < journal.key_bytes
-    assert 0 < await expire(journal, ABOVE_ALL, above_bytes=600_000) < 1_000
+    assert 0 == await expire(journal, ABOVE_ALL, above_bytes=410_000)
+    assert 0 < await expire(journal, ABOVE_ALL, above_bytes=300_000) < 1_000
     assert records[0].id == (await journal.find_key(records[0].key)).message_id
     await journal.forget_keys(KEY_S + 3)
     assert (0, None) == (journal.key_bytes, await journal.find_key(records[0].key))

@@ -11,7 +11,7 @@ from common.ids import new_id
 from common.protocol.content import Message
 from common.protocol.replication import Record
 from common.topics import key_prefix
-from nodes.storage.values import ABOVE_ALL, Range, SegmentLimits
+from nodes.storage.values import Range, SegmentLimits
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, commit_own, opened, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables, SealingJournal
@@ -99,11 +99,11 @@ async def test_a_plan_weighs_and_touches_only_its_topic(tier):
     others = "SELECT * FROM segments JOIN segment_states USING (name) WHERE topic <> 'debug'"
     before, size_bytes = journal.tables.query(others), (await journal.topic_sizes())["debug"].bytes
 
-    assert [] == await journal.plan_cutoffs(ABOVE_ALL, above_bytes=size_bytes, topic="debug")
-    cutoffs = await journal.plan_cutoffs(ABOVE_ALL, above_bytes=size_bytes * 6 // 10, topic="debug")
+    assert "" == await journal.find_excess("debug", size_bytes, seals=False)
+    cutoffs = await journal.plan_cutoffs(await journal.find_excess("debug", 1, seals=False), topic="debug")
     await MemoryJournal.commit(journal, [Range(12, 0, 1, (cutoffs[0]._replace(sequence=1),))], None)
 
-    assert sorted([*all_but("debug"), *3 * ["debug"]]) == await texts(journal)
+    assert all_but("debug") == await texts(journal)
     assert before == journal.tables.query(others)
 
 

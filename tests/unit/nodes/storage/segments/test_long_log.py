@@ -11,7 +11,7 @@ from common import ids
 from common.errors import StoreError
 from common.protocol.replication import ERASURE, Record
 from common.protocol.search import Search
-from nodes import forecast, retention
+from nodes import forecast, upkeep
 from nodes.storage import journal as journal_module
 from nodes.storage.maintenance import compactor, patrol
 from nodes.storage.segments import catalog
@@ -50,7 +50,7 @@ async def history(count):
 def running(journal):
     """Run the jobs of a journal."""
     journal.sealing = True
-    jobs = (journal.sealer.run(), journal.compactor.run(), retention.check(journal))
+    jobs = (journal.sealer.run(), journal.compactor.run(), upkeep.check(journal))
     tasks = list(map(asyncio.create_task, jobs))
     yield
     assert all([task.cancel() for task in tasks])  # noqa: C419 (all are cancelled)
@@ -137,7 +137,8 @@ async def test_a_damaged_long_catalog_reaches_no_peer(damage):
     tables = await history(journal_module.START_SEGMENTS + 1)
     for use in (
         lambda one: one.load(long_log.ORIGIN, 0, 9),
-        lambda one: one.plan_cutoffs(ABOVE_ALL, above_bytes=10**9),
+        lambda one: one.find_excess("", 10**9, seals=True),
+        lambda one: one.plan_cutoffs(ABOVE_ALL),
     ):
         (copy := tables.backup()).connection.execute(damage)
         with pytest.raises(StoreError, match=r"broken: .* damaged"):

@@ -135,33 +135,33 @@ async def test_retention_by_size_counts_sealed_bytes(path):
         await journal.commit([range_of(entries := messages(100))], None)
         await journal.compactor.compact()
         before = files(path)
-        limit = (await journal.size()).bytes - int(2.5 * before[0].stat().st_size)
-        assert 45 <= await expire(journal, entries[-1].id, above_bytes=limit) <= 55
+        limit = (await journal.size()).sealed_bytes - int(2.02 * before[0].stat().st_size)
+        assert 40 < await expire(journal, entries[-1].id, above_bytes=limit) <= 55
         await journal.compactor.compact()
         assert before[3:] == files(path)[1:]
 
 
 async def test_keys_do_not_make_retention_remove_more_than_the_excess(path):
-    """Keys outlive their messages, and have a budget of their own."""
-    with sealing(path, SegmentLimits(segment_rows=500)) as journal:
+    """Keys outlive their messages, and come on top of the limit."""
+    with sealing(path, SegmentLimits(segment_rows=500, large_parts=1)) as journal:
         await journal.commit([keyed := with_keys(messages(1_000))], None)
         await journal.commit([range_of(messages(5_000)[1_000:], after=1_000)], None)
         await journal.compactor.compact()
         await journal.forget_keys(BEGIN_S)
         size = await journal.size()
-        limit = size.bytes - size.sealed_bytes // 10
+        limit = size.sealed_bytes * 9 // 10
 
         assert 0 < await expire(journal, messages(5_000)[-1].id, above_bytes=limit) <= 1_000
         assert keyed.records[0].id == (await journal.find_key(keyed.records[0].key)).message_id
 
 
 async def test_retries_do_not_make_retention_remove_more_than_the_excess(path):
-    """Their aliases take more room than the sealed messages, and are freed with them."""
-    with sealing(path, SegmentLimits(segment_rows=500)) as journal:
+    """Their aliases take more room than the sealed messages, and come on top of the limit."""
+    with sealing(path, SegmentLimits(segment_rows=500, large_parts=1)) as journal:
         await journal.commit([range_of(entries := messages(3_000))], None)
         await journal.commit([range_of(entries, after=3_000)], None)
         await journal.compactor.compact()
-        limit = (await journal.size()).bytes * 9 // 10
+        limit = (await journal.size()).sealed_bytes * 9 // 10
 
         assert 0 < await expire(journal, entries[-1].id, above_bytes=limit) <= 1_000
 

@@ -9,7 +9,6 @@ import pytest
 from common import ids
 from common.errors import StoreError
 from common.protocol.replication import ERASURE, PackedRecords, Record
-from nodes.storage.log import totals
 from nodes.storage.maintenance import backlog
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
@@ -136,7 +135,7 @@ async def test_the_size_of_a_topic_does_not_depend_on_the_others(path):
         sizes = await journal.topic_sizes()
         assert (300, before) == (sizes.pop("debug").messages, sizes)
         assert (10, ids.time_ms(small[1].id)) == (sizes["audit"].messages, sizes["audit"].oldest_ms)
-        assert sizes[""].bytes == await journal.in_background(totals.used_bytes) < 2_000
+        assert sizes[""].bytes < 2_000
         await journal.compactor.compact()
         sizes = await journal.topic_sizes()
         assert {catalog.topic_of(file.name): file.stat().st_size for file in files(path)} == {

@@ -1,0 +1,199 @@
+"""Finds the messages that do not fit into a size limit: those that exceed it together with all newer ones.
+
+A segment counts with the size of its file. Where only some of its rows count, they are encoded in memory, because one
+message may take a thousand times the space of another. Whatever cannot be measured counts as nothing, which keeps more.
+"""
+
+import bisect
+import contextlib
+import itertools
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
+
+from common import ids
+from common.errors import StoreError
+from nodes.storage.log import totals, unsealed
+from nodes.storage.log.snapshot import Log
+from nodes.storage.maintenance.jobs import JobHost
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import SEALED, Segment, Tier
+from nodes.storage.segments.reader import Reader
+from nodes.storage.values import ABOVE_ALL, SegmentLimits
+from nodes.storage.write.retention import EXPIRE_SEGMENTS
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+ENCODED_SEGMENTS = 32  # limit on the full segments that one measurement encodes; each takes about 0.3 s
+OLDEST_ROWS = 50_000  # limit on the rows that one search finds to be in excess
+CANDIDATES = 8_192  # number of sealed messages, evenly spread, among which the bound is chosen
+YOUNG_MS = 60_000  # see `sparing_newest`
+
+T = TypeVar("T")
+
+
+class _UnsealedSizes(NamedTuple):
+    """The ascending ids of the oldest unsealed messages, and a function for the size of all from an id on."""
+
+    message_ids: list[str]
+    bytes_from: Callable[[str], int]
+
+
+class ExcessSearch:
+    """One search for the excess of a topic, on one snapshot of the catalog.
+
+    Args:
+        log: the snapshot, which is not kept.
+        journal, topic, limit_bytes: the topic and its limit.
+        tolerance_bytes: so much of the excess may be missed, which saves measurements.
+        seals: unsealed messages count with their size as a segment; otherwise as they are stored.
+    """
+
+    def __init__(
+        self, log: Log, journal: JobHost, topic: str, limit_bytes: int, tolerance_bytes: int, *, seals: bool
+    ) -> None:
+        self._journal, self._limit, self._tolerance = journal, limit_bytes, tolerance_bytes
+        log, tiers = log.within([topic]), SEALED if seals else tuple(Tier)
+        unresolved = log.containing(log.pending.unresolved_between("", ABOVE_ALL), tiers)
+        hiding = [*catalog.wasteful(log.sql, tiers, 0), *catalog.stale(log.sql), *unresolved]
+        self._hiding = {segment for segment in hiding if segment.topic == topic}  # these may have hidden rows
+        in_order = catalog.overlapping(log.sql, "", ABOVE_ALL, tiers=tiers, topic=topic)
+        oldest = list(itertools.islice(in_order, EXPIRE_SEGMENTS))
+        self._until = oldest[-1].first_id if len(oldest) == EXPIRE_SEGMENTS else ABOVE_ALL
+        self._segments = sorted({*oldest, *self._hiding}, key=lambda segment: (segment.first_id, segment.name))
+        sizes = {tier: sums.size_bytes for tier, sums in catalog.topic_totals(log.sql).get(topic, {}).items()}
+        self._newer_bytes = sum(sizes.get(tier, 0) for tier in tiers) - _file_bytes(self._segments)
+        self._unsealed_bytes = unsealed.row_bytes(log, topic) + (sizes.get(Tier.BLOCK, 0) if seals else 0)
+        starts = [segment.first_id for segment in oldest]
+        self._start = max((start for start in starts if self._least_from(start) > limit_bytes), default="")
+        self._unsealed = None  # stays so if the catalog alone decides
+        if self._start < self._until and self._most_from(self._start) > limit_bytes + tolerance_bytes:
+            self._unsealed = _as_segment(log, topic, journal.sizes) if seals else _as_rows(log, topic)
+
+    async def bound(self) -> str:
+        """The id up to which the messages are in excess; "" if none is."""
+        bound = self._start and ids.previous(self._start)
+        if not self._unsealed or (low_bytes := await self._bytes_from(self._start)) <= self._limit + self._tolerance:
+            return bound
+        candidates = await self._candidates(self._unsealed.message_ids)
+        low, high, high_bytes = -1, len(candidates), self._least_from(max(candidates, default=""))
+        for step in itertools.count(1):
+            if high - low == 1 or low_bytes <= self._limit + self._tolerance:
+                break
+            # Interpolation ends at once if the messages are alike, and halving limits the steps if they are not.
+            wanted_bytes = low_bytes - self._limit - self._tolerance / 2
+            share = wanted_bytes / max(low_bytes - high_bytes, 1) if step % 3 else 0.5
+            middle = min(max(low + int(share * (high - low)), low + 1), high - 1)
+            if (size := await self._bytes_from(candidates[middle])) > self._limit:
+                low, low_bytes, bound = middle, size, candidates[middle]
+            else:
+                high, high_bytes = middle, size
+        return bound
+
+    def _is_whole(self, segment: Segment, start: str) -> bool:
+        return start <= segment.first_id and segment not in self._hiding
+
+    def _reaching(self, start: str) -> list[Segment]:
+        return [segment for segment in self._segments if segment.messages and segment.last_id >= start]
+
+    def _least_from(self, start: str) -> int:
+        """A lower bound of `_bytes_from`, from the catalog."""
+        return self._newer_bytes + _file_bytes(filter(partial(self._is_whole, start=start), self._segments))
+
+    def _most_from(self, start: str) -> int:
+        """An upper bound of `_bytes_from`, from the catalog."""
+        return self._newer_bytes + _file_bytes(self._reaching(start)) + self._unsealed_bytes
+
+    async def _bytes_from(self, start: str) -> int:
+        """The size of the visible messages from an id on."""
+        journal, size = self._journal, self._least_from(start)
+        if self._unsealed:
+            size += min(await journal.in_thread(partial(self._unsealed.bytes_from, start)), self._unsealed_bytes)
+
+        def measure(reader: Reader) -> int:
+            from nodes.storage.segments import ordering  # noqa: PLC0415 (imports pyarrow)
+
+            kept = reader.segment.hiding(reader.rows_between("", start))
+            if not kept.messages:
+                return 0
+            parts = ordering.in_segments([reader.showing(kept)], journal.sizes)
+            key = "encoded bytes", kept.name, kept.mask
+            encoded = journal.segments.footers.get(key, lambda: (_encoded_bytes(parts, journal.sizes), 1_000))
+            return min(encoded, kept.size_bytes)
+
+        divided = [segment for segment in self._reaching(start) if not self._is_whole(segment, start)]
+        return size + sum(await self._read_each(divided, measure))
+
+    async def _candidates(self, unsealed_ids: list[str]) -> list[str]:
+        """Ascending ids of messages that may be in excess."""
+        segments = [old for old in self._reaching(self._start) if self._most_from(old.first_id) > self._limit]
+        step = sum(segment.messages for segment in segments) // CANDIDATES + 1
+
+        def sample(reader: Reader) -> list[str]:
+            return [reader.id_of(row) for row in reader.visible_between("", ABOVE_ALL)[::-step]]
+
+        message_ids = itertools.chain(unsealed_ids, *await self._read_each(segments, sample))
+        return sorted(message_id for message_id in message_ids if self._start <= message_id <= self._until)
+
+    async def _read_each(self, segments: Iterable[Segment], read: Callable[[Reader], T]) -> list[T]:
+        """The results for those of the first ENCODED_SEGMENTS that still exist and can be read."""
+
+        def read_if_listed(log: Log, segment: Segment) -> list[T]:
+            if not catalog.find(log.sql, segment.name):
+                return []
+            if segment.is_archived:
+                log.file_reader(segment).require(None)
+            return [read(log.reader(segment))]
+
+        results, spare_rows = list[T](), ENCODED_SEGMENTS * SegmentLimits().segment_rows
+        for segment in segments:
+            with contextlib.suppress(StoreError):  # the status reports damage, and a bucket that fails
+                results += await self._journal.in_background(partial(read_if_listed, segment=segment))
+            if (spare_rows := spare_rows - segment.messages) <= 0:
+                break
+        return results
+
+
+def sparing_newest(log: Log, until: str, limits: SegmentLimits) -> str:
+    """A bound for `default` that leaves its newest minute for followers to read, unless that overfills a segment."""
+    log = log.within([""])
+    if not (newest := log.newest_bound(0)) or until <= (older := ids.last_id(max(ids.time_ms(newest) - YOUNG_MS, 0))):
+        return until
+    young = [segment for segment in log.overlapping(older, ABOVE_ALL) if segment.first_id > older]
+    size = sum(segment.share(segment.content_bytes) for segment in young) + unsealed.content_after(log, older)
+    is_flood = size > limits.segment_bytes or totals.count_between(log, older, ABOVE_ALL) > limits.segment_rows
+    return until if is_flood else older
+
+
+def _as_rows(log: Log, topic: str) -> _UnsealedSizes:
+    oldest = dict(itertools.islice(unsealed.oldest(log, ABOVE_ALL, topic), OLDEST_ROWS))
+    message_ids, total_bytes = list(oldest), unsealed.row_bytes(log, topic)
+    sizes = [total_bytes - older for older in itertools.accumulate(oldest.values(), initial=0)]
+    sizes[-1] = 0  # nothing is known about the rows after these
+    return _UnsealedSizes(message_ids, lambda start: sizes[bisect.bisect_left(message_ids, start)])
+
+
+def _as_segment(log: Log, topic: str, limits: SegmentLimits) -> _UnsealedSizes:
+    """The messages that the sealer would take next. This needs no room on the disk."""
+    import pyarrow as pa  # noqa: PLC0415
+
+    from nodes.storage.maintenance import sealing  # noqa: PLC0415
+
+    if not (sources := sealing.read_oldest(log, topic, SegmentLimits(), lambda: None)):
+        return _UnsealedSizes([], lambda _: 0)
+    records = pa.concat_batches([source.records for source in sources]).sort_by("id")
+    message_ids = records["id"].to_pylist()
+    return _UnsealedSizes(
+        message_ids, lambda start: _encoded_bytes([records[bisect.bisect_left(message_ids, start) :]], limits)
+    )
+
+
+def _encoded_bytes(parts: "Iterable[pa.RecordBatch]", limits: SegmentLimits) -> int:
+    from nodes.storage.segments import writer  # noqa: PLC0415 (imports pyarrow)
+
+    return sum(len(writer.encode(records, limits, lambda: None).data) for records in parts if len(records))
+
+
+def _file_bytes(segments: Iterable[Segment]) -> int:
+    return sum(segment.size_bytes for segment in segments)

@@ -1,0 +1,71 @@
+"""The upkeep of a journal: scrubbing after removals, and the check for damage."""
+
+import asyncio
+import contextlib
+import zlib
+
+import structlog
+
+from common.errors import StoreError
+from common.protocol.replication import ERASURE_WIRE
+from nodes.replication.runtime import Replicator
+from nodes.retention import DAY_S
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.maintenance import patrol
+
+log = structlog.get_logger()
+
+PAUSE_S = 60.0  # after a failure, and at least between two checks
+SCRUB_S = 0.5  # least pause between two looks for removed messages
+CHECK_SHARE = 0.1  # of the time in which a check reads messages: 16 s for 1,000,000 messages
+CHECK_REST = 100  # the pause after a check, as a multiple of its duration; at least PAUSE_S, at most a day
+# A check also reads the catalog, so it is put off by CATALOG_REST_S for each full CATALOG_SEGMENTS, up to a day.
+CATALOG_SEGMENTS, CATALOG_REST_S = 1_000, 300.0
+
+
+async def scrub(journal: SqliteJournal, replicator: Replicator, *, pause_s: float = SCRUB_S) -> None:
+    """Scrub the files after removals, and tell the other replicas further ids of erased messages, until cancelled."""
+    while True:
+        if not (journal.needs_scrub or journal.unannounced):
+            await journal.changes.wait(journal.changes.count)
+        await asyncio.sleep(pause_s)
+        try:
+            if journal.needs_scrub:
+                await journal.scrub()
+            for message_id in sorted(journal.unannounced) if replicator.wire >= ERASURE_WIRE else ():
+                await replicator.append(await journal.plan_erasure(message_id))  # repeated until it is stored
+        except StoreError as error:
+            log.warning("erased messages could not be removed from the files", reason=str(error))
+            await asyncio.sleep(PAUSE_S)
+
+
+async def check(journal: SqliteJournal, *, pause_s: float = PAUSE_S) -> None:
+    """Check the journal again and again, until cancelled or until damage breaks it, which ends the node."""
+    async with asyncio.TaskGroup() as tasks:
+        files = tasks.create_task(_check_files(journal, pause_s))
+        await _check_database(journal, pause_s)
+        files.cancel()
+
+
+async def _check_files(journal: SqliteJournal, pause_s: float) -> None:
+    start = zlib.crc32(str(journal.opened.incarnation).encode()) / 2**32
+    while True:
+        with contextlib.suppress(StoreError):  # the other check reports a journal that cannot be read
+            await patrol.verify_slowly(journal, start)
+        await asyncio.sleep(pause_s)
+
+
+async def _check_database(journal: SqliteJournal, pause_s: float) -> None:
+    clock, report = asyncio.get_running_loop().time, log.info
+    while not journal.broken.is_set():
+        try:
+            await asyncio.sleep(min((await journal.size()).segments // CATALOG_SEGMENTS * CATALOG_REST_S, DAY_S))
+            began_s = clock()
+            await journal.check_database(share=CHECK_SHARE)
+        except StoreError as error:
+            log.warning("the journal could not be read", reason=str(error))
+            await asyncio.sleep(pause_s)
+        else:
+            report("the whole journal was read, and no message in its SQLite file is damaged")
+            report = log.debug
+            await asyncio.sleep(min(max(CHECK_REST * (clock() - began_s), pause_s), DAY_S))

@@ -1,0 +1,70 @@
+"""Tests of nodes.storage.maintenance.excess: sizes are measured, however unlike the messages are."""
+
+import random
+
+import pytest
+
+from common import ids
+from common.protocol.content import Message
+from nodes.storage.values import SegmentLimits
+from tests.support.nodes.journals import commit_own, messages_in, range_of
+from tests.support.nodes.replicas import new_journal
+
+START_MS = 1_700_000_000_000
+
+
+async def sealed(sizes, *, rows=1_000, topic="app", is_ordered=True):
+    """A journal whose messages have so many random bytes, and their ids."""
+    journal, chance = new_journal(), random.Random(1)
+    journal.sealing, journal.sizes = True, SegmentLimits(segment_rows=rows)
+    texts = [chance.randbytes(size).hex() for size in sizes]
+    entries = [Message(ids.first_id(START_MS + n), text, topic=topic) for n, text in enumerate(texts)]
+    await commit_own(journal, range_of(entries if is_ordered else chance.sample(entries, len(entries))).records)
+    await journal.sealer.seal_all()
+    return journal, [entry.id for entry in entries]
+
+
+@pytest.mark.parametrize(("rows", "is_ordered"), [(1_000, True), (200, True), (200, False)])
+@pytest.mark.parametrize("sizes", [[5_000] * 40 + [1] * 560, [1] * 560 + [5_000] * 40, [300] * 600])
+async def test_what_is_left_just_fits(sizes, rows, is_ordered):
+    """The files are rewritten to check that."""
+    journal, _ = await sealed(sizes, rows=rows, is_ordered=is_ordered)
+    until = await journal.find_excess("app", 100_000, seals=True)
+    await commit_own(journal, await journal.plan_cutoffs(until, topic="app"))
+    assert not await journal.plan_cutoffs(await journal.find_excess("app", 100_000, seals=True), topic="app")
+    await journal.compactor.settle()
+    await journal.compactor.rewrite()
+
+    assert 94_000 < (await journal.topic_sizes())["app"].bytes <= 100_000
+
+
+async def test_erased_messages_stop_counting_at_once():
+    """They are few and large, and their file is not rewritten yet."""
+    journal, message_ids = await sealed([1] * 500 + [10_000] * 20)
+    assert await journal.find_excess("app", 50_000, seals=True)
+    await commit_own(journal, await journal.plan_erasure(*message_ids[500:]))
+
+    assert "" == await journal.find_excess("app", 50_000, seals=True)
+    await journal.compactor.settle()
+    assert "" == await journal.find_excess("app", 50_000, seals=True)
+
+
+async def test_a_lost_file_at_the_limit_does_not_keep_older_ones():
+    """It cannot be divided, so it stays whole."""
+    journal, message_ids = await sealed([1_000] * 300, rows=100)
+    files = journal.tables.folder.files
+    content = files.pop(name := sorted(files)[1])
+    until = await journal.find_excess("app", 150_000, seals=True)
+    await commit_own(journal, await journal.plan_cutoffs(until, topic="app"))
+    files[name] = content
+    await journal.check()
+
+    assert message_ids[100:] == [message.id for message in await messages_in(journal)]
+
+
+@pytest.mark.parametrize(("count", "is_spared"), [(100, True), (101, False)])
+async def test_default_spares_its_newest_minute_up_to_a_segment(count, is_spared):
+    """A flood of it is bounded like any other."""
+    journal, message_ids = await sealed([100] * count, rows=100, topic="")
+
+    assert is_spared == (await journal.find_excess("", 1_000, seals=True) < message_ids[0])
