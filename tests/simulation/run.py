@@ -12,7 +12,7 @@ from functools import partial
 import click
 import structlog
 
-from tests.simulation import host_runs
+from tests.simulation import host_runs, limits
 from tests.simulation.faults import run
 
 AT_ONCE = 8  # seeds that a worker process gets at a time
@@ -34,11 +34,13 @@ def _run(seed, *, light, topics):
 @click.option("--light", is_flag=True, help="Three nodes and few plain posts: a quicker test of the storage.")
 @click.option("--hosts", is_flag=True, help="Hosts of `threefold serve` join, move, leave and meet other clusters.")
 @click.option("--topics", is_flag=True, help="Every run has three topics, and not only two of five.")
-def main(seeds, first, light, hosts, topics):
+@click.option("--retention", is_flag=True, help="Size limits meet bursts, erasures and hosts with other settings.")
+def main(seeds, first, light, hosts, topics, retention):
     """Run the simulator; exit with 1 if a promise was broken."""
     began_s = time.monotonic()
     with ProcessPoolExecutor(os.cpu_count(), initializer=prepare) as processes:
         one_run = partial(host_runs.run, light=light) if hosts else partial(_run, light=light, topics=topics)
+        one_run = limits.run if retention else one_run
         results = list(processes.map(one_run, range(first, first + seeds), chunksize=AT_ONCE))
     broken = [result for result in results if result.problems]
     for result in broken:

@@ -45,17 +45,19 @@ ACTIVITIES = {
     "consumer": (Client.consume, 0.1),
     "flood": (Client.flood, 2.0),
     "bulk-erasures": (Client.erase_by_query, 2.0),
+    "bursts": (Client.fill_and_empty, 2.0),
     "alerts": (Client.refuse_notifications, 6.0),
     # These two pause for so long that retention overtakes them.
     "audit-consumer": (partial(Client.catch_up, topics=(AUDIT,)), 6.0),
     "debug-consumer": (partial(Client.catch_up, topics=(DEBUG,)), 6.0),
 }
-NEED_TOPICS = {"alerts", "flood", "bulk-erasures", "audit-consumer", "debug-consumer"}
+NEED_TOPICS = {"alerts", "flood", "bursts", "bulk-erasures", "audit-consumer", "debug-consumer"}
 CONSUMERS = ("consumer", "audit-consumer", "debug-consumer")
 FAULTS = {
     "outage": Faults.outage,
     "kill-uploader": Faults.kill_uploader,
     "kill2": Faults.kill2,
+    "typo": Faults.mistype,
     "kill-expiring": Faults.kill_expiring,
     "kill": Faults.kill,
     "kill-in-outage": Faults.kill_in_outage,

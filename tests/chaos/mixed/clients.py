@@ -10,7 +10,7 @@ from common import ids
 from common.topics import DEFAULT
 from scripts.launcher import processes
 from tests.chaos.mixed.ledger import WORDS, Query, word_of
-from tests.chaos.mixed.stage import AUDIT, DEBUG, DEBUG_BYTES, LIMIT_BYTES, SEGMENT_RECORDS
+from tests.chaos.mixed.stage import AUDIT, DEBUG, DEBUG_BYTES, LIMIT_BYTES, SCRATCH, SCRATCH_BYTES, SEGMENT_RECORDS
 from tests.support.http_client import CLIENT_ERRORS
 
 MINUTE_MS, HOUR_MS, DAY_MS = 60_000, 3_600_000, 86_400_000
@@ -50,9 +50,9 @@ class Client:
 
         The audit trail is older than all other history, so that a limit of another topic would remove it first.
         """
-        batches, share = [], 1.1 if DEBUG in self._stage.topics else 0.9  # beside topics, keys do not count
+        batches = []
         for topic in self._stage.topics:
-            count = {DEFAULT: int(share * LIMIT_BYTES / SEALED_BYTES), AUDIT: 1_000, DEBUG: DEBUG_BYTES // SEALED_BYTES}
+            count = {DEFAULT: int(1.1 * LIMIT_BYTES / SEALED_BYTES), AUDIT: 1_000, DEBUG: DEBUG_BYTES // SEALED_BYTES}
             start_ms = ids.now_ms() - (400 * DAY_MS if topic == AUDIT else HISTORY_MS)
             entries = [
                 self._ledger.new(
@@ -122,8 +122,6 @@ class Client:
         for _ in range(10):
             entry = self._ledger.new("foreign", self._protected_ms(), RANDOM_BYTES, topic=self._topic())
             foreign[entry] = ids.id_at(1_000_000 * entry.time_ms, self._chance.getrandbits(62))
-        for entry in known:
-            self._ledger.importing(entry)
         lines = [
             {"id": message_id, "time": ids.time_text(message_id), "msg": entry.text, "fields": entry.fields}
             | _topic_of(entry)
@@ -193,6 +191,26 @@ class Client:
             for entry in filter(self._ledger.is_protected, entries):  # an import may bring an expired one back
                 self._ledger.erased(entry)
         self.read_pages(Query(host=host), ALL_PAGES)
+
+    def fill_and_empty(self):
+        """Fill half of SCRATCH, add a burst that fits only when it is sealed, and erase everything by a query."""
+        host, entries = f"job-{len(self._ledger.entries)}", []
+        for count, random_bytes, padding in ((20, SCRATCH_BYTES // 40, 0), (100, 0, SCRATCH_BYTES // 100)):
+            options = {"topic": SCRATCH, "padding": padding}
+            entries += (batch := [self._ledger.new(host, ids.now_ms(), random_bytes, **options) for _ in range(count)])
+            self._ship(batch)
+            time.sleep(self._chance.uniform(0, 5))
+        self.read_pages(Query(topics=(SCRATCH,)), ALL_PAGES)
+        stored = [entry for entry in entries if entry.stored_s < math.inf]
+        while not self._stage.may_erase:
+            time.sleep(RETRY_S)
+        for entry in entries:
+            self._ledger.erasing(entry)
+        body = {"query": f"host={host}", "topic": [SCRATCH], "confirm": True}
+        if any(self._call("POST", "/v1/erasures", body=body) or time.sleep(RETRY_S) for _ in range(TRIES)):
+            self._ledger.note("emptied topics")
+            for entry in filter(self._ledger.is_protected, stored):
+                self._ledger.erased(entry)
 
     def compact(self):
         """Run `cluster compact`; True if it succeeded."""

@@ -14,7 +14,7 @@ from common.topics import shown_name
 from scripts.launcher import processes
 from tests.chaos import convergence
 from tests.chaos.mixed.ledger import Query
-from tests.chaos.mixed.stage import NODES
+from tests.chaos.mixed.stage import LIMIT_BYTES, NODES
 from tests.support.clusters import quiet
 
 OUTAGE_S = (5.0, 12.0)
@@ -53,6 +53,15 @@ class Faults:
         """Kill two nodes at once."""
         with self._restarting(victims := self._chance.sample(NODES, 2)):
             self._stage.cluster.kill(victims)
+
+    def mistype(self):
+        """Run one node for some seconds with a hundredth of `retention_gb`."""
+        stage, victims = self._stage, [self._chance.choice(NODES)]
+        for overrides in ([f"THREEFOLD_STORAGE__RETENTION_GB={LIMIT_BYTES / 1e11:f}"], []):
+            with self._restarting(victims):
+                stage.cluster.kill(victims)
+                stage.overrides = overrides
+            time.sleep(self._chance.uniform(*DEAD_S))
 
     def kill_in_outage(self):
         """Kill one node while the bucket is away."""

@@ -23,11 +23,9 @@ from typing import NamedTuple
 from common import ids
 from common.topics import DEFAULT
 
-# The share of the size limit that the newest messages may count on. The rest allows for the one segment that retention
-# may remove beyond the excess, and for the catalog and the indexes.
-PROTECTED_SHARE = 0.6
-MESSAGE_BYTES = 150  # allowance for a message besides its text, and for each repeated import
-ERASURE_BYTES = 200  # allowance for an erasure, which stays for good
+# The share of the size limit that the newest messages may count on. The rest allows for the footers of small files.
+PROTECTED_SHARE = 0.8
+MESSAGE_BYTES = 80  # allowance for a sealed message besides its random bytes
 ARRIVAL_MS = 60_000  # limit on the time from sending an undated message until the facade gives it an id
 DELIVERY_S = 10.0  # after which a consumer that has caught up must have received an acknowledged message
 MASS_LOSS = 20  # if a page lacks this many of the oldest protected messages, retention has removed them
@@ -42,6 +40,7 @@ class Entry:
     Attributes:
         time_ms: the time of its id; for an undated message without a known id, the time of sending.
         random_bytes: the size of the incompressible part of its text.
+        padding: the number of dots at the end of its text, which take no space once they are sealed.
         key_number: its place in its topic, so that all topics use the same keys.
         stored_s: when it was first acknowledged or shown.
         erasing_s, erased_s: when its erasure was first requested, and when it was acknowledged.
@@ -56,6 +55,7 @@ class Entry:
     sent_s: float
     topic: str = DEFAULT
     key_number: int = 0
+    padding: int = 0
     id: str = ""
     stored_s: float = math.inf
     erasing_s: float = math.inf
@@ -68,7 +68,7 @@ class Entry:
     @property
     def text(self):
         noise = hashlib.shake_128(str(self.number).encode()).digest(self.random_bytes)
-        return self.word + base64.b64encode(noise).decode()
+        return self.word + base64.b64encode(noise).decode() + "." * self.padding
 
     @property
     def fields(self):
@@ -108,16 +108,22 @@ class Horizon:
 
     def __init__(self, limit_bytes):
         self.time_ms, self._spare_bytes = 0, PROTECTED_SHARE * limit_bytes
-        self._protected = []  # a heap of (time_ms, bytes)
+        self._protected, self._sizes = [], {}  # a heap of (time_ms, number), and the bytes by number
 
-    def reserve(self, time_ms, size_bytes):
-        """Count some bytes against the limit, and advance until the rest fits."""
-        if time_ms > self.time_ms:
-            heapq.heappush(self._protected, (time_ms, size_bytes))
-            self._spare_bytes -= size_bytes
+    def reserve(self, entry):
+        """Count an entry against the limit, and advance until the rest fits."""
+        if entry.time_ms > self.time_ms:
+            heapq.heappush(self._protected, (entry.time_ms, entry.number))
+            self._sizes[entry.number] = entry.random_bytes + MESSAGE_BYTES
+            self._spare_bytes -= self._sizes[entry.number]
         while self._spare_bytes < 0:
-            oldest_ms, freed_bytes = heapq.heappop(self._protected)
-            self.time_ms, self._spare_bytes = max(self.time_ms, oldest_ms), self._spare_bytes + freed_bytes
+            oldest_ms, number = heapq.heappop(self._protected)
+            self.time_ms = max(self.time_ms, oldest_ms)
+            self.release(number)
+
+    def release(self, number):
+        """Stop counting an entry."""
+        self._spare_bytes += self._sizes.pop(number, 0)
 
 
 @dataclass
@@ -196,20 +202,15 @@ class Ledger:
     # Writes
 
     @_locked
-    def new(self, host, time_ms, random_bytes, *, is_dated=True, is_keyed=False, topic=DEFAULT):
+    def new(self, host, time_ms, random_bytes, *, is_dated=True, is_keyed=False, topic=DEFAULT, padding=0):
         """Record a message that is about to be sent."""
         entry = Entry(len(self.entries), host, time_ms, is_dated, is_keyed, random_bytes, self._clock(), topic)
-        entry.key_number = self._sizes[topic]
+        entry.key_number, entry.padding = self._sizes[topic], padding
         self._sizes[topic] += 1
         self.entries.append(entry)
         bisect.insort(self._timeline, (time_ms, entry.number))
-        self.horizons[topic].reserve(time_ms, len(entry.text) + MESSAGE_BYTES)
+        self.horizons[topic].reserve(entry)
         return entry
-
-    @_locked
-    def importing(self, entry):
-        """Record that a message is about to be stored again under its id."""
-        self.horizons[entry.topic].reserve(entry.time_ms, MESSAGE_BYTES)
 
     @_locked
     def acknowledged(self, entry, message_id):
@@ -221,13 +222,13 @@ class Ledger:
     def erasing(self, entry):
         """Record that an erasure is about to be requested."""
         entry.erasing_s = min(entry.erasing_s, self._clock())
-        self.horizons[DEFAULT].reserve(ids.HIGHEST_MS, ERASURE_BYTES)  # a declared topic counts only its messages
 
     @_locked
     def erased(self, entry):
         """Record that an erasure was acknowledged."""
         self.tally["erasures"] += 1
         entry.erased_s = min(entry.erased_s, self._clock())
+        self.horizons[entry.topic].release(entry.number)
 
     # Reads. `began_s` is the time just before the request was sent.
 

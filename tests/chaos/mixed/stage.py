@@ -20,10 +20,12 @@ from tests.support.s3 import s3_mock
 
 NODES = (1, 2, 3)
 LIMIT_BYTES = 4_000_000  # retention_gb
-AUDIT, DEBUG = "audit", "debug"
-DEBUG_BYTES = 400_000  # retention_gb of that topic
-LIMITS = {DEFAULT: LIMIT_BYTES, AUDIT: math.inf, DEBUG: DEBUG_BYTES}
-TOPICS = f"[topics.{AUDIT}]\nerasable = false\n[topics.{DEBUG}]\nretention_gb = {DEBUG_BYTES / 1e9}\n"
+AUDIT, DEBUG, SCRATCH = "audit", "debug", "scratch"  # only one client writes to the last
+DEBUG_BYTES, SCRATCH_BYTES = 400_000, 200_000  # retention_gb of these topics
+LIMITS = {DEFAULT: LIMIT_BYTES, AUDIT: math.inf, DEBUG: DEBUG_BYTES, SCRATCH: SCRATCH_BYTES}
+TOPICS = f"[topics.{AUDIT}]\nerasable = false\n" + "".join(
+    f"[topics.{topic}]\nretention_gb = {LIMITS[topic] / 1e9}\n" for topic in (DEBUG, SCRATCH)
+)
 DESTINATION, DELIVERY_TIMEOUT_S = "ops", 60  # of alerts
 LOCAL_BYTES = 300_000  # local_gb
 SEGMENT_RECORDS = 500
@@ -57,7 +59,8 @@ class Stage:
     """A cluster that runs the code of a checkout, with its bucket and the receiver of its alerts.
 
     Attributes:
-        topics: those that it has.
+        topics: those that all clients use.
+        overrides: NAME=VALUE for the environment of the processes that start.
         outage, failover: when the bucket is away, and when nodes are dead or not yet in sync again.
         uploader: the number of the node that last wrote to the bucket.
         written_s: when it did so, by the monotonic clock.
@@ -69,7 +72,8 @@ class Stage:
     def __init__(self, folder, bucket, receiver, checkout, min_in_sync, *, has_topics):
         self.receiver = receiver
         notify = f'[notify.{DESTINATION}]\nkind = "webhook"\nurl = "{receiver.url}"\ntimeout_s = {DELIVERY_TIMEOUT_S}\n'
-        self.bucket, self._checkout, self.topics = bucket, checkout, tuple(LIMITS) if has_topics else (DEFAULT,)
+        self.bucket, self._checkout, self.overrides = bucket, checkout, ()
+        self.topics = (DEFAULT, AUDIT, DEBUG) if has_topics else (DEFAULT,)
         own_python = checkout / ".venv/bin/python"
         self._python = str(own_python if own_python.exists() else Path(sys.executable))
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "THREEFOLD_"))}
@@ -115,7 +119,7 @@ class Stage:
     def _prefix(self, part):
         """Run a part in the checkout with its Python. Its access key tells the bucket who is asking."""
         swap_python = ("sh", "-c", 'shift && exec "$0" "$@"', self._python)
-        return "env", f"--chdir={self._checkout}", f"AWS_ACCESS_KEY_ID={part.name}", *swap_python
+        return "env", f"--chdir={self._checkout}", f"AWS_ACCESS_KEY_ID={part.name}", *self.overrides, *swap_python
 
     def _observe(self, request):
         if sender := re.search(r"Credential=logging-(\d)", request.headers.get("Authorization", "")):

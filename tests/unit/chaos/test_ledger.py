@@ -8,7 +8,7 @@ import pytest
 from common import ids
 from tests.chaos.mixed.ledger import DELIVERY_S, Ledger, Query
 
-LIMIT_BYTES = 100_000  # protects about the newest 90 messages
+LIMIT_BYTES = 100_000  # protects about the newest 180 messages
 START_MS = 1_800_000_000_000
 
 
@@ -125,9 +125,9 @@ def test_a_count_lies_between_the_acknowledged_and_the_sent(total, broken):
     assert broken == history.broken
 
 
-@pytest.mark.parametrize(("kept", "broken"), [(300, {}), (150, {}), (30, {"overcut": 1})])
+@pytest.mark.parametrize(("kept", "broken"), [(300, {}), (200, {}), (150, {"overcut": 1})])
 def test_retention_may_remove_only_the_excess(kept, broken):
-    """About 150 messages fit into the limit."""
+    """About 200 messages fit into the limit."""
     history = History(300)
     history.read(history.entries[-kept:])
     assert broken == history.broken
@@ -149,7 +149,7 @@ def test_a_consumer_misses_only_expired_messages_and_is_told(skipped, truncated,
     ("read", "broken"),
     [
         (lambda history, audit: history.read([audit], Query(topics=("audit",))), {}),
-        (lambda history, _audit: history.read(history.entries[-150:]), {"missing": 1}),
+        (lambda history, _audit: history.read(history.entries[-200:]), {"missing": 1}),
         (lambda history, audit: history.read([audit, history.entries[0]], Query(topics=("audit",))), {"unwanted": 1}),
         (lambda history, audit: history.consume([audit], ("audit",)), {}),
         (lambda history, audit: history.consume([audit], ("audit",), truncated=True), {"misled": 1}),
