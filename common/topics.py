@@ -14,6 +14,7 @@ MOST_TOPICS = 100  # limit on the declared topics
 NAME = "[a-z0-9][a-z0-9_-]{0,63}"  # of a declared topic; it is safe in file names, SQL literals and URLs
 NAME_RULE = "1 to 64 lower-case letters, digits, `-` and `_`, beginning with a letter or a digit"
 INTERNAL = "_"  # begins the name of a topic for the cluster's own records, which a read covers only by name
+ERASURES_TOPIC = f"{INTERNAL}erasures"  # has the records of erasures by query
 STORED_NAME = f"{INTERNAL}?{NAME}"
 TOPICS_WIRE = 7  # the version that all processes must speak before a record has a topic
 # Begins the refusal of a write before that. Alert rules are stored in a topic.

@@ -1,5 +1,7 @@
 """Carries out an Erase: checks that the cluster and the topics allow it, and appends the erasures."""
 
+import asyncio
+import contextlib
 from collections.abc import Collection, Sequence
 
 from common.batches import batched
@@ -9,9 +11,11 @@ from common.topics import TOPICS_WIRE
 from nodes.agreement import UNDECLARED, Agreement
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.runtime import Replicator
+from nodes.storage.journal import SqliteJournal
 
 # Limits on the erasures of one commit, which takes 10 to 30 ms then, so that posts do not wait long behind it.
 PLAIN_AT_ONCE, KEYED_AT_ONCE = 500, 100
+SETTLE_S, POLL_S = 2.0, 0.05  # limit on the wait of a batch on a full disk, and the pause between two looks
 
 
 async def version_refusal(request: Erase, replicator: Replicator) -> Failure | None:
@@ -36,6 +40,24 @@ async def topic_refusal(topics: Collection[str], agreement: Agreement | None) ->
                 return failure(Code.STARTING, f"a node has not said yet whether the topic {topic} is erasable")
             cause = "it has erasable = false" if own and not own.erasable else "not every host declares it as erasable"
             return failure(Code.INVALID, f"{NOT_ERASABLE} in the topic {topic}, because {cause}")
+    return None
+
+
+async def room_refusal(journal: SqliteJournal) -> Failure | None:
+    """The refusal of a batch that would use up the reserve of a full disk.
+
+    On such a disk it first waits for earlier batches to be settled, because they take six times the space until then.
+    """
+    if not journal.why_full():
+        return None
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(SETTLE_S):
+            while await journal.in_writer(lambda log: log.pending.has_unresolved):
+                await asyncio.sleep(POLL_S)
+    if journal.segments.reserve.is_low():
+        await journal.scrub()
+    if journal.segments.reserve.is_low():
+        return failure(Code.STARTING, f"the reserve has no room for more erasures; {journal.why_full()}")
     return None
 
 

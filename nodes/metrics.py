@@ -214,6 +214,8 @@ class _State(Collector):
         yield GaugeMetricFamily("threefold_segments_damaged", "Damaged or missing segments", found.damaged_segments)
         yield GaugeMetricFamily("threefold_sealed_messages", "Messages in segments", found.sealed_messages)
         yield GaugeMetricFamily("threefold_sealed_bytes", "Size of the segments", found.sealed_bytes)
+        yield GaugeMetricFamily("threefold_key_bytes", "Size of the idempotency keys", found.key_bytes)
+        yield GaugeMetricFamily("threefold_erasure_bytes", "Size of the erasures", found.erasure_bytes or 0)
         yield GaugeMetricFamily("threefold_journal_synced_seconds", "When it was flushed last", found.synced_ms / 1_000)
         yield GaugeMetricFamily(
             "threefold_replica_in_sync", "Listed replicas in its in-sync set; 0: it is in none", len(found.in_sync)

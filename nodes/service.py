@@ -63,7 +63,7 @@ from common.protocol.transfer import FetchRecords, ReadSnapshot, TakeSnapshot
 from common.protocol.versions import LARGE_FIELDS_WIRE, OLD_FIELDS_LIMIT, for_sender
 from common.rpc.server import IN_FLIGHT
 from common.telemetry import logs
-from common.topics import NOT_USABLE, TOPICS_WIRE, is_internal, shown_name
+from common.topics import ERASURES_TOPIC, NOT_USABLE, TOPICS_WIRE, is_internal, shown_name
 from nodes import erasure, forecast, retention, topic_reports
 from nodes.agreement import Agreement
 from nodes.hazelcast.map import MessageMap
@@ -333,7 +333,7 @@ class LoggingNode:
         # The node that forwards the message of a key has compared its id with its clock; two clocks may disagree.
         if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
             return refusal
-        if not request.forwarded and (reason := self._journal.why_full()):  # only this node can store a forwarded one
+        if (reason := self._journal.why_full()) and not self._may_use_reserve(request):
             return failure(Code.STARTING, f"nothing can be written: {reason}")
         known, vector = (set(), ()) if request.fresh or request.forwarded else await self._known_ids(request)
         if not known:
@@ -346,6 +346,11 @@ class LoggingNode:
         rest = structs.replace(request, entries=unknown, contexts=contexts, **wire_fields(None))
         reply = await self._store(rest, began_s)
         return with_known(reply, entries, places, vector) if isinstance(reply, Appended) else reply
+
+    def _may_use_reserve(self, request: Append) -> bool:
+        """True for a forwarded message, which only this node can store, and for the record of an erasure."""
+        is_record = bool(request.entries) and all(entry.topic == ERASURES_TOPIC for entry in request.messages)
+        return request.forwarded or (is_record and not self._journal.is_in_memory)
 
     async def _why_too_new(self, request: Append) -> str:
         """Why a process of an earlier release could not keep the messages of a request; "" if all can."""
@@ -426,6 +431,8 @@ class LoggingNode:
         if not (message_ids := [*filter(None, [request.id]), *request.ids]):
             refusal = await erasure.topic_refusal(request.topics or (), self._agreement)
             return refusal or Erased(known=False, node=self._address)
+        if request.is_bulk and (refusal := await erasure.room_refusal(self._journal)):
+            return refusal
         plan = partial(self._journal.plan_erasure, *message_ids, topics=request.topics)
         erasures, _ = await self._consistent(request, plan)
         topics = {record.topic for record in erasures if record.id not in self._journal.erased}
@@ -619,6 +626,7 @@ class LoggingNode:
             messages=size.messages,
             journal_bytes=size.bytes,
             key_bytes=self._journal.key_bytes,
+            erasure_bytes=size.erasure_bytes,
             retention_bytes=int(self._journal.retention.gb * retention.GB),
             segments=size.segments,
             sealed_messages=size.sealed_messages,

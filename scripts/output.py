@@ -133,11 +133,18 @@ def cluster(found: dict[str, Any], form: Format) -> None:
     click.secho(_safety(found), fg="green" if is_healthy(found) else "red")
     warnings(found["warnings"])
     rows(_NODE_COLUMNS, [_cells(node, _NODE_COLUMNS) for node in found["logging_nodes"]])
-    if summary := map_summary(found):
+    for summary in filter(None, (map_summary(found), _overhead(found["logging_nodes"]))):
         click.echo(summary, err=not sys.stdout.isatty())  # in a pipe, programs take each further line for a node
     if topics := found.get("topics"):
         click.echo()
         rows(_TOPIC_COLUMNS, list(map(_topic_cells, topics)))
+
+
+def _overhead(nodes: Sequence[dict[str, Any]]) -> str:
+    """The largest size of keys and of erasures on any node; "" if there are none."""
+    sizes = {name: max((node.get(f"{name}_bytes") or 0 for node in nodes), default=0) for name in ("key", "erasure")}
+    parts = [f"{filesize.decimal(size)} of {name}s" for name, size in sizes.items() if size]
+    return f"on top of its messages, a node keeps up to {' and '.join(parts)}" if parts else ""
 
 
 def _topic_cells(topic: dict[str, Any]) -> list[str]:

@@ -149,6 +149,7 @@ class Report(WireReply, frozen=True, kw_only=True):
         reason: why it is not ready or cannot write; empty if it is ready and can write.
         map: set by the node that feeds the Hazelcast map.
         key_bytes, retention_bytes: the space that idempotency keys take in its journal, and its size limit (0: none).
+        erasure_bytes: the space that erasures take in its journal; None from a version that cannot pack them.
         segments, sealed_messages, sealed_bytes: its segments, and their share of `messages` and `journal_bytes`.
         damaged_segments: how many of them are damaged or missing.
         sealing, sealing_reason: whether it seals, and why it does not or why that fails.
@@ -160,7 +161,7 @@ class Report(WireReply, frozen=True, kw_only=True):
     """
 
     ADDED = (
-        *("map", "key_bytes", "retention_bytes", "archive", "profile", "topics", "has_alerts"),
+        *("map", "key_bytes", "retention_bytes", "archive", "profile", "topics", "has_alerts", "erasure_bytes"),
         *("segments", "sealed_messages", "sealed_bytes", "damaged_segments", "sealing", "sealing_reason", "inherited"),
     )
 
@@ -196,6 +197,7 @@ class Report(WireReply, frozen=True, kw_only=True):
     profile: Profile | None = None
     topics: Annotated[tuple[TopicReport, ...], Meta(max_length=REPORTED_TOPICS)] = ()
     has_alerts: bool = False
+    erasure_bytes: Count | None = None
 
 
 HEALTH = "health"  # a logging node answers a Lookup of this name with its Health

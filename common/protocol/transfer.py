@@ -13,7 +13,15 @@ CHUNK_BYTES = 524_288  # of one Chunk; heartbeats wait behind it on a slow link
 
 
 class TakeSnapshot(WireMessage, frozen=True, kw_only=True):
-    """Asks a logging node to keep a consistent copy of its journal while it is read. Answered by SnapshotTaken."""
+    """Asks a logging node to keep a consistent copy of its journal while it is read. Answered by SnapshotTaken.
+
+    Attributes:
+        packed_erasures: the sender can open a journal with packed erasures. Without it, such a journal is refused.
+    """
+
+    ADDED = ("packed_erasures",)
+
+    packed_erasures: bool = False
 
 
 class SnapshotTaken(WireReply, frozen=True, kw_only=True):

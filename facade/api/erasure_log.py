@@ -15,12 +15,11 @@ from common import ids
 from common.protocol.content import Message
 from common.protocol.messages import Page, Read
 from common.telemetry.metrics import Timing
-from common.topics import Topics, shown_name, stored_name
+from common.topics import ERASURES_TOPIC, Topics, shown_name, stored_name
 from facade.api.schema import ErasureRecord
 from facade.client.client import Client
+from facade.client.posts import acknowledged
 from facade.client.scans import DividedScan
-
-TOPIC = "_erasures"
 
 
 class _ErasureBegin(Struct, tag="begin"):
@@ -51,7 +50,9 @@ def end(client: Client, record: ErasureRecord, *, is_complete: bool) -> ErasureR
 def read(client: Client, topics: Topics, timing: Timing) -> list[ErasureRecord]:
     """The records of the erasures that lie wholly within some topics, the newest first; raises ServiceError."""
     records, ends = list[ErasureRecord](), dict[str, _ErasureEnd]()
-    for page in DividedScan(client.internal(TOPIC), Read(after="", limit=1_000, newest_first=True), Page, timing):
+    for page in DividedScan(
+        client.internal(ERASURES_TOPIC), Read(after="", limit=1_000, newest_first=True), Page, timing
+    ):
         for message in page.entries:
             entry = msgspec.json.decode(message.msg, type=_ErasureBegin | _ErasureEnd)
             if isinstance(entry, _ErasureEnd):
@@ -65,7 +66,10 @@ def read(client: Client, topics: Topics, timing: Timing) -> list[ErasureRecord]:
 
 
 def _store(client: Client, entry: _ErasureBegin | _ErasureEnd) -> str:
-    return client.append(Message(ids.new_id(), msgspec.json.encode(entry).decode(), topic=TOPIC)).id
+    """Send the message alone, because a full disk refuses every request that also has a post."""
+    message = Message(ids.new_id(), msgspec.json.encode(entry).decode(), topic=ERASURES_TOPIC)
+    (outcome,) = client.posts.outcomes_of([message], Timing(), fresh=True)
+    return acknowledged(outcome).id
 
 
 def _record(message_id: str, entry: _ErasureBegin) -> ErasureRecord:

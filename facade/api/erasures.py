@@ -51,7 +51,7 @@ from facade.client.scans import DividedScan
 log = structlog.get_logger()
 
 SAMPLE = 5  # messages in a preview
-MOST_MESSAGES = 1_000_000  # limit on one erasure; each node keeps every erased id in memory, about 120 bytes each
+MOST_MESSAGES = 1_000_000  # limit on one erasure; each node keeps every erased id for ever, also in memory
 ATTEMPTS = 3  # at each step, each with the deadline of a request, so that a busy moment does not end a long erasure
 BODY_BYTES = 65_536
 _CONFIRMATION = re.compile(rf"c1\.(?P<after>{UUID}|)\.(?P<before>{UUID})\.(?P<messages>[0-9]{{1,9}})\.[0-9a-f]{{16}}")

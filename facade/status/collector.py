@@ -347,6 +347,8 @@ class StatusCollector:
                 "cluster_id": report.profile.cluster_id if report.profile else "",
                 "messages": report.messages,
                 "journal_bytes": report.journal_bytes,
+                "key_bytes": report.key_bytes,
+                "erasure_bytes": report.erasure_bytes,
                 "segments": report.segments,
                 "sealed_messages": report.sealed_messages,
                 "synced": ids.text_of_ms(report.synced_ms) if report.synced_ms else "",

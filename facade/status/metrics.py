@@ -135,14 +135,18 @@ def _of_cluster(collector: StatusCollector) -> Iterator[Metric]:
         "Time until that disk is full, if messages arrive as in the last day; none if it does not fill",
         labels=["node"],
     )
+    keys = GaugeMetricFamily("threefold_node_key_bytes", "Size of a node's idempotency keys", labels=["node"])
+    erasures = GaugeMetricFamily("threefold_node_erasure_bytes", "Size of a node's erasures", labels=["node"])
+    families = (clocks, free, full, keys, erasures)
     if status := collector.last:
         yield GaugeMetricFamily(
             "threefold_warnings", "Warnings about the cluster; /v1/cluster has the sentences", len(status.warnings)
         )
         for node in status.logging_nodes:
-            for family, value in ((clocks, node.clock_ahead_s), (free, node.free_bytes), (full, node.full_in_s)):
+            values = (node.clock_ahead_s, node.free_bytes, node.full_in_s, node.key_bytes, node.erasure_bytes)
+            for family, value in zip(families, values, strict=True):
                 if value is not None:
                     family.add_metric([node.address], value)
-    yield from (clocks, free, full)
+    yield from families
     yield from topic_metrics(collector.topics)
     yield from alert_metrics(collector.alerts)

@@ -55,6 +55,8 @@ class NodeStatus(ServerStatus, frozen=True, kw_only=True):
     members: Annotated[int, Meta(description="Number of Hazelcast members that it sees")] = 0
     messages: Annotated[int, Meta(description="Messages on its disk")] = 0
     journal_bytes: Annotated[int, Meta(description="Size of its journal in bytes, segments included")] = 0
+    key_bytes: Annotated[int | None, Meta(description="The part that idempotency keys take; null: unknown")] = None
+    erasure_bytes: Annotated[int | None, Meta(description="The part that erasures take; null: unknown")] = None
     segments: Annotated[int, Meta(description="Number of its segment files")] = 0
     sealed_messages: Annotated[int, Meta(description="Messages in these segments")] = 0
     synced: Annotated[str, Meta(description="Last flush of its journal to disk (RFC 3339)")] = ""

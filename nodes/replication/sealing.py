@@ -5,7 +5,7 @@ that was *inherited* from an earlier version is sealed only with `[storage] seal
 cluster: a wiped or added node learns it from its peers, and notes it in its own journal.
 
 Segments stay readable for 0.2.0 until every process is upgraded. In a journal of that version, they also wait for
-`[storage] allow_rollback = false`.
+`[storage] allow_rollback = false`. The packing of erasures waits likewise, until every node has reported that it can.
 """
 
 import asyncio
@@ -56,6 +56,7 @@ class SealingGate:
         self._core = replicator.core
         self._began_empty = False  # this node was in sync when the log had no record
         self._is_decided = False
+        self._can_pack: dict[str, bool] = {}  # by the last report of each peer
         self.state, self.reason = Sealing.WAITING, ""
         if not setting or (setting == "auto" and journal.inherited):  # no peer can change that
             self.state, self.reason = self._judge({}, [])
@@ -89,6 +90,7 @@ class SealingGate:
             raise StoreError(f"it does not seal: {self.reason}")
         before = await self._journal.size()
         await self._journal.compactor.compact()
+        await self._journal.measure_keys()
         size, own = await self._journal.size(), self._core.replica.own
         return Compacted(node=own, before_bytes=before.bytes, journal_bytes=size.bytes, segments=size.segments)
 
@@ -119,6 +121,9 @@ class SealingGate:
             await journal.end_rollback()
         if self.sealing_peers != journal.sealing_peers:
             await journal.store_sealing_peers(self.sealing_peers)
+        self._can_pack |= {peer: report.erasure_bytes is not None for peer, report in reports.items()}
+        is_upgraded = self._core.phase is Phase.READY and all(map(self._can_pack.get, self._core.known_peers()))
+        journal.compactor.packer.allow(may_begin=is_upgraded, keeps_rollback=self._keeps_rollback)
         self._is_decided = len(reports) == len(peers) and all(
             state is not Sealing.WAITING for state in (self.state, *(report.sealing for report in reports.values()))
         )

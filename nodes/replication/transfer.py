@@ -16,7 +16,7 @@ from pathlib import Path
 
 import structlog
 
-from common.errors import InvalidMessageError, PeerError, StoreError
+from common.errors import InvalidMessageError, PeerError, RefusedError, StoreError
 from common.protocol.admin import Inspect, Report, report
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import WIRE, Code, Ping, State, Status, failure
@@ -57,7 +57,7 @@ class SnapshotSource:
         self._snapshots: dict[str, _Snapshot] = {}
         self._lock = asyncio.Lock()
 
-    async def take(self, _request: TakeSnapshot) -> Reply:
+    async def take(self, request: TakeSnapshot) -> Reply:
         """Make a snapshot; raises StoreError if that fails."""
         async with self._lock:
             if len(self._snapshots) >= SNAPSHOTS:
@@ -68,6 +68,8 @@ class SnapshotSource:
                 manifest = await asyncio.to_thread(backup.link, self._journal, database.parent)
             except (OSError, sqlite3.Error) as error:
                 raise StoreError(f"no snapshot could be made: {error}") from error
+            if manifest.has_packed_erasures and not request.packed_erasures:
+                return failure(Code.INVALID, "the journal has packed erasures, which 0.3.0 and earlier cannot read")
             segments = {segment: segments_of(database) / segment for segment in manifest.segments}
             self._snapshots[name] = _Snapshot({"": database, **segments})
         return SnapshotTaken(snapshot=name)
@@ -184,8 +186,12 @@ class Download:
         connected = asyncio.Event()  # a request alone would wait only briefly for a new connection
         self._transport.watch(self._source, lambda _address, _up: connected.set())
         await asyncio.wait_for(connected.wait(), CHUNK_S)
-        reply = await self._transport.call(self._source, TakeSnapshot(), timeout_s=TAKE_S)
-        snapshot = expected(self._source, reply, SnapshotTaken).snapshot
+        try:
+            snapshot = await self._take(TakeSnapshot(packed_erasures=True))
+        except RefusedError as error:
+            if error.code != Code.INVALID:
+                raise
+            snapshot = await self._take(TakeSnapshot())  # an earlier version refuses the field
         with draft.open("wb") as file:
             async for chunk in self._chunks(snapshot, ""):
                 file.write(chunk)
@@ -194,6 +200,10 @@ class Download:
             data = b"".join([chunk async for chunk in self._chunks(snapshot, name)])
             await asyncio.to_thread(backup.write_segment, self._journal, name, data)
         return manifest
+
+    async def _take(self, request: TakeSnapshot) -> str:
+        reply = await self._transport.call(self._source, request, timeout_s=TAKE_S)
+        return expected(self._source, reply, SnapshotTaken).snapshot
 
     async def _chunks(self, snapshot: str, segment: str) -> AsyncIterator[bytes]:
         for offset in itertools.count(0, CHUNK_BYTES):

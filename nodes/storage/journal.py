@@ -36,7 +36,7 @@ from common.protocol.messages import (
 from common.protocol.position import Position, draw_incarnation
 from common.protocol.replication import HourDigest, InSyncSet, PackedRecords, Record
 from common.protocol.search import NO_SEARCH, Search
-from common.topics import Topics, is_internal
+from common.topics import ERASURES_TOPIC, Topics, is_internal
 from nodes.storage.db import checksums, schema, tables
 from nodes.storage.db.cache import Change
 from nodes.storage.db.connections import (
@@ -54,7 +54,7 @@ from nodes.storage.db.connections import (
 )
 from nodes.storage.db.files import Files, FilesInMemory
 from nodes.storage.db.reserve import Reserve, reserve_of
-from nodes.storage.log import totals
+from nodes.storage.log import tombstones, totals
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.verification import MessageCheck
 from nodes.storage.log.writer import LogWriter
@@ -106,8 +106,12 @@ R = TypeVar("R", bound=ScanRequest | ReadSince)
 
 
 def _only_removals(new: Sequence[Range]) -> bool:
-    """True if all records are erasures or cut-offs."""
-    return all(type(part.records) is not PackedRecords and all(one.term < 0 for one in part.records) for part in new)
+    """True if all records are erasures, the messages that record them, or cut-offs."""
+    return all(
+        type(part.records) is not PackedRecords
+        and all(record.term < 0 or record.topic == ERASURES_TOPIC for record in part.records)
+        for part in new
+    )
 
 
 class SqliteJournal:
@@ -186,6 +190,7 @@ class SqliteJournal:
         self._is_catalog_checked, self._checking_catalog = False, asyncio.Lock()
         self.scan_s, self._scans = SCAN_S, ScanQueue()
         self.key_bytes = 0
+        self._erasure_size = (0, 0, 0), 0  # the counts of erasures when their size was last measured, and that size
         self.local_bytes = math.inf
         self._flushed_ms = 0
         self._checks_structure = False
@@ -393,6 +398,10 @@ class SqliteJournal:
         """Remove the idempotency keys that have expired at a time in seconds since 1970, and measure the others."""
         while await self._write(partial(self._transact, work=partial(keys.forget, now_s=now_s))):
             self.needs_scrub = True
+        await self.measure_keys()
+
+    async def measure_keys(self) -> None:
+        """Update `key_bytes`."""
         self.key_bytes = await self._run(self._scanners, keys.size_bytes)
 
     async def forget_removed_keys(self, topic: str, above_bytes: float) -> None:
@@ -604,7 +613,7 @@ class SqliteJournal:
 
     async def removals(self, after: str) -> list[Record]:
         """Unnumbered erasures for the first PAGE_MESSAGES erased ids above `after`, in id order."""
-        return await self._read(self._scanners, lambda log: erasures.page(log.sql, after))
+        return await self._read(self._scanners, lambda log: erasures.page(log, after))
 
     async def arrivals(self, after: int, upto: int, topics: Topics = EVERY_TOPIC) -> tuple[list[Message], int]:
         """The first messages with an arrival number in (after, upto], and the number up to which these are all.
@@ -619,7 +628,7 @@ class SqliteJournal:
 
     @property
     def erased(self) -> Set[str]:
-        """The ids of all erased messages. The writer's thread adds to it, so iterate over a copy."""
+        """The ids of all erased messages."""
         return self.cache.erased
 
     async def hours(self, from_hour: int, until: str) -> dict[int, HourDigest]:
@@ -638,8 +647,11 @@ class SqliteJournal:
 
     async def size(self) -> DiskUsage:
         """The size of the journal. Sealed messages count until their removal is applied, internal ones never."""
+        counts = len(self.erased), self.cache.erasure_rows, self.segments.erasures.pages
 
         def measure(log: Log) -> DiskUsage:
+            if self._erasure_size[0] != counts:
+                self._erasure_size = counts, tombstones.size_bytes(log)
             files, objects = catalog.totals(log.sql, Tier.FILE), catalog.totals(log.sql, Tier.OBJECT)
             sealed_bytes = files.size_bytes + self.segments.history_bytes
             internal = Counter[str]()
@@ -656,6 +668,7 @@ class SqliteJournal:
                 sealed_bytes=sealed_bytes,
                 archived_messages=archived,
                 archived_bytes=objects.size_bytes,
+                erasure_bytes=self._erasure_size[1],
             )
 
         return await self._read(self._readers, measure)
@@ -809,6 +822,7 @@ class SqliteJournal:
         finally:
             self.changes.note()
         self._checkpoint_if_due()
+        self.compactor.packer.wake()
         if self._has_deferred:
             self._has_deferred = False
             self.compactor.wake()
@@ -830,6 +844,9 @@ class SqliteJournal:
         """Run a transaction, then update the cache if it has returned a Change."""
         result = self._transact(connection, lambda _: work(LogWriter(connection, self.segments)), share)
         if isinstance(change := result, Change):
+            if change.packed:
+                self.segments.erasures.load(connection)
+                self.needs_scrub = True
             self.cache.apply(change)
             self._has_deferred |= change.is_deferred
             if change.removed:

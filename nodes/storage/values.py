@@ -96,6 +96,7 @@ class DiskUsage(NamedTuple):
         free_bytes: the free space of the disk; -1 if unknown.
         segments, sealed_messages, sealed_bytes: the number of segments, and their part of `messages` and `bytes`.
         archived_messages, archived_bytes: the sealed messages that are in the bucket, and the size of its objects.
+        erasure_bytes: the part of `bytes` that erasures take.
     """
 
     messages: int
@@ -107,6 +108,7 @@ class DiskUsage(NamedTuple):
     sealed_bytes: int = 0
     archived_messages: int = 0
     archived_bytes: int = 0
+    erasure_bytes: int = 0
 
 
 class TopicSize(NamedTuple):
@@ -151,6 +153,8 @@ class SegmentLimits(NamedTuple):
             and readers by position mostly concern those.
         indexed_rows: the fewest records of a file that gets a search index. Fewer are scanned as quickly.
         has_id_hashes: files get the column `id_hashes`. It takes a tenth of their size, and only 0.2.0 needs it.
+        unpacked_erasures: the number of erasures at which a journal begins to pack them.
+        page_erasures: limit on the erasures of a page, which one transaction writes and a look-up decodes.
     """
 
     segment_rows: int = 65_536
@@ -163,6 +167,8 @@ class SegmentLimits(NamedTuple):
     unmerged: int = 256
     indexed_rows: int = 200
     has_id_hashes: bool = True
+    unpacked_erasures: int = 10_000
+    page_erasures: int = 500
 
     @classmethod
     def for_segments_of(cls, rows: int) -> "SegmentLimits":

@@ -107,6 +107,8 @@ TINY_SEGMENTS = SegmentLimits(
     unmerged=1,
     indexed_rows=30,
     has_id_hashes=False,
+    unpacked_erasures=2,
+    page_erasures=2,
 )
 RETENTION_DAYS = 7  # less than clocks may be wrong
 DEBUG_DAYS = 70 / 24  # ends within the time that tests.simulation.old_data backfills

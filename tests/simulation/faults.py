@@ -46,7 +46,7 @@ class Result:
         judged: the share of the reads that began while nothing excused a stale one.
         keys: the number of keys, and of those that were judged.
         cutoffs, erasures, merges, restores: how often each happened; a merge is a key that got two ids.
-        segments: on all disks at the end.
+        segments, erasure_pages: on all disks at the end.
         archive: how often each job and each kind of request happened in the bucket.
         joins, removals, strangers: of hosts, and of those of other clusters; see tests.simulation.host_runs.
     """
@@ -63,6 +63,7 @@ class Result:
     merges: int = 0
     restores: int = 0
     segments: int = 0
+    erasure_pages: int = 0
     archive: Counter = field(default_factory=Counter)
     joins: int = 0
     removals: int = 0
@@ -331,6 +332,8 @@ def run(seed, *, light=False, has_topics=False):
     result.erasures = sum(life.erased_s < NEVER for life in lives)
     result.merges = sum(len({stored[0] for stored in life.stored}) > 1 for life in run.lifecycle.lives.values())
     result.segments = sum(len(node.disk.tables.folder.files) for node in run.nodes.values())
+    pages = "SELECT value FROM meta WHERE name = 'erasure_pages'"
+    result.erasure_pages = sum(int(count) for node in run.nodes.values() for (count,) in node.disk.tables.query(pages))
     simulation.close()
     result.faults = simulation.faults
     result.problems += [f"defect: {one}" for one in run.world.defects[:3]]

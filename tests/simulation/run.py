@@ -15,6 +15,7 @@ import structlog
 from tests.simulation import host_runs, limits
 from tests.simulation.faults import run
 
+STORAGE_COUNTS = ("cutoffs", "erasures", "merges", "restores", "segments", "erasure_pages")
 AT_ONCE = 8  # seeds that a worker process gets at a time
 
 
@@ -47,7 +48,7 @@ def main(seeds, first, light, hosts, topics, retention):
         click.echo(f"seed {result.seed}: {'; '.join(result.problems)}")
         click.echo(f"  after {'; '.join(result.faults)}")
     keys, judged = (sum(counts) for counts in zip(*(result.keys for result in results), strict=True))
-    kinds = ("joins", "removals", "strangers") if hosts else ("cutoffs", "erasures", "merges", "restores", "segments")
+    kinds = ("joins", "removals", "strangers") if hosts else STORAGE_COUNTS
     operations = ", ".join(f"{sum(getattr(result, kind) for result in results)} {kind}" for kind in kinds)
     if in_bucket := sum((result.archive for result in results), Counter()):
         operations += "; in the bucket " + ", ".join(f"{count} {kind}" for kind, count in sorted(in_bucket.items()))

@@ -5,6 +5,7 @@ from unittest import mock
 
 from common.errors import StoreError
 from nodes.storage.archive import manifest, slots, spool
+from nodes.storage.log import tombstones
 from nodes.storage.values import ABOVE_ALL
 from nodes.storage.write import aliases
 from tests.simulation import archive, topics
@@ -42,8 +43,8 @@ def _compare(simulation, tables):
         yield f"{name} lacks {lacking[:3]}"
     if twice := [record.msg for record in due if record.id not in repeated and texts[record.msg] > 1]:
         yield f"{name} has {twice[:3]} twice"
-    erasures = final.query("SELECT incarnation, sequence, id FROM erasures JOIN incarnations ON number = origin")
-    erased = {message_id for origin, sequence, message_id in erasures if sequence <= head.removals.get(origin, 0)}
+    erasures = (tombstones.of_origin(log, origin, 0, upto) for origin, upto in head.removals.items())
+    erased = {message_id for numbered in erasures for _, message_id in numbered}
     if returned := [entry.msg for entry in tables.messages if entry.id in erased]:
         yield f"{name} brings back {returned[:3]}"
     yield from topics.moved(name, tables, simulation.history)

@@ -14,7 +14,7 @@ from nodes.storage.archive import slots
 from nodes.storage.archive.manifest import Slot
 from nodes.storage.archive.slots import PendingSlot
 from nodes.storage.db.tables import ARCHIVED_ARRIVAL, raise_meta_number
-from nodes.storage.log import pending, unsealed
+from nodes.storage.log import pending, tombstones, unsealed
 from nodes.storage.log.snapshot import Log, within
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments import catalog
@@ -22,7 +22,7 @@ from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.sums import Sums, negated, total
 from nodes.storage.values import IdRange, Stored
-from nodes.storage.write import aliases, erasures
+from nodes.storage.write import aliases
 
 
 class _Match(NamedTuple):
@@ -144,7 +144,7 @@ def _join(
     files = (file for file in files if file.messages and IdRange(*bounds).overlaps(file.first_id, file.last_id))
     matches = [match for file in files if (match := _match(log.file_reader(file), reader, theirs))]
     matched = {row for match in matches for row in (*match.their_rows, *match.different)}
-    erased = rows_of(erasures.between(log.sql, *bounds)) - matched
+    erased = rows_of(tombstones.between(log, *bounds)) - matched
     hidden = erased | (rows_of(aliases.merged_between(log, *bounds)) - matched)
     hidden.update(row for match in matches for row in match.different)
     unmatched = sorted(set(rows) - matched - hidden)

@@ -294,7 +294,7 @@ class Uploader:
         async with self.lock:
             head = self.head
             vector, removals, twins = await self._journal.in_background(
-                lambda log: (log.vector, uploads.removals(log.sql, head.removals, log.vector), uploads.twins(log.sql))
+                lambda log: (log.vector, uploads.removals(log, head.removals, log.vector), uploads.twins(log.sql))
             )
             new = ArchiveManifest(
                 format=MERGE_FORMAT if is_merge else FORMAT,

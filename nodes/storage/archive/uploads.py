@@ -16,7 +16,7 @@ from common.protocol.replication import Record
 from nodes.storage.archive import spool
 from nodes.storage.archive.manifest import SLOTS, Head, NewObject, Slot, merged, object_name
 from nodes.storage.db.schema import CUTOFF_COLUMNS
-from nodes.storage.log import pending, unsealed
+from nodes.storage.log import pending, tombstones, unsealed
 from nodes.storage.log.snapshot import Log
 from nodes.storage.maintenance import rewriting
 from nodes.storage.maintenance.merge_policy import FAN_IN
@@ -31,9 +31,8 @@ from nodes.storage.write import erasures, retention
 FIRST_ARRIVAL = -(2**62)
 UPLOAD_ARRIVALS = 2**20  # for each upload; above the limit on `[storage] segment_records`
 
-_NEWER = (
-    """FROM incarnations CROSS JOIN {} ON origin = number WHERE incarnation = ? AND sequence > ? AND sequence <= ?"""
-)
+_CUTOFFS = f"""SELECT 0, {CUTOFF_COLUMNS} FROM incarnations CROSS JOIN cutoffs ON origin = number
+    WHERE incarnation = ? AND sequence > ? AND sequence <= ?"""  # noqa: S608 (a constant)
 
 
 class UploadPlan(NamedTuple):
@@ -163,7 +162,7 @@ def without_removed(log: Log, segment: Segment) -> FileReader:
     """
     reader = log.file_reader(segment.showing(b"\1" * segment.length))
     cutoffs = pending.cutoffs_within(log.sql, segment, catalog.spans(log.sql, segment.name))
-    erased = reader.find("id", Probe(erasures.between(log.sql, segment.first_id, segment.last_id)))
+    erased = reader.find("id", Probe(tombstones.between(log, segment.first_id, segment.last_id)))
     removed = itertools.chain((row for _, row in erased), *map(reader.covered, cutoffs))
     return reader.showing(reader.segment.hiding(removed))
 
@@ -174,21 +173,18 @@ def has_expired(log: Log, segment: Segment) -> bool:
     return not segment.messages and pending.covers_all(pending.cutoffs_within(log.sql, segment, spans), segment, spans)
 
 
-def removals(connection: sqlite3.Connection, after: Mapping[int, int], upto: Mapping[int, int]) -> list[Record]:
+def removals(log: Log, after: Mapping[int, int], upto: Mapping[int, int]) -> list[Record]:
     """The erasures and cut-offs between two vectors."""
     records = []
     for bounds in _between(after, upto):
-        erased = connection.execute(f"SELECT id {_NEWER.format('erasures')}", bounds).fetchall()
-        records += [erasures.repeated(connection, message_id) for (message_id,) in erased]
-        cut = connection.execute(f"SELECT 0, {CUTOFF_COLUMNS} {_NEWER.format('cutoffs')}", bounds)
-        records += itertools.starmap(retention.record_of, cut)
+        records += [erasure._replace(sequence=0) for erasure in erasures.of_origin(log, *bounds)]
+        records += itertools.starmap(retention.record_of, log.sql.execute(_CUTOFFS, bounds))
     return records
 
 
 def has_erasures(log: Log, after: Mapping[int, int]) -> bool:
     """True if the journal has erasures that a vector does not cover."""
-    query = f"SELECT 1 {_NEWER.format('erasures')}"
-    return any(log.sql.execute(query, bounds).fetchone() for bounds in _between(after, log.vector))
+    return any(any(tombstones.of_origin(log, *bounds)) for bounds in _between(after, log.vector))
 
 
 def twins(connection: sqlite3.Connection) -> dict[str, str]:

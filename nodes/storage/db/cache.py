@@ -1,9 +1,48 @@
 """The part of a journal's tables that the writer caches in memory."""
 
 import sqlite3
+from collections.abc import Collection, Iterable, Iterator, Set
 from dataclasses import dataclass, field
 
+from nodes.storage.db.erasure_pages import ErasureIndex
+from nodes.storage.db.schema import erasure_rows
 from nodes.storage.db.tables import Version, last_arrival, meta
+
+
+class ErasedIds(Set[str]):
+    """The ids of all erased messages. One thread changes it, and any may read it."""
+
+    def __init__(self, packed: ErasureIndex) -> None:
+        self._packed, self._unpacked, self._count = packed, set[str](), packed.distinct_ids
+
+    def __contains__(self, message_id: object) -> bool:
+        # In this order, because an id enters the index before it leaves the set.
+        return message_id in self._unpacked or (isinstance(message_id, str) and message_id in self._packed)
+
+    def __iter__(self) -> Iterator[str]:
+        yield from (unpacked := self._unpacked.copy())
+        yield from (message_id for message_id in self._packed if message_id not in unpacked)
+
+    def __len__(self) -> int:
+        return self._count
+
+    def has_any(self, message_ids: Collection[str]) -> bool:
+        """True if one of some ids is erased; quick for a batch of new ones."""
+        if self._unpacked and not self._unpacked.isdisjoint(message_ids):
+            return True
+        is_near = self._packed.pages and min(message_ids, default="") <= self._packed.last_id
+        return bool(is_near) and any(message_id in self._packed for message_id in message_ids)
+
+    def add(self, message_ids: Iterable[str]) -> set[str]:
+        """Add ids; returns those that are new."""
+        new = {message_id for message_id in message_ids if message_id not in self}
+        self._unpacked |= new
+        self._count += len(new)
+        return new
+
+    def note_packed(self, message_ids: Iterable[str]) -> None:
+        """Free the memory of ids that the index has loaded."""
+        self._unpacked.difference_update(message_ids)
 
 
 @dataclass(slots=True)
@@ -13,6 +52,7 @@ class Change:
     Attributes:
         removed: the ids of messages that left the log.
         announced: the ids in erasure records that were stored.
+        erasure_rows, packed: the growth of the number of erasures in rows; the ids that moved into a page.
         expired_until: the highest id that its cut-offs cover in the topic `default`.
         is_deferred: it has left work for the compactor.
     """
@@ -25,6 +65,8 @@ class Change:
     expired: dict[int, int] = field(default_factory=dict)
     erased: set[str] = field(default_factory=set)
     announced: set[str] = field(default_factory=set)
+    erasure_rows: int = 0
+    packed: list[str] = field(default_factory=list)
     removed: list[str] = field(default_factory=list)
     expired_until: str = ""
     is_deferred: bool = False
@@ -42,6 +84,7 @@ class WriterCache:
         expiring: a cut-off still covers rows or blocks.
         erased: the ids of all erased messages.
         unannounced: those that were erased by their key, and that no erasure record names yet.
+        erasure_rows: the number of erasure records that are not packed.
         superseded: the ids that earlier versions merged into other messages.
         old_floor: the highest id that the local retention of an earlier version has removed.
         swept: the id at which a pending cut-off continues, so that it does not scan the messages that stay again.
@@ -52,8 +95,9 @@ class WriterCache:
     last_twin: str
     expired: dict[int, int]
     expiring: bool
-    erased: set[str]
+    erased: ErasedIds
     unannounced: set[str]
+    erasure_rows: int
     superseded: frozenset[str]
     old_floor: str
     swept: str = ""
@@ -70,23 +114,29 @@ class WriterCache:
         for origin, upto in change.expired.items():
             self.expired[origin] = max(upto, self.expired.get(origin, 0))
         if change.erased:
-            self.unannounced = (self.unannounced | (change.erased - self.erased)) - change.announced
-            self.erased |= change.erased
+            self.unannounced = (self.unannounced | self.erased.add(change.erased)) - change.announced
+        if change.packed:
+            self.erased.note_packed(change.packed)
+        self.erasure_rows += change.erasure_rows
 
 
-def read_cache(connection: sqlite3.Connection) -> WriterCache:
+def read_cache(connection: sqlite3.Connection, packed: ErasureIndex) -> WriterCache:
     """Read the part of the tables that the writer caches."""
     rows = connection.execute("SELECT incarnation, number, upto FROM incarnations")
-    announced = {message_id for (message_id,) in connection.execute("SELECT id FROM erasures")}
-    keyed = {message_id for (message_id,) in connection.execute("SELECT id FROM erased_keys")}
+    packed.load(connection)
+    announced = [row[0] for row in connection.execute(f"SELECT id FROM {erasure_rows(connection)}")]  # noqa: S608
+    erased = ErasedIds(packed)
+    erased.add(announced)
+    unannounced = erased.add(row[0] for row in connection.execute("SELECT id FROM erased_keys"))
     return WriterCache(
         versions={incarnation: Version(number, upto) for incarnation, number, upto in rows},
         last_arrival=last_arrival(connection),
         last_twin=connection.execute("SELECT coalesce(max(id), '') FROM twins").fetchone()[0],
         expired=dict(connection.execute("SELECT target, max(upto) FROM cutoffs GROUP BY target")),
         expiring=bool(connection.execute("SELECT 1 FROM cutoffs WHERE pending").fetchone()),
-        erased=announced | keyed,
-        unannounced=keyed - announced,
+        erased=erased,
+        unannounced=unannounced,
+        erasure_rows=len(announced),
         superseded=frozenset(message_id for (message_id,) in connection.execute("SELECT id FROM superseded")),
         old_floor=meta(connection).get("old_floor", ""),
     )

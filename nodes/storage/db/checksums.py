@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import msgspec
 
 from nodes.storage.db.connections import UnusableError
-from nodes.storage.db.schema import ROW_TOTALS, ROWS, SEGMENT_TOTALS, TOTALS, columns
+from nodes.storage.db.schema import ROW_TOTALS, ROWS, SEGMENT_TOTALS, TOTALS, columns, erasure_rows
 
 # The table `checksums` has the sum of the checksums of the rows of these tables. Damage in the first two groups would
 # remove messages at other replicas. So REMOVING is checked before a node joins, and CATALOG, which grows with the log,
@@ -74,14 +74,21 @@ def add_definitions(connection: sqlite3.Connection) -> None:
     connection.executemany("INSERT OR IGNORE INTO checksums VALUES (?, ?)", sums)
 
 
+def replace_definitions(connection: sqlite3.Connection) -> None:
+    """Compute the checksums of the schema again after a table was renamed."""
+    connection.execute("DELETE FROM checksums WHERE name LIKE 'definition of %'")
+    add_definitions(connection)
+
+
 def maintain(connection: sqlite3.Connection) -> None:
     """Update the checksums with each write of this connection. Temporary triggers leave the file usable elsewhere."""
     connection.execute("PRAGMA recursive_triggers = ON")  # else REPLACE fires no trigger for the row that it deletes
     for table in SUMMED:
-        new, old = (f"checksum({_values(connection, table, row)})" for row in ("new", "old"))
+        stored = _stored_name(connection, table)
+        new, old = (f"checksum({_values(connection, stored, row)})" for row in ("new", "old"))
         for event, difference in {"INSERT": f"+ {new}", "DELETE": f"- {old}", "UPDATE": f"+ {new} - {old}"}.items():
             connection.execute(
-                f"""CREATE TEMP TRIGGER IF NOT EXISTS {table}_{event} AFTER {event} ON main.{table}
+                f"""CREATE TEMP TRIGGER IF NOT EXISTS {table}_{event} AFTER {event} ON main.{stored}
                 BEGIN UPDATE checksums SET value = value {difference} WHERE name = '{table}'; END"""  # noqa: S608
             )
 
@@ -92,7 +99,12 @@ def _check_topic_totals(connection: sqlite3.Connection, condition: str, expected
         raise UnusableError("the topic of a message or the table topic_totals is damaged")
 
 
+def _stored_name(connection: sqlite3.Connection, table: str) -> str:
+    return erasure_rows(connection) if table == "erasures" else table
+
+
 def _sum(connection: sqlite3.Connection, table: str) -> int:
+    table = _stored_name(connection, table)
     rows = connection.execute(f"SELECT {_values(connection, table, table)} FROM {table}")  # noqa: S608
     return sum(itertools.starmap(_checksum, rows))
 

@@ -14,6 +14,7 @@ from nodes.storage.db.connections import is_full
 # The write-ahead log is copied into the database at 4 MB, one step of retention writes 2 MB, and a segment has a few.
 RESERVE_BYTES = 16 << 20
 DISK_SHARE = 1 / 5  # limit on a small disk
+LOW_SHARE = 1 / 4  # of the reserve that bulk erasures leave for retention and for the next start
 MARGIN_BYTES = 1 << 20  # free beside the reserve before a disk stops being full, so that the state does not flap
 STEP_BYTES = 64 << 10  # of one allocation; some file systems allocate all or nothing
 
@@ -50,6 +51,14 @@ class Reserve:
         if self._is_short:
             self.refill()
         return self._is_short
+
+    def is_low(self) -> bool:
+        """True if the disk is full, and less than LOW_SHARE of the reserve is left, lent or not."""
+        if self._path and self.is_disk_full():
+            with self._lock, contextlib.suppress(OSError):
+                left_bytes = self._path.stat().st_size + shutil.disk_usage(self._path.parent).free
+                return left_bytes < LOW_SHARE * _full_size(self._path)
+        return False
 
     def cover(self, write: Callable[[], T]) -> T:
         """Run a write that can be repeated; if it finds the disk full, once more with the whole reserve."""

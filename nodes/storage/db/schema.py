@@ -5,7 +5,7 @@ import re
 import sqlite3
 from collections.abc import Callable, Collection
 
-from nodes.storage.db.tables import Version, add_incarnation, advance, meta, new_incarnation, set_meta
+from nodes.storage.db.tables import Version, add_incarnation, advance, meta, meta_number, new_incarnation, set_meta
 from nodes.storage.values import RECORD_COLUMNS, RecordColumn, hour_of
 
 FORMAT_1 = "1"  # messages numbered by arrival, without origins and sequences
@@ -18,7 +18,8 @@ BLOCK_FORMAT = "6"  # of one with blocks, which earlier programs would take for 
 # Of one with unresolved ids or stale segments, whose removed messages earlier programs would show. It returns to
 # BLOCK_FORMAT when those are settled, unless NO_ROLLBACK or HAS_TOPICS is set.
 DEFERRED_FORMAT = "7"
-FORMATS = (FORMAT, ERASURE_FORMAT, SEGMENT_FORMAT, BLOCK_FORMAT, DEFERRED_FORMAT)
+PACKED_FORMAT = "8"  # of one with pages of erasures, which earlier programs would miss
+FORMATS = (FORMAT, ERASURE_FORMAT, SEGMENT_FORMAT, BLOCK_FORMAT, DEFERRED_FORMAT, PACKED_FORMAT)
 
 ALL_TIERS = "all"  # the row of `totals` that counts all messages, also those in rows
 ROWS = "row"  # the tier of rows in `topic_totals`
@@ -26,6 +27,7 @@ HAS_TOPICS = "has_topics"  # in `meta` from the first record with a topic on, wh
 LACKS_STATES = "lacks_states"  # in `meta` if an earlier version has listed a segment without a row in `segment_states`
 NO_ROLLBACK = "no_rollback"  # in `meta` if manifests or new segments need not be readable for the version of format 6
 IS_YOUNG = "young"  # in `meta` if no version of format 6 or lower has made the journal
+ERASURE_PAGES = "erasure_pages"  # in `meta`: the number of pages of erasures
 ROW_BYTES = 120  # what a row takes in the file besides its text, fields and key
 INDEXES_DEFAULT = "indexes_default"  # in `meta` if the journal has the DEFAULT_ROW_INDEXES
 STEM_CHARACTERS = 13  # of an id, which are its time
@@ -166,6 +168,21 @@ DEFAULT_ROW_INDEXES = (
     "CREATE INDEX IF NOT EXISTS default_messages_by_id ON messages (topic, id) WHERE topic = ''",
     "CREATE INDEX IF NOT EXISTS default_messages_by_origin ON messages (topic, origin, sequence) WHERE topic = ''",
 )
+# A journal gets these with its first page; see nodes.storage.db.erasure_pages. The view is for operators, who save the
+# erased ids with SQL before they restore a backup.
+PACK_ERASURES = (
+    "ALTER TABLE erasures RENAME TO erasure_rows",
+    """CREATE TABLE erasure_pages (number INTEGER PRIMARY KEY, origin INTEGER NOT NULL, lowest INTEGER NOT NULL,
+        upto INTEGER NOT NULL, ids BLOB NOT NULL, details BLOB NOT NULL, crc INTEGER NOT NULL)""",
+    "CREATE INDEX erasure_pages_by_origin ON erasure_pages (origin, upto, lowest)",
+    """CREATE VIEW erasures AS WITH RECURSIVE
+        starts (start) AS (SELECT 1 UNION ALL SELECT start + 16 FROM starts
+            WHERE start < (SELECT max(length(ids)) FROM erasure_pages)),
+        packed (digits) AS (SELECT lower(hex(substr(ids, start, 16))) FROM erasure_pages CROSS JOIN starts
+            WHERE start < length(ids))
+        SELECT id FROM erasure_rows UNION ALL SELECT printf('%.8s-%.4s-%.4s-%.4s-%s', digits, substr(digits, 9),
+            substr(digits, 13), substr(digits, 17), substr(digits, 21)) FROM packed""",
+)
 _SHARES = {  # of one segment in each column of `totals`
     "segments": "1",
     "messages": "{0}.messages",
@@ -246,6 +263,11 @@ def columns(connection: sqlite3.Connection, table: str) -> list[str]:
     return [row[1] for row in connection.execute(f"PRAGMA table_xinfo({table})")]
 
 
+def erasure_rows(connection: sqlite3.Connection) -> str:
+    """The name of the table with the erasures that are not packed."""
+    return "erasure_rows" if meta_number(connection, ERASURE_PAGES) else "erasures"
+
+
 def is_current(connection: sqlite3.Connection) -> bool:
     """True if `upgrade` has nothing to add."""
     present = {name for (name,) in connection.execute("SELECT name FROM sqlite_master")}
@@ -260,13 +282,15 @@ def upgrade(connection: sqlite3.Connection) -> None:
     added += [("segment_states", "has_index", "INTEGER NOT NULL DEFAULT 0"), ("segments", "topic", _TOPIC)]
     added += [("cutoffs", "topic", _CUTOFF_TOPIC)]
     added += [("claim_pages", name, "TEXT NOT NULL DEFAULT ''") for name in ("topic", "last_id")]
+    is_packed = bool(columns(connection, "erasure_pages"))
     for statements in (SCHEMA, _DERIVED_INDEXES + _TRIGGERS):  # these need the added columns, which need their tables
         for table, name, definition in added:
             if (present := columns(connection, table)) and name not in present:
                 connection.execute(f"ALTER TABLE {table} ADD COLUMN {name} {definition}")
         for statement in statements:
-            connection.execute(statement)
-    connection.execute(_TRACE_ERASED)
+            connection.execute(statement.replace(" ON erasures ", " ON erasure_rows ") if is_packed else statement)
+    if not is_packed:  # else the pages have these traces, with their fingerprints
+        connection.execute(_TRACE_ERASED)
     connection.execute(f"INSERT OR REPLACE INTO totals {TOTALS}")
     connection.execute("DELETE FROM topic_totals")
     connection.execute(f"INSERT INTO topic_totals {SEGMENT_TOTALS} UNION ALL {ROW_TOTALS}")

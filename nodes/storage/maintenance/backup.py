@@ -19,7 +19,7 @@ from common.cluster.ids import NO_ID, ClusterId, are_of_different_families
 from common.errors import StoreError
 from common.files import flush_folder
 from common.protocol.identity import Certainty
-from nodes.storage.db import checksums, schema, tables
+from nodes.storage.db import checksums, erasure_pages, schema, tables
 from nodes.storage.db.connections import UnusableError, connect_without_room, exclusive, is_full, snapshot
 from nodes.storage.db.files import segments_of
 from nodes.storage.db.folder import Folder
@@ -51,6 +51,7 @@ class Manifest(NamedTuple):
     archived: int = 0
     cluster_id: ClusterId = NO_ID
     needs_archive: bool = False
+    has_packed_erasures: bool = False
 
     def includes(self, other: "Manifest") -> bool:
         """True if this is a later state of the same log."""
@@ -279,6 +280,7 @@ def _manifest(connection: sqlite3.Connection) -> Manifest:
         archived=archived - totals.internal_counts(connection)[catalog.Tier.OBJECT],
         cluster_id=tables.cluster_id(meta),
         needs_archive=archived > 0,
+        has_packed_erasures=schema.ERASURE_PAGES in meta,
     )
 
 
@@ -292,6 +294,7 @@ def _check(database: Path) -> None:
         try:
             while checksums.has_checksums(connection) and check.step(connection):  # earlier versions have other columns
                 pass
+            erasure_pages.check(connection)
         except UnusableError as error:
             raise StoreError(str(error)) from error
 

@@ -15,6 +15,7 @@ from nodes.storage.maintenance.indexing import Preloader, UnindexedSegments
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.maintenance.merge_planner import MergePlanner
 from nodes.storage.maintenance.pace import URGENT_REST, Pace, RewritePace
+from nodes.storage.maintenance.packer import ErasurePacker
 from nodes.storage.maintenance.replacing import LargeMerger, Replacement
 from nodes.storage.maintenance.sealer import Sealer
 from nodes.storage.segments import catalog
@@ -37,6 +38,7 @@ class Compactor:
     Attributes:
         lock: only its holder hides, replaces or drops sealed messages. So a job need not carry changes over.
         error: why the last rewrite or merge failed; "" if it succeeded.
+        packer: runs beside these jobs.
     """
 
     def __init__(self, journal: JobHost, sealer: Sealer) -> None:
@@ -54,6 +56,7 @@ class Compactor:
         self._large = LargeMerger(journal, self._prepare)
         self._unindexed, self._indexed = UnindexedSegments(journal, Tier.FILE), 0
         self._preloader = Preloader()
+        self.packer = ErasurePacker(journal)
         self._compactions: list[int] = []  # the last arrival that each running `compact` covers
 
     def wake(self) -> None:
@@ -64,6 +67,7 @@ class Compactor:
         """Work until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._patrol())
+            tasks.create_task(self.packer.run())
             await self._work()
 
     async def _work(self) -> None:
@@ -121,6 +125,7 @@ class Compactor:
         await self._settle_what_is_readable()
         await self._sealer.seal_all()
         await self._settle_what_is_readable()
+        await self.packer.pack()
         await self.rewrite()
         self._compactions.append(arrival := self._journal.last_arrival())
         try:
@@ -172,7 +177,8 @@ class Compactor:
         await self._sealer.seal_wasteful_blocks(waste)
         for segment in await self._drop_empty(waste):
             if is_background and segment.urgent:
-                if self._rewrite_pace.must_wait(asyncio.get_running_loop().time(), is_busy=self._compacting > 0):
+                waits = self._rewrite_pace.must_wait(asyncio.get_running_loop().time(), is_busy=self._compacting > 0)
+                if waits and not self._segments.reserve.is_disk_full():  # the next erasures need the space
                     self._has_held_back = True
                     continue
                 await self._settle_what_is_readable()  # the last rewrite has kept that waiting

@@ -5,7 +5,7 @@ All checks raise UnusableError or sqlite3.Error when they find damage.
 
 import sqlite3
 
-from nodes.storage.db import checksums
+from nodes.storage.db import checksums, erasure_pages
 from nodes.storage.db.connections import UnusableError, snapshot
 from nodes.storage.log import verification
 from nodes.storage.segments import claims
@@ -19,6 +19,7 @@ def check_structure(connection: sqlite3.Connection) -> None:
     with snapshot(connection) as sql:
         checksums.check_tables(sql, checksums.SUMMED)
         claims.check(sql)
+        erasure_pages.check(sql)
     verification.check_sums(connection)
     with snapshot(connection) as sql:
         checksums.check_totals(sql)

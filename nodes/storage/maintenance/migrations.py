@@ -82,7 +82,7 @@ def adopt(target: LogWriter, file: Path) -> None:
 
     A second attempt gives them the same numbers, so it stores nothing twice. Messages that the journal has stay.
     """
-    cache, count = read_cache(target.sql), 0
+    cache, count = read_cache(target.sql, target.segments.erasures), 0
     for part in _left_records(file):
         suspects = Suspects({record.id for record in part.records}, set()) if target.last_id else NO_SUSPECTS
         cache.apply(commit.store(target, cache, [part], None, time.time(), suspects=suspects))

@@ -9,7 +9,7 @@ from pathlib import Path
 import structlog
 
 from common.errors import FatalError
-from nodes.storage.db import checksums, schema
+from nodes.storage.db import checksums, erasure_pages, schema
 from nodes.storage.db.cache import WriterCache, read_cache
 from nodes.storage.db.connections import in_transaction
 from nodes.storage.db.files import Files
@@ -69,7 +69,8 @@ def open_tables(
     connection.execute("DELETE FROM incarnations WHERE upto = 0")  # incarnations that stored nothing
     schema.number_repaired(connection, draw)
     incarnation = new_incarnation(connection, address, draw)
-    cache = read_cache(connection)
+    erasure_pages.check_count(connection)
+    cache = read_cache(connection, segments.erasures)
     vector = {origin: version.upto for origin, version in cache.versions.items() if version.upto}
     return name, segments, cache, Opened(incarnation, vector, in_sync_set(connection))
 

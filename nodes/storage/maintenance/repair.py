@@ -16,7 +16,7 @@ from common.protocol.content import content_bytes
 from common.protocol.replication import Record
 from nodes.storage.db.schema import HAS_TOPICS
 from nodes.storage.db.tables import meta_number
-from nodes.storage.log import pending, unsealed
+from nodes.storage.log import pending, tombstones, unsealed
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.compactor import Compactor
@@ -26,7 +26,7 @@ from nodes.storage.maintenance.patrol import verify_listed
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Span
 from nodes.storage.values import ALL_IDS, RECORD_COLUMNS, IdRange, Range, SegmentLimits
-from nodes.storage.write import aliases, erasures, retention
+from nodes.storage.write import aliases, retention
 
 if TYPE_CHECKING:
     from nodes.storage.maintenance.rewriting import NewSegment
@@ -180,5 +180,5 @@ def _lost(log: Log, old: Segment, origin: int, records: list[Record]) -> list[Re
     intact = (segment for segment in log.containing(ids, SEALED) if segment.name not in log.segments.damaged)
     known = {message_id for message_id, _ in log.find(intact, "id", ids, log.stored_reader)}
     known.update(set(unsealed.ids_between(log, first, last)) - pending.unresolved_among(log.sql, ids))
-    known.update(erasures.between(log.sql, first, last), aliases.merged_between(log, first, last))
+    known.update(tombstones.between(log, first, last), aliases.merged_between(log, first, last))
     return [record for record in records if record.id not in known and record.sequence not in aliased]

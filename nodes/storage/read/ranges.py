@@ -13,7 +13,6 @@ from nodes.storage.write import aliases, erasures, retention
 
 _IN_RANGE = """origin = (SELECT number FROM incarnations WHERE incarnation = :origin)
     AND sequence > :after AND sequence <= :upto"""
-_ERASURES = f"SELECT sequence, id FROM erasures WHERE {_IN_RANGE} ORDER BY 1"  # noqa: S608 (constants)
 # A cut-off is sent twice: as a record of the node that decided, and in place of the last record that it removed.
 # The second copy ensures that a replica which receives the gap can report it to readers as truncation.
 _CUTOFFS = f"""SELECT sequence, {CUTOFF_COLUMNS} FROM cutoffs WHERE {_IN_RANGE} UNION ALL
@@ -34,10 +33,7 @@ def load(log: Log, origin: int, after: int, upto: int, needed: IdRange = ALL_IDS
     records: list[Record] = []
     used_bytes = 0
     messages = (record for record, _ in aliases.of_origin(log, origin, after, upto, needed=needed))
-    erasing = (
-        erasures.repeated(log.sql, message_id)._replace(sequence=sequence)
-        for sequence, message_id in log.sql.execute(_ERASURES, bounds)
-    )
+    erasing = erasures.of_origin(log, origin, after, upto)
     cutting = (retention.record_of(*row) for row in log.sql.execute(_CUTOFFS, bounds))
     with log.ending_early(lambda: bool(records)):
         for record in heapq.merge(messages, erasing, cutting, key=lambda record: record.sequence):

@@ -11,6 +11,7 @@ from typing import Any, TypeVar, cast
 import structlog
 
 from common.errors import StoreError
+from nodes.storage.db.erasure_pages import ErasureIndex
 from nodes.storage.db.folder import Folder
 from nodes.storage.db.reserve import Reserve
 from nodes.storage.segments.catalog import BLOCK, HISTORY, SEALED, Segment, is_intact
@@ -82,6 +83,7 @@ class Segments:
     Attributes:
         history_bytes: the size of the copies when they were last trimmed.
         remote: the bucket, if there is one.
+        erasures: the index of packed erasures.
         reserve: the space with which `write` succeeds on a full disk.
         damaged: why each missing or damaged local segment cannot be read, by name. The dict is replaced, never changed.
         changed: for files and for objects, where their catalog has changed.
@@ -95,6 +97,7 @@ class Segments:
         self.unfinished: frozenset[str] = frozenset()
         self.remote: Remote | None = None
         self.changed = {tier: ChangedRanges() for tier in SEALED}
+        self.erasures = ErasureIndex()
         self.reserve = Reserve(None)
         self._lost = "", "", 0.0  # the name of an unreadable object, the reason, and until when that is reported
         self.damaged: dict[str, str] = {}

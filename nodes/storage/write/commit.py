@@ -151,9 +151,9 @@ class _Commit:
             new_ids, new_keys = log.unknown(records.packed.columns.ids), list(records.packed.keys)
         else:
             new_ids, new_keys = log.unknown([record.id for record in records]), [str(record.key) for record in keyed]
-        if len(new_ids) < len(records) or any(
-            new_ids & taken for taken in (self._cache.erased, self.change.erased, self._suspects.ids)
-        ):
+        if len(new_ids) < len(records) or self._cache.erased.has_any(new_ids):
+            return False
+        if new_ids & self.change.erased or new_ids & self._suspects.ids:
             return False
         if log.sql.execute("SELECT 1 FROM unresolved").fetchone() and pending.unresolved_among(log.sql, new_ids):
             return False

@@ -6,9 +6,9 @@ becomes an erasure of its id, because a gap would not tell that id to the replic
 """
 
 import hashlib
-import sqlite3
+import itertools
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from common.ids import time_ms
@@ -18,15 +18,14 @@ from common.protocol.replication import ERASURE, Record
 from common.protocol.search import fields_of
 from common.topics import includes
 from nodes.storage.db.cache import Change
-from nodes.storage.db.schema import ERASURE_FORMAT
-from nodes.storage.db.tables import insert_many, raise_format, select_among
+from nodes.storage.db.erasure_pages import Tombstone
+from nodes.storage.db.schema import ERASURE_FORMAT, erasure_rows
+from nodes.storage.db.tables import insert_many, raise_format
+from nodes.storage.log import tombstones
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.writer import LogWriter, Numbered
 from nodes.storage.values import Unresolved, is_same_use, key_time_ms
 from nodes.storage.write import aliases, keys
-
-_TRACES = "SELECT key, made_ms, fingerprint FROM erased_keys WHERE "
-_ERASED = "SELECT id FROM (SELECT id FROM erasures UNION ALL SELECT id FROM erased_keys) WHERE id"
 
 
 class Trace(NamedTuple):
@@ -60,9 +59,9 @@ class Trace(NamedTuple):
 def plan(log: Log, message_ids: Sequence[str], topics: Collection[str] | None) -> list[Record]:
     """An unnumbered erasure for each id of some stored or erased messages, as far as they are in some Topics."""
     log = log.within(topics)
-    erased = {message_id for (message_id,) in select_among(log.sql, _ERASED, message_ids)}
-    planned = {message_id: repeated(log.sql, message_id) for message_id in sorted(erased)}
-    wanted = set(message_ids) - erased
+    erased = tombstones.find(log, message_ids)
+    planned = {message_id: _repeated(erased[message_id]) for message_id in sorted(erased)}
+    wanted = set(message_ids) - erased.keys()
     merged = aliases.with_several_records(log, wanted)
     for message_id, (reader, _) in log.places(sorted(wanted - merged)).items():
         if not (reader.segment.is_block or reader.segment.keyed):  # it has no key, so it need not be decoded
@@ -74,17 +73,24 @@ def plan(log: Log, message_ids: Sequence[str], topics: Collection[str] | None) -
     return [erasure for erasure in planned.values() if includes(topics, erasure.topic)]
 
 
-def repeated(connection: sqlite3.Connection, message_id: str) -> Record:
-    """An unnumbered erasure for an id that is erased already."""
-    row = connection.execute(f"{_TRACES} id = ?", (message_id,)).fetchone()
-    (topic,) = connection.execute("SELECT topic FROM erased_topics WHERE id = ?", (message_id,)).fetchone() or ("",)
-    return _erasure(message_id, Trace(*row) if row else None, topic)
-
-
-def page(connection: sqlite3.Connection, after: str) -> list[Record]:
+def page(log: Log, after: str) -> list[Record]:
     """Unnumbered erasures for the first PAGE_MESSAGES erased ids above `after`."""
-    query = "SELECT DISTINCT id FROM erasures WHERE id > ? ORDER BY id LIMIT ?"
-    return [repeated(connection, row[0]) for row in connection.execute(query, (after, PAGE_MESSAGES)).fetchall()]
+    erased = tombstones.find(log, tombstones.announced(log, after, PAGE_MESSAGES))
+    return [_repeated(erased[message_id]) for message_id in sorted(erased)]
+
+
+def of_origin(log: Log, origin: int, after: int, upto: int) -> Iterator[Record]:
+    """The erasures of an origin in (after, upto], by sequence number."""
+    numbered, count = tombstones.of_origin(log, origin, after, upto), 1
+    while some := list(itertools.islice(numbered, count)):
+        erased = tombstones.find(log, [message_id for _, message_id in some])
+        yield from (_repeated(erased[message_id])._replace(sequence=sequence) for sequence, message_id in some)
+        count = min(2 * count, PAGE_MESSAGES)  # a range of messages looks only at the first one
+
+
+def _repeated(tombstone: Tombstone) -> Record:
+    message_id, topic, key, made_ms, fingerprint = tombstone
+    return _erasure(message_id, Trace(key, made_ms, fingerprint) if key else None, topic)
 
 
 def _erasure(message_id: str, trace: Trace | None, topic: str) -> Record:
@@ -98,8 +104,7 @@ def _erasure(message_id: str, trace: Trace | None, topic: str) -> Record:
 def store(log: LogWriter, change: Change, number: int, erasures: Sequence[Record]) -> None:
     """Store some erasures of one origin, remove their messages from rows and blocks, and hide them in segments."""
     message_ids = [erasure.id for erasure in erasures]
-    rows = [(number, erasure.sequence, erasure.id) for erasure in erasures]
-    insert_many(log.sql, "INSERT OR IGNORE INTO erasures", rows)
+    _insert(log, change, [(number, erasure) for erasure in erasures])
     _note_topics(log, [(erasure.id, erasure.topic) for erasure in erasures])
     raise_format(log.sql, ERASURE_FORMAT)
     change.erased.update(message_ids)
@@ -127,21 +132,14 @@ def store(log: LogWriter, change: Change, number: int, erasures: Sequence[Record
     erase_by_key(log, change, by_key)
 
 
-def between(connection: sqlite3.Connection, first: str, last: str) -> list[str]:
-    """The erased ids within two inclusive bounds."""
-    query = """SELECT id FROM erasures WHERE id BETWEEN :first AND :last
-        UNION SELECT id FROM erased_keys WHERE id BETWEEN :first AND :last"""
-    return [row[0] for row in connection.execute(query, {"first": first, "last": last})]
-
-
 def traced(log: Log, wanted: Iterable[str]) -> set[str]:
     """Those keys that an erased message had."""
-    return {row[0] for row in select_among(log.sql, f"{_TRACES} key", list(wanted))}
+    return {key for key, _, _ in tombstones.traces(log, list(wanted))}
 
 
 def has_trace(log: Log, record: Record) -> bool:
     """True if a record has the key, the time and the fingerprint of an erased message."""
-    traces = log.sql.execute(f"{_TRACES} key = ?", (record.key,)).fetchall() if record.key else ()
+    traces = tombstones.traces(log, [record.key]) if record.key else ()
     return any(Trace(*trace).matches(record) for trace in traces)
 
 
@@ -150,7 +148,7 @@ def absorbs(log: LogWriter, change: Change, number: int, record: Record, *, is_e
     if record.key and (is_erased or has_trace(log, record)):
         erase_by_key(log, change, [(record.id, record)])
         if not is_erased:
-            _replace_by_erasures(log, [(number, record)])
+            _insert(log, change, [(number, record)])
         return True
     return is_erased
 
@@ -162,31 +160,34 @@ def erase_by_key(log: LogWriter, change: Change, wanted: Sequence[tuple[str, Rec
     holders = defaultdict[str | None, list[Record]](list)
     for holder, *_ in log.unsealed_with_keys({str(keyed.key) for _, keyed in wanted}):
         holders[holder.key].append(holder)
-    uses, new, topics = list[tuple[str, int, list[str]]](), list[Unresolved](), list[tuple[str, str]]()
+    uses: list[tuple[str, int, list[str]]] = []
+    noted: dict[str, tuple[Trace, str]] = {}
     for message_id, keyed in wanted:
         trace = Trace.of(keyed)
         shown = [message_id, *(holder.id for holder in holders[trace.key] if trace.matches(holder))]
         erased = [message_id, *(own_id for one in dict.fromkeys(shown) for own_id in aliases.ids_of(log, one))]
         if unnamed := {*erased} - {message_id} - change.announced:
             records = [numbered for holder in dict.fromkeys(shown) for numbered in aliases.records_of(log, holder)]
-            _replace_by_erasures(log, [(number, record) for number, record in records if record.id in unnamed])
+            _insert(log, change, [(number, record) for number, record in records if record.id in unnamed])
         uses.append((trace.key, trace.made_ms, list(dict.fromkeys(erased))))
-        for erased_id in dict.fromkeys(erased):
-            if log.sql.execute("INSERT OR IGNORE INTO erased_keys VALUES (?, ?, ?, ?)", (erased_id, *trace)).rowcount:
-                new.append(Unresolved(erased_id, trace.key, trace.made_ms, is_erased=True))
-                topics.append((erased_id, keyed.topic))
-    erased = list(dict.fromkeys(erased_id for *_, erased_ids in uses for erased_id in erased_ids))
+        for erased_id in erased:
+            noted.setdefault(erased_id, (trace, keyed.topic))
+    erased = list(noted)
+    known = {tombstone.id for tombstone in tombstones.find(log, erased).values() if tombstone.key}
+    new = [(erased_id, trace, topic) for erased_id, (trace, topic) in noted.items() if erased_id not in known]
+    insert_many(log.sql, "INSERT INTO erased_keys", [(erased_id, *trace) for erased_id, trace, _ in new])
     keys.blank(log, uses)
     aliases.remove(log, change, erased)
-    _note_topics(log, topics)
+    _note_topics(log, [(erased_id, topic) for erased_id, _, topic in new])
     change.erased.update(erased)
-    _hide_sealed(log, change, new)
+    hidden = [Unresolved(erased_id, trace.key, trace.made_ms, is_erased=True) for erased_id, trace, _ in new]
+    _hide_sealed(log, change, hidden)
 
 
-def _replace_by_erasures(log: LogWriter, records: Sequence[Numbered]) -> None:
+def _insert(log: LogWriter, change: Change, records: Sequence[Numbered]) -> None:
     """Store an erasure under the origin and the sequence number of each record."""
     rows = [(number, record.sequence, record.id) for number, record in records]
-    insert_many(log.sql, "INSERT OR IGNORE INTO erasures", rows)
+    change.erasure_rows += insert_many(log.sql, f"INSERT OR IGNORE INTO {erasure_rows(log.sql)}", rows)[0]
 
 
 def _note_topics(log: LogWriter, topics_by_id: Iterable[tuple[str, str]]) -> None:

@@ -13,7 +13,7 @@ from common.ids import HIGHEST_MS, first_id
 from common.protocol.replication import Record
 from nodes.storage.db.cache import Change
 from nodes.storage.db.schema import SEGMENT_FORMAT
-from nodes.storage.db.tables import insert_many, meta_number, raise_format, select_among, set_meta
+from nodes.storage.db.tables import IN_LIST, as_list, insert_many, meta_number, raise_format, select_among, set_meta
 from nodes.storage.log import unsealed
 from nodes.storage.log.snapshot import Log, with_keys_between
 from nodes.storage.log.streams import decoded
@@ -87,12 +87,28 @@ def blank(log: LogWriter, erased: Sequence[tuple[str, int, Sequence[str]]]) -> N
 
     Each of `erased` is a key, the time of its arrival, and the ids that are erased with it.
     """
-    known = find(log, {key for key, *_ in erased})
+    before, since_ms = find(log, {key for key, *_ in erased}), horizon_ms(log.sql)
+    known = dict(before)
     for key, made_ms, erased_ids in erased:
         owner = decide(known.get(key), Claim(erased_ids[0], "", 0, made_ms))
         known[key] = owner._replace(digest="") if owner.message_id in erased_ids else owner
-    _write(log, known.items())
+    changed = ((key, claim) for key, claim in known.items() if claim != before.get(key))
+    _write(log, ((key, claim) for key, claim in changed if key in before or claim.made_ms >= since_ms))
     log.segments.claims.erase(log.sql, known, {message_id for *_, erased_ids in erased for message_id in erased_ids})
+
+
+def pack_blank(log: LogWriter, keys: Collection[str]) -> None:
+    """Move the written claims of erased messages into pages, except where another message has the same key."""
+    blanks = {key: claim for key, claim in _written(log, keys).items() if not claim.digest}
+    if not blanks:
+        return
+    paged = log.segments.claims.find(log.sql, blanks)
+    contested = {stored.record.key for stored in log.unsealed_with_keys(blanks)}
+    contested.update(key for key, claim in paged if claim != blanks[key])
+    moved = blanks.keys() - contested
+    if new := sorted(moved - {key for key, _ in paged}):
+        log.add_claims(claims.pages_of_columns(new, *zip(*(blanks[key] for key in new), strict=True)))
+    log.sql.execute(f"DELETE FROM keys WHERE key {IN_LIST}", (as_list(moved),))  # noqa: S608 (a constant)
 
 
 def keep(log: LogWriter, message_ids: Collection[str]) -> None:

@@ -9,6 +9,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from nodes.storage.db.reserve import reserve_of
+from tests.support.disks import fill
 from tests.support.history import history_cluster, repeating, wait_until
 from tests.support.ledger import HOUR_S, Consumer, Ledger
 from tests.support.processes import run_command
@@ -129,6 +130,30 @@ def test_a_mixed_load_survives_kills_a_wipe_and_a_restore(tmp_path, s3, has_arch
             ledger.stored = {message_id: row for message_id, row in ledger.stored.items() if message_id in restored}
             ledger.keyed = {message_id: row for message_id, row in ledger.keyed.items() if message_id in restored}
         ledger.assert_all_reads()
+
+
+@pytest.mark.needs("mount", "root")
+def test_an_erasure_by_query_works_on_a_full_disk(tmp_path, small_disk):
+    """It is recorded although posts are refused meanwhile. Every node packs the erasures, and reports their size."""
+    with history_cluster(tmp_path) as cluster:
+        for user in ["bob", *["ada"] * 12]:
+            assert 200 == cluster.request("POST", "/v1/messages?msg_field=log", [{"log": "x", "user": user}] * 1_000)[0]
+        cluster.compact_all()
+        fill(small_disk)
+        wait_until(lambda: cluster.request("POST", "/v1/messages", {"msg": "x" * 50_000})[0] == 503)
+
+        with repeating(lambda: cluster.request("POST", "/v1/messages", {"msg": "x"}), pause_s=0.1):
+            status, record = cluster.request("POST", "/v1/erasures", {"query": "user=ada", "confirm": True})
+
+        assert (200, "complete", 12_000) == (status, record.get("state"), record.get("erased")), record
+        assert [record] == cluster.get("/v1/erasures")["erasures"]
+        assert (0, 1_000) == (cluster.count(q="user=ada"), cluster.count(q="user=bob"))
+
+        def are_packed():
+            sizes = [node["erasure_bytes"] or 0 for node in cluster.get("/v1/cluster")["logging_nodes"]]
+            return all(16 <= size / 12_000 < 30 for size in [*sizes, cluster.metric("threefold_erasure_bytes")])
+
+        wait_until(are_packed)
 
 
 @pytest.mark.needs("mount", "root")

@@ -27,6 +27,14 @@ CLUSTER = {
 }
 
 
+def test_the_status_shows_the_largest_size_of_keys_and_erasures(capsys):
+    """A pipe gets no further line, and a node of an earlier version reports no erasures."""
+    nodes = [NODE | {"key_bytes": 3_000, "erasure_bytes": None}, NODE | {"key_bytes": 0, "erasure_bytes": 17_000_000}]
+    output.cluster(CLUSTER | {"logging_nodes": nodes}, "table")
+
+    assert "3.0 kB of keys and 17.0 MB of erasures" in capsys.readouterr().err
+
+
 def test_the_state_of_a_cluster_is_a_sentence_and_a_table(capsys):
     """Warnings and the map go to stderr. Lists are shown by their length, and what is unknown is empty."""
     members = [{"address": "m:1", "entries": 1_200}, {"address": "m:2", "entries": None}]

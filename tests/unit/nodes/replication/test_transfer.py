@@ -18,7 +18,7 @@ from nodes.replication.transfer import SNAPSHOTS, Download, SnapshotSource
 from nodes.storage.db.files import segments_of
 from scripts.launcher.ports import free_addresses
 from tests.support.nodes.driven_core import A, B, set_of
-from tests.support.nodes.journals import messages_in, numbered_entries, opened, range_of
+from tests.support.nodes.journals import commit_own, messages_in, numbered_entries, opened, range_of
 
 ENTRIES = [Message(ids.new_id(), secrets.token_urlsafe(22_000)) for _ in range(30)]  # over one chunk when sealed
 ENTRIES[:28] = [entry._replace(topic="t" * 64) for entry in ENTRIES[:28]]  # gives their file the longest name
@@ -83,6 +83,20 @@ async def test_a_failed_transfer_leaves_the_journal_as_it_was(tmp_path, fault, l
 
     with opened(tmp_path / "joiner") as joiner:
         assert [record.id for record in own.records] == [message.id for message in await messages_in(joiner)]
+
+
+async def test_packed_erasures_are_copied_only_by_a_node_that_can_read_them(tmp_path):
+    """An earlier version gets a refusal, and so joins by records."""
+    async with offered(tmp_path) as (download, source, journal):
+        journal.sizes = journal.sizes._replace(unpacked_erasures=1)
+        journal.compactor.packer.allow(may_begin=True)
+        await commit_own(journal, await journal.plan_erasure(ENTRIES[0].id))
+        await journal.compactor.packer.pack()
+
+        assert Code.INVALID is (await source.take(TakeSnapshot())).code
+        assert await download.run()
+    with opened(tmp_path / "joiner") as copy:
+        assert {ENTRIES[0].id} == copy.erased
 
 
 async def test_snapshots_are_limited_and_removed_when_unread(tmp_path):

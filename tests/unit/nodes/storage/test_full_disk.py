@@ -1,6 +1,7 @@
 """Tests of a journal on a real file system that has no free space."""
 
 import asyncio
+import os
 from contextlib import closing
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 from common import ids
 from common.errors import FatalError, StoreError
 from common.protocol.content import Message
+from nodes import erasure
 from nodes.storage.db.reserve import reserve_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
@@ -66,6 +68,17 @@ async def test_messages_leave_half_of_the_reserve_for_removals(path):
                 count += 1_000
         assert count == (await journal.size()).messages > 0
         assert reserve_of(path).stat().st_size >= 0.45 * whole
+
+
+async def test_bulk_erasures_leave_a_part_of_the_reserve(path):
+    """Retention and the next start need it."""
+    with opened(path) as journal:
+        fill(path.parent)
+        await add(journal, 0, 1_000)
+        assert (True, None) == (bool(journal.why_full()), await erasure.room_refusal(journal))
+        os.truncate(reserve_of(path), 500_000)
+        fill(path.parent)
+        assert "disk full" in (await erasure.room_refusal(journal)).reason
 
 
 @pytest.mark.parametrize("version", ["50c0d90-hazelcast", "b5032b9-embedded"])

@@ -157,12 +157,15 @@ async def test_an_erasure_of_version_5_reaches_the_other_id():
     [(10, 0), (2, 2), *(pytest.param(*case, marks=pytest.mark.slow) for case in [(200, 0), (15, 2)])],
 )
 async def test_journals_that_were_apart_converge(seeds, sealing):
-    """Three journals store, expire, erase and copy at random; some of them seal after each commit."""
+    """Three journals store, expire, erase and copy at random; some seal after each commit, and one packs erasures."""
     for seed in range(seeds):
         chance, journals, erased = random.Random(seed), [new_journal() for _ in range(3 - sealing)], set()
         journals += [SealingJournal(MemoryTables(), itertools.count(1_000 * n + 1).__next__) for n in range(sealing)]
         journals[-1].sizes = SegmentLimits(block_rows=1)
+        journals[1].sizes = SegmentLimits(unpacked_erasures=1, page_erasures=1)
+        journals[1].compactor.packer.allow(may_begin=True)
         for _ in range(25):
+            await journals[1].compactor.packer.pack()
             (journal, other), ms = chance.sample(journals, 2), chance.randrange(1, 13)
             message = (
                 Message(last_id(ms), f"text {ms % 4}", key=f"k{ms % 4}") if ms % 4 else Message(last_id(ms), str(ms))

@@ -1,0 +1,232 @@
+"""Packed erasures: immutable pages with the erasures of one origin each, and their index in memory.
+
+A page has 16 bytes for each id, and compresses everything else. The ids are not compressed, so that SQL can still list
+them: with the first page, `erasures` becomes a view of rows and pages.
+"""
+
+import bisect
+import itertools
+import operator
+import sqlite3
+import threading
+import zlib
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+import cramjam
+import msgspec
+
+from common.ids import time_ms
+from nodes.storage.db import checksums, schema
+from nodes.storage.db.connections import UnusableError
+from nodes.storage.db.sorted_bytes import SortedBytes, split
+from nodes.storage.db.tables import meta_number, raise_format, set_meta
+
+ID_BYTES, HASH_BYTES, NUMBER_BYTES = 16, 4, 4  # an index entry is an id or the hash of a key, then a page's number
+LOADED_PAGES = 100  # the fewest that the start sorts into the index at once
+
+
+class Tombstone(NamedTuple):
+    """What is kept of an erased message. For the last three attributes, see nodes.storage.write.erasures.Trace."""
+
+    id: str
+    topic: str = ""
+    key: str | None = None
+    made_ms: int = 0
+    fingerprint: str = ""
+
+
+class _Details(NamedTuple):
+    """The compressed part of a page.
+
+    Attributes:
+        new_ids: the number of distinct ids that no earlier page has.
+        steps: the difference between each sequence number and the one before.
+        delays_ms: the difference between the arrival of each key and the time in its id.
+    """
+
+    new_ids: int
+    steps: list[int]
+    topics: list[str]
+    keys: list[str | None]
+    delays_ms: list[int]
+    fingerprints: list[str]
+
+    def tombstone(self, place: int, message_id: str) -> Tombstone:
+        made_ms = time_ms(message_id) + self.delays_ms[place] if self.keys[place] else 0
+        return Tombstone(message_id, self.topics[place], self.keys[place], made_ms, self.fingerprints[place])
+
+
+_DETAILS = msgspec.msgpack.Decoder(_Details)
+
+
+class ErasureIndex:
+    """Finds packed erasures by id and by key. Any thread may use it; a damaged page raises UnusableError.
+
+    Methods that take a connection answer for its snapshot. The others cover the pages that `load` has seen.
+
+    Attributes:
+        pages, distinct_ids, size_bytes: the number of those pages, of their ids, and their size.
+        last_id: the highest of those ids. New ids are higher as a rule, so they need no look-up.
+    """
+
+    def __init__(self) -> None:
+        self._ids, self._keys = SortedBytes(ID_BYTES + NUMBER_BYTES), SortedBytes(HASH_BYTES + NUMBER_BYTES)
+        self._loading = threading.Lock()
+        self.pages = self.distinct_ids = self.size_bytes = 0
+        self.last_id = self._last_key = ""
+
+    def __contains__(self, message_id: str) -> bool:
+        try:
+            raw = _raw(message_id) if message_id <= self.last_id else b""
+        except ValueError:  # the Hazelcast map may have any key
+            return False
+        return len(raw) == ID_BYTES and bool(self._ids.suffixes(raw)) and _text(raw) == message_id
+
+    def __iter__(self) -> Iterator[str]:
+        return self._ids_from("", self.pages)
+
+    def load(self, connection: sqlite3.Connection) -> int:
+        """Index the new pages of a snapshot; returns the number of all its pages."""
+        if (count := meta_number(connection, schema.ERASURE_PAGES)) > self.pages:
+            with self._loading:
+                while self.pages < count:  # in growing steps, because each may copy the whole index
+                    self._index(connection, min(self.pages + max(LOADED_PAGES, self.pages // 4), count))
+        return count
+
+    def add(self, connection: sqlite3.Connection, origin: int, erasures: Sequence[tuple[int, Tombstone]]) -> None:
+        """Store a page with erasures by ascending sequence number.
+
+        The transaction must not use the index afterwards, which would load a page that may be rolled back.
+        """
+        if (number := self.load(connection) + 1) == 1:
+            for statement in schema.PACK_ERASURES:
+                connection.execute(statement)
+            checksums.replace_definitions(connection)
+            raise_format(connection, schema.PACKED_FORMAT)
+        sequences, tombstones = [sequence for sequence, _ in erasures], [tombstone for _, tombstone in erasures]
+        details = _Details(
+            new_ids=len({tombstone.id for tombstone in tombstones if tombstone.id not in self}),
+            steps=list(map(operator.sub, sequences, [0, *sequences])),
+            topics=[tombstone.topic for tombstone in tombstones],
+            keys=[tombstone.key for tombstone in tombstones],
+            delays_ms=[tombstone.made_ms - time_ms(tombstone.id) if tombstone.key else 0 for tombstone in tombstones],
+            fingerprints=[tombstone.fingerprint for tombstone in tombstones],
+        )
+        raw_ids = b"".join(_raw(tombstone.id) for tombstone in tombstones)
+        compressed = bytes(cramjam.zstd.compress(msgspec.msgpack.encode(details)))
+        row = (number, origin, sequences[0], sequences[-1], raw_ids, compressed)
+        connection.execute("INSERT INTO erasure_pages VALUES (?, ?, ?, ?, ?, ?, ?)", (*row, _crc(row)))
+        set_meta(connection, {schema.ERASURE_PAGES: str(number)})
+
+    def ids_from(self, connection: sqlite3.Connection, first: str) -> Iterator[str]:
+        """The distinct ids from an id on, or all for "", in ascending order."""
+        return self._ids_from(first, self.load(connection))
+
+    def with_ids(self, connection: sqlite3.Connection, message_ids: Iterable[str]) -> Iterator[Tombstone]:
+        """The tombstones of some ids, the oldest first."""
+        count, by_page = self.load(connection), defaultdict[int, list[str]](list)
+        for message_id in filter(self.last_id.__ge__, message_ids) if count else ():
+            for suffix in self._ids.suffixes(_raw(message_id)):
+                by_page[int.from_bytes(suffix)].append(message_id)
+        for number in sorted(filter(count.__ge__, by_page)):
+            raw_ids, details = _read(connection, number)
+            yield from (details.tombstone(_place(raw_ids, wanted), wanted) for wanted in by_page[number])
+
+    def with_keys(self, connection: sqlite3.Connection, keys: Collection[str]) -> Iterator[Tombstone]:
+        """The tombstones that have one of some keys."""
+        count = self.load(connection)
+        wanted = set(filter(self._last_key.__ge__, keys)) if self._last_key else set()
+        numbers = {int.from_bytes(suffix) for key in wanted for suffix in self._keys.suffixes(_hash(key))}
+        for number in sorted(filter(count.__ge__, numbers)):
+            raw_ids, details = _read(connection, number)
+            for place in itertools.compress(itertools.count(), map(wanted.__contains__, details.keys)):
+                yield details.tombstone(place, _text(raw_ids[place * ID_BYTES : (place + 1) * ID_BYTES]))
+
+    def _ids_from(self, first: str, count: int) -> Iterator[str]:
+        last_page = count.to_bytes(NUMBER_BYTES)
+        raw_ids = (entry[:ID_BYTES] for entry in self._ids.since(_raw(first)) if entry[ID_BYTES:] <= last_page)
+        return (_text(raw) for raw, _ in itertools.groupby(raw_ids))
+
+    def _index(self, connection: sqlite3.Connection, upto: int) -> None:
+        id_entries, key_entries, new_ids = list[bytes](), list[bytes](), 0
+        for number in range(self.pages + 1, upto + 1):
+            (raw_ids, details), suffix = _read(connection, number), number.to_bytes(NUMBER_BYTES)
+            keys = list(filter(None, details.keys))
+            id_entries += [raw + suffix for raw in split(raw_ids, ID_BYTES)]
+            key_entries += [_hash(key) + suffix for key in keys]
+            new_ids += details.new_ids
+            self._last_key = max([self._last_key, *keys])
+        query = "SELECT sum(length(ids) + length(details)) FROM erasure_pages WHERE number > ? AND number <= ?"
+        self.size_bytes += connection.execute(query, (self.pages, upto)).fetchone()[0]
+        self._ids.add(id_entries)
+        self._keys.add(key_entries)
+        self.last_id = max(self.last_id, _text(max(id_entries)[:ID_BYTES]))
+        self.distinct_ids += new_ids
+        self.pages = upto  # last, because other threads then skip the lock
+
+
+def of_origin(connection: sqlite3.Connection, origin: int, after: int, upto: int) -> Iterator[tuple[int, str]]:
+    """The sequence number and the id of each packed erasure in (after, upto], in order; `origin` as in the rows.
+
+    Pages may overlap, because the old record of a twin can become an erasure at any time.
+    """
+    if not meta_number(connection, schema.ERASURE_PAGES):
+        return
+    query = "SELECT lowest, number FROM erasure_pages WHERE origin = ? AND upto > ? AND lowest <= ? ORDER BY 1"
+    waiting: list[tuple[int, str]] = []
+    for lowest, number in connection.execute(query, (origin, after, upto)):
+        yield from waiting[: (due := bisect.bisect_left(waiting, (lowest, "")))]
+        raw_ids, details = _read(connection, number)
+        pairs = zip(itertools.accumulate(details.steps), split(raw_ids, ID_BYTES), strict=True)
+        wanted = [(sequence, _text(raw)) for sequence, raw in pairs if after < sequence <= upto]
+        waiting = sorted(waiting[due:] + wanted)
+    yield from waiting
+
+
+def check(connection: sqlite3.Connection) -> None:
+    """Raise UnusableError if a page is damaged or missing."""
+    check_count(connection)
+    for number in range(meta_number(connection, schema.ERASURE_PAGES)):
+        _read(connection, number + 1)
+
+
+def check_count(connection: sqlite3.Connection) -> None:
+    """Raise UnusableError unless the table `meta` has the number of pages."""
+    has_pages = schema.columns(connection, "erasure_pages")
+    count = connection.execute("SELECT max(number) FROM erasure_pages").fetchone()[0] if has_pages else 0
+    if count != meta_number(connection, schema.ERASURE_PAGES):
+        raise UnusableError("the list of pages of erasures is damaged")
+
+
+def _read(connection: sqlite3.Connection, number: int) -> tuple[bytes, _Details]:
+    row = connection.execute("SELECT * FROM erasure_pages WHERE number = ?", (number,)).fetchone()
+    if not row or _crc(row[:-1]) != row[-1]:
+        raise UnusableError("a page of erasures is damaged")
+    *_, raw_ids, details, _ = row
+    return raw_ids, _DETAILS.decode(cramjam.zstd.decompress(details))
+
+
+def _place(raw_ids: bytes, message_id: str) -> int:
+    start = raw_ids.index(raw := _raw(message_id))
+    while start % ID_BYTES:
+        start = raw_ids.index(raw, start + 1)
+    return start // ID_BYTES
+
+
+def _crc(row: Sequence[object]) -> int:
+    return zlib.crc32(msgspec.msgpack.encode(row))
+
+
+def _hash(key: str) -> bytes:
+    return zlib.crc32(key.encode()).to_bytes(HASH_BYTES)
+
+
+def _raw(message_id: str) -> bytes:
+    return bytes.fromhex(message_id.replace("-", ""))
+
+
+def _text(raw: bytes) -> str:
+    digits = raw.hex()
+    return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"

@@ -1,0 +1,93 @@
+"""Reads what a journal keeps of erased messages, from rows and pages alike, and moves rows into pages."""
+
+import heapq
+import itertools
+import sqlite3
+from collections.abc import Collection, Iterator
+
+from nodes.storage.db import erasure_pages
+from nodes.storage.db.erasure_pages import Tombstone
+from nodes.storage.db.schema import erasure_rows
+from nodes.storage.db.tables import IN_LIST, as_list, select_among
+from nodes.storage.log.snapshot import Log
+from nodes.storage.log.writer import LogWriter
+
+SAMPLED_PAGES = 8  # the origin of the next page is the most frequent one among the rows for so many pages
+
+_BYTES = """SELECT total(pgsize) FROM dbstat WHERE aggregate = TRUE AND ncell
+    AND name IN ('{}', 'erasures_by_id', 'erased_keys', 'erased_by_key', 'erased_topics')"""
+_ESTIMATED_BYTES = """SELECT (SELECT 110 * count(*) FROM {}) + (SELECT total(110 + 2 * length(key)) FROM erased_keys)
+    + (SELECT total(50 + length(topic)) FROM erased_topics)"""
+
+
+def find(log: Log, message_ids: Collection[str]) -> dict[str, Tombstone]:
+    """The tombstones of those ids that are erased. Each has the first topic and the first key that became known."""
+    announced = select_among(log.sql, f"SELECT id FROM {erasure_rows(log.sql)} WHERE id", message_ids)  # noqa: S608
+    topics = select_among(log.sql, "SELECT id, topic FROM erased_topics WHERE id", message_ids)
+    keyed = select_among(log.sql, "SELECT id, '', key, made_ms, fingerprint FROM erased_keys WHERE id", message_ids)
+    rows = itertools.starmap(Tombstone, [*keyed, *topics, *announced])
+    tombstones: dict[str, Tombstone] = {}
+    for later in itertools.chain(log.segments.erasures.with_ids(log.sql, message_ids), rows):
+        if (first := tombstones.setdefault(later.id, later)) is not later and (later.key or later.topic):
+            tombstones[later.id] = (first if first.key else later)._replace(topic=first.topic or later.topic)
+    return tombstones
+
+
+def traces(log: Log, keys: Collection[str]) -> list[tuple[str, int, str]]:
+    """The key, the time of its arrival and the fingerprint of each erased message that had one of some keys."""
+    if not keys:
+        return []
+    rows = select_among(log.sql, "SELECT key, made_ms, fingerprint FROM erased_keys WHERE key", keys)
+    packed = log.segments.erasures.with_keys(log.sql, keys)
+    return rows + [(str(tombstone.key), tombstone.made_ms, tombstone.fingerprint) for tombstone in packed]
+
+
+def announced(log: Log, after: str, limit: int) -> list[str]:
+    """The first ids above `after` that an erasure record names."""
+    query = f"SELECT DISTINCT id FROM {erasure_rows(log.sql)} WHERE id > ? ORDER BY id LIMIT ?"  # noqa: S608
+    packed = itertools.islice(filter(after.__lt__, log.segments.erasures.ids_from(log.sql, after)), limit)
+    return sorted({*packed, *(row[0] for row in log.sql.execute(query, (after, limit)))})[:limit]
+
+
+def between(log: Log, first: str, last: str) -> list[str]:
+    """The erased ids from one id to another, in ascending order."""
+    query = f"""SELECT id FROM {erasure_rows(log.sql)} WHERE id BETWEEN :first AND :last
+        UNION SELECT id FROM erased_keys WHERE id BETWEEN :first AND :last ORDER BY id"""  # noqa: S608
+    rows = (row[0] for row in log.sql.execute(query, {"first": first, "last": last}))
+    packed = itertools.takewhile(last.__ge__, log.segments.erasures.ids_from(log.sql, first))
+    return [message_id for message_id, _ in itertools.groupby(heapq.merge(packed, rows))]
+
+
+def of_origin(log: Log, origin: int, after: int, upto: int) -> Iterator[tuple[int, str]]:
+    """The sequence number and the id of each erasure of an origin in (after, upto], in that order."""
+    if not (known := log.sql.execute("SELECT number FROM incarnations WHERE incarnation = ?", (origin,)).fetchone()):
+        return iter(())
+    query = f"""SELECT sequence, id FROM {erasure_rows(log.sql)}
+        WHERE origin = ? AND sequence > ? AND sequence <= ? ORDER BY 1"""  # noqa: S608
+    bounds = (known[0], after, upto)
+    return iter(heapq.merge(erasure_pages.of_origin(log.sql, *bounds), log.sql.execute(query, bounds)))
+
+
+def pack(log: LogWriter, limit: int) -> list[Tombstone]:
+    """Move the oldest rows of one origin into a page, and return them. See `ErasureIndex.add` for the transaction."""
+    table = erasure_rows(log.sql)
+    query = f"""SELECT origin, sequence, id FROM {table} WHERE origin = (
+        SELECT origin FROM (SELECT origin FROM {table} ORDER BY 1 LIMIT ?) GROUP BY 1 ORDER BY count(*) DESC LIMIT 1
+    ) ORDER BY sequence LIMIT ?"""  # noqa: S608
+    rows = log.sql.execute(query, (SAMPLED_PAGES * limit, limit)).fetchall()
+    (origin, upto, _), tombstones = rows[-1], find(log, [message_id for *_, message_id in rows])
+    log.sql.execute(f"DELETE FROM {table} WHERE origin = ? AND sequence <= ?", (origin, upto))  # noqa: S608
+    for details in ("erased_keys", "erased_topics"):
+        log.sql.execute(f"DELETE FROM {details} WHERE id {IN_LIST}", (as_list(tombstones),))  # noqa: S608
+    erasures = [(sequence, tombstones[message_id]) for _, sequence, message_id in rows]
+    log.segments.erasures.add(log.sql, origin, erasures)
+    return [tombstone for _, tombstone in erasures]
+
+
+def size_bytes(log: Log) -> int:
+    """The space that erasures take in SQLite. It reads their rows, but not their pages."""
+    try:
+        (row_bytes,) = log.sql.execute(_BYTES.format(erasure_rows(log.sql))).fetchone()
+    except sqlite3.OperationalError:  # dbstat is an optional part of SQLite
+        (row_bytes,) = log.sql.execute(_ESTIMATED_BYTES.format(erasure_rows(log.sql))).fetchone()
+    return int(row_bytes) + log.segments.erasures.size_bytes
