@@ -15,6 +15,7 @@ ThreefoldError
 │       └── FailedError         the peer failed while it handled the request
 ├── StoreError                  the local store failed, or did not finish in time
 │   ├── ChangedError            a segment has changed under a background job (nodes.storage.log.writer)
+│   ├── DamagedError            one file or object is damaged or missing; the others can be used
 │   └── UnusableError           the file of a journal cannot be trusted any more (nodes.storage.db.connections)
 ├── DeliveryError               one attempt to deliver a notification failed
 ├── OverrunError                some work has used up its processor time, or is no longer wanted
@@ -114,6 +115,10 @@ class StoreError(ThreefoldError):
 
     Every operation of a store is idempotent, so the caller may repeat it.
     """
+
+
+class DamagedError(StoreError):
+    """Raised when one segment file or object is damaged or missing. A job can continue with the others."""
 
 
 class DeliveryError(ThreefoldError):

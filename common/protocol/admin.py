@@ -91,6 +91,7 @@ class ArchiveReport(Struct, frozen=True, kw_only=True):
         waiting, lag_s: the number of messages that it lacks, and the seconds since it had all messages and erasures.
         requests, received_bytes: what this process has asked of the bucket since its start.
         problem: why it cannot be used, or is behind; empty if all is well.
+        damaged_objects: how many of its objects the node has found damaged or missing.
     """
 
     messages: Count
@@ -101,6 +102,7 @@ class ArchiveReport(Struct, frozen=True, kw_only=True):
     requests: Count
     received_bytes: Count
     problem: Reason
+    damaged_objects: Count = 0
 
 
 class TopicReport(Struct, frozen=True, kw_only=True):

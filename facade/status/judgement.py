@@ -195,8 +195,14 @@ def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     for problem, archives in by_problem.items():
         waiting, lag_s = max((archive.waiting, archive.lag_s) for archive in archives.values())
         lacks = f"{waiting:,} messages" if waiting else "erasures"
-        lag = f"it is {duration(lag_s)} behind, and lacks {lacks}" if waiting or lag_s else "it has all messages"
-        yield f"the archive fails at {words(sorted(archives))}: {problem}; {lag}"
+        effects = [f"it is {duration(lag_s)} behind, and lacks {lacks}"] if waiting or lag_s else []
+        if damaged := max(archive.damaged_objects for archive in archives.values()):
+            effects.append(
+                f"reads of {damaged:,} damaged or missing object{'s' * (damaged > 1)} may fail, and erased text stays "
+                "in a damaged object until you put an intact copy back or it expires"
+            )
+        effect = "; ".join(effects) or "it has all messages"
+        yield f"the archive fails at {words(sorted(archives))}: {problem}; {effect}"
 
 
 def _size(size_bytes: float) -> str:

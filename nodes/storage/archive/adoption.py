@@ -10,6 +10,7 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.errors import DamagedError
 from nodes.storage.archive import slots
 from nodes.storage.archive.manifest import Slot
 from nodes.storage.archive.slots import PendingSlot
@@ -51,12 +52,14 @@ class _Joined(NamedTuple):
         matches: with its files.
         hidden: the rows of the object that it does not show.
         has_erased, has_unmatched: whether one of those is erased, and whether the node has a row in no file.
+        damage: why an overlapping object could not be searched for the same messages.
     """
 
     matches: list[_Match]
     hidden: set[int]
     has_erased: bool
     has_unmatched: bool
+    damage: DamagedError | None
 
 
 class Adoption:
@@ -68,6 +71,7 @@ class Adoption:
         self._added: list[tuple[Slot, Segment, list[Sums]]] = []
         self._matches: list[tuple[_Match, list[Sums]]] = []
         self._files: dict[str, Segment] = {}  # the files with a match, without the rows that objects take over
+        self._damage: DamagedError | None = None  # of an overlapping object, which may have some of the same messages
 
     def add(self, log: Log, slot: Slot, segment: Segment) -> bool:
         """Work out which rows of a new object are visible; False if some of its messages are not sealed here yet."""
@@ -83,6 +87,7 @@ class Adoption:
         for groups in reader.parts:  # one at a time, which bounds the memory
             if not (part := _join(log, reader, reader.rows_of(groups), files.values(), others)):
                 return False
+            self._damage = self._damage or part.damage
             matches += part.matches
             hidden |= part.hidden
             has_erased, has_unmatched = has_erased or part.has_erased, has_unmatched or part.has_unmatched
@@ -108,7 +113,14 @@ class Adoption:
         return True
 
     def apply(self, log: LogWriter) -> None:
-        """Switch, in a transaction; raises ChangedError if the sealer has changed one of the files meanwhile."""
+        """Switch, in a transaction; raises ChangedError if the sealer has changed one of the files meanwhile.
+
+        Beside a damaged object, it raises DamagedError unless the new objects show exactly what the old ones do.
+        """
+        if self._damage:
+            shown = total(hour for _, _, sums in self._added for hour in sums)
+            if shown != total(catalog.total_hours(log.sql, self._dropped)):
+                raise self._damage
         for match, sums in self._matches:
             log.require_unchanged([match.file])
             if len(match.own_rows) == match.file.messages:
@@ -149,11 +161,15 @@ def _join(
     hidden.update(row for match in matches for row in match.different)
     unmatched = sorted(set(rows) - matched - hidden)
     others = [other for other in others if other.messages and IdRange(*bounds).overlaps(other.first_id, other.last_id)]
+    damage = None
     if unmatched and others:  # the archive has a message twice if it changed after its upload
         unmatched_ids = theirs["id"].take(pc.subtract(pa.array(unmatched), rows.start)).to_pylist()
         overlapping = (other for other in others if within(other, unmatched_ids))
-        hidden |= rows_of([pair[0] for pair in log.find(overlapping, "id", unmatched_ids, log.stored_reader)])
-    return _Joined(matches, hidden, bool(erased), bool(unmatched))
+        try:
+            hidden |= rows_of([pair[0] for pair in log.find(overlapping, "id", unmatched_ids, log.stored_reader)])
+        except DamagedError as error:
+            damage = error
+    return _Joined(matches, hidden, bool(erased), bool(unmatched), damage)
 
 
 def _match(file: FileReader, archived: FileReader, theirs: pa.RecordBatch) -> _Match | None:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import itertools
+import math
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
@@ -13,7 +14,7 @@ import structlog
 
 from common import ids
 from common.batches import batched
-from common.errors import StoreError
+from common.errors import DamagedError, StoreError
 from common.protocol.admin import ArchiveReport
 from common.protocol.messages import REASON_CHARACTERS
 from nodes.storage.archive import checkpoints, copies, manifest, slots, uploads
@@ -24,6 +25,7 @@ from nodes.storage.archive.slots import PendingSlot
 from nodes.storage.archive.spool import Unarchived
 from nodes.storage.archive.uploader import Uploader
 from nodes.storage.journal import SqliteJournal
+from nodes.storage.log.snapshot import Log
 from nodes.storage.log.writer import ChangedError
 from nodes.storage.maintenance.merge_policy import FAN_IN
 from nodes.storage.segments import catalog
@@ -36,6 +38,7 @@ POLL_S = 3.0  # pause between two rounds without work; each costs two requests
 ERASURE_S = 0.25  # least pause between two looks for new erasures; they also end that pause
 COPY_S = 0.2  # seconds for each copy on the disk between two listings of them, while nothing changes
 CHECKPOINT_S = 600.0  # pause after a checkpoint could not be made
+RECHECK_S = 15.0  # pause after a damaged object was downloaded again, and was still damaged
 GRACE_S = 30.0  # for which a replaced object stays in the bucket: many rounds, so that nodes have its successor
 SETTLE_S = 3.0  # minimum age of records that move into the archive, so that the feeder of the map has read them
 BEHIND_S = (
@@ -125,7 +128,7 @@ class Archiver:
         self._unpublished_since_s: float | None = None
         self._unexplained: dict[int, int] = {}  # records that this node lacked when it followed their removals
         self._trimmed: tuple[object, float] = None, 0.0  # the objects at the last trim, and until when that holds
-        self._error = ""
+        self._error, self._recheck_at_s = "", -math.inf
         self._flushed_at: int | None = None  # the number of the last manifest in the first round of the last flush
 
     async def run(self) -> None:
@@ -186,9 +189,13 @@ class Archiver:
         sample = await self._sample()
         with contextlib.suppress(StoreError):  # the rounds report a failed bucket
             await self._journal.compactor.settle()  # unresolved messages cannot be uploaded
-        self._flushed_at = None
+        self._flushed_at, self._recheck_at_s = None, -math.inf
         while await self.step(flushed=sample.vector):
             pass
+        if damage := self._damage():  # all else is done, but the caller must not take that for everything
+            raise DamagedError(damage)
+        for name in self._journal.segments.damaged if self._is_uploader else ():
+            self._journal.segments.require_intact(name)
 
     async def step(self, *, flushed: Mapping[int, int] | None = None) -> bool:
         """Do one round of work; True if there may be more at once. Raises StoreError."""
@@ -216,14 +223,20 @@ class Archiver:
             requests=self._bucket.requests,
             received_bytes=self._bucket.received_bytes,
             problem=self._problem(lag_s)[:REASON_CHARACTERS],
+            damaged_objects=len(self._journal.segments.lost),
         )
+
+    def _damage(self) -> str:
+        """A sentence about one of the damaged objects; "" if none is known."""
+        lost = self._journal.segments.lost
+        return lost[min(lost)] if lost else ""
 
     def _unpublished_s(self) -> float:
         """For how long the journal has had erasures that the archive lacks."""
         return 0.0 if self._unpublished_since_s is None else self._clock() - self._unpublished_since_s
 
     def _problem(self, lag_s: float) -> str:
-        if problem := self._error or self._bucket.failure or self._journal.segments.lost:
+        if problem := self._error or self._bucket.failure or self._damage():
             return problem
         if self._clock() - self._covered_s > BEHIND_S:
             if self._unexplained:
@@ -257,18 +270,34 @@ class Archiver:
         self._erased = len(self._journal.erased)
         has_published = self._is_uploader and await self._uploader.publish()
         settled = self._settled() if flushed is None else flushed
-        is_in_step, failure = False, None
+        await self._recheck_lost()
+        # A flush adopts whatever has arrived, but uploads only up to its start, so that it ends under load.
+        is_in_step, failure = await self._follow(head, settled if flushed is None else None)
         try:
-            # A flush adopts whatever has arrived, but uploads only up to its start, so that it ends under load.
-            is_in_step = await self._follow(head, settled if flushed is None else None)
             await self._trim(is_flush=flushed is not None)
         except StoreError as error:  # uploads go on if only the trim failed
-            failure = error
+            failure = failure or error
         if self._is_uploader and is_in_step and await self._do_next_job(settled, is_flush=flushed is not None):
             return True
         if failure:
             raise failure
         return has_published and flushed is None
+
+    async def _recheck_lost(self) -> None:
+        """Forget the damage of objects that are no longer listed, or that were put back. They are tried in turn."""
+        journal, segments = self._journal, self._journal.segments
+
+        def unneeded(log: Log) -> set[str]:
+            return {name for name in slots.unlisted(log.sql, segments.lost) if not catalog.find(log.sql, name)}
+
+        if segments.lost:
+            segments.clear_damage(await journal.in_background(unneeded))
+        if self._clock() >= self._recheck_at_s:
+            try:
+                for name in itertools.islice(segments.lost, copies.AT_ONCE):
+                    await journal.request(partial(copies.download, journal, self._bucket, name))
+            except DamagedError:
+                self._recheck_at_s = self._clock() + RECHECK_S
 
     async def _trim(self, *, is_flush: bool) -> None:
         """Trim the copies if they exceed the limit, or if objects have changed; otherwise only from time to time."""
@@ -289,9 +318,15 @@ class Archiver:
         if self._role.is_upgraded():
             rewrite = partial(self._uploader.rewrite, flushed_at=self._flushed_at if is_flush else None)
             jobs += [rewrite, partial(self._uploader.merge, eager=is_flush), self._uploader.add_index]
+        failure = None
         for _ in jobs:
-            if await jobs[next(self._turns) % len(jobs)]():
-                return True
+            try:
+                if await jobs[next(self._turns) % len(jobs)]():
+                    return True
+            except DamagedError as error:
+                failure = error
+        if failure:
+            raise failure
         return False
 
     async def _upload(self, settled: Mapping[int, int], *, is_flush: bool) -> bool:
@@ -368,12 +403,16 @@ class Archiver:
             head = new.head
         return head
 
-    async def _follow(self, head: Head, settled: Mapping[int, int] | None) -> bool:
-        """Make the catalog agree with the manifests as far as this node's records allow; True if it does.
+    async def _follow(self, head: Head, settled: Mapping[int, int] | None) -> tuple[bool, StoreError | None]:
+        """Make the catalog agree with the manifests as far as this node's records allow.
 
         Uploads are adopted only up to the vector `settled`, if one is given.
+
+        Returns: whether they agree except for the slots that damage holds up, and the first error.
         """
-        journal, is_in_step, failure = self._journal, True, None
+        journal, is_in_step = self._journal, True
+        failure: StoreError | None = None
+        self._uploader.held_up = []
         changes, vector = await journal.in_background(lambda log: (slots.pending(log), log.vector))
         if covers(vector, head.removals) or not any(change.listed for change in changes):
             self._behind_since_s = None
@@ -386,13 +425,14 @@ class Archiver:
                     has_all and journal.sealing and (not replaces or await self._may_drop(replaces[0], head, vector))
                 )
                 is_in_step &= is_due and await self._adopt(group)
-            except StoreError as error:  # another group may replace the object that this one could not read
+            except DamagedError as error:
+                self._uploader.held_up += group
+                failure = failure or error
+            except StoreError as error:
                 is_in_step, failure = False, failure or error
         if changes:
             await journal.compactor.sweep()
-        if failure:
-            raise failure
-        return is_in_step
+        return is_in_step, failure
 
     async def _may_drop(self, name: str, head: Head, vector: Mapping[int, int]) -> bool:
         """False while this node waits for the erasures or cut-offs for which an object may have been replaced.

@@ -96,11 +96,19 @@ class Bucket:
             return self._download(name, timeout_s)
 
     def get_ranges(self, name: str, ranges: Sequence[tuple[int, int]]) -> list[bytes] | None:
-        """Some [start, end) parts of an object, fetched ten at a time; None if it does not exist."""
+        """Some [start, end) parts of an object, fetched ten at a time; None if it does not exist.
+
+        The parts of a truncated object may be short or empty.
+        """
         starts, ends = zip(*ranges, strict=True)
         with self._translating_errors(), self._ignoring_missing_object():
             store = self._store(_ClientOptions(SHORT_S / ATTEMPTS), requests=len(ranges))
-            parts = [bytes(part) for part in store.get_ranges(name, starts=starts, ends=ends, coalesce=0)]
+            try:
+                parts = [bytes(part) for part in store.get_ranges(name, starts=starts, ends=ends, coalesce=0)]
+            except BaseError as error:
+                if not (self._folder or _status(error) == "416") or store.head(name)["size"] >= max(ends):
+                    raise
+                parts = [b""] * len(ranges)  # the bucket works, so reads of other objects must go on
             self._count(received_bytes=sum(map(len, parts)))
             return parts
         return None

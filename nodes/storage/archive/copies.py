@@ -10,7 +10,7 @@ from typing import TypeVar
 
 import structlog
 
-from common.errors import StoreError
+from common.errors import DamagedError
 from nodes.storage.archive import checkpoints, manifest, slots
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest
@@ -58,7 +58,9 @@ async def read(journal: SqliteJournal, bucket: Bucket, objects: Sequence[Segment
             if catalog.is_intact(name, data := journal.segments.folder.read(name)):
                 return data
             journal.segments.report(name, "its checksum is wrong")
-        return manifest.download(bucket, name)
+        if sentence := journal.segments.lost.get(name):
+            raise DamagedError(sentence)
+        return download(journal, bucket, name)
 
     fetched: Fetched = {}
     for start in range(0, len(objects), AT_ONCE):
@@ -68,6 +70,16 @@ async def read(journal: SqliteJournal, bucket: Bucket, objects: Sequence[Segment
         ):
             fetched[segment.name, (0, segment.size_bytes)] = data
     return fetched
+
+
+def download(journal: SqliteJournal, bucket: Bucket, name: str) -> bytes:
+    """A verified object. It blocks, notes the result in `Segments.lost`, and raises StoreError."""
+    try:
+        data = manifest.download(bucket, name)
+    except DamagedError as error:
+        raise journal.segments.report_lost(name, str(error)) from error
+    journal.segments.clear_damage([name])
+    return data
 
 
 async def keep(journal: SqliteJournal, fetched: Fetched) -> None:
@@ -88,7 +100,7 @@ async def trim(journal: SqliteJournal, bucket: Bucket, limit_bytes: int) -> None
     Only topics that take more than their share lose copies, so a flood does not push out those of a small topic.
 
     Raises:
-        StoreError: the bucket cannot be used, or has a damaged object.
+        StoreError: the bucket cannot be used, or has a damaged object. In that case the other copies are trimmed.
     """
     segments = journal.segments
 
@@ -112,18 +124,29 @@ async def trim(journal: SqliteJournal, bucket: Bucket, limit_bytes: int) -> None
         if used[segment.topic] > share and used.total() > limit_bytes:
             surplus.append(segment)
             used[segment.topic] -= segment.size_bytes
+    await _delete(journal, bucket, surplus)
+    # A new node has no copies. With the newest one it can show some messages without the bucket.
+    if newest and newest not in copies and used.total() + newest.size_bytes <= limit_bytes:
+        await keep(journal, await read(journal, bucket, [newest]))
+        segments.history_bytes += newest.size_bytes
+
+
+async def _delete(journal: SqliteJournal, bucket: Bucket, surplus: Sequence[Segment]) -> None:
+    """Delete the copies whose objects the bucket has; raises DamagedError at the end if one had to stay."""
+    segments, failure = journal.segments, None
     for start in range(0, len(surplus), AT_ONCE):
         some = surplus[start : start + AT_ONCE]
         for segment, size in zip(
             some, await all_of(journal, (partial(bucket.size, one.name) for one in some)), strict=True
         ):
-            if size == segment.size_bytes or await _put_back(journal, bucket, segment.name):
-                await journal.in_thread(partial(segments.folder.remove, segment.name))
-                segments.history_bytes -= segment.size_bytes
-    # A new node has no copies. With the newest one it can show some messages without the bucket.
-    if newest and newest not in copies and used.total() + newest.size_bytes <= limit_bytes:
-        await keep(journal, await read(journal, bucket, [newest]))
-        segments.history_bytes += newest.size_bytes
+            try:
+                if size == segment.size_bytes or await _put_back(journal, bucket, segment.name):
+                    await journal.in_thread(partial(segments.folder.remove, segment.name))
+                    segments.history_bytes -= segment.size_bytes
+            except DamagedError as error:
+                failure = error
+    if failure:
+        raise failure
 
 
 def _fair_share(sizes: Collection[int], limit_bytes: int) -> float:
@@ -146,6 +169,6 @@ async def _put_back(journal: SqliteJournal, bucket: Bucket, name: str) -> bool:
         raise journal.segments.report(name, "its checksum is wrong")
     is_created = await journal.request(partial(bucket.create, name, data))
     if not is_created and await journal.request(partial(bucket.size, name)) != len(data):  # another node may be faster
-        raise StoreError(f"{bucket.url}/{name} is damaged: delete it, and a node that has a copy puts it back")
+        raise DamagedError(f"{bucket.url}/{name} is damaged: delete it, and a node that has a copy puts it back")
     logger.warning("an object was missing from the archive, and was uploaded again", name=name)
     return True

@@ -10,7 +10,7 @@ from typing import NamedTuple
 import msgspec
 
 from common.cluster.ids import are_of_different_families
-from common.errors import StoreError
+from common.errors import DamagedError, StoreError
 from common.protocol.replication import Record
 from nodes.storage.archive.bucket import LONG_S, Bucket
 from nodes.storage.segments.catalog import HISTORY, STORED_FIELDS, Segment, Span, hash_of, is_intact, suffix_of
@@ -189,7 +189,7 @@ def download(bucket: Bucket, name: str, has_content: Callable[[str, bytes], bool
     """A whole object, by default a segment; raises StoreError if it is missing or `has_content` finds it damaged."""
     data = bucket.get(name, timeout_s=LONG_S)
     if data is None or not has_content(name, data):
-        raise StoreError(f"{bucket.url}/{name} is {'missing' if data is None else 'damaged'}")
+        raise DamagedError(f"{bucket.url}/{name} is {'missing' if data is None else 'damaged'}")
     return data
 
 

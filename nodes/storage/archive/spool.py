@@ -9,7 +9,7 @@ import copy
 import gzip
 import itertools
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple, Self
 
 import msgspec
@@ -18,13 +18,14 @@ from common.protocol.replication import Record
 from nodes.storage.archive.bucket import LONG_S, Bucket
 from nodes.storage.archive.manifest import SPOOL
 from nodes.storage.archive.manifest import download as download_object
+from nodes.storage.log import tombstones
 from nodes.storage.log.snapshot import Log
 from nodes.storage.maintenance import backlog
 from nodes.storage.maintenance.merge_policy import FAN_IN
 from nodes.storage.segments import catalog
-from nodes.storage.segments.catalog import Tier
+from nodes.storage.segments.catalog import Segment, Tier
 from nodes.storage.values import ABOVE_ALL, Cutoff, SegmentLimits
-from nodes.storage.write import aliases
+from nodes.storage.write import aliases, retention
 
 QUIET_SHARE = 1 / 4  # of a full segment; limit on all quiet topics together, because each upload writes them again
 
@@ -72,12 +73,21 @@ class Unarchived(NamedTuple):
         return {topic for topic in self.total if self.sealed.get(topic, 0) < enough} - self.quiet
 
 
-def collect(log: Log, vector: Mapping[int, int], is_spooled: Callable[[str], bool], present: Spooled) -> Spooled:
+def collect(
+    log: Log,
+    vector: Mapping[int, int],
+    is_spooled: Callable[[str], bool],
+    present: Spooled,
+    damaged: Collection[str] = (),
+) -> Spooled:
     """The messages up to a vector that are unsealed, or in a file of a topic for which `is_spooled` is true.
 
-    A message of the `present` spool also stays if this journal holds it under a record beyond the vector.
+    A message of the `present` spool also stays if this journal holds it under a record beyond the vector, or may
+    hold it in one of the files that `damaged` names.
     """
-    files = (file for file in catalog.in_tier(log.sql, Tier.FILE) if is_spooled(file.topic))
+    files = (
+        file for file in catalog.in_tier(log.sql, Tier.FILE) if is_spooled(file.topic) and file.name not in damaged
+    )
     messages = [stored for stored in log.rows() if stored.record.sequence <= vector.get(stored.origin, 0)]
     for segment in itertools.chain(catalog.in_tier(log.sql, Tier.BLOCK), files):
         spans = catalog.spans(log.sql, segment.name)
@@ -86,10 +96,23 @@ def collect(log: Log, vector: Mapping[int, int], is_spooled: Callable[[str], boo
             if reader.segment.messages and (rows := reader.covered(Cutoff(origin, vector[origin], ABOVE_ALL))):
                 messages += reader.stored(rows)
     records = {(one.origin, one.record.sequence): one.record for one in messages} | _held_later(log, vector, present)
+    for file in catalog.find_all(log.sql, damaged):
+        records = _within(log, file, present) | records
     spooled = Spooled()
     for (origin, _), record in sorted(records.items()):
         spooled.setdefault(origin, []).append(record)
     return spooled
+
+
+def _within(log: Log, file: Segment, spooled: Spooled) -> dict[tuple[int, int], Record]:
+    """By origin and sequence, the records within the bounds of a file that are neither erased nor expired."""
+    erased = set(tombstones.between(log, file.first_id, file.last_id))
+    return {
+        (origin, record.sequence): record
+        for origin, records in spooled.items()
+        for record in retention.surviving(log.sql, origin, records)
+        if record.topic == file.topic and file.first_id <= record.id <= file.last_id and record.id not in erased
+    }
 
 
 def _held_later(log: Log, vector: Mapping[int, int], spooled: Spooled) -> dict[tuple[int, int], Record]:

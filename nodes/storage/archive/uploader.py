@@ -16,6 +16,7 @@ import structlog
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from common.errors import DamagedError
 from nodes.storage.archive import copies, manifest, slots, spool, uploads
 from nodes.storage.archive.bucket import PAGE_NAMES, Bucket
 from nodes.storage.archive.manifest import (
@@ -38,12 +39,14 @@ from nodes.storage.maintenance.merge_policy import Merge
 from nodes.storage.maintenance.pace import URGENT_REST, LargeMergePace, Pace, RewritePace
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment, Tier
+from nodes.storage.values import IdRange
 from nodes.storage.write import aliases
 
 logger = structlog.get_logger()
 
 LIST_S = 3_600.0  # interval for listing the bucket, which finds the orphans of failed uploads
 PAGE_S = 15.0  # pause after each full page of that listing
+REPAIR_S = 30.0  # for which uploads wait for the repair of a damaged file, before they leave it out
 REMOVED = 1_000  # limit on the expired objects that one manifest removes
 AT_ONCE = 4  # limit on the objects that are put or deleted at a time, so that reads and erasures get their turn
 
@@ -59,6 +62,7 @@ class Uploader:
     Attributes:
         head: of the last manifest that the archiver has read between two jobs, or that was created here since.
         lock: is held while `head` may change.
+        held_up: the slots in which damage keeps the catalog from matching. Jobs leave their messages alone.
     """
 
     def __init__(self, journal: SqliteJournal, bucket: Bucket, grace_s: float, clock: Callable[[], float]) -> None:
@@ -71,11 +75,13 @@ class Uploader:
         self._listing: Iterator[list[str]] | None = None
         self._examined: dict[str, tuple[int, int]] = {}  # segments in which `rewrite` has found nothing to remove
         self._examined_spool: object = None  # its name, and the removals that it is known to lack
-        self._planner = MergePlanner(journal, Tier.OBJECT)
+        self._planner = MergePlanner(journal, Tier.OBJECT, self._may_merge)
         self._unindexed = UnindexedSegments(journal, Tier.OBJECT)
         self._large_pace = LargeMergePace(journal.last_arrival, clock)
         self._unlisted: set[str] = set()  # objects of failed jobs, and of the listing, that may be orphans
         self._sent_twins: dict[str, str] = {}
+        self._damaged_since_s: dict[str, float] = {}  # by the name of a local file
+        self.held_up: list[slots.PendingSlot] = []
         self.head, self.lock = Head(), asyncio.Lock()
 
     def replaced(self, names: Iterable[str]) -> None:
@@ -103,7 +109,7 @@ class Uploader:
             quiet: the topics whose messages go into the spool.
         """
         journal, limits, head = self._journal, self._journal.sizes, self.head
-        spooled = await self._read_spool()
+        left_out, spooled = self._unrepaired(), await self._read_spool()
         with journal.segments.pinned():  # the readers outlive their snapshot
             choose = partial(
                 uploads.oldest,
@@ -113,17 +119,16 @@ class Uploader:
                 quiet=quiet,
                 spooled=spooled,
                 only_full=only_full,
+                left_out=left_out,
+                unadopted=[change.slot for change in self.held_up],
             )
             if not (upload := await journal.in_background(choose)):
                 return False
-            for reader in upload.readers:  # damage must not be copied under a new checksum
-                await journal.in_thread(partial(journal.segments.verify, reader.segment.name))
-                journal.segments.require_intact(reader.segment.name)
             added = await self._put(uploads.encode_upload(upload, head.number + 1, limits, self._rest))
         await self._commit(
             added,
             vector=upload.vector,
-            until_ms=max(times(upload.vector), head.until_ms),
+            until_ms=head.until_ms if left_out else max(times(upload.vector), head.until_ms),
             uploaded_ms=head.uploaded_ms if quiet else times(settled),  # so quiet topics become overdue
             spool=await self._put_spool(upload.spool),
         )
@@ -154,6 +159,7 @@ class Uploader:
 
         def find(log: Log) -> tuple[list[Segment], list[Slot]]:
             due = catalog.wasteful(log.sql, [Tier.OBJECT], 0 if is_purge else WASTE)
+            due = [segment for segment in due if not self._is_held_up(segment)]
             expired = [segment for segment in due[:REMOVED] if uploads.has_expired(log, segment)]
             if flushed_at is not None:
                 due = [
@@ -170,7 +176,7 @@ class Uploader:
         self._examined = {
             segment.name: self._examined[segment.name] for segment in due if segment.name in self._examined
         }
-        for segment in due:
+        for segment in filter(self._is_replaceable, due):
             if segment.urgent and flushed_at is None and self._rewrite_pace.must_wait(self._clock()):
                 continue
             if self._examined.get(segment.name) != (segment.messages, erased):
@@ -190,7 +196,7 @@ class Uploader:
 
     async def add_index(self) -> bool:
         """Rewrite an object of an earlier version, which gives it a search index; False if none is left."""
-        if segment := await self._unindexed.next():
+        if (segment := await self._unindexed.next()) and self._is_replaceable(segment):
             return await self._replace(merge_policy.rewrite_of(segment, self._journal.sizes), only_wasteful=False)
         return False
 
@@ -207,7 +213,12 @@ class Uploader:
                 self._unlisted = set()
             if orphans:
                 return True
-        due = [name for name, since_s in self._garbage.items() if self._clock() - since_s >= self._grace_s]
+        in_use = {change.listed.name for change in self.held_up if change.listed}  # their successors may be damaged
+        due = [
+            name
+            for name, since_s in self._garbage.items()
+            if self._clock() - since_s >= self._grace_s and name not in in_use
+        ]
         for start in range(0, len(due), AT_ONCE):
             some = due[start : start + AT_ONCE]
             await copies.all_of(journal, [partial(self._bucket.delete, name) for name in some])
@@ -215,14 +226,37 @@ class Uploader:
                 del self._garbage[name]
         return False
 
+    def _may_merge(self, segment: Segment) -> bool:
+        """The result of a merge could span a slot that is held up, and would then be held up with it."""
+        topics = {other.topic for change in self.held_up for other in change.segments}
+        return segment.topic not in topics and self._is_replaceable(segment)
+
+    def _is_replaceable(self, segment: Segment) -> bool:
+        return not (self._journal.segments.is_damaged(segment.name) or self._is_held_up(segment))
+
+    def _is_held_up(self, segment: Segment) -> bool:
+        """True if a change to an object would be followed in one transaction with a slot that is held up."""
+        others = (other for change in self.held_up for other in change.segments if other.topic == segment.topic)
+        return any(
+            IdRange(other.first_id, other.last_id).overlaps(segment.first_id, segment.last_id) for other in others
+        )
+
+    def _unrepaired(self) -> set[str]:
+        """The local files that have been damaged for REPAIR_S."""
+        now_s = self._clock()
+        self._damaged_since_s = {
+            name: self._damaged_since_s.get(name, now_s) for name in self._journal.segments.damaged
+        }
+        return {name for name, since_s in self._damaged_since_s.items() if now_s - since_s >= REPAIR_S}
+
     async def _rewrite_spool(self, erased: int) -> bool:
         """Take the erased messages out of the spool, and the expired ones each EXPIRED_S; False if it has none."""
         head, state = self.head, (self.head.spool, erased, self._clock() // EXPIRED_S)
         if not head.spool or state == self._examined_spool:
             return False
-        spooled = await self._read_spool()
+        damaged, spooled = self._journal.segments.damaged, await self._read_spool()
         data = await self._journal.in_background(
-            lambda log: spool.encode(spool.collect(log, head.vector, lambda _topic: True, spooled))
+            lambda log: spool.encode(spool.collect(log, head.vector, lambda _topic: True, spooled, damaged))
         )
         if spool.has_content(head.spool, data):
             self._examined_spool = state
@@ -231,11 +265,11 @@ class Uploader:
         return True
 
     async def _read_spool(self) -> spool.Spooled:
-        """The records of the present spool; none if the journal has no aliases, because only those need them."""
+        """The records of the present spool; none without aliases and damaged files, because only those need them."""
         if not (name := self.head.spool):
             return {}
-        has_aliases = await self._journal.in_background(aliases.exist)
-        return await self._journal.request(partial(spool.read_if_intact, self._bucket, name)) if has_aliases else {}
+        is_needed = bool(self._journal.segments.damaged) or await self._journal.in_background(aliases.exist)
+        return await self._journal.request(partial(spool.read_if_intact, self._bucket, name)) if is_needed else {}
 
     async def _put_spool(self, data: bytes) -> str | UnsetType:
         """Store a spool and read it back, unless it is empty or the present one; returns `Head.spool`."""
@@ -262,7 +296,10 @@ class Uploader:
         """Replace objects by new ones without their removed messages; False if that is pointless for a single one."""
         journal, old = self._journal, merge.sources
         await journal.require_checked_catalog()
-        fetched = await copies.read(journal, self._bucket, old)
+        try:
+            fetched = await copies.read(journal, self._bucket, old)
+        except DamagedError:
+            return True  # the damage is noted, so the next round takes other objects
         readers = await journal.in_background(lambda log: [uploads.without_removed(log, one) for one in old], fetched)
         if only_wasteful and len(old) == 1 and not readers[0].segment.mask:
             return False

@@ -52,24 +52,28 @@ def oldest(
     *,
     spooled: spool.Spooled,
     only_full: bool,
+    left_out: Collection[str] = (),
+    unadopted: Sequence[Slot] = (),
 ) -> UploadPlan | None:
     """The oldest messages beyond the archive's vector; at most about FAN_IN segments. None if no object is due.
 
     It includes older records that this node has outside the objects: spooled ones, and those of changed messages.
 
     Args:
-        log: the uploader's journal, which has adopted all objects.
+        log: the uploader's journal, which has adopted all objects but the `unadopted` ones.
         head: of the archive.
         settled: the confirmed records.
         limits: the size of a segment.
         quiet: the topics that go into the spool. The plan ends before the first unsealed message of the others.
         spooled: records of the present spool; see `spool.collect`.
         only_full: wait for more if there are no more yet, and the objects would not fill half a segment.
+        left_out: the names of damaged files. Once repaired, they are older records outside the objects.
+        unadopted: objects whose messages are still in local files, and must not be uploaded again.
     """
     files = [
         (file, catalog.spans(log.sql, file.name))
         for file in catalog.in_tier(log.sql, Tier.FILE)
-        if file.messages and file.topic not in quiet
+        if file.messages and file.topic not in quiet and file.name not in left_out
     ]
     first_unsealed = unsealed.first_sequences(log.narrowed(lambda topic: topic not in quiet), head.vector)
     ceiling = {origin: min(upto, first_unsealed.get(origin, upto + 1) - 1) for origin, upto in settled.items()}
@@ -77,20 +81,28 @@ def oldest(
     most_rows = FAN_IN * min(
         limits.segment_rows, limits.segment_bytes * totals.messages // max(totals.content_bytes, 1)
     )
+    archived = [
+        Cutoff(span.origin, span.upto, slot.segment.last_id, slot.segment.topic)
+        for slot in unadopted
+        if slot.segment
+        for span in slot.spans
+    ]
     vector, end = head.vector, merged(head.vector, ceiling)
-    while not (readers := _up_to(log, files, vector := _advanced(vector, ceiling, files, max(most_rows, 1)))):
+    while not (readers := _up_to(log, files, archived, vector := _advanced(vector, ceiling, files, max(most_rows, 1)))):
         if vector == end:  # before that, the records were removed
             return None
     sources = [reader.segment for reader in readers]
     rows, size = sum(one.messages for one in sources), sum(one.share(one.content_bytes) for one in sources)
     if only_full and vector == end and 2 * rows < limits.segment_rows and 2 * size < limits.segment_bytes:
         return None
-    spooled = spool.collect(log, vector, quiet.__contains__, spooled) if quiet or head.spool else {}
+    spooled = spool.collect(log, vector, quiet.__contains__, spooled, left_out) if quiet or head.spool else {}
     return UploadPlan(readers, vector, spool.encode(spooled))
 
 
-def _up_to(log: Log, files: Iterable[tuple[Segment, list[Span]]], vector: Mapping[int, int]) -> list[Reader]:
-    """Readers that show the messages of some files up to a vector."""
+def _up_to(
+    log: Log, files: Iterable[tuple[Segment, list[Span]]], archived: Sequence[Cutoff], vector: Mapping[int, int]
+) -> list[Reader]:
+    """Readers that show the messages of some files up to a vector, except those that `archived` covers."""
     readers = []
     for file, spans in files:
         if any(span.after < vector.get(span.origin, 0) for span in spans) and not log.pending.has_expired(file):
@@ -101,6 +113,8 @@ def _up_to(log: Log, files: Iterable[tuple[Segment, list[Span]]], vector: Mappin
                     for row in reader.covered(Cutoff(origin, vector.get(origin, 0), ABOVE_ALL)):
                         visible[row] = 1
                 reader = reader.showing(file.showing(visible))
+            if rows := [row for cutoff in archived if cutoff.topic == file.topic for row in reader.covered(cutoff)]:
+                reader = reader.showing(reader.segment.hiding(rows))
             readers += [reader] if reader.segment.messages else []
     return readers
 

@@ -38,10 +38,6 @@ class Folder:
         """True if a file exists."""
         return (self.path / name).exists()
 
-    def source(self, name: str) -> str | bytes:
-        """Where Arrow reads a file from: its path, or in tests its content."""
-        return f"{self.path}/{name}"
-
     def read(self, name: str) -> bytes:
         """The content of a file."""
         return (self.path / name).read_bytes()

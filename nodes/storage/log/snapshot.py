@@ -15,6 +15,7 @@ from functools import cached_property
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypeVar
 
+from common.errors import DamagedError
 from common.protocol.content import Message
 from common.protocol.replication import Record
 from common.topics import includes
@@ -136,8 +137,24 @@ class Log:
         return rows | dict(zip(places, decoded(places.values()), strict=True))
 
     def places(self, message_ids: Collection[str]) -> dict[str, Place]:
-        """The places of those messages that are in blocks or segments."""
-        return dict(self.find(self.containing(message_ids, self.tiers), "id", message_ids, self.reader))
+        """The places of those messages that are in blocks or segments.
+
+        A message has one place, so a damaged segment matters only if an id within its bounds is found nowhere else.
+        """
+        probe, damaged = Probe(message_ids), list[tuple[Segment, DamagedError]]()
+
+        def find_in(segment: Segment) -> list[tuple[str, Place]]:
+            try:
+                return _places_in(self.reader(segment), "id", probe)
+            except DamagedError as error:
+                damaged.append((segment, error))
+                return []
+
+        places = dict(itertools.chain.from_iterable(together(find_in, self.containing(message_ids, self.tiers))))
+        for segment, error in damaged:
+            if within(segment, sorted(set(message_ids) - places.keys())):
+                raise error
+        return places
 
     def unknown(self, message_ids: Collection[str]) -> set[str]:
         """Those ids whose messages are neither stored nor merged into others."""
@@ -171,12 +188,8 @@ class Log:
     ) -> list[tuple[str, Place]]:
         """Look up values of the column "id" or "key" in some segments, with the readers that `open_` returns."""
         probe = Probe(values)
-
-        def find_in(segment: Segment) -> list[tuple[str, Place]]:
-            reader = open_(segment)
-            return [(value, Place(reader, row)) for value, row in reader.find(column, probe)]
-
-        return list(itertools.chain.from_iterable(together(find_in, segments)))
+        by_segment = together(lambda segment: _places_in(open_(segment), column, probe), segments)
+        return list(itertools.chain.from_iterable(by_segment))
 
     # Ordered reads
 
@@ -398,3 +411,7 @@ def together(work: Callable[[Segment], T], segments: Iterable[Segment]) -> list[
     if first:
         raise first
     return results
+
+
+def _places_in(reader: Reader, column: str, probe: Probe) -> list[tuple[str, Place]]:
+    return [(value, Place(reader, row)) for value, row in reader.find(column, probe)]

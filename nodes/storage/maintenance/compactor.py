@@ -8,7 +8,7 @@ from functools import partial
 
 import structlog
 
-from common.errors import StoreError
+from common.errors import DamagedError, StoreError
 from nodes.storage.log.writer import ChangedError
 from nodes.storage.maintenance import merge_policy, patrol, settling
 from nodes.storage.maintenance.indexing import Preloader, UnindexedSegments
@@ -171,10 +171,11 @@ class Compactor:
         """Rewrite what has erased rows, or more than a share of expired ones.
 
         In the background, it leaves erased rows for later while more are arriving, or while a compaction would have to
-        wait for each rewrite.
+        wait for each rewrite. If one fails, its error is raised after the others are done.
         """
         self._has_held_back = self._has_held_back and not is_background
         await self._sealer.seal_wasteful_blocks(waste)
+        failure = None
         for segment in await self._drop_empty(waste):
             if is_background and segment.urgent:
                 waits = self._rewrite_pace.must_wait(asyncio.get_running_loop().time(), is_busy=self._compacting > 0)
@@ -182,8 +183,13 @@ class Compactor:
                     self._has_held_back = True
                     continue
                 await self._settle_what_is_readable()  # the last rewrite has kept that waiting
-            await self._rewrite([segment.name])
+            try:
+                await self._rewrite([segment.name])
+            except StoreError as error:
+                failure = error
             await self.sweep()
+        if failure:
+            raise failure
 
     async def merge(self, *, eager: bool = False) -> bool:
         """Do one merge, or one part of a large one; False if none is worth it. See `merge_policy`.
@@ -194,7 +200,7 @@ class Compactor:
         try:
             async with self.lock:
                 has_merged = await self._merge_next(eager=eager, allows_large=not is_held_back)
-        except ChangedError:  # the sealer has just finished one of the sources
+        except (ChangedError, DamagedError):  # the sealer has just finished a source, or the next plan leaves one out
             has_merged = True
         if not has_merged:
             await asyncio.sleep(HELD_BACK_S if is_held_back else 0)

@@ -178,6 +178,7 @@ def _lost(log: Log, old: Segment, origin: int, records: list[Record]) -> list[Re
     bounds = (log.number(origin), records[0].sequence, records[-1].sequence)
     aliased = {row[0] for row in log.sql.execute(query, bounds)}
     intact = (segment for segment in log.containing(ids, SEALED) if segment.name not in log.segments.damaged)
+    intact = (segment for segment in intact if segment.topic == old.topic or segment.name not in log.segments.lost)
     known = {message_id for message_id, _ in log.find(intact, "id", ids, log.stored_reader)}
     known.update(set(unsealed.ids_between(log, first, last)) - pending.unresolved_among(log.sql, ids))
     known.update(tombstones.between(log, first, last), aliases.merged_between(log, first, last))

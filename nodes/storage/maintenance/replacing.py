@@ -3,7 +3,6 @@
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from functools import partial
 from typing import TYPE_CHECKING, Self
 
 from common.errors import StoreError
@@ -35,7 +34,7 @@ class Replacement:
 
     @classmethod
     async def prepare(cls, journal: JobHost, sealer: Sealer, rest: Callable[[], None], merge: Merge) -> Self:
-        """Verify and open the sources; `rest` is called between the steps of encoding."""
+        """Open the sources; `rest` is called between the steps of encoding."""
         await journal.require_checked_catalog()
         if not (sources := [segment for segment in merge.sources if segment.messages]):
             return cls(journal, merge.sources, iter(()))
@@ -43,8 +42,6 @@ class Replacement:
         from nodes.storage.maintenance import rewriting  # noqa: PLC0415
         from nodes.storage.segments import ordering  # noqa: PLC0415
 
-        for segment in sources:  # damage must not be copied under a new checksum
-            await journal.in_thread(partial(journal.segments.verify, segment.name))
         readers, limits = await journal.in_background(lambda log: list(map(log.file_reader, sources))), journal.sizes
         if merge.is_large:
             return cls(journal, merge.sources, rewriting.encode_large(readers, limits, rest))

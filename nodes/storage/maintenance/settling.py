@@ -51,7 +51,7 @@ async def resolve(journal: JobHost) -> None:
     after, failure = "", ""
     while entries := await journal.in_background(partial(_unresolved, after=after)):
         findings = await journal.in_background(partial(reconciling.look_up, entries=entries))
-        if findings.entries:
+        if findings.entries or findings.copies:
             await journal.in_transaction(partial(reconciling.apply, cache=journal.cache, findings=findings))
         after, failure = entries[-1].id, failure or findings.failure
     if failure:
@@ -95,7 +95,7 @@ async def index_next_claims(journal: JobHost) -> bool:
     segments, since_ms = await journal.in_background(without_claims)
     if expired := [segment for segment in segments if segment.last_key_ms < since_ms][: 10 * EXPIRED]:
         await journal.in_transaction(skip)
-    elif segments:
+    elif segments := [segment for segment in segments if not journal.segments.is_damaged(segment.name)]:
         await index_claims(journal, min(segments, key=journal.segments.is_remote))
     return bool(segments)
 

@@ -52,6 +52,8 @@ class Footer(msgspec.Struct, omit_defaults=True):
         starts: the first row of each row group, and finally the number of rows.
         first_ids, last_ids, row_bytes: the bounds and the average uncompressed row size of each row group.
         parts, offsets: only in a large file. The second is the result of `footers.row_group_offsets`.
+        checksums, has_index: the result of `chunks.checksums_of`, and whether an index precedes the footer. Files of
+            0.3.0 and earlier have neither entry.
     """
 
     fields: list[str]
@@ -64,6 +66,8 @@ class Footer(msgspec.Struct, omit_defaults=True):
     version: int
     parts: list[FilePart] = []
     offsets: list[int] = []
+    checksums: bytes = b""
+    has_index: bool = False
 
 
 def records_of(lists: Mapping[str, Sequence[Any]]) -> pa.RecordBatch:

@@ -2,16 +2,18 @@
 
 A large file is read part by part: metadata and orders are those of a part. So a read costs about what it
 does in a normal file, which is one part.
+
+No byte is decoded unless a checksum covers it: the catalog has that of the footer, and the footer those of the column
+chunks. Arrow gets only the copy in memory that was verified, never the file.
 """
 
 import bisect
-import contextlib
 import heapq
 import itertools
 import mmap
 import zlib
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property, partial
 from typing import Any, NamedTuple
 
@@ -20,13 +22,22 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from common.errors import StoreError
-from nodes.storage.segments import columns, footers
-from nodes.storage.segments.catalog import Segment, Span
+from common.errors import DamagedError, StoreError
+from nodes.storage.segments import chunks, columns, footers
+from nodes.storage.segments.catalog import Segment, Span, is_intact
 from nodes.storage.segments.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.index.parts import PartIndex, parts_of
 from nodes.storage.segments.reader import Probe, Reader
-from nodes.storage.segments.remote import FAILED, ByteRange, Fetch, Fetched, NotFetchedError
+from nodes.storage.segments.remote import (
+    CHECKSUMS,
+    DAMAGED,
+    FAILED,
+    ByteRange,
+    Fetch,
+    Fetched,
+    NotFetchedError,
+    in_runs,
+)
 from nodes.storage.segments.store import Segments
 from nodes.storage.segments.sums import Sums, sums_of
 from nodes.storage.values import OPTIONAL_COLUMNS, RECORD_COLUMNS, Cutoff, Stored
@@ -178,7 +189,10 @@ class FileReader(Reader):
     @cached_property
     def indexes(self) -> Sequence[PartIndex]:
         """Reads only the directory of the index."""
-        return parts_of(self._segments, self.segment, self._read_index)
+        indexes = parts_of(self._segments, self.segment, self._read_end)
+        if not indexes and self.footer.has_index:
+            raise self._segments.report(self.segment.name, "the end of its index is damaged")
+        return indexes
 
     # Reading rows
 
@@ -244,8 +258,8 @@ class FileReader(Reader):
     def column(self, name: str, groups: Sequence[int] | None = None) -> pa.Array:
         """A column of some row groups, by default of all, with hidden rows."""
         groups = range(len(self.footer.first_ids)) if groups is None else groups
-        chunks = self._read(groups, [name]).column(0)
-        return chunks.chunk(0) if chunks.num_chunks == 1 else chunks.combine_chunks()
+        arrays = self._read(groups, [name]).column(0)
+        return arrays.chunk(0) if arrays.num_chunks == 1 else arrays.combine_chunks()
 
     def texts(self, group: int) -> pa.Array:
         """The texts of a row group. They are cached, because the matches among them are decoded next."""
@@ -284,6 +298,8 @@ class FileReader(Reader):
             return
         leaves, groups = self._metadata.leaves, range(len(self.footer.first_ids)) if groups is None else groups
         names = [name for name in (leaves if names is None else names) if name in leaves]
+        if groups and not self.footer.parts:  # a read-ahead must not download many large objects at once
+            self._checksums(names, min(groups))
         self._contents(self._chunks(groups, names), names, min(groups, default=None))
 
     def require_parts(self, rows: range) -> None:
@@ -333,8 +349,9 @@ class FileReader(Reader):
     @cached_property
     def _metadata(self) -> _Metadata:
         def load() -> tuple[_Metadata, int]:
-            with self._open(self._footer_parts, ()) as file:
-                data = columns.footer_bytes(file)
+            end = self.segment.size_bytes
+            length = int.from_bytes(self._read_end(end - 8, end - 4, FOOTER_SHARE), "little") + 8
+            data = self._read_end(end - length, end, FOOTER_SHARE) if length <= end else b""
             if zlib.crc32(data) != self.segment.footer_crc:
                 raise self._segments.report(self.segment.name, "the checksum of its footer is wrong")
             footer, leaves = _FOOTER.decode(footers.description(data)), dict[str, list[int]]()
@@ -456,60 +473,79 @@ class FileReader(Reader):
         _, footer, leaves = self._metadata
         dictionaries = [leaves[name][0] for name in names if name in footer.dictionaries]
         numbers = [number for name in names for number in leaves[name]]
-        tables = []
-        with self._open(lambda: self._chunks(groups, names), names, min(groups)) as file:
+        file, tables = pa.BufferReader(pa.py_buffer(self._verified(groups, names))), []
+        try:
             for part, some in itertools.groupby(groups, self.part_of):
                 parquet, within = pq.ParquetReader(), [group - part.start for group in some]
-                parquet.open(
-                    file, metadata=self._parquet(part), read_dictionary=dictionaries, page_checksum_verification=True
-                )
+                parquet.open(file, metadata=self._parquet(part), read_dictionary=dictionaries)
                 tables.append(parquet.read_row_groups(within, column_indices=numbers, use_threads=False))
-        table = tables[0] if len(tables) == 1 else pa.concat_tables(tables)
-        if len(table) != sum(footer.starts[group + 1] - footer.starts[group] for group in groups):
-            raise self._segments.report(self.segment.name, "a page header is damaged")  # it has no checksum
-        return table
-
-    @contextlib.contextmanager
-    def _open(
-        self, needed: Callable[[], Sequence[ByteRange]], names: Sequence[str], group: int | None = None
-    ) -> Iterator[pa.NativeFile]:
-        try:
-            with self._file(lambda: self._contents(needed(), names, group)) as file:
-                yield file
         except (OSError, pa.ArrowException) as error:
             raise self._segments.report(self.segment.name, error) from error
+        return tables[0] if len(tables) == 1 else pa.concat_tables(tables)
 
-    def _file(self, needed: Callable[[], dict[ByteRange, bytes]]) -> pa.NativeFile:
-        """The file on the disk, or else one in memory that has at least the needed parts of the bucket's object."""
-        try:
-            source = self._segments.folder.source(self.segment.name)
-            return pa.BufferReader(source) if isinstance(source, bytes) else pa.OSFile(str(source))
-        except FileNotFoundError:
-            if not self.segment.is_archived:
-                raise
-        if whole := self._part((0, self.segment.size_bytes)):
-            return pa.BufferReader(whole)
-        contents = needed()
-        sparse = mmap.mmap(-1, self.segment.size_bytes, mmap.MAP_PRIVATE)  # only written pages take memory
-        for (start, end), data in contents.items():
-            sparse[start:end] = data
-        return pa.BufferReader(pa.py_buffer(sparse))
+    def _verified(self, groups: Sequence[int], names: Sequence[str]) -> memoryview:
+        """An image of the file in memory, in which some columns of some row groups are present and intact."""
+        size, checksums, needed = (
+            self.segment.size_bytes,
+            self._checksums(names, min(groups)),
+            self._chunks(groups, names),
+        )
+        contents = self._from_disk((run[0][0], run[-1][1]) for run in in_runs(needed))
+        contents = contents or self._contents(needed, names, min(groups))
+        if whole := contents.get((0, size)):
+            image = memoryview(whole)
+        else:
+            image = memoryview(mmap.mmap(-1, size, mmap.MAP_PRIVATE))  # only written pages take memory
+            for (start, _), data in contents.items():
+                image[start : start + len(data)] = data
+        if not all(chunks.is_intact(checksums, number, image[start:end]) for (start, end), number in needed.items()):
+            raise self._segments.report(self.segment.name, "the checksum of a column is wrong")
+        return image
 
-    def _chunks(self, groups: Sequence[int], names: Sequence[str]) -> list[ByteRange]:
-        numbers, chunks = [number for name in names for number in self._metadata.leaves[name]], list[ByteRange]()
+    def _checksums(self, names: Sequence[str], group: int) -> bytes:
+        """The checksums of all chunks. If the footer lacks them, they are computed once from the verified file."""
+        if self.footer.checksums:
+            return self.footer.checksums
+        segments, name, whole = self._segments, self.segment.name, (0, self.segment.size_bytes)
+
+        def download() -> Fetched:  # a read keeps what it has fetched, so this does not return the object
+            checksums = chunks.checksums_of(segments.fetch(self.segment, [whole])[name, whole])
+            segments.checksums.put(name, checksums, len(checksums) + OBJECT_BYTES)
+            return {(name, CHECKSUMS): checksums}
+
+        def load() -> tuple[bytes, int]:
+            if (data := self._part(whole) or self._from_disk([whole]).get(whole)) is None:
+                raise self._miss(Fetch((name, CHECKSUMS), download), names, group)
+            if not is_intact(name, data):
+                raise segments.report(name, "its checksum is wrong")
+            checksums = chunks.checksums_of(data)
+            return checksums, len(checksums) + OBJECT_BYTES
+
+        return self._fetched.get((name, CHECKSUMS)) or segments.checksums.get(name, load)
+
+    def _chunks(self, groups: Sequence[int], names: Sequence[str]) -> dict[ByteRange, int]:
+        """Where some columns of some row groups are, each with its number among the chunks of the file."""
+        leaves, numbers = [leaf for name in names for leaf in self._metadata.leaves[name]], dict[ByteRange, int]()
         for part, some in itertools.groupby(groups, self.part_of):
-            metadata = self._parquet(part)
-            chunks += (_chunk_of(metadata, group - part.start, number) for group in some for number in numbers)
-        return chunks
+            parquet = self._parquet(part)
+            for group in some:
+                metadata, first = parquet.row_group(group - part.start), group * parquet.num_columns
+                numbers |= {chunks.range_of(metadata, leaf): first + leaf for leaf in leaves}
+        return numbers
 
-    def _read_index(self, start: int, end: int) -> bytes:
-        """Some bytes of the index or the footer. It is called for each segment of a search, so it avoids Arrow."""
+    def _from_disk(self, parts: Iterable[ByteRange]) -> dict[ByteRange, bytes]:
+        """Some parts of the file, not verified; none if it is only in the bucket."""
         try:
-            return self._segments.folder.read_at(self.segment.name, start, end)
+            return {part: self._segments.folder.read_at(self.segment.name, *part) for part in parts}
         except OSError as error:
-            if not (isinstance(error, FileNotFoundError) and self.segment.is_archived):
-                raise self._segments.report(self.segment.name, error) from error
-        (((first, _), data),) = self._contents([self._tail(start, INDEX_SHARE)], ()).items()
+            if isinstance(error, FileNotFoundError) and self.segment.is_archived:
+                return {}
+            raise self._segments.report(self.segment.name, error) from error
+
+    def _read_end(self, start: int, end: int, least_share: float = INDEX_SHARE) -> bytes:
+        """Some bytes of the index or the footer, which the caller verifies."""
+        contents = self._from_disk([(start, end)]) or self._contents([self._tail(start, least_share)], ())
+        (((first, _), data),) = contents.items()
         return data[start - first : end - first]
 
     def _tail(self, start: int, least_share: float) -> ByteRange:
@@ -520,27 +556,25 @@ class FileReader(Reader):
         wanted = (tail for share, tail in tails.items() if share >= least_share)
         return next(itertools.chain(filter(self._part, tails.values()), wanted))
 
-    def _footer_parts(self) -> list[ByteRange]:
-        size = self.segment.size_bytes
-        tail = self._tail(size, FOOTER_SHARE)
-        (data,) = self._contents([tail], ()).values()
-        start = max(size - 8 - int.from_bytes(data[-8:-4], "little"), 0)
-        return [tail] if start >= tail[0] else [(start, tail[0]), tail]
-
     def _contents(
-        self, parts: Sequence[ByteRange], names: Sequence[str], group: int | None = None
+        self, parts: Collection[ByteRange], names: Sequence[str], group: int | None = None
     ) -> dict[ByteRange, bytes]:
         """Some parts of the object, or the whole of it; raises NotFetchedError if one is missing."""
         if whole := self._part((0, self.segment.size_bytes)):
             return {(0, len(whole)): whole}
         present = {part: data for part in parts if (data := self._part(part)) is not None}
         if missing := tuple(part for part in parts if part not in present):
-            if (reason := self._fetched.get((self.segment.name, FAILED))) is not None:
-                raise StoreError(reason.decode())
-            self._segments.require_remote()
             fetch = Fetch((self.segment.name, missing), partial(self._segments.fetch, self.segment, missing))
-            raise NotFetchedError(self.segment.name, names, [fetch], group)
+            raise self._miss(fetch, names, group)
         return present
+
+    def _miss(self, fetch: Fetch, names: Sequence[str], group: int | None) -> NotFetchedError:
+        """The error that asks for a fetch; raises StoreError if the bucket or this object has failed."""
+        for key, error in ((DAMAGED, DamagedError), (FAILED, StoreError)):
+            if (reason := self._fetched.get((self.segment.name, key))) is not None:
+                raise error(reason.decode())
+        self._segments.require_remote()
+        return NotFetchedError(self.segment.name, names, [fetch], group)
 
     def _part(self, part: ByteRange) -> bytes | None:
         return self._fetched.get((self.segment.name, part)) or self._segments.cached(self.segment.name, part)
@@ -564,9 +598,3 @@ def _parse(footer: bytes) -> tuple[pq.ParquetReader, int]:
     parquet = pq.ParquetReader()
     parquet.open(pa.BufferReader(b"PAR1" + footer))
     return parquet, CHUNK_METADATA_BYTES * parquet.metadata.num_columns * (parquet.metadata.num_row_groups + 1)
-
-
-def _chunk_of(metadata: pq.FileMetaData, group: int, column: int) -> ByteRange:
-    chunk = metadata.row_group(group).column(column)
-    start = chunk.dictionary_page_offset if chunk.has_dictionary_page else chunk.data_page_offset
-    return start, start + chunk.total_compressed_size

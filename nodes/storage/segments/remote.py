@@ -5,10 +5,10 @@ when the parts are there.
 """
 
 import asyncio
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Any, NamedTuple, Protocol
 
-from common.errors import StoreError
+from common.errors import DamagedError, StoreError
 
 GAP_BYTES = 8_192  # parts with less between them are fetched in one request
 HELD_BYTES = 256_000_000  # limit on what one read keeps of the bucket
@@ -17,6 +17,8 @@ ENOUGH_BYTES = 32_000_000  # a page in the order of records ends early instead o
 ByteRange = tuple[int, int]  # the [start, end) of some bytes in a file
 Fetched = dict[tuple[str, ByteRange], bytes]  # by the name of the object, and the part
 FAILED: ByteRange = (0, 0)  # under which a read keeps the reason why an object could not be fetched
+DAMAGED: ByteRange = (1, 1)  # the same if the bucket works, but the object is damaged or missing
+CHECKSUMS: ByteRange = (2, 2)  # under which it keeps the checksums of an object whose footer has none
 
 
 class Fetch(NamedTuple):
@@ -83,7 +85,7 @@ class Downloads:
             try:
                 await asyncio.shield(self._begun[fetch.key])  # other reads may wait for it, too
             except StoreError as error:
-                self.fetched[fetch.key[0], FAILED] = str(error).encode()
+                self.fetched[fetch.key[0], DAMAGED if isinstance(error, DamagedError) else FAILED] = str(error).encode()
         for done in self._begun.values():
             if done.done() and not done.cancelled() and not done.exception():
                 self.fetched.update(done.result())
@@ -116,14 +118,20 @@ class Remote(Protocol):
         """Parts of an object; None if it does not exist."""
 
 
-def fetch(remote: Remote, name: str, parts: Sequence[ByteRange]) -> dict[ByteRange, bytes] | None:
-    """Fetch parts of an object in few requests; None if it does not exist. Raises StoreError."""
+def in_runs(parts: Iterable[ByteRange]) -> list[list[ByteRange]]:
+    """Parts of a file in ascending order, grouped so that each group is worth one read."""
     runs: list[list[ByteRange]] = []
     for part in sorted(parts):
         if runs and part[0] - runs[-1][-1][1] <= GAP_BYTES:
             runs[-1].append(part)
         else:
             runs.append([part])
+    return runs
+
+
+def fetch(remote: Remote, name: str, parts: Sequence[ByteRange]) -> dict[ByteRange, bytes] | None:
+    """Fetch parts of an object in few requests; None if it does not exist. Raises StoreError."""
+    runs = in_runs(parts)
     if (fetched := remote.get_ranges(name, [(run[0][0], run[-1][1]) for run in runs])) is None:
         return None
     return {

@@ -3,14 +3,13 @@
 import contextlib
 import errno
 import threading
-import time
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
 from typing import Any, TypeVar, cast
 
 import structlog
 
-from common.errors import StoreError
+from common.errors import DamagedError, StoreError
 from nodes.storage.db.erasure_pages import ErasureIndex
 from nodes.storage.db.folder import Folder
 from nodes.storage.db.reserve import Reserve
@@ -26,10 +25,10 @@ FOOTER_BYTES = 40_000_000  # about 10 million messages
 DECODED_BYTES = 32_000_000  # a whole segment: a read by position may need all of its row groups for each page
 HASH_BYTES = 48_000_000  # 12 million ids and keys
 INDEX_BYTES = 40_000_000  # the shapes and small cubes of about 20 million messages
+CHECKSUM_BYTES = 16_000_000  # for files of earlier versions with about a billion messages
 FETCHED_BYTES = 64_000_000  # of objects and column chunks from the bucket
 SMALL_BYTES = 262_144  # a smaller object is fetched whole, which takes no longer than a round trip
 PART_BYTES = 300  # memory for one of them, besides its content
-LOST_S = 60.0  # how long the status reports an unreadable object in the bucket
 
 _SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # these say nothing about the file
 
@@ -73,6 +72,12 @@ class Cache:
         with self._lock:
             self._free_bytes += self._values.pop(key, (None, 0))[1]
 
+    def discard_if(self, is_unwanted: Callable[[Any], bool]) -> None:
+        """Remove the values whose keys meet a condition."""
+        with self._lock:
+            for key in list(filter(is_unwanted, self._values)):
+                self._free_bytes += self._values.pop(key)[1]
+
 
 class Segments:
     """The segment files of a journal.
@@ -86,6 +91,7 @@ class Segments:
         erasures: the index of packed erasures.
         reserve: the space with which `write` succeeds on a full disk.
         damaged: why each missing or damaged local segment cannot be read, by name. The dict is replaced, never changed.
+        lost: the same for objects in the bucket, as sentences; the one that has failed last comes last.
         changed: for files and for objects, where their catalog has changed.
         last_id: no id in a block or a segment is higher; "" if there are none. Reads use their snapshot's instead.
         unfinished: the names of the segments into which the sealer is moving messages.
@@ -99,12 +105,12 @@ class Segments:
         self.changed = {tier: ChangedRanges() for tier in SEALED}
         self.erasures = ErasureIndex()
         self.reserve = Reserve(None)
-        self._lost = "", "", 0.0  # the name of an unreadable object, the reason, and until when that is reported
+        self.lost: dict[str, str] = {}
         self.damaged: dict[str, str] = {}
         self.last_id, self.history_bytes = "", 0
         self._fetched = Cache(FETCHED_BYTES)
         self.footers, self.decoded, self.hashes = Cache(FOOTER_BYTES), Cache(DECODED_BYTES), Cache(HASH_BYTES)
-        self.indexes = Cache(INDEX_BYTES)
+        self.indexes, self.checksums = Cache(INDEX_BYTES), Cache(CHECKSUM_BYTES)
         self._pins: set[object] = set()
         self._suspects: set[str] = set()  # files that may not be listed
         self._garbage: dict[str, set[object]] = {}  # the pins that may still need each unlisted file
@@ -176,14 +182,21 @@ class Segments:
     def report(self, name: str, cause: Exception | str) -> StoreError:
         """Note that a file cannot be read, and return the error for its reader."""
         reason = "it is missing" if isinstance(cause, FileNotFoundError) else str(cause).strip()
-        is_shortage = isinstance(cause, MemoryError) or getattr(cause, "errno", 0) in _SHORTAGES
-        if name.startswith(HISTORY) and not is_shortage:
+        sentence = f"the segment {self.folder.path / name} cannot be read: {reason}"
+        if isinstance(cause, MemoryError) or getattr(cause, "errno", 0) in _SHORTAGES:
+            return StoreError(sentence)
+        self.indexes.discard(name)  # the damage may have hidden its index
+        if name.startswith(HISTORY):
             return self._report_archived(name, reason)
         with self._lock:
-            if name not in self.damaged and not is_shortage:
+            if name not in self.damaged:
                 logger.error("a segment is damaged", path=str(self.folder.path / name), reason=reason)
                 self.damaged = self.damaged | {name: reason}
-        return StoreError(f"the segment {self.folder.path / name} cannot be read: {reason}")
+        return DamagedError(sentence)
+
+    def is_damaged(self, name: str) -> bool:
+        """True if a file or an object is known to be damaged or missing."""
+        return name in self.damaged or name in self.lost
 
     def require_intact(self, name: str) -> None:
         """Raise StoreError if a file is known to be damaged."""
@@ -194,16 +207,18 @@ class Segments:
         """Note that files were repaired or are no longer needed."""
         with self._lock:
             self.damaged = {name: reason for name, reason in self.damaged.items() if name not in names}
-            if self._lost[0] in names:
-                self._lost = "", "", 0.0
+            self.lost = {name: reason for name, reason in self.lost.items() if name not in names}
 
     # Archived segments
 
-    @property
-    def lost(self) -> str:
-        """Why an archived segment could not be read although the bucket answered, for LOST_S after that; else ""."""
-        _, reason, until_s = self._lost
-        return reason if time.monotonic() < until_s else ""
+    def report_lost(self, name: str, sentence: str) -> DamagedError:
+        """Note that the bucket's object is damaged or missing, and return the error for its reader."""
+        with self._lock:
+            if name not in self.lost:
+                logger.error("an archived segment cannot be read", name=name, reason=sentence, is_copy=False)
+            self.lost = {other: reason for other, reason in self.lost.items() if other != name} | {name: sentence}
+        self._fetched.discard_if(lambda key: key[0] == name)
+        return DamagedError(sentence)
 
     def copies(self) -> dict[str, int]:
         """The size of each copy on the disk, by name; raises OSError."""
@@ -234,11 +249,15 @@ class Segments:
         if segment.size_bytes <= SMALL_BYTES:
             received = fetch(remote, name, [whole])
         elif whole in parts:
+            if sentence := self.lost.get(name):  # the archiver notices when it is back
+                raise DamagedError(sentence)
             received = {whole: data} if (data := remote.get(name)) is not None else None
         else:
             received = fetch(remote, name, parts)
         if not received:
             raise self.report(name, "it is missing")
+        if any(len(content) != end - start for (start, end), content in received.items()):
+            raise self.report(name, "it has the wrong size")
         if whole in received and not is_intact(name, received[whole]):
             raise self.report(name, "its checksum is wrong")
         for part, content in received.items():
@@ -247,11 +266,10 @@ class Segments:
 
     def _report_archived(self, name: str, reason: str) -> StoreError:
         """Drop a damaged copy, so that the next read uses the bucket. Without a copy, the object itself is damaged."""
-        logger.error("an archived segment cannot be read", name=name, reason=reason, is_copy=self.folder.has(name))
         sentence = f"the archived segment {name} cannot be read: {reason}"
-        if self.folder.has(name):
-            with contextlib.suppress(OSError):
-                self.folder.remove(name)
-        else:
-            self._fetched, self._lost = Cache(FETCHED_BYTES), (name, sentence, time.monotonic() + LOST_S)
-        return StoreError(sentence)
+        if not self.folder.has(name):
+            return self.report_lost(name, sentence)
+        logger.error("an archived segment cannot be read", name=name, reason=reason, is_copy=True)
+        with contextlib.suppress(OSError):
+            self.folder.remove(name)
+        return DamagedError(sentence)

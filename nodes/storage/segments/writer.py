@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from common.protocol.content import Message
-from nodes.storage.segments import columns, fields, footers
+from nodes.storage.segments import chunks, columns, fields, footers
 from nodes.storage.segments.batch import Batch, shown_names
 from nodes.storage.segments.catalog import Segment, Span, name_of
 from nodes.storage.segments.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, UNCHANGED, FilePart, Footer
@@ -214,10 +214,11 @@ class FileWriter:
         self._parquet.add_key_value_metadata({FOOTER_KEY: msgspec.json.encode(footer)})
         self._parquet.close()
         end = columns.footer_bytes(pa.BufferReader(self._sink.getvalue()))
+        footer.checksums, footer.has_index = chunks.checksums_of(self._sink.getvalue()), self._is_indexed
         self._sink.seek(-len(end), io.SEEK_END)
         if len(self._parts) > 1:
             footer.parts, footer.offsets = self._parts, footers.row_group_offsets(end)
-            end = footers.with_description(end, msgspec.json.encode(footer))
+        end = footers.with_description(end, msgspec.json.encode(footer))
         if self._is_indexed:  # the footer has no offset that the index would move
             self._sink.writelines(layout.serialised(self._indexes))
         self._sink.write(end)

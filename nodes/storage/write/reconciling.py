@@ -32,7 +32,7 @@ class Findings(NamedTuple):
 
     Attributes:
         entries: those that all segments have answered for.
-        copies: the sealed messages with their ids and keys.
+        copies: the sealed messages with their ids and keys, and the readable copies of all other erased entries.
         failure: why a segment could not be read; "" if all could.
     """
 
@@ -77,6 +77,7 @@ def look_up(log: Log, entries: Sequence[Unresolved]) -> Findings:
         if entry.key not in blocked["key"] and blocked["id"].isdisjoint([entry.id, *ids_by_key[entry.key]])
     ]
     answered_ids, answered_keys = {entry.id for entry in answered}, {entry.key for entry in answered} - {None}
+    answered_ids.update(entry.id for entry in entries if entry.is_erased)  # their text leaves the readable segments now
     wanted_copies = [
         copy
         for copy in copies.values()

@@ -59,8 +59,6 @@ class MemoryFolder:
             raise FileNotFoundError(name)
         return self.files[name]
 
-    source = read
-
     def read_at(self, name, start, end):
         return self.read(name)[start:end]
 

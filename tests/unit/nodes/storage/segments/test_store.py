@@ -1,6 +1,5 @@
 """A missing or damaged segment is reported, never shortens an answer, and can be rebuilt."""
 
-import random
 import shutil
 
 import pytest
@@ -47,22 +46,6 @@ async def test_a_missing_segment_fails_only_what_needs_it(path):
         lost.write_bytes(data)
         await journal.check()
         assert messages(51) == await everything(journal)
-
-
-@pytest.mark.parametrize("flips", [10, pytest.param(60, marks=pytest.mark.slow)])
-async def test_a_flipped_bit_never_changes_an_answer(path, flips):
-    """A read is right or fails, and the check finds the damage in any case."""
-    await fill(path)
-    data = (file := files(path)[0]).read_bytes()
-    for bit in random.Random(flips).sample(range(8 * len(data)), flips):
-        file.write_bytes((int.from_bytes(data) ^ 1 << bit).to_bytes(len(data)))
-        with sealing(path) as journal:
-            try:
-                assert range_of(ALL[:20]) == await journal.load(ORIGIN, 0, 20)
-                await journal.repairs.verify()
-            except StoreError:
-                assert not journal.broken.is_set()
-            assert [file.name] == list(journal.segments.damaged)
 
 
 async def test_segments_are_rebuilt_from_a_peer_with_other_files(path, tmp_path):

@@ -1,0 +1,155 @@
+"""A damaged object or file holds up no other, and the warning lasts as long as the damage."""
+
+import contextlib
+
+import pyarrow.parquet as pq
+import pytest
+
+from common.errors import StoreError
+from common.protocol.admin import Report
+from common.protocol.messages import State
+from facade.status.judgement import archive_warnings
+from nodes.storage.archive.uploader import REPAIR_S
+from nodes.storage.segments import file_reader, store
+from tests.support.nodes.journals import ORIGIN, commit_own, range_of
+from tests.unit.nodes.storage.archive.nodes import archived_ids, objects
+from tests.unit.nodes.storage.archive.test_archiver import ENTRIES, IDS, archived, filled, restored
+from tests.unit.nodes.storage.archive.test_topics import TwoNodes, spooled_text
+from tests.unit.nodes.storage.segments.journals import LARGE, erase, everything, files, messages
+from tests.unit.nodes.storage.segments.test_damage import damage, earlier_format
+
+FAULTS = {
+    "unused column": lambda file: damage(file, "time"),
+    "ids": lambda file: damage(file, "id"),
+    "truncated": lambda file: file.write_bytes(file.read_bytes()[:100]),
+    "missing": lambda file: file.unlink(),
+}
+
+
+@pytest.fixture(autouse=True)
+def _read_by_range(monkeypatch):
+    """Tiny objects are fetched as those of the usual size are."""
+    monkeypatch.setattr(store, "SMALL_BYTES", 0)
+    monkeypatch.setattr(file_reader, "TAIL_BYTES", 8)
+    monkeypatch.setattr(file_reader, "TAIL_SHARES", (1 / 50, 1 / 6, 1 / 2, 0.9, 1))
+
+
+async def work(one):
+    """Do all that can be done, and let the waiting periods pass."""
+    for _ in range(3):
+        with contextlib.suppress(StoreError):
+            await one.archiver.flush()
+        one.now_s += REPAIR_S
+
+
+def ids_outside(tmp_path, damaged):
+    """The ids in all objects but one."""
+    intact = (file for file in objects(tmp_path) if file != damaged)
+    return sorted(value for file in intact for value in pq.ParquetFile(file).read(["id"])["id"].to_pylist())
+
+
+@pytest.mark.parametrize(("fault", "topic"), [*((fault, "web") for fault in FAULTS), ("ids", "")])
+async def test_erased_text_leaves_an_intact_object_beside_a_damaged_one(node, tmp_path, fault, topic):
+    """The two overlap in time. The damaged one follows when it is put back."""
+    first, others = node("first", leads=True), [message._replace(topic=topic) for message in ENTRIES[1:20:2]]
+    first.is_upgraded = False  # so the objects are not merged
+    for after, some in ((0, ENTRIES[:20:2]), (10, others)):
+        await first.journal.commit([range_of(some, after=after)], None)
+        await first.archiver.flush()
+    await erase(first.journal, ENTRIES[:1])
+    intact = (damaged := objects(tmp_path)[0]).read_bytes()
+    FAULTS[fault](damaged)
+    first.is_upgraded = True
+    first.open()
+    await commit_own(first.journal, await first.journal.plan_erasure(IDS[1]))
+    await work(first)
+
+    assert IDS[3:20:2] == ids_outside(tmp_path, damaged)
+    assert [IDS[3]] == [message.id for message in await first.journal.get([IDS[3]])]
+    with pytest.raises(StoreError, match=damaged.name):
+        await first.archiver.flush()
+    report = Report(service="logging-service", state=State.READY, archive=await first.report())
+    (warning,) = archive_warnings({"a:1": report})
+    assert (True, True, False) == tuple(text in warning for text in (damaged.name, "erased text", "has all"))
+
+    damaged.write_bytes(intact)
+    await work(first)
+    assert (IDS[2:20], "") == (archived_ids(tmp_path), (await first.report()).problem)
+    await first.journal.check()
+
+
+@pytest.mark.parametrize("is_earlier", [False, True])
+async def test_a_range_of_a_large_object_is_verified(node, tmp_path, monkeypatch, is_earlier):
+    """Also if the damage comes after the first read. The rest of the object stays readable."""
+    monkeypatch.setattr(store, "FETCHED_BYTES", 0)
+    first, sent = node("first", leads=True, sizes=LARGE), messages(80)
+    await first.journal.commit([range_of(sent)], None)
+    with earlier_format(is_used=is_earlier):
+        await first.settle()
+    first.open()
+    assert 1 == len(await first.journal.get([sent[40].id]))
+    (file,) = objects(tmp_path)
+    damage(file)
+
+    for read in (first.journal.load(ORIGIN, 0, 80), first.journal.get([sent[0].id])):
+        with pytest.raises(StoreError, match=file.name):
+            await read
+    assert 1 == len(await first.journal.get([sent[79].id]))
+
+
+async def test_an_uploader_goes_on_beside_an_object_that_it_cannot_adopt(node, tmp_path):
+    """It keeps those messages in its own files, and does not upload them again."""
+    first, second = await filled(node)
+    await first.settle()
+    intact = damage(damaged := objects(tmp_path)[0])
+    second.leads, expected = True, [message for message in messages(55) if message.id != IDS[45]]
+    others = ids_outside(tmp_path, damaged)
+    await second.journal.commit([range_of(expected[-5:], after=50)], None)
+    await erase(second.journal, [ENTRIES[45]])
+    await work(second)
+
+    assert [message.id for message in expected if message.id >= others[0]] == ids_outside(tmp_path, damaged)
+    assert expected == await everything(second.journal)
+    damaged.write_bytes(intact)
+    await work(second)
+    assert (expected, 0) == (await everything(second.journal), second.local_bytes())
+
+
+async def test_uploads_leave_out_a_damaged_file_until_it_is_repaired(node, tmp_path):
+    """Meanwhile the archive does not claim to be complete."""
+    first = node("first", leads=True)
+    await first.journal.commit([range_of(ENTRIES)], None)
+    await first.journal.sealer.seal_all()
+    damage(damaged := files(first.path)[0])
+    await work(first)
+    await work(first)
+    assert (IDS[20:], 0, 20) == (archived_ids(tmp_path), (await first.head()).until_ms, (await first.report()).waiting)
+
+    await first.journal.repairs.rebuild(damaged.name, [range_of(ENTRIES)])
+    await first.settle()
+    third, head = await restored(node, tmp_path)
+    assert (ENTRIES, True) == (await everything(third.journal), head.until_ms > 0)
+
+
+async def test_the_spool_keeps_the_messages_of_a_damaged_file_and_loses_erased_ones(node, tmp_path):
+    """It may have their only intact copy."""
+    cluster = await TwoNodes.started(node)
+    kept, erased = await cluster.flood("audit", "web")
+    journal = cluster.first.journal
+    await journal.sealer.seal("audit")
+    next(file for file in files(cluster.first.path) if "audit" in file.name).unlink()
+    await journal.repairs.verify()
+    await erase(journal, [erased])
+    await cluster.rounds()
+
+    assert (True, False) == (kept.id in spooled_text(tmp_path), erased.id in spooled_text(tmp_path))
+
+
+async def test_a_copy_that_must_stay_keeps_no_other_on_the_disk(node, tmp_path):
+    """Its object is truncated."""
+    _, second = await archived(node, local_bytes=10**9)
+    size = objects(tmp_path)[0].stat().st_size
+    FAULTS["truncated"](objects(tmp_path)[0])
+    second.close()
+    await work(second := node("second"))
+    assert size == second.local_bytes()

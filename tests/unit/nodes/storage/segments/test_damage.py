@@ -1,0 +1,163 @@
+"""A flipped bit gives the right answer or a storage error, and is never copied. FLIPS=all tries every bit."""
+
+import contextlib
+import itertools
+import math
+import os
+import random
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from msgspec.structs import replace
+
+from common.errors import StoreError
+from common.protocol.alerts import Match, Watch
+from common.protocol.messages import Classify, Count, Read, ReadSince, Survey
+from common.protocol.position import BEGINNING
+from common.protocol.search import Search
+from common.query.parser import parse
+from nodes.storage.segments import writer
+from nodes.storage.segments.index.layout import MAGIC
+from nodes.storage.segments.store import Cache
+from tests.support.nodes.journals import ORIGIN, range_of
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.unit.nodes.storage.segments.journals import BEGIN_S, LARGE, TINY, erase, everything, files, messages, sealing
+
+ALL = messages(20)
+FLIPS = os.environ.get("FLIPS", "30")
+
+
+@contextlib.contextmanager
+def earlier_format(*, is_used=True):
+    """Files get the footer of 0.3.0, which has no checksums of chunks."""
+    close = writer.footers.with_description
+
+    def without_checksums(end, value):
+        footer = writer.msgspec.json.decode(value, type=writer.Footer)
+        return close(end, writer.msgspec.json.encode(replace(footer, checksums=b"", has_index=False)))
+
+    with pytest.MonkeyPatch.context() as patch:
+        if is_used:
+            patch.setattr(writer.footers, "with_description", without_checksums)
+        yield
+
+
+def flipped(data, bit):
+    """The same bytes but for one bit."""
+    changed = bytearray(data)
+    changed[bit // 8] ^= 1 << bit % 8
+    return bytes(changed)
+
+
+def header_bits(data, column="origin", group=0):
+    """The bits at the start of a column's data page, which Parquet's checksum does not cover."""
+    metadata = pq.read_metadata(pa.BufferReader(data))
+    start = metadata.row_group(group).column(metadata.schema.names.index(column)).data_page_offset
+    return range(8 * start, 8 * (start + 24))
+
+
+def damage(file, column="origin", group=0):
+    """Flip a bit of a page header that Arrow ignores; returns the intact content."""
+    data = file.read_bytes()
+    for bit in header_bits(data, column, group)[::-1]:
+        with contextlib.suppress(OSError, pa.ArrowException):
+            pq.ParquetFile(pa.BufferReader(flipped(data, bit)), page_checksum_verification=True).read()
+            file.write_bytes(flipped(data, bit))
+            return data
+    raise AssertionError("Arrow notices every flip")
+
+
+async def answers(journal, caches):
+    """The answer to each kind of read, or None for an error. No read knows of the damage that another has found."""
+    word, field, vector = Search.of(parse('"<1"')), Search.of(parse('a="<7>"')), {ORIGIN: len(ALL)}
+    for name in caches:
+        setattr(journal.segments, name, Cache(10**8))
+    results = []
+    for read in (
+        journal.read("", 100),
+        journal.read(ALL[3].id, 5, newest_first=True),
+        journal.get([ALL[3].id]),
+        journal.lacking(messages(21)),
+        journal.load(ORIGIN, 0, len(ALL)),
+        journal.arrivals(0, len(ALL)),
+        journal.since(ReadSince(position=BEGINNING, limit=100), vector, []),
+        journal.match(Match(watches=(Watch(position=BEGINNING, search=word),)), vector, []),
+        journal.search(Read(after="", limit=100, search=word)),
+        journal.search(Read(after="", limit=100, search=field)),
+        journal.count(Count(step_ms=7_000, by_level=True)),
+        journal.count(Count(step_ms=60_000, by=("a",))),
+        journal.survey(Survey()),
+        journal.classify(Classify()),
+        journal.hours(0, ALL[9].id),
+        journal.plan_erasure(ALL[3].id),
+    ):
+        journal.segments.damaged = {}
+        try:
+            results.append(await read)
+        except StoreError:
+            assert journal.segments.damaged
+            results.append(None)
+    return results
+
+
+@pytest.mark.parametrize("was_read", [False, pytest.param(True, marks=pytest.mark.slow)], ids=["unread", "read"])
+@pytest.mark.parametrize("is_earlier", [False, True], ids=["present", "earlier"])
+async def test_a_flipped_bit_never_changes_an_answer(is_earlier, was_read):
+    """Whether it flips before the first read of the file or after it. A repair then brings all answers back."""
+    tables, sizes = MemoryTables(), TINY._replace(group_rows=20, indexed_rows=0)
+    journal = MemoryJournal(tables, itertools.count(100).__next__, sizes=sizes, clock=lambda: BEGIN_S)
+    journal.sealing, journal.scan_s = True, math.inf
+    await journal.commit([range_of(ALL)], None)
+    with earlier_format(is_used=is_earlier):
+        await journal.sealer.seal_all()
+    ((name, data),) = tables.folder.files.items()
+    right, bits = await answers(journal, []), range(8 * len(data))
+    assert None not in right
+    if FLIPS != "all":
+        bits = [*header_bits(data)[96:160], 8 * data.index(MAGIC), *random.Random(0).sample(bits, int(FLIPS))]
+
+    caches = ["decoded", "hashes", "indexes", *(() if was_read else ("footers", "checksums"))]
+    for bit in bits:
+        tables.folder.files[name] = flipped(data, bit)
+        for answer, expected in zip(await answers(journal, caches), right, strict=True):
+            assert answer in (None, expected), bit
+
+    await journal.repairs.verify()
+    await journal.repairs.rebuild(name, [range_of(ALL)])
+    assert right == await answers(journal, caches)
+
+
+@pytest.mark.parametrize("is_earlier", [False, True])
+async def test_damage_during_a_large_merge_is_not_copied(path, is_earlier):
+    """The merge has opened its sources long before it reads their last rows."""
+    with sealing(path, LARGE._replace(unmerged=0)) as journal:
+        await journal.commit([range_of(messages(80))], None)
+        with earlier_format(is_used=is_earlier):
+            await journal.sealer.seal_all()
+        write, last = writer.FileWriter.add_part, files(path)[-1]
+        intact = []
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(
+                writer.FileWriter,
+                "add_part",
+                lambda *arguments: (write(*arguments), intact or intact.append(damage(last, group=3))),
+            )
+            await journal.compactor.compact()
+
+        assert [last.name] == list(journal.segments.damaged)
+        await journal.repairs.rebuild(last.name, [range_of(messages(80))])
+        assert messages(80) == await everything(journal)
+
+
+async def test_a_rewrite_that_fails_holds_up_no_other(path):
+    """The error comes after the others are done."""
+    with sealing(path) as journal:
+        await journal.commit([range_of(sent := messages(60))], None)
+        await journal.sealer.seal_all()
+        await erase(journal, sent[::20])
+        before = files(path)
+        damage(before[1], group=1)
+        with pytest.raises(StoreError, match=before[1].name):
+            await journal.compactor.rewrite()
+        assert [False, True, False] == [file.exists() for file in before]
