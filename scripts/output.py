@@ -78,13 +78,14 @@ def _line(message: dict[str, Any]) -> str:
 
 
 def _shown(message: dict[str, Any]) -> tuple[str, list[tuple[int, int]], dict[str, Any]]:
-    """The message inside a wrapper, its matches, and the fields. These include what only the wrapper has.
+    """The text to print, its matches, and the fields. A pipe or file gets them as they are stored.
 
-    It is unwrapped here, because a facade of an earlier release refuses `with=text`.
+    A terminal gets the message inside a wrapper, and the wrapper's other properties as fields. It is unwrapped here,
+    because a facade of an earlier release refuses `with=text`.
     """
     stored, fields = message["msg"], message.get("fields", {})
     spans = message.get("matches", {}).get("msg", [])
-    text, members = unwrapped(stored)
+    text, members = unwrapped(stored) if sys.stdout.isatty() else (stored, {})
     if text == stored:
         return text, spans, fields
     if words := sorted({stored[start:end] for start, end in spans}, key=len, reverse=True):

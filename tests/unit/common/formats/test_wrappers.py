@@ -20,9 +20,19 @@ def test_half_of_a_surrogate_pair_is_replaced():
 
 
 @pytest.mark.parametrize("fields", [{}, {"order": 7}])
-def test_the_command_line_shows_the_inner_message_and_hides_no_member(capsys, fields):
+def test_a_terminal_shows_the_inner_message_and_hides_no_member(capsys, monkeypatch, fields):
     """A line that was stored verbatim has no fields of its own."""
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    monkeypatch.setenv("NO_COLOR", "1")
     line = f'{TIME} stdout F {{"time":"{TIME}","msg":"card declined","order":7}}'
     output.messages([{"time": TIME, "msg": line, "fields": fields, "matches": {"msg": [[75, 79]]}}], "table")
 
     assert f"{TIME}  card declined  order=7\n" == capsys.readouterr().out
+
+
+@pytest.mark.parametrize("line", ['{"msg":"refund","date":"2025-02-14","amount":5}', f'ts={TIME} msg="db down"'])
+def test_a_pipe_gets_the_stored_text(capsys, line):
+    """Only stored fields follow it."""
+    output.messages([{"time": TIME, "msg": line, "fields": {"host": "a"}}], "table")
+
+    assert f"{TIME}  {line}  host=a\n" == capsys.readouterr().out
