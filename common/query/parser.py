@@ -182,11 +182,16 @@ class _QueryParser:
         return Not(condition) if operator[0].startswith("!") else condition
 
     def _bare_word(self) -> Condition:
-        """A word matches any part of a text, so a `*` at its start or end changes nothing."""
-        start = self._position
-        parts = tuple(folded(part) for part in self._word().split("*") if part)
+        """A word matches any part of a text, so a `*` at its start or end changes nothing.
+
+        Several stars alone are literal. A single one matches every message, as in every release with queries.
+        """
+        start, word = self._position, self._word()
+        if word == "*":
+            return EVERYTHING
+        parts = tuple(folded(part) for part in word.split("*") if part)
         if len(parts) <= 1:
-            return Contains(Builtin.ANY_TEXT, parts[0]) if parts else EVERYTHING
+            return Contains(Builtin.ANY_TEXT, parts[0] if parts else word)
         try:
             return WildWord(Builtin.ANY_TEXT, parts)
         except ValueError:

@@ -30,6 +30,14 @@ _STAGE_AS_WORDS = (
     r"\A[^|]*(?:\|(?:extract|regexp)\b|[^\s\")]\|\s+(?:extract|regexp)\b|\|\s+(?:extract|regexp)\s+[^\s\"])"
 )
 _ESCAPE_IN_PATH = r'"[^"]*(?<!\\)\\[nrt]\w'
+_WORD_START = r"(?<!\S)(?:-?\(|(?:AND|OR|NOT)\()*-?"  # with its parentheses and negations
+_LEADING_STARS = (
+    (
+        rf'{_WORD_START}(\*+[^\s*)"][^\s)"]{{0,100}})',
+        r'A * at the start of a word matches any characters, or none. To find the * itself, write "\1".',
+    ),
+    (rf"{_WORD_START}\*\*+(?![^\s)])", "A word of stars alone finds those stars. A single * matches every message."),
+)
 
 # Words that mean something else in other tools, with the templates of their hints.
 _FOREIGN = (
@@ -84,7 +92,9 @@ def for_text(wanted: query.Query) -> str:
     if re.search(_STAGE_AS_WORDS, _unquoted(typed)):
         return 'A stage has spaces around its | and a pattern in double quotes, such as slow | extract "took <ms>ms".'
     used = (term for term, _ in terms(staged_of(wanted.search).conditions))
-    return next(filter(None, (_for_syntax(term, typed) for term in used)), "")
+    if hint := next(filter(None, (_for_syntax(term, typed) for term in used)), ""):
+        return hint
+    return _expanded((re.search(pattern, _unquoted(typed)), template) for pattern, template in _LEADING_STARS)
 
 
 def for_search(services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool) -> str:

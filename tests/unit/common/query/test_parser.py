@@ -25,6 +25,8 @@ def test_pasted_text_is_a_word(word):
     [
         (" ", EVERYTHING),
         ("*", EVERYTHING),
+        ("**", Contains(Builtin.ANY_TEXT, "**")),
+        ("-***", Not(Contains(Builtin.ANY_TEXT, "***"))),
         ("ORDER", Contains(Builtin.ANY_TEXT, "order")),
         ("NOT(a=b)", Not(Equals("a", "b"))),
         ("app.kubernetes.io/name=a=b", Equals("app.kubernetes.io/name", "a=b")),

@@ -186,6 +186,20 @@ def test_a_misplaced_bar_or_star_gets_a_hint(get, store, q, hint):
     assert hint in get("messages", q=q)["hint"]
 
 
+def test_stars_alone_are_literal_and_a_leading_star_gets_a_hint(get, store):
+    """A query from before wildcards finds what it found, or says why it does not."""
+    texts = ["*** stack smashing ***", "cert *.example.com", "GET www.example.com"]
+    store([{"_msg": text, "host": "web"} for text in texts])
+
+    for q, expected in {"***": texts[:1], "-***": texts[1:], "*": texts, "*.example.com": texts[1:]}.items():
+        assert expected == [message["msg"] for message in get("messages", q=q)["messages"]], q
+    for q in ("*.example.com", "-*.example.com", "cert (*.example.com OR x)", "NOT(*.example.com)"):
+        assert '"*.example.com"' in get("messages", q=q)["hint"], q
+    assert "every message" in get("counts", q="***")["hint"]
+    for q in ('"*.example.com"', '"a *b"', "*", "host=*", "host=*eb", "count(*)", "web-*", 'msg~"a *b"'):
+        assert "hint" not in get("messages", q=q), q
+
+
 def test_a_wildcard_stays_within_a_word(get, store):
     """It is highlighted, and in quotes it is an ordinary character."""
     store([{"_msg": text} for text in ("Größe: TimedOut", "time is out", "a time*out")])
