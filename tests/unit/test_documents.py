@@ -119,7 +119,7 @@ def test_the_changelog_starts_with_this_version():
     """The server and the client distribution have the same version."""
     projects = [tomllib.loads((folder / "pyproject.toml").read_text()) for folder in (ROOT, ROOT / "scripts/client")]
 
-    assert VERSION == re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[0]
+    assert VERSION == re.findall(r"^## (\d\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[0]
     assert {VERSION} == {project["project"]["version"] for project in projects}
 
 
