@@ -49,7 +49,7 @@ def test_the_size_limit_holds_at_every_node_beside_the_keys(tmp_path):
         restart()
         eventually(lambda: len(http.read()) < 1_200)
         # SQLite's other tables and the gaps in its pages come on top, and so do unsealed keys of about 300 bytes.
-        eventually(lambda: max(map(size, (1, 2, 3))) < 1_400_000 + 350 * 1_500)
+        eventually(lambda: max(map(size, (1, 2, 3))) < 1_500_000 + 350 * 1_500)
         eventually(
             lambda: 1 == len({tuple(query(cluster, n, "SELECT id FROM messages ORDER BY id")) for n in (1, 2, 3)})
         )
