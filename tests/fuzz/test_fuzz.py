@@ -121,7 +121,7 @@ def answering(answer):
 def test_a_wrong_answer_is_found(answer, problem):
     """A 5xx, a traceback, a hang, and invalid HTTP are findings, each with its input."""
     with answering(answer) as address:
-        outcome = http_phase.run(address, [REQUEST], count=1, seed=4, hang_s=HANG_S)
+        outcome = http_phase.run(address, [REQUEST], count=1, seed=SEED, hang_s=HANG_S, change=lambda *_: REQUEST)
 
     assert [True] == [problem in found.problem for found in outcome.findings], outcome.findings
     assert all(found.sent for found in outcome.findings)
@@ -130,7 +130,7 @@ def test_a_wrong_answer_is_found(answer, problem):
 def test_a_correct_answer_is_no_finding():
     """A correct answer is counted."""
     with answering(FINE) as address:
-        outcome = http_phase.run(address, [REQUEST], count=1, seed=4, hang_s=HANG_S)
+        outcome = http_phase.run(address, [REQUEST], count=1, seed=SEED, hang_s=HANG_S, change=lambda *_: REQUEST)
 
     assert ([], {"sent": 1, "200": 1}) == (outcome.findings, dict(outcome.counts))
 

@@ -37,7 +37,8 @@ def reuse_address(served):
 def mistype_peer(served):
     """Found another cluster with a member in --peers. It is refused, or else has not reached that member."""
     stranger, member = _new_machine(served), served.world.random.choice(served.members)
-    if len(member.roster.active) == 1:
+    holders = (member, *(other for other in served.strangers if other.number == member.number and not other.is_retired))
+    if any(len(holder.roster.active) == 1 for holder in holders):
         return  # a list with all hosts of a cluster is no typo: that is how it grows
     peers = [stranger.address, f"10.0.0.{100 + stranger.number}:5000", member.address]
     try:

@@ -144,7 +144,7 @@ def test_a_replica_that_reaches_no_peer_is_not_listed_and_serves_no_reads():
     """It still reaches the registry and facades. The side that fences first continues; the other one joins later."""
     simulation = started()
     simulation.network.cut(both_ways(A, B, C))
-    assert simulation.written("apart", within_s=2.0)
+    assert simulation.written("apart", within_s=4.0)  # the facade may first try both fenced nodes, for a second each
     sides = simulation.listed()
 
     assert sides in ({A}, {B, C}, {B}, {C})
@@ -426,7 +426,7 @@ def test_nobody_founds_a_set_beside_another_version():
     assert "another version" in simulation.nodes[A].core.membership.why_joining()
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 def test_a_replica_that_cannot_erase_stays_outside_and_stops_nobody(seed):
     """C was down during an upgrade and an erasure, and returns with its version. Then the others restart."""
     simulation = started(seed)

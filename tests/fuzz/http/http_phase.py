@@ -47,10 +47,10 @@ def expected(sent):
     return Expected(tuple(methods), unfinished=not methods)
 
 
-def run(address, corpus, *, count, seed, hang_s=HANG_S):
+def run(address, corpus, *, count, seed, hang_s=HANG_S, change=changed_request):
     """Send `count` mutated requests of a corpus to a facade, over CONNECTIONS connections."""
     outcome = Outcome(f"HTTP {address}", count)
-    streams = [endless(corpus, random.Random(f"{seed} {number}"), changed_request) for number in range(CONNECTIONS)]
+    streams = [endless(corpus, random.Random(f"{seed} {number}"), change) for number in range(CONNECTIONS)]
     with ThreadPoolExecutor(CONNECTIONS) as threads:
         list(threads.map(lambda requests: _client(address, requests, outcome, hang_s), streams))
     return outcome.done()
