@@ -13,6 +13,7 @@ import pytest
 from common.protocol.packed import Packed
 from common.protocol.replication import InSyncSet
 from common.roster import Roster
+from nodes.agreement import Agreement
 from nodes.replication.core.claims import Claims
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.machine import Core
@@ -20,16 +21,18 @@ from nodes.replication.core.membership import Membership
 from nodes.replication.core.records import Records
 from nodes.replication.core.state import Phase, Replica
 from nodes.replication.runtime import Replicator
+from nodes.retention import RetentionJob
 from nodes.storage.archive import adoption
 from nodes.storage.archive.uploader import Uploader
 from nodes.storage.log.pending import PendingRemovals
 from nodes.storage.read import feed
-from nodes.storage.values import Range
+from nodes.storage.values import ABOVE_ALL, Range
 from nodes.storage.write import erasures, keys, retention, screening
 from registry.in_sync import InSyncDirectory
 from tests.simulation import test_archive_schedules as archive_schedules
 from tests.simulation import test_core_schedules as core_schedules
 from tests.simulation import test_hosts as hosts
+from tests.simulation import test_limits as limit_tests
 from tests.simulation import test_schedules as schedules
 from tests.simulation import test_storage_schedules as storage_schedules
 from tests.simulation.cluster import SimulatedJournal, Simulation
@@ -389,9 +392,24 @@ async def _no_fence(commit, uploader, changed, **options):
     return not changed or await commit(uploader, changed, **options)
 
 
-@mutant("retention by size removes all that is old enough", retention, "_bound_for", WITH_ARCHIVE)
-def _up_to_the_limit(_bound_for, _log, _excess, until, *_arguments):
-    return until
+def _after(step):
+    return partial(limit_tests.test_no_more_is_removed_than_the_limit_requires, step)
+
+
+@mutant("unsealed messages count as they are stored", SimulatedJournal, "find_excess", _after("burst"))
+def _as_stored(find_excess, journal, *arguments, **_options):
+    journal.sealing = False
+    return find_excess(journal, *arguments, seals=False)
+
+
+@mutant("one node's measure decides", RetentionJob, "_excess_at", _after("rejoin_without_sealing"))
+async def _consents(*_arguments):
+    return ABOVE_ALL
+
+
+@mutant("one host's limit applies", Agreement, "of_topic", _after("restart_with_typo"))
+def _own_limit(_of_topic, agreement, topic):
+    return agreement.topics[topic]
 
 
 def _breaks_a_promise(seed):
