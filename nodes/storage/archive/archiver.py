@@ -332,9 +332,10 @@ class Archiver:
     async def _upload(self, settled: Mapping[int, int], *, is_flush: bool) -> bool:
         """Upload if the files of a topic would fill an object, or all half of the disk, or if messages are overdue."""
         journal, limits = self._journal, self._limits
+        upload = partial(self._uploader.upload, settled, self._time_of, is_upgraded=self._role.is_upgraded())
         if is_flush or abs(self._now_ms() - self._uploader.head.uploaded_ms) >= 1_000 * limits.interval_s:
             await journal.sealer.seal_all()
-            return await self._uploader.upload(settled, self._time_of, only_full=False)
+            return await upload(only_full=False)
         files, unarchived = await journal.in_background(
             lambda log: (catalog.totals(log.sql, Tier.FILE), Unarchived.of(log, journal.sizes))
         )
@@ -343,7 +344,7 @@ class Archiver:
             return False
         await journal.sealer.seal_all(unarchived.lagging)  # an upload ends at their first unsealed message
         quiet = () if is_urgent and unarchived.is_mostly_quiet else unarchived.quiet
-        return await self._uploader.upload(settled, self._time_of, only_full=not is_urgent, quiet=quiet)
+        return await upload(only_full=not is_urgent, quiet=quiet)
 
     # Time
 
@@ -458,6 +459,7 @@ class Archiver:
         added.sort(key=lambda pair: pair[1].last_arrival, reverse=True)
         old = [change.listed for change in group if change.listed]
         keeps_copies = not old or not all(map(journal.segments.is_remote, old))
+        downloaded = {segment.name for _, segment in added if journal.segments.is_remote(segment)}
         waves = list(batched(added, lambda pair: pair[1].size_bytes, max_bytes=WAVE_BYTES, max_items=FAN_IN))
         fetched = await copies.read(journal, self._bucket, [segment for wave in waves[:1] for _, segment in wave])
 
@@ -488,5 +490,5 @@ class Archiver:
             await journal.compactor.expire()  # while the disk has the copies
             if keeps_copies and added:
                 await journal.compactor.sweep()
-                await copies.trim(journal, self._bucket, self._limits.local_bytes)
+                await copies.trim(journal, self._bucket, self._limits.local_bytes, downloaded)
         return True

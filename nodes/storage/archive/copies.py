@@ -1,4 +1,4 @@
-"""The copies of archived segments on a node's disk. A node deletes only what a manifest lists and the bucket has."""
+"""The copies of archived segments on a node's disk. A node deletes a listed one only if its object is intact."""
 
 import asyncio
 import contextlib
@@ -10,9 +10,10 @@ from typing import TypeVar
 
 import structlog
 
+from common.batches import batched
 from common.errors import DamagedError
 from nodes.storage.archive import checkpoints, manifest, slots
-from nodes.storage.archive.bucket import Bucket
+from nodes.storage.archive.bucket import LONG_S, Bucket
 from nodes.storage.archive.manifest import ArchiveManifest
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.snapshot import Log
@@ -24,6 +25,7 @@ from nodes.storage.values import ABOVE_ALL
 logger = structlog.get_logger()
 
 AT_ONCE = 8  # limit on the objects that are downloaded or checked at a time
+VERIFIED_BYTES = 48_000_000  # limit on the objects that a trim downloads at a time
 HELD_MANIFESTS = 1_000  # are added up before more are read
 
 T = TypeVar("T")
@@ -94,13 +96,14 @@ async def keep(journal: SqliteJournal, fetched: Fetched) -> None:
     await journal.in_thread(write)
 
 
-async def trim(journal: SqliteJournal, bucket: Bucket, limit_bytes: int) -> None:
+async def trim(journal: SqliteJournal, bucket: Bucket, limit_bytes: int, verified: Collection[str] = ()) -> None:
     """Delete the copies that are not listed, and the oldest ones while all segment files exceed a size.
 
     Only topics that take more than their share lose copies, so a flood does not push out those of a small topic.
+    Each object is downloaded before its copy is deleted, unless the caller has just `verified` it.
 
     Raises:
-        StoreError: the bucket cannot be used, or has a damaged object. In that case the other copies are trimmed.
+        StoreError: the bucket cannot be used, or an object and its copy are both damaged, which holds up no other.
     """
     segments = journal.segments
 
@@ -124,23 +127,30 @@ async def trim(journal: SqliteJournal, bucket: Bucket, limit_bytes: int) -> None
         if used[segment.topic] > share and used.total() > limit_bytes:
             surplus.append(segment)
             used[segment.topic] -= segment.size_bytes
-    await _delete(journal, bucket, surplus)
+    await _delete(journal, bucket, surplus, verified)
     # A new node has no copies. With the newest one it can show some messages without the bucket.
     if newest and newest not in copies and used.total() + newest.size_bytes <= limit_bytes:
         await keep(journal, await read(journal, bucket, [newest]))
         segments.history_bytes += newest.size_bytes
 
 
-async def _delete(journal: SqliteJournal, bucket: Bucket, surplus: Sequence[Segment]) -> None:
-    """Delete the copies whose objects the bucket has; raises DamagedError at the end if one had to stay."""
+async def _delete(
+    journal: SqliteJournal, bucket: Bucket, surplus: Sequence[Segment], verified: Collection[str]
+) -> None:
+    """Delete copies, and first repair their objects if necessary; raises DamagedError at the end if that fails."""
     segments, failure = journal.segments, None
-    for start in range(0, len(surplus), AT_ONCE):
-        some = surplus[start : start + AT_ONCE]
-        for segment, size in zip(
-            some, await all_of(journal, (partial(bucket.size, one.name) for one in some)), strict=True
+
+    def is_stored(segment: Segment) -> bool:
+        if segment.name in verified:
+            return bucket.size(segment.name) == segment.size_bytes
+        return catalog.is_intact(segment.name, bucket.get(segment.name, timeout_s=LONG_S) or b"")
+
+    for some in batched(surplus, lambda segment: segment.size_bytes, max_bytes=VERIFIED_BYTES, max_items=AT_ONCE):
+        for segment, is_safe in zip(
+            some, await all_of(journal, (partial(is_stored, one) for one in some)), strict=True
         ):
             try:
-                if size == segment.size_bytes or await _put_back(journal, bucket, segment.name):
+                if is_safe or await _put_back(journal, bucket, segment):
                     await journal.in_thread(partial(segments.folder.remove, segment.name))
                     segments.history_bytes -= segment.size_bytes
             except DamagedError as error:
@@ -158,17 +168,17 @@ def _fair_share(sizes: Collection[int], limit_bytes: int) -> float:
     return math.inf
 
 
-async def _put_back(journal: SqliteJournal, bucket: Bucket, name: str) -> bool:
-    """Upload the copy of a missing object; False if a later manifest may have replaced it, to erase messages."""
+async def _put_back(journal: SqliteJournal, bucket: Bucket, segment: Segment) -> bool:
+    """Upload the copy of a damaged or missing object; False if a later manifest may have erased messages from it."""
+    name = segment.name
     head, is_replaced = await journal.in_background(lambda log: (slots.head(log.sql), slots.unlisted(log.sql, [name])))
     following = await journal.request(partial(manifest.read, bucket, journal.cluster_name, head.number + 1))
     if following or is_replaced:
         return False
-    data = await journal.in_thread(partial(journal.segments.folder.read, name))
-    if not catalog.is_intact(name, data):
-        raise journal.segments.report(name, "its checksum is wrong")
-    is_created = await journal.request(partial(bucket.create, name, data))
-    if not is_created and await journal.request(partial(bucket.size, name)) != len(data):  # another node may be faster
-        raise DamagedError(f"{bucket.url}/{name} is damaged: delete it, and a node that has a copy puts it back")
-    logger.warning("an object was missing from the archive, and was uploaded again", name=name)
+    (data,) = (await read(journal, bucket, [segment])).values()
+    if not await journal.request(partial(bucket.create, name, data)):  # it is True if another node was faster
+        await journal.request(partial(bucket.delete, name))
+        await journal.request(partial(bucket.create, name, data))
+    await journal.request(partial(download, journal, bucket, name))
+    logger.warning("an object of the archive was damaged or missing, and was uploaded again", name=name)
     return True

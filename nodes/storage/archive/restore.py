@@ -11,7 +11,7 @@ from pathlib import Path
 
 from common.batches import batched
 from common.cluster.ids import ClusterId
-from common.errors import StoreError
+from common.errors import DamagedError, StoreError
 from common.ids import previous
 from common.protocol.content import content_bytes
 from common.protocol.identity import Certainty
@@ -94,8 +94,11 @@ async def _hide_repeated(journal: SqliteJournal, spooled: Sequence[Record]) -> N
             await journal.in_transaction(partial(hide, repeated=repeated))
     for topic in sorted({record.topic for record in spooled}):
         message_ids = [record.id for record in spooled if record.topic == topic]
-        if repeated := await journal.in_background(partial(_with_ids, topic=topic, message_ids=message_ids)):
-            await journal.in_transaction(partial(hide, repeated=repeated))
+        try:
+            if repeated := await journal.in_background(partial(_with_ids, topic=topic, message_ids=message_ids)):
+                await journal.in_transaction(partial(hide, repeated=repeated))
+        except DamagedError:
+            await journal.in_transaction(partial(LogWriter.defer, entries=list(map(Unresolved, message_ids))))
 
 
 def _with_ids(log: Log, topic: str, message_ids: Sequence[str]) -> list[tuple[str, list[int], list[Sums]]]:
@@ -135,6 +138,11 @@ async def _merge_twins(journal: SqliteJournal, twin_ids: Iterable[str]) -> None:
 
 
 async def _settle(journal: SqliteJournal) -> None:
-    await journal.compactor.settle()
-    while await journal.in_background(lambda log: log.pending.has_unresolved):  # an erased message has revealed its key
+    """Apply the pending removals. Those within a damaged object stay pending, so the node hides their messages."""
+    try:
         await journal.compactor.settle()
+        while await journal.in_background(lambda log: log.pending.has_unresolved):  # an erasure has revealed a key
+            await journal.compactor.settle()
+    except StoreError:
+        if not journal.segments.lost:
+            raise

@@ -54,6 +54,7 @@ def oldest(
     only_full: bool,
     left_out: Collection[str] = (),
     unadopted: Sequence[Slot] = (),
+    spools_unresolved: bool = False,
 ) -> UploadPlan | None:
     """The oldest messages beyond the archive's vector; at most about FAN_IN segments. None if no object is due.
 
@@ -69,13 +70,16 @@ def oldest(
         only_full: wait for more if there are no more yet, and the objects would not fill half a segment.
         left_out: the names of damaged files. Once repaired, they are older records outside the objects.
         unadopted: objects whose messages are still in local files, and must not be uploaded again.
+        spools_unresolved: rows that cannot be sealed yet go into the spool, unless they exceed a segment.
     """
     files = [
         (file, catalog.spans(log.sql, file.name))
         for file in catalog.in_tier(log.sql, Tier.FILE)
         if file.messages and file.topic not in quiet and file.name not in left_out
     ]
-    first_unsealed = unsealed.first_sequences(log.narrowed(lambda topic: topic not in quiet), head.vector)
+    spools_unresolved = spools_unresolved and unsealed.held_back_fit(log, limits)
+    busy = log.narrowed(lambda topic: topic not in quiet)
+    first_unsealed = unsealed.first_sequences(busy, head.vector, only_resolved=spools_unresolved)
     ceiling = {origin: min(upto, first_unsealed.get(origin, upto + 1) - 1) for origin, upto in settled.items()}
     totals = catalog.totals(log.sql, Tier.FILE)
     most_rows = FAN_IN * min(
@@ -95,7 +99,8 @@ def oldest(
     rows, size = sum(one.messages for one in sources), sum(one.share(one.content_bytes) for one in sources)
     if only_full and vector == end and 2 * rows < limits.segment_rows and 2 * size < limits.segment_bytes:
         return None
-    spooled = spool.collect(log, vector, quiet.__contains__, spooled, left_out) if quiet or head.spool else {}
+    has_spool = quiet or head.spool or spools_unresolved
+    spooled = spool.collect(log, vector, quiet.__contains__, spooled, left_out) if has_spool else {}
     return UploadPlan(readers, vector, spool.encode(spooled))
 
 

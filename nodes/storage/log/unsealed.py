@@ -16,7 +16,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Tier, Totals
 from nodes.storage.segments.sums import Sums, last_id_of, sums_of
-from nodes.storage.values import ABOVE_ALL, BEFORE_ARRIVALS, RECORD_COLUMNS, Cutoff, checksum_of, hour_of
+from nodes.storage.values import ABOVE_ALL, BEFORE_ARRIVALS, RECORD_COLUMNS, Cutoff, SegmentLimits, checksum_of, hour_of
 
 # A row hides the sealed copies of its id until they are looked up, so it must stay a row until then.
 _RESOLVED = """id NOT IN (SELECT id FROM unresolved)
@@ -153,9 +153,17 @@ def average_bytes(log: Log) -> float:
     return float(log.sql.execute(query).fetchone()[0] or 0)
 
 
-def first_sequences(log: Log, after: Mapping[int, int]) -> dict[int, int]:
+def held_back_fit(log: Log, limits: SegmentLimits) -> bool:
+    """True if there are rows that may not be sealed yet, and one segment could hold them."""
+    query = f"SELECT count(*), total(length(CAST(msg || fields AS BLOB))) FROM messages WHERE NOT ({_RESOLVED})"  # noqa: S608
+    rows, size = log.sql.execute(query).fetchone()
+    return bool(0 < rows <= limits.segment_rows and size <= limits.segment_bytes)
+
+
+def first_sequences(log: Log, after: Mapping[int, int], *, only_resolved: bool = False) -> dict[int, int]:
     """For each origin, its lowest sequence number above a version vector that is in a row or a block."""
     query = f"SELECT min(sequence) FROM messages WHERE origin = ? AND sequence > ? AND {log.row_condition}"  # noqa: S608
+    query += f" AND {_RESOLVED}" if only_resolved else ""
     firsts = [
         (origin, sequence)
         for origin, upto in log.vector.items()

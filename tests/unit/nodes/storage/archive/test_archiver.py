@@ -345,7 +345,7 @@ async def test_keys_of_archived_messages_need_no_bucket(node):
 
 
 async def test_damage_is_never_served(node, tmp_path):
-    """A damaged copy is dropped. A node keeps its copy of a damaged object, and puts a missing one back."""
+    """A damaged copy is dropped. An intact one replaces a damaged object."""
     first, second = await archived(node, local_bytes=10**9)
     copy = min(segments_of(first.path).rglob("*.parquet"))
     copy.write_bytes(b"p" + copy.read_bytes()[1:])
@@ -357,11 +357,8 @@ async def test_damage_is_never_served(node, tmp_path):
     second.close()
     second = node("second", leads=True)
     await second.journal.commit([range_of(messages(51)[50:], after=50)], None)
-    with pytest.raises(StoreError, match="is damaged: delete it"):
-        await second.archiver.flush()
-    assert (0, messages(51)) == ((await second.report()).waiting, await everything(second.journal))
-    objects(tmp_path)[1].unlink()
     await second.archiver.flush()
+    assert (0, messages(51)) == ((await second.report()).waiting, await everything(second.journal))
     assert (0, [*IDS, messages(51)[50].id]) == (second.local_bytes(), archived_ids(tmp_path))
 
 

@@ -145,11 +145,62 @@ async def test_the_spool_keeps_the_messages_of_a_damaged_file_and_loses_erased_o
     assert (True, False) == (kept.id in spooled_text(tmp_path), erased.id in spooled_text(tmp_path))
 
 
-async def test_a_copy_that_must_stay_keeps_no_other_on_the_disk(node, tmp_path):
-    """Its object is truncated."""
+@pytest.mark.parametrize("fault", FAULTS)
+async def test_a_copy_repairs_its_object_before_it_is_deleted(node, tmp_path, fault):
+    """A flipped bit does not change the size of the object."""
     _, second = await archived(node, local_bytes=10**9)
-    size = objects(tmp_path)[0].stat().st_size
-    FAULTS["truncated"](objects(tmp_path)[0])
+    intact = (damaged := objects(tmp_path)[0]).read_bytes()
+    FAULTS[fault](damaged)
     second.close()
     await work(second := node("second"))
-    assert size == second.local_bytes()
+    assert (intact, 0, "") == (damaged.read_bytes(), second.local_bytes(), (await second.report()).problem)
+
+
+async def test_a_damaged_copy_does_not_replace_a_damaged_object(node, tmp_path):
+    """The warning names the object, and the other copies are still deleted."""
+    _, second = await archived(node, local_bytes=10**9)
+    damage(damaged := objects(tmp_path)[0])
+    FAULTS["truncated"](next(second.path.parent.rglob(damaged.name)))
+    before = damaged.read_bytes()
+    second.close()
+    await work(second := node("second"))
+    assert (before, 0) == (damaged.read_bytes(), second.local_bytes())
+    assert damaged.name in (await second.report()).problem
+
+
+async def test_an_erasure_within_a_damaged_object_does_not_prevent_a_restore(node, tmp_path):
+    """The message stays erased when the object is put back."""
+    first, _ = await archived(node)
+    await erase(first.journal, ENTRIES[:1])
+    intact = damage(damaged := objects(tmp_path)[0], "id")
+    await work(first)
+
+    third, _ = await restored(node, tmp_path)
+    await work(third)
+    assert IDS[-1:] == [message.id for message in await third.journal.get(IDS[-1:])]
+    assert damaged.name in (await third.report()).problem
+    damaged.write_bytes(intact)
+    assert ENTRIES[1:] == await everything(third.journal)
+
+
+@pytest.mark.parametrize("is_repeated", [False, True])
+async def test_a_late_message_within_a_damaged_object_holds_up_no_upload(node, tmp_path, is_repeated):
+    """It may be a duplicate, so it cannot be sealed. A restore finds it in the spool."""
+    first, late = node("first", leads=True), ENTRIES[5]
+    early = [message for message in ENTRIES[:20] if is_repeated or message != late]
+    await first.journal.commit([range_of(early)], None)
+    await first.settle()
+    intact = damage(damaged := objects(tmp_path)[0], "id")
+    first.open()
+    await first.journal.commit([range_of([late, *ENTRIES[20:]], after=len(early))], None)
+    await work(first)
+    await work(first)
+    assert IDS[20:] == ids_outside(tmp_path, damaged)
+
+    third, _ = await restored(node, tmp_path)
+    damaged.write_bytes(intact)
+    await work(third)
+    assert ENTRIES == await everything(third.journal)
+    await work(first)
+    assert (IDS, False) == (archived_ids(tmp_path), bool((await first.head()).spool))
+    await first.journal.check()
