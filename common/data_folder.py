@@ -14,6 +14,7 @@ from common.errors import ConfigError
 CONFIG = "serve.toml"  # the effective configuration of the host, rewritten at each start
 LOCK = "serve.lock"
 LINKS = "data-folders"  # in the state folder: a symbolic link to each data folder, named after its configuration file
+STARTED_WITH = "# Digest of the path of that file: "  # a comment in CONFIG; earlier releases refuse a new key
 CONNECT_S = 1.0  # timeout of the test whether a registry listens
 
 
@@ -62,6 +63,19 @@ def folders_of(path: Path, environ: Mapping[str, str]) -> list[Path]:
     with contextlib.suppress(OSError):
         folders += sorted((config.state_folder(environ) / LINKS).glob(f"{_digest(path)}-*"))
     return [*dict.fromkeys(folder.resolve() for folder in folders if os.access(folder / CONFIG, os.R_OK))]
+
+
+def started_with_line(path: Path) -> str:
+    """The line of CONFIG that says that a host was started with the configuration at `path`."""
+    return STARTED_WITH + _digest(path)
+
+
+def was_started_with(folder: Path, path: Path) -> bool:
+    """False if the host of a folder names another configuration. All files of one directory share a default folder."""
+    with contextlib.suppress(OSError):
+        text = (folder / CONFIG).read_text("utf-8", "replace")
+        return STARTED_WITH not in text or started_with_line(path) in text
+    return False
 
 
 def has_registry(settings: config.Config) -> bool:

@@ -46,7 +46,7 @@ def check(path: Path, data: Path | None = None) -> None:
 def show(context: click.Context, path: Path, form: output.Format | None, data: Path | None = None) -> None:
     """Show each setting with its value and source: `default`, `file:PATH`, or an environment variable.
 
-    If a host runs, these are its values. Those that differ from the configuration have its serve.toml as their source.
+    If a host runs and the file has not changed since its start, these are the values of that host.
     """
     served = selection.host_config(path, data)
     file = config.readable(path, os.environ)

@@ -7,7 +7,7 @@
 import contextlib
 import os
 import shlex
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 import click
@@ -78,32 +78,41 @@ def select(path: Path, data: Path | None, command: str) -> None:
 
 
 def host_config(path: Path, data: Path | None) -> Path:
-    """The effective configuration of the host in `data`, or of the only one that runs with `path`; else `path`."""
-    if (file := served_config(path, data)) != path:
-        return file
-    running = [*filter(data_folder.is_running, data_folder.folders_of(path, os.environ))]
-    if len(running) > 1:
-        click.echo(f"note: {_other_host(running, 'config', _launcher_folder(path))}", err=True)
-    return running[0] / CONFIG if len(running) == 1 else path
+    """The effective configuration of the host in `data`, or of the only one that runs with `path` as it is now.
+
+    Without such a host it is `path`.
+    """
+    if data:
+        return served_config(path, data)
+    if not (running := [*filter(data_folder.is_running, _hosts_started_with(path))]):
+        return path
+    is_edited = path.exists() and path.stat().st_mtime > (running[0] / CONFIG).stat().st_mtime
+    if len(running) == 1 and not is_edited:
+        return running[0] / CONFIG
+    click.echo(f"note: this is about the next start. For a running host, add {_data_options(running)}", err=True)
+    return path
 
 
-def host_tokens(path: Path, data: Path | None) -> Path | None:
-    """The token file of the host in `data`, or of those that run with `path`; None if `path` alone decides.
+def token_file(path: Path, data: Path | None, default: Path) -> Path:
+    """The token file of the host in `data`, else of the running host, else of the configuration, else `default`.
 
     Raises:
-        FatalError: several files may be meant, or only a stopped host has used another one.
+        FatalError: running hosts use different files, and the configuration has none of its own.
     """
-    if (file := served_config(path, data)) != path:
-        return _token_file(file, {})
-    folder, configured = _launcher_folder(path), _token_file(path, os.environ)
-    files = {host: tokens for host in _likelier_hosts(path, folder) if (tokens := _token_file(host / CONFIG, {}))}
-    if {*files.values()} <= {configured}:
-        return None
-    if configured or len({*files.values()}) > 1 or not all(map(data_folder.is_running, files)):
-        uses = ", and ".join(f"the host of {host} uses {tokens}" for host, tokens in files.items())
-        option = f"--data {shlex.quote(str(next(iter(files))))}"
-        raise FatalError(f"{uses}: add `{option}` to this command, or the folder of a tokens.toml as --secrets")
-    return next(iter(files.values()))
+    configured = _token_file(path, os.environ)
+    if data:
+        return _token_file(served_config(path, data), {}) or configured or default
+    files = {host: tokens for host in _hosts_started_with(path) if (tokens := _token_file(host / CONFIG, {}))}
+    # As at the next start, only `--secrets` overrides the file that the configuration names.
+    in_use = {files[host] for host in files if data_folder.is_running(host) and (not configured or _has_secrets(host))}
+    if len(in_use) > 1 and not configured and not default.exists():
+        raise FatalError(f"the hosts on this machine have different token files: add {_data_options(files)}")
+    chosen = in_use.pop() if len(in_use) == 1 else configured or default
+    for host, file in files.items():
+        if file.resolve() != chosen.resolve():
+            advice = f"to act on that file, add {_data_options([host])}"
+            click.echo(f"warning: this acts on {chosen}, but the host of {host} uses {file}: {advice}", err=True)
+    return chosen
 
 
 def why_no_facade(path: Path, data: Path | str | None) -> str:
@@ -153,6 +162,19 @@ def _likelier_hosts(path: Path, folder: Path) -> list[Path]:
     return [*filter(data_folder.is_running, hosts)] or sorted(later, key=_used_s, reverse=True)
 
 
+def _hosts_started_with(path: Path) -> list[Path]:
+    return [host for host in _likelier_hosts(path, _launcher_folder(path)) if data_folder.was_started_with(host, path)]
+
+
+def _data_options(hosts: Iterable[Path]) -> str:
+    return " or ".join(f"`--data {shlex.quote(str(host))}`" for host in hosts)
+
+
+def _has_secrets(folder: Path) -> bool:
+    """True if a host was started with `--secrets`, from which it derives keys in its data folder."""
+    return Path(config.load(folder / CONFIG, {}).security.keys).parent == folder.resolve()
+
+
 def _other_host(hosts: list[Path], command: str, looked_at: Path) -> str:
     """Tell the user to name the folder of a host."""
     if hosts == [looked_at]:
@@ -184,7 +206,7 @@ def _start_command(folder: Path) -> str:
     settings = config.load(folder / CONFIG, {})
     words = ["threefold", "serve", "--host", settings.serve.host.removesuffix(f":{FIRST_PORT}")]
     words += ["--data", str(folder.resolve())]
-    if Path(settings.security.keys).parent == folder.resolve():  # derived from a secret
+    if _has_secrets(folder):
         words += ["--secrets", str(Path(settings.security.tokens).parent)]
     return f"`{shlex.join(words)}` and its other options"
 
@@ -196,7 +218,7 @@ def _launcher_folder(path: Path) -> Path:
 
 def _token_file(path: Path, environ: Mapping[str, str]) -> Path | None:
     name = config.load(path, environ).security.tokens
-    return path.parent.resolve() / name if name else None
+    return path.parent / name if name else None
 
 
 def _journals(folder: Path) -> list[Path]:

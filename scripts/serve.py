@@ -127,7 +127,7 @@ def main(
         _store_roster(folder, _enter(settings, folder, others, stored, key))
         served.remember(path, folder, os.environ)
         environ = config.without_overrides(os.environ)
-        with closing(Cluster(served.write_config(folder, settings), environ=environ)) as cluster:
+        with closing(Cluster(served.write_config(folder, settings, path), environ=environ)) as cluster:
             _run(cluster, Supervisor({part.name: part.arguments for part in cluster.parts}, environ), key)
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from common import config
-from common.data_folder import CONFIG, LOCK, default_folder, remember, running_config
+from common.data_folder import CONFIG, LOCK, default_folder, remember, running_config, started_with_line
 from common.errors import FatalError
 from common.files import read_text, write_private
 
@@ -47,12 +47,13 @@ def locked(folder: Path) -> Iterator[None]:
         yield
 
 
-def write_config(folder: Path, settings: config.Config) -> Path:
-    """Write the effective configuration into the data folder, and return its path.
+def write_config(folder: Path, settings: config.Config, source: Path | None = None) -> Path:
+    """Write the effective configuration into the data folder, and return its path. `source` is `--config`.
 
     Empty settings are left out, so that after a rollback an earlier release finds no unused key that it does not know.
     """
     lines = ["# Written by `threefold serve` at each start. Put your settings into the file of --config instead."]
+    lines += [started_with_line(source)] if source else []
     tables = config.by_heading(msgspec.to_builtins(settings))
     if settings.alerts == config.AlertSettings():
         del tables["alerts"]
@@ -65,6 +66,8 @@ def write_config(folder: Path, settings: config.Config) -> Path:
             *(f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in keys.items() if value != ""),
         ]
     update(folder / CONFIG, "\n".join(lines))
+    with contextlib.suppress(OSError):
+        (folder / CONFIG).touch()  # `threefold config` compares its time with that of the source
     return folder / CONFIG
 
 

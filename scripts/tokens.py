@@ -67,13 +67,14 @@ def add(
 
     Scopes: read (read messages), write (store messages), admin (both, erase, and status and metrics of the cluster).
     """
-    click.echo(append(_file(path, folder, data), name, [Scope(scope) for scope in scopes], topics))
+    file = _file(path, folder, data)
+    click.echo(append(file, name, [Scope(scope) for scope in scopes], topics))
     if folder:
         return
     settings = config.load(selection.served_config(path, data) if data else path, os.environ)
     for topic in sorted({*topics} - {DEFAULT, *settings.topics}):
         click.echo(f"{path} does not declare the topic {topic}: to write to it, add [topics.{topic}]", err=True)
-    if not (settings.security.tokens or selection.host_tokens(path, data)):
+    if not settings.security.tokens and file == path.parent / FILE:
         click.echo(
             f'facades do not check tokens yet: to do so, add to {path}\n\n[security]\ntokens = "{FILE}"', err=True
         )
@@ -143,9 +144,7 @@ def write(file: Path, tokens: Sequence[Token], position_key: str = "") -> None:
 
 
 def _file(path: Path, folder: Path | None, data: Path | None) -> Path:
-    if folder:
-        return folder / FILE
-    return selection.host_tokens(path, data) or path.parent / (config.load(path, os.environ).security.tokens or FILE)
+    return folder / FILE if folder else selection.token_file(path, data, path.parent / FILE)
 
 
 def _content(file: Path) -> TokenFile:

@@ -29,7 +29,7 @@ class Machine:
         write_config(self.config)
         self.environ = {"THREEFOLD_CONFIG": str(self.config), "XDG_STATE_HOME": str(folder / "state")}
 
-    def host(self, name, registry=None, tokens=""):
+    def host(self, name, registry=None, tokens="", *, has_secrets=False):
         """The folder of a stopped host."""
         folder, own = self.folder / name, free_addresses(1)[0]
         write_roster(folder, Roster(own).joined())
@@ -37,11 +37,11 @@ class Machine:
             "serve": {"host": own},
             "facade": {"address": own},
             "registry": {"addresses": [registry or ports_of(own).registry]},
-            "security": {"tokens": str(tokens)},
+            "security": {"tokens": str(tokens), "keys": str(folder / "keys") if has_secrets else ""},
             "storage": {"directory": str(folder)},
             "service_ips": {"logging-service": [ports_of(own).node]},
         }
-        served.write_config(folder, config.check(tables))
+        served.write_config(folder, config.check(tables), self.config)
         served.remember(self.config, folder, self.environ)
         SqliteJournal(folder / journal_name(ports_of(own).node), "logs", own).close()
         return folder
@@ -177,12 +177,38 @@ def test_tokens_and_config_find_the_running_host(machine, name):
 
 
 def test_tokens_does_not_guess_between_the_files_of_hosts(machine):
-    """Neither if two run, nor if they are stopped. `--data` decides, in any position."""
+    """`--data` decides, in any position."""
     one, two = (machine.host(name, tokens=machine.folder / f"{name}.toml") for name in ("one", "two"))
     with served.locked(one), served.locked(two):
         assert "add `--data" in machine.run("tokens add app --scope read")[1]
-    assert "add `--data" in machine.run("tokens add app --scope read")[1]
     for line in (f"--data {two} tokens add a", f"tokens --data {two} add b", f"tokens add c --data {two}"):
         assert 0 == machine.run(f"{line} --scope read")[0]
 
     assert {"config.toml", "two.toml"} == {file.name for file in machine.folder.glob("*.toml")}
+
+
+def test_a_stopped_host_does_not_keep_tokens_from_the_file_of_the_configuration(machine):
+    """A warning says how to select that host."""
+    folder = machine.host("one", tokens=machine.folder / "secrets.toml")
+    for line in ("add app --scope read", "list", "remove app"):
+        code, text = machine.run(f"tokens {line}")
+        assert (0, True) == (code, f"--data {folder}" in text), text
+
+    assert {"config.toml", "tokens.toml"} == {file.name for file in machine.folder.glob("*.toml")}
+
+
+@pytest.mark.parametrize(
+    ("name", "has_secrets", "expected"),
+    [("other.toml", True, "next.tokens"), ("config.toml", False, "next.tokens"), ("config.toml", True, "host.tokens")],
+)
+def test_another_or_an_edited_configuration_is_not_taken_for_that_of_the_host(machine, name, has_secrets, expected):
+    """A token for another cluster must not open this one. `--secrets` overrides the host's own configuration."""
+    folder = machine.host("data/serve", tokens=machine.folder / "host.tokens", has_secrets=has_secrets)
+    (file := machine.folder / name).write_text('[security]\ntokens = "next.tokens"\n')
+    os.utime(folder / served.CONFIG if file == machine.config else file, (1_000, 1_000))
+    with served.locked(folder):
+        assert 0 == machine.run(f"tokens add app --scope admin --config {file}")[0]
+        assert "next.tokens" in machine.run(f"config show --config {file}")[1]
+        assert "host.tokens" in machine.run(f"config show --config {file} --data {folder}")[1]
+
+    assert [expected] == [file.name for file in machine.folder.glob("*.tokens")]
