@@ -153,8 +153,8 @@ class ProcessIdentity(ABC):
                 return (
                     f"{self.profile.address} refuses calls from {caller.address or 'a process'} of another cluster "
                     f"(id {other_id}), which still lists this address. If this host has lost its disk, keep its data "
-                    "folder and restart it with a host of that cluster as --peers: it joins with the messages that it "
-                    "has accepted. Otherwise remove the address in that cluster"
+                    "folder and restart it with --peers HOST, where HOST is in that cluster and has not lost its "
+                    "disk: this keeps the messages of both. Otherwise remove the address in that cluster"
                 )
         return ""
 

@@ -11,10 +11,12 @@ from facade.status.judgement import MAY_DIE, words
 def listed_elsewhere(profiles: Mapping[str, Profile], node_count: int) -> list[str]:
     """The reasons to suspect that this cluster was founded by hosts of another one that have lost their disks.
 
-    A cluster that survives two failures by itself only warns, so that a typo elsewhere cannot make it unsafe.
+    A cluster that survives two failures by itself only warns unless all of its nodes are called, so that a typo
+    elsewhere cannot make it unsafe.
     """
-    calls = [profile.foreign_calls for profile in profiles.values() if profile.foreign_calls]
-    return calls if node_count <= MAY_DIE else []
+    called = [profile for profile in profiles.values() if profile.foreign_calls]
+    called_nodes = sum(profile.address in profile.nodes for profile in called)
+    return [profile.foreign_calls for profile in called] if node_count <= max(MAY_DIE, called_nodes) else []
 
 
 def token_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
