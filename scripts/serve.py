@@ -21,7 +21,7 @@ from common import config, hostport, keyring, process, processor
 from common.cluster.ids import NO_ID, ClusterId
 from common.cluster.settings import shared_settings
 from common.config import config_option, expanded
-from common.errors import FatalError
+from common.errors import FatalError, StoreError
 from common.roster import (
     FILE,
     FIRST_PORT,
@@ -42,7 +42,7 @@ from nodes.storage.maintenance import backup
 from scripts import served
 from scripts.cluster import ENGINES, FREED_S, Cluster, journal_name
 from scripts.launcher import ports, processes, secret
-from scripts.launcher.admission import check_own_archive
+from scripts.launcher.admission import MOVE_MESSAGES, check_own_archive
 from scripts.launcher.hosts import HostsClient
 from scripts.launcher.removal import RemovalWatch
 from scripts.launcher.supervisor import Supervisor
@@ -262,12 +262,24 @@ def _enter(
         if not stored and roster.has_joined:
             client.announce(roster, peers)
     if stored and stored.cluster_id != roster.cluster_id:
+        _prepare_merge(journal)
         log.info("joining the cluster that lists this host; its messages are kept", cluster_id=roster.cluster_id)
-        try:
-            backup.make_cluster_id_provisional(journal)
-        except (OSError, sqlite3.Error) as error:
-            raise FatalError(f"cannot write to {journal}: {error}; keep it, free some space, and try again") from error
     return roster
+
+
+def _prepare_merge(journal: Path) -> None:
+    """Let the journal of a host that has served alone join another cluster; raises FatalError if it cannot."""
+    try:
+        if backup.manifest_of(journal).needs_archive:
+            raise FatalError(
+                "this host has moved messages to an archive of its own, and two archives cannot merge. "
+                f"Keep that archive, use its [archive] url for the export, and {MOVE_MESSAGES}"
+            )
+        backup.make_cluster_id_provisional(journal)
+    except StoreError as error:
+        raise FatalError(f"{journal} is damaged: {error}; keep it, and join with another folder as --data") from error
+    except (OSError, sqlite3.Error) as error:
+        raise FatalError(f"cannot write to {journal}: {error}; keep it, free some space, and try again") from error
 
 
 def _origin_of(journal: Path) -> tuple[ClusterId, set[str]]:

@@ -158,6 +158,29 @@ def test_a_host_that_served_alone_on_an_empty_disk_returns_with_its_messages(sit
     eventually(says_that_tokens_differ)
 
 
+@pytest.mark.slow
+def test_a_host_that_has_filled_an_archive_of_its_own_does_not_merge(site, tmp_path):
+    """It would stop the uploads of the cluster, which could not read that archive either."""
+    one, two = site.address(1), site.address(2)
+    first = site.serve(1, *site.data(1))
+    first.wait_for("ready")
+    site.serve(2, *site.data(2), "--peers", one).wait_for("ready")
+    assert 0 == first.stop()
+    shutil.rmtree(site.data(1)[1])
+    (bucket := tmp_path / "bucket").mkdir()
+    shared = site.config.read_text()
+    site.config.write_text(f'{shared}[archive]\nurl = "{bucket.as_uri()}"\n')
+    first = site.serve(1, *site.data(1))
+    first.wait_for("ready")
+    assert 0 == site.run("send", "--retry", "60s", "alone", *site.data(1)).returncode
+    eventually(lambda: site.run("cluster", "compact", *site.data(1)).returncode == 0, timeout_s=90)
+    assert 0 == first.stop()
+    site.config.write_text(shared)
+    refused = site.serve(1, *site.data(1), "--peers", two)
+
+    eventually(lambda: "threefold export" in refused.log.read_text(), timeout_s=60)
+
+
 def test_a_process_that_cannot_start_ends_the_command(site):
     """A damaged journal is an error at once, not a restart loop."""
     folder = site.folder / "host1"

@@ -163,7 +163,8 @@ def check_owner(bucket: Bucket, manifest: ArchiveManifest, cluster_id: str, vect
     if are_of_different_families(manifest.family, cluster_id) and vector.keys().isdisjoint(manifest.head.vector):
         raise StoreError(
             f"{bucket.url} belongs to another cluster (id {manifest.family}, not {cluster_id}) and has records that "
-            "this node lacks: use another prefix or, if that cluster is gone, run `threefold restore` with this URL"
+            "this node lacks. If this host belongs to that cluster, restart it with --peers. "
+            "Otherwise use another prefix or, if that cluster is gone, run `threefold restore` with this URL"
         )
 
 
