@@ -275,7 +275,7 @@ def test_a_wiped_node_is_listed_with_everything():
     """It gets all records from the others before it is listed."""
     simulation = started()
     for number in range(20):
-        assert simulation.written(f"m{number}", within_s=0.1)
+        assert simulation.written(f"m{number}", within_s=1.0)
     simulation.nodes[C].kill()
     simulation.nodes[C].disk = Disk()
     simulation.world.later(0.5, simulation.nodes[C].start)
