@@ -52,6 +52,7 @@ test-all:
 # What `make test COVERAGE=1` has left out, and the coverage of both.
 test-rest: COVERAGE = 1
 test-rest: $(TESTABLE) audit
+	$(BIN)/python -m pytest --suite alone
 	$(PYTEST) --suite rest
 	$(BIN)/coverage combine --quiet
 	$(BIN)/coverage report

@@ -49,7 +49,7 @@ hypothesis.settings.load_profile("steady")
 
 def pytest_addoption(parser):
     """Add `--suite`."""
-    parser.addoption("--suite", choices=["quick", "rest"], help="only the tests of `make test`, or only the others")
+    parser.addoption("--suite", choices=["quick", "alone", "rest"], help="only one suite; `make test` runs quick")
 
 
 def pytest_ignore_collect(collection_path, config):

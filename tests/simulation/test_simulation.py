@@ -42,7 +42,7 @@ def test_a_flood_in_one_topic_breaks_no_promise():
     assert [] == problems_of_a_flood()
 
 
-@pytest.mark.slow
+@pytest.mark.alone
 def test_no_seed_breaks_a_promise():
     """Processes die, hang and stand still, networks split, disks fill up and are lost: no promise is broken.
 

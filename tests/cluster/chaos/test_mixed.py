@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from tests.support.processes import run_program
 
 EXPECTED = (
@@ -10,6 +12,7 @@ EXPECTED = (
 )
 
 
+@pytest.mark.alone
 def test_history_that_moves_breaks_no_promise(tmp_path):
     """Clients write, read and erase while history moves to a slow bucket and expires, the bucket fails, and nodes die.
 

@@ -1,4 +1,4 @@
-"""Which tests `make test` runs (the quick suite), and which are left to `make test-all` (the rest)."""
+"""The suites: `make test` runs `quick`, and `make test-all` adds `alone`, one test at a time, and `rest`."""
 
 WALK = "tests/cluster/interface/test_readme.py"
 QUICK = (
@@ -24,5 +24,7 @@ SLOW = tuple(
 
 def suite_of(item):
     """The suite of a test. One that is slow, or needs root or a further program, is not quick."""
+    if item.get_closest_marker("alone"):
+        return "alone"
     is_long = item.nodeid.startswith(SLOW) or item.get_closest_marker("slow") or item.get_closest_marker("needs")
     return "quick" if item.nodeid.startswith(WALK if is_long else QUICK) else "rest"
