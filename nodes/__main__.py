@@ -293,6 +293,7 @@ async def _serve(
             retention.run(),
             agreement.run(),
             upkeep.scrub(journal, replicator),
+            upkeep.measure_keys(journal),
             upkeep.check(journal),
             *([archiving.run(settings.archive, bucket, journal, replicator, node)] if bucket else []),
         )

@@ -1,4 +1,4 @@
-"""The upkeep of a journal: scrubbing after removals, and the check for damage."""
+"""The upkeep of a journal: scrubbing after removals, measuring the keys, and the check for damage."""
 
 import asyncio
 import contextlib
@@ -15,7 +15,7 @@ from nodes.storage.maintenance import patrol
 
 log = structlog.get_logger()
 
-PAUSE_S = 60.0  # after a failure, and at least between two checks
+PAUSE_S = 60.0  # after a failure, and at least between two checks or measurements
 SCRUB_S = 0.5  # least pause between two looks for removed messages
 CHECK_SHARE = 0.1  # of the time in which a check reads messages: 16 s for 1,000,000 messages
 CHECK_REST = 100  # the pause after a check, as a multiple of its duration; at least PAUSE_S, at most a day
@@ -37,6 +37,16 @@ async def scrub(journal: SqliteJournal, replicator: Replicator, *, pause_s: floa
         except StoreError as error:
             log.warning("erased messages could not be removed from the files", reason=str(error))
             await asyncio.sleep(PAUSE_S)
+
+
+async def measure_keys(journal: SqliteJournal, *, pause_s: float = PAUSE_S) -> None:
+    """Keep `journal.key_bytes` up to date for the status, until cancelled."""
+    while True:
+        seen = journal.changes.count
+        with contextlib.suppress(StoreError):  # `check` reports a journal that cannot be read
+            await journal.measure_keys()
+        await asyncio.sleep(pause_s)
+        await journal.changes.wait(seen)
 
 
 async def check(journal: SqliteJournal, *, pause_s: float = PAUSE_S) -> None:

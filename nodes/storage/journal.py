@@ -150,7 +150,7 @@ class SqliteJournal:
         broken: set when the content cannot be trusted any more.
         why: the reason for `broken`, "" before.
         scan_s: seconds after which a scan returns what it has, with a cursor.
-        key_bytes: the estimated size of the idempotency keys after the last `forget_keys`.
+        key_bytes: the size of the idempotency keys at the last `measure_keys`.
         local_bytes: the size to which an archiver limits the segment files.
         needs_scrub: the files may still hold removed messages, or the space that they took.
         on_removed: called after a commit, in the thread that committed, with the ids of the messages that left the log
