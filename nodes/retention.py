@@ -47,7 +47,8 @@ class _Schedule:
     """When the next round of a topic is due. Its sizes never decide what is removed.
 
     Attributes:
-        is_exact: the next round applies both limits closely. Otherwise it is a quick one, for a topic that grows.
+        is_exact: the next round applies the age limit, and the size limit to 1 %. Otherwise it may leave most of a
+            segment in excess, so that the catalog alone decides while the topic grows.
         usage, changed_s: the size at the last look, and when that last changed.
         judged_bytes: the size that the last round has accepted.
         was_exact, problem: about the last round; `problem` is why it failed, or "".
@@ -196,13 +197,16 @@ class RetentionJob:
             return core.in_sync.members == members and self._agreement.of_topic(topic) == limits
 
         remove = partial(expire, self._journal, self._replicator, topic=topic, is_valid=is_valid)
-        oldest_ms = self._clock.steady_ms - int(limits.retention_days * DAY_MS)
+        oldest_ms, failure = self._clock.steady_ms - int(limits.retention_days * DAY_MS), None
         try:
             if exact and limits.retention_days and oldest_ms > 0:
                 removed = await remove(ids.last_id(oldest_ms))
-        finally:  # an unreadable file at the age limit must not let the disk fill up
-            if limits.retention_gb and (until := await self._common_excess(FindExcess(topic=topic, exact=exact))):
-                removed = await remove(until) or removed
+        except StoreError as error:  # an unreadable file at the age limit must not let the disk fill up
+            failure = error
+        if limits.retention_gb and (until := await self._common_excess(FindExcess(topic=topic, exact=exact))):
+            removed = await remove(until) or removed
+        if failure:
+            raise failure
         if limits.retention_gb and topic:  # keys last a day, in which those of a flood could fill the disk
             await self._journal.forget_removed_keys(topic, max(KEY_SHARE * limits.retention_gb * GB, KEY_BYTES))
         return removed if is_valid() else await self._apply(topic, exact=exact) or removed
