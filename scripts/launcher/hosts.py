@@ -123,7 +123,8 @@ class HostsClient:
         others = [peer for peer in peers if peer != roster.own and peer in roster.active]
         profiles = self.profiles(others)  # one that `enter` has not reached may belong to another cluster
         others = [peer for peer in others if peer not in profiles or profiles[peer].cluster_id == roster.cluster_id]
-        if others and not (self._rosters(others, roster.entries) or profiles or self._rosters(others)):
+        has_answered = any(peer in profiles for peer in others)
+        if others and not (self._rosters(others, roster.entries) or has_answered or self._rosters(others)):
             raise FatalError(f"{', '.join(others)} stopped answering before this host had joined: start it again")
 
     def move(self, stored: Roster, own: str) -> Roster:

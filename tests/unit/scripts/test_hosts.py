@@ -270,3 +270,11 @@ def test_two_hosts_swap_their_addresses():
     second = peers.with_id("a").client.move(founded(B, A, B, C), A)
 
     assert {A, B, C} == {*first.merged(second.entries).active}
+
+
+def test_the_answer_of_another_cluster_does_not_stand_for_a_dead_peer():
+    """Otherwise the host would start although no host of its cluster knows it."""
+    roster = Peers(B, C).with_id("a").client.enter(A, [B], None)
+
+    with pytest.raises(FatalError, match="start it again"):
+        Peers(C).with_id("b").client.announce(roster, [B, C])
