@@ -145,7 +145,7 @@ def _overhead(nodes: Sequence[dict[str, Any]]) -> str:
     """The largest size of keys and of erasures on any node; "" if there are none."""
     sizes = {name: max((node.get(f"{name}_bytes") or 0 for node in nodes), default=0) for name in ("key", "erasure")}
     parts = [f"{filesize.decimal(size)} of {name}s" for name, size in sizes.items() if size]
-    return f"on top of its messages, a node keeps up to {' and '.join(parts)}" if parts else ""
+    return f"besides messages, the fullest node stores {' and '.join(parts)}" if parts else ""
 
 
 def _topic_cells(topic: dict[str, Any]) -> list[str]:

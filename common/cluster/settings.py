@@ -10,9 +10,7 @@ from common.config import Config
 
 RETENTION = ("[storage] retention_days", "[storage] retention_gb")
 MIN_IN_SYNC, ARCHIVE_URL, TOKENS = "[storage] min_in_sync", "[archive] url", "[security] tokens"
-TOPICS = (
-    "[topics]"  # the declared topics as JSON; only a joining host of 0.3.0 compares it, because reports have them, too
-)
+TOPICS = "[topics]"  # the declared topics as JSON; sent only for hosts of 0.3.0, which compare it when they join
 NOTIFY = "[notify]"  # the names and kinds of the destinations; nothing else, because URLs are secrets
 NO_ARCHIVE = json.dumps("")  # the value of ARCHIVE_URL
 

@@ -42,7 +42,10 @@ class Compacted(WireReply, frozen=True, kw_only=True):
 
 
 class FindExcess(WireMessage, frozen=True, kw_only=True):
-    """Asks a logging node what exceeds a topic's size limit; `exact`: closely, not quickly. Answered by Excess."""
+    """Asks a logging node what exceeds a topic's size limit. Answered by Excess.
+
+    Without `exact`, the node may leave most of a segment in excess.
+    """
 
     topic: Topic = ""
     exact: bool = False
