@@ -55,11 +55,11 @@ class Head(msgspec.Struct, frozen=True):
     Attributes:
         number: of that manifest; 0 in an empty archive.
         token: random, so that two archives never have the same head.
-        vector: the archive has the messages of these records, and of no others.
+        vector: the archive has the messages of these records; beyond them, only those of compacted topics.
         removals: it has the erasures and cut-offs up to this vector.
         until_ms: it has every message that its uploader had at this time.
         uploaded_ms: when the last upload was made that had objects for all topics.
-        spool: the name of the file with those messages of `vector` that no object has; see the module `spool`.
+        spool: the name of the file with the messages that no object has; see the module `spool`.
     """
 
     number: int = 0

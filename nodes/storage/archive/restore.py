@@ -52,15 +52,16 @@ async def fill(journal: SqliteJournal, bucket: Bucket) -> Head:
     archive = await copies.read_sum(journal, bucket, numbers[-1])
     head = archive.head
     spooled = await journal.request(partial(spool.read, bucket, head.spool)) if head.spool else {}
+    ahead = spooled.pop(spool.AHEAD, [])
     ranges = [Range(origin, 0, upto, tuple(spooled.get(origin, ()))) for origin, upto in head.vector.items()]
     await journal.commit(ranges, None)
     await journal.in_transaction(partial(_list_all, archive=archive, present=set(bucket.names(HISTORY))))
     await journal.forget_keys(time.time())  # else every key that was ever used would count
     await _hide_repeated(journal, [record for records in spooled.values() for record in records])
     await _merge_twins(journal, archive.twins)
-    # The archive has removals that are later than its vector, so all of them become records of a new origin.
+    # These messages and some of the removals are beyond the vector, so they become records of a new origin.
     origin, sequence = await journal.new_incarnation(), 0
-    for part in batched(archive.removals, content_bytes, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
+    for part in batched([*ahead, *archive.removals], content_bytes, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
         records = tuple(record._replace(sequence=number) for number, record in enumerate(part, sequence + 1))
         await journal.commit([Range(origin, sequence, sequence + len(records), records)], None)
         sequence += len(records)

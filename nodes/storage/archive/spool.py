@@ -3,6 +3,9 @@
 The archive has every message up to its version vector, and all topics share the sequence numbers. So each upload of a
 busy topic would need a tiny object for every quiet one. Their messages go into the spool instead, which each upload
 replaces. Only a restore reads it: nodes keep those messages until objects have them.
+
+An internal topic is compacted by copying what is live and cutting off the rest. Each manifest has all cut-offs so far,
+also those beyond the vector, so the spool has the messages of such a topic beyond the vector, too.
 """
 
 import copy
@@ -15,6 +18,7 @@ from typing import NamedTuple, Self
 import msgspec
 
 from common.protocol.replication import Record
+from common.topics import is_internal
 from nodes.storage.archive.bucket import LONG_S, Bucket
 from nodes.storage.archive.manifest import SPOOL
 from nodes.storage.archive.manifest import download as download_object
@@ -28,6 +32,7 @@ from nodes.storage.values import ABOVE_ALL, Cutoff, SegmentLimits
 from nodes.storage.write import aliases, retention
 
 QUIET_SHARE = 1 / 4  # of a full segment; limit on all quiet topics together, because each upload writes them again
+AHEAD = -1  # the pseudo-origin of the messages beyond the vector; a restore by 0.3.0 ignores it
 
 Spooled = dict[int, list[Record]]  # the records of each origin, in their order
 
@@ -85,6 +90,7 @@ def collect(
     A message of the `present` spool also stays if this journal holds it under a record beyond the vector, or may
     hold it in one of the files that `damaged` names.
     """
+    present = up_to_vector(present)
     files = (
         file for file in catalog.in_tier(log.sql, Tier.FILE) if is_spooled(file.topic) and file.name not in damaged
     )
@@ -102,6 +108,27 @@ def collect(
     for (origin, _), record in sorted(records.items()):
         spooled.setdefault(origin, []).append(record)
     return spooled
+
+
+def up_to_vector(spooled: Spooled) -> Spooled:
+    """The part of a spool that `collect` makes."""
+    return {origin: records for origin, records in spooled.items() if origin != AHEAD}
+
+
+def collect_ahead(log: Log, vector: Mapping[int, int], present: Spooled, damaged: Collection[str]) -> list[Record]:
+    """The messages of compacted topics beyond a vector, by id. The `present` spool stands in for `damaged` files."""
+    topics = [topic for topic in log.stored_topics if is_internal(topic) and retention.has_cutoffs(log.sql, topic)]
+    if not topics:
+        return []
+    messages, records = list(log.within(topics).rows()), list[Record]()
+    for topic in topics:
+        for segment in catalog.overlapping(log.sql, "", ABOVE_ALL, tiers=(Tier.BLOCK, Tier.FILE), topic=topic):
+            if segment.name in damaged:
+                records += (old for old in present.get(AHEAD, ()) if segment.first_id <= old.id <= segment.last_id)
+            elif (reader := log.reader(segment)).segment.messages:
+                messages += reader.stored(reader.visible_between("", ABOVE_ALL))
+    records += (stored.record for stored in messages if stored.record.sequence > vector.get(stored.origin, 0))
+    return sorted({record._replace(sequence=0) for record in records})
 
 
 def _within(log: Log, file: Segment, spooled: Spooled) -> dict[tuple[int, int], Record]:
@@ -127,8 +154,8 @@ def _held_later(log: Log, vector: Mapping[int, int], spooled: Spooled) -> dict[t
 
 
 def encode(spooled: Spooled) -> bytes:
-    """The content of a spool, which depends only on its records; empty if there are none."""
-    return gzip.compress(msgspec.json.encode(spooled), compresslevel=1, mtime=0) if spooled else b""
+    """The content of a spool, which depends only on its records."""
+    return gzip.compress(msgspec.json.encode(spooled), compresslevel=1, mtime=0)
 
 
 def has_content(name: str, data: bytes) -> bool:

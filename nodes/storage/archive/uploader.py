@@ -17,6 +17,8 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from common.errors import DamagedError
+from common.protocol.replication import Record
+from common.topics import is_internal
 from nodes.storage.archive import copies, manifest, slots, spool, uploads
 from nodes.storage.archive.bucket import PAGE_NAMES, Bucket
 from nodes.storage.archive.manifest import (
@@ -40,7 +42,6 @@ from nodes.storage.maintenance.pace import URGENT_REST, LargeMergePace, Pace, Re
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment, Tier
 from nodes.storage.values import IdRange
-from nodes.storage.write import aliases
 
 logger = structlog.get_logger()
 
@@ -75,6 +76,7 @@ class Uploader:
         self._listing: Iterator[list[str]] | None = None
         self._examined: dict[str, tuple[int, int]] = {}  # segments in which `rewrite` has found nothing to remove
         self._examined_spool: object = None  # its name, and the removals that it is known to lack
+        self._cached_spool: tuple[str, spool.Spooled] = "", {}  # the name and records of the last one read or written
         self._planner = MergePlanner(journal, Tier.OBJECT, self._may_merge)
         self._unindexed = UnindexedSegments(journal, Tier.OBJECT)
         self._large_pace = LargeMergePace(journal.last_arrival, clock)
@@ -91,6 +93,7 @@ class Uploader:
     def step_down(self) -> None:
         """Note that another node uploads. Whichever node takes over lists the bucket to find the garbage."""
         self._garbage, self._listing, self._list_at_s = {}, None, -math.inf
+        self._cached_spool = "", {}
 
     async def upload(
         self,
@@ -133,7 +136,7 @@ class Uploader:
             vector=upload.vector,
             until_ms=head.until_ms if left_out else max(times(upload.vector), head.until_ms),
             uploaded_ms=head.uploaded_ms if quiet else times(settled),  # so quiet topics become overdue
-            spool=await self._put_spool(upload.spool),
+            spooled=upload.spooled,
         )
         return True
 
@@ -209,11 +212,12 @@ class Uploader:
         if self.head.number and self._clock() >= self._list_at_s:
             await self._list_next_page()
         if self.head.number and self._unlisted:
-            orphans = await journal.in_background(lambda log: slots.unlisted(log.sql, self._unlisted))
+            names = set(self._unlisted)
+            orphans = await journal.in_background(lambda log: slots.unlisted(log.sql, names))
             orphans -= self._garbage.keys()
             if not orphans or await self._commit([]):
-                self.replaced(sorted(orphans))
-                self._unlisted = set()
+                self.replaced(sorted(orphans - {self.head.spool}))  # `publish` may have listed it in this round
+                self._unlisted -= names
             if orphans:
                 return True
         in_use = {change.listed.name for change in self.held_up if change.listed}  # their successors may be damaged
@@ -257,32 +261,39 @@ class Uploader:
         head, state = self.head, (self.head.spool, erased, self._clock() // EXPIRED_S)
         if not head.spool or state == self._examined_spool:
             return False
-        damaged, spooled = self._journal.segments.damaged, await self._read_spool()
-        data = await self._journal.in_background(
-            lambda log: spool.encode(spool.collect(log, head.vector, lambda _topic: True, spooled, damaged))
-        )
-        if spool.has_content(head.spool, data):
+        damaged, present = self._journal.segments.damaged, await self._read_spool()
+
+        def examine(log: Log) -> tuple[spool.Spooled, bool]:
+            spooled = spool.collect(log, head.vector, lambda _topic: True, present, damaged)
+            ahead = set(spool.collect_ahead(log, head.vector, present, damaged))
+            return spooled, spooled == spool.up_to_vector(present) and ahead.issuperset(present.get(spool.AHEAD, ()))
+
+        spooled, is_current = await self._journal.in_background(examine)
+        if present and is_current:
             self._examined_spool = state
             return False
-        await self._commit([], spool=await self._put_spool(data))
+        await self._commit([], spooled=spooled)
         return True
 
     async def _read_spool(self) -> spool.Spooled:
-        """The records of the present spool; none without aliases and damaged files, because only those need them."""
+        """The records of the present spool; none if it is missing or damaged."""
         if not (name := self.head.spool):
             return {}
-        is_needed = bool(self._journal.segments.damaged) or await self._journal.in_background(aliases.exist)
-        return await self._journal.request(partial(spool.read_if_intact, self._bucket, name)) if is_needed else {}
+        if name != self._cached_spool[0]:
+            self._cached_spool = name, await self._journal.request(partial(spool.read_if_intact, self._bucket, name))
+        return self._cached_spool[1]
 
-    async def _put_spool(self, data: bytes) -> str | UnsetType:
+    async def _put_spool(self, spooled: spool.Spooled) -> str | UnsetType:
         """Store a spool and read it back, unless it is empty or the present one; returns `Head.spool`."""
-        if not data:
+        if not spooled:
             return UNSET
-        if self.head.spool and spool.has_content(self.head.spool, data):
+        if spooled == await self._read_spool():
             return self.head.spool
+        data = await self._journal.in_thread(partial(spool.encode, spooled))
         self._unlisted.add(name := spool.new_name(self.head.number + 1, data))
         await self._journal.request(partial(self._bucket.create, name, data))
         await self._journal.request(partial(spool.download, self._bucket, name))
+        self._cached_spool = name, spooled
         return name
 
     async def _list_next_page(self) -> None:
@@ -329,18 +340,40 @@ class Uploader:
             added += await copies.all_of(self._journal, [partial(put, new) for new in some])
         return added
 
-    async def _commit(self, changed: Sequence[Slot], *, is_merge: bool = False, **progress: Any) -> bool:
-        """Create the manifest after `head`; False if another node was faster."""
+    async def _commit(
+        self, changed: Sequence[Slot], *, is_merge: bool = False, spooled: spool.Spooled | None = None, **progress: Any
+    ) -> bool:
+        """Create the manifest after `head`; False if another node was faster.
+
+        Args:
+            changed: its slots.
+            is_merge: messages move between these slots.
+            spooled: the spool's records up to the new vector; by default the present ones.
+            progress: the attributes of the head that change.
+        """
         async with self.lock:
-            head = self.head
-            vector, removals, twins = await self._journal.in_background(
-                lambda log: (log.vector, uploads.removals(log, head.removals, log.vector), uploads.twins(log.sql))
-            )
+            head, present = replace(self.head, **progress), await self._read_spool()
+
+            def read(log: Log) -> tuple[dict[int, int], list[Record], dict[str, str], spool.Spooled | None]:
+                """One snapshot, so that the cut-off of a compaction never comes without its copies."""
+                removals, records = uploads.removals(log, head.removals, log.vector), spooled
+                is_lost = head.spool and not present  # restores must keep failing until `rewrite` has replaced it
+                if records is None and not is_lost and any(is_internal(removal.topic) for removal in removals):
+                    records = spool.up_to_vector(present)
+                if records is not None:
+                    ahead = spool.collect_ahead(log, head.vector, present, self._journal.segments.damaged)
+                    records = records | {spool.AHEAD: ahead} if ahead else records
+                return log.vector, removals, uploads.twins(log.sql), records
+
+            vector, removals, twins, new_spool = await self._journal.in_background(read)
+            spool_name = head.spool if new_spool is None else await self._put_spool(new_spool)
             new = ArchiveManifest(
                 format=MERGE_FORMAT if is_merge else FORMAT,
                 cluster=self._journal.cluster_name,
                 family=self._journal.cluster_id.family,
-                head=replace(head, number=head.number + 1, token=secrets.token_hex(8), removals=vector, **progress),
+                head=replace(
+                    head, number=head.number + 1, token=secrets.token_hex(8), removals=vector, spool=spool_name
+                ),
                 slots=list(changed),
                 removals=removals,
                 twins=dict(twins.items() - self._sent_twins.items()),

@@ -40,7 +40,7 @@ class UploadPlan(NamedTuple):
 
     readers: list[Reader]
     vector: dict[int, int]
-    spool: bytes
+    spooled: spool.Spooled
 
 
 def oldest(
@@ -101,7 +101,7 @@ def oldest(
         return None
     has_spool = quiet or head.spool or spools_unresolved
     spooled = spool.collect(log, vector, quiet.__contains__, spooled, left_out) if has_spool else {}
-    return UploadPlan(readers, vector, spool.encode(spooled))
+    return UploadPlan(readers, vector, spooled)
 
 
 def _up_to(

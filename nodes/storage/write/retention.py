@@ -177,6 +177,11 @@ def _remove_covered(log: LogWriter, change: Change, cutoff: Cutoff, message_ids:
     aliases.remove(log, change, gone)
 
 
+def has_cutoffs(connection: sqlite3.Connection, topic: str) -> bool:
+    """True if anything was ever cut off in a topic."""
+    return bool(connection.execute("SELECT 1 FROM cutoffs WHERE topic = ?", (topic,)).fetchone())
+
+
 def surviving(connection: sqlite3.Connection, origin: int, records: Iterable[Record]) -> list[Record]:
     """Those arriving records of an origin that no stored cut-off covers."""
     known = pending.cutoffs_of_origins(connection, [origin])

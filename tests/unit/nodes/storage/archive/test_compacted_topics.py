@@ -1,0 +1,111 @@
+"""Internal topics are compacted by copying what is live and cutting off the rest. A restore must have what is live."""
+
+import random
+import shutil
+
+import pytest
+
+from common.protocol.position import Position
+from tests.support.nodes.journals import ORIGIN, commit_own
+from tests.unit.nodes.storage.archive.test_archiver import restored
+from tests.unit.nodes.storage.archive.test_topics import TwoNodes, spooled_text
+from tests.unit.nodes.storage.segments.journals import erase, everything
+
+TOPIC = "_own"
+
+
+async def compact(cluster):
+    """Replace the content of the topic by two new messages, and return those."""
+    journal, position = cluster.first.journal, Position({ORIGIN: len(cluster.sent)}).text()
+    copies = await cluster.send([TOPIC] * 2)
+    await commit_own(journal, await journal.plan_forgetting(TOPIC, position))
+    await journal.compactor.settle()
+    return copies
+
+
+async def publish(cluster):
+    """Cause a manifest without an upload."""
+    await erase(cluster.first.journal, await cluster.send([""]))
+    await cluster.rounds()
+
+
+async def restored_messages(node, tmp_path, topic=TOPIC):
+    """The messages of a topic that the bucket alone restores."""
+    third, _ = await restored(node, tmp_path)
+    await third.journal.check()
+    messages = [message for message in await everything(third.journal) if message.topic == topic]
+    third.close()
+    shutil.rmtree(third.path.parent)
+    return messages
+
+
+@pytest.mark.parametrize("place", ["object", "spool"])
+async def test_a_compaction_reaches_the_bucket_together_with_its_copies(node, tmp_path, place):
+    """Long before the next upload, and wherever the originals were. Other topics stay in the spool."""
+    cluster = await TwoNodes.started(node)
+    _, audit = await cluster.flood(TOPIC, "audit")
+    if place == "object":
+        await cluster.first.settle()
+    copies = await compact(cluster)
+    await publish(cluster)
+
+    assert copies == await restored_messages(node, tmp_path)
+    assert [audit] == await restored_messages(node, tmp_path, "audit")
+
+
+async def test_outdated_copies_leave_the_spool_within_an_hour(node, tmp_path):
+    """They may have values of erased messages. An upload then makes the spool needless."""
+    cluster = await TwoNodes.started(node)
+    await cluster.send([TOPIC])
+    outdated = await compact(cluster)
+    await publish(cluster)
+    assert outdated[0].id in spooled_text(tmp_path)
+    copies = await compact(cluster)
+    cluster.first.now_s += 3_600
+    await cluster.rounds()
+    assert outdated[0].id not in spooled_text(tmp_path)
+    await cluster.first.settle()
+
+    assert ("", copies) == (spooled_text(tmp_path), await restored_messages(node, tmp_path))
+
+
+async def test_a_lost_spool_is_replaced_whole(node, tmp_path):
+    """By an uploader that has never read it."""
+    cluster = await TwoNodes.started(node)
+    _, audit = await cluster.flood(TOPIC, "audit")
+    shutil.rmtree(tmp_path / "bucket" / "spool")
+    cluster.first.open()
+    copies = await compact(cluster)
+    await publish(cluster)
+
+    assert copies == await restored_messages(node, tmp_path)
+    assert [audit] == await restored_messages(node, tmp_path, "audit")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+async def test_every_manifest_restores_one_whole_state_of_the_topic(node, tmp_path, seed):
+    """Whatever is uploaded, rewritten or erased between compactions, and by whichever node. It never goes back."""
+    chance, cluster = random.Random(seed), await TwoNodes.started(node)
+    first, second, states = cluster.first, cluster.second, [await cluster.send([TOPIC] * 2)]
+    await first.settle()
+    archived = 0
+    for step in chance.sample(["flood", "publish", "purge", "flush"] * 2, 8):
+        if step == "flood":  # its upload ends at the last, unsealed message, and so before the copies
+            await cluster.send(["debug"] * 40)
+            await first.journal.sealer.seal("debug")
+            await cluster.send(["debug"])
+        states += [await compact(cluster) for _ in range(chance.randint(1, 2))]
+        if chance.random() < 0.5:
+            await first.journal.sealer.seal(TOPIC)
+        first.leads, second.leads = chance.sample((True, False), 2)
+        if step == "purge":
+            first.now_s = second.now_s = first.now_s + 3_600
+        elif step == "flush":
+            await first.settle()
+        await (publish(cluster) if step == "publish" else cluster.rounds())
+        state = await restored_messages(node, tmp_path)
+
+        assert state in states[archived:]
+        archived = states.index(state)
+    assert archived
