@@ -111,24 +111,34 @@ def collect(
 
 
 def up_to_vector(spooled: Spooled) -> Spooled:
-    """The part of a spool that `collect` makes."""
+    """The spool without its AHEAD records."""
     return {origin: records for origin, records in spooled.items() if origin != AHEAD}
 
 
 def collect_ahead(log: Log, vector: Mapping[int, int], present: Spooled, damaged: Collection[str]) -> list[Record]:
-    """The messages of compacted topics beyond a vector, by id. The `present` spool stands in for `damaged` files."""
-    topics = [topic for topic in log.stored_topics if is_internal(topic) and retention.has_cutoffs(log.sql, topic)]
-    if not topics:
-        return []
-    messages, records = list(log.within(topics).rows()), list[Record]()
-    for topic in topics:
+    """The messages of compacted topics beyond a vector, by id.
+
+    A message of the `present` spool that this journal lacks stays, unless a cut-off explains that. It may come from the
+    other side of a split, or be in one of the files that `damaged` names.
+    """
+    records, earlier = list[Record](), present.get(AHEAD, [])
+    for topic in {*filter(is_internal, log.stored_topics), *(record.topic for record in earlier)}:
+        missing = {record.id: record for record in earlier if record.topic == topic}
+        cut_until = retention.highest_bound(log.sql, topic)
+        if not (cut_until or missing):
+            continue
+        messages = list(log.within([topic]).rows())
         for segment in catalog.overlapping(log.sql, "", ABOVE_ALL, tiers=(Tier.BLOCK, Tier.FILE), topic=topic):
             if segment.name in damaged:
-                records += (old for old in present.get(AHEAD, ()) if segment.first_id <= old.id <= segment.last_id)
+                cut_until = ""
             elif (reader := log.reader(segment)).segment.messages:
                 messages += reader.stored(reader.visible_between("", ABOVE_ALL))
-    records += (stored.record for stored in messages if stored.record.sequence > vector.get(stored.origin, 0))
-    return sorted({record._replace(sequence=0) for record in records})
+        for record, origin, _ in messages:
+            missing.pop(record.id, None)
+            if record.sequence > vector.get(origin, 0):
+                records.append(record._replace(sequence=0))
+        records += [record for record in missing.values() if record.id > cut_until]
+    return sorted(records)
 
 
 def _within(log: Log, file: Segment, spooled: Spooled) -> dict[tuple[int, int], Record]:

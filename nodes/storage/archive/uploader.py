@@ -242,7 +242,7 @@ class Uploader:
         return not (self._journal.segments.is_damaged(segment.name) or self._is_held_up(segment))
 
     def _is_held_up(self, segment: Segment) -> bool:
-        """True if a change to an object would be followed in one transaction with a slot that is held up."""
+        """True if an object overlaps a slot that cannot be adopted because of damage."""
         others = (other for change in self.held_up for other in change.segments if other.topic == segment.topic)
         return any(
             IdRange(other.first_id, other.last_id).overlaps(segment.first_id, segment.last_id) for other in others

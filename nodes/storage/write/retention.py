@@ -52,8 +52,8 @@ def record_of(sequence: int, origin: int, upto: int, bound: str, topic: str = ""
 def plan(log: Log, until: str, topic: str = "") -> list[Record]:
     """Unnumbered cut-offs for the next batch of the oldest messages of a topic up to the id `until`.
 
-    It opens only the segments within which the bound lies, and raises StoreError only if nothing but an unreadable one
-    is left. No cut-off of the topic may be pending for rows.
+    It opens only the segments within which the bound lies. It raises StoreError if all remaining messages up to the
+    bound are in unreadable segments. No cut-off of the topic may be pending for rows.
     """
     if not until:
         return []
@@ -177,9 +177,10 @@ def _remove_covered(log: LogWriter, change: Change, cutoff: Cutoff, message_ids:
     aliases.remove(log, change, gone)
 
 
-def has_cutoffs(connection: sqlite3.Connection, topic: str) -> bool:
-    """True if anything was ever cut off in a topic."""
-    return bool(connection.execute("SELECT 1 FROM cutoffs WHERE topic = ?", (topic,)).fetchone())
+def highest_bound(connection: sqlite3.Connection, topic: str) -> str:
+    """The highest id that a cut-off of a topic reaches; "" if the topic has none."""
+    (bound,) = connection.execute("SELECT max(bound) FROM cutoffs WHERE topic = ?", (topic,)).fetchone()
+    return str(bound or "").partition(" ")[0]
 
 
 def surviving(connection: sqlite3.Connection, origin: int, records: Iterable[Record]) -> list[Record]:

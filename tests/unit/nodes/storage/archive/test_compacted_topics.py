@@ -69,6 +69,23 @@ async def test_outdated_copies_leave_the_spool_within_an_hour(node, tmp_path):
     assert ("", copies) == (spooled_text(tmp_path), await restored_messages(node, tmp_path))
 
 
+async def test_an_uploader_that_lacks_the_copies_keeps_them(node, tmp_path):
+    """It was on the other side of a split. They leave the spool when it has caught up and uploaded them."""
+    cluster = await TwoNodes.started(node)
+    first, second = cluster.first, cluster.second
+    await cluster.flood(TOPIC)
+    copies = await compact(cluster)
+    await erase(first.journal, await cluster.send([""]))
+    await first.archiver.step()
+    first.leads, second.leads = False, True
+    await second.settle()
+    assert copies == await restored_messages(node, tmp_path)
+    await second.catch_up(first)
+    await second.settle()
+
+    assert ("", copies) == (spooled_text(tmp_path), await restored_messages(node, tmp_path))
+
+
 async def test_a_lost_spool_is_replaced_whole(node, tmp_path):
     """By an uploader that has never read it."""
     cluster = await TwoNodes.started(node)
