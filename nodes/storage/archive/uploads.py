@@ -77,7 +77,7 @@ def oldest(
         for file in catalog.in_tier(log.sql, Tier.FILE)
         if file.messages and file.topic not in quiet and file.name not in left_out
     ]
-    spools_unresolved = spools_unresolved and unsealed.held_back_fit(log, limits)
+    spools_unresolved = spools_unresolved and unsealed.unresolved_rows_fit_segment(log, limits)
     busy = log.narrowed(lambda topic: topic not in quiet)
     first_unsealed = unsealed.first_sequences(busy, head.vector, only_resolved=spools_unresolved)
     ceiling = {origin: min(upto, first_unsealed.get(origin, upto + 1) - 1) for origin, upto in settled.items()}

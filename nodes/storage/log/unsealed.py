@@ -153,7 +153,7 @@ def average_bytes(log: Log) -> float:
     return float(log.sql.execute(query).fetchone()[0] or 0)
 
 
-def held_back_fit(log: Log, limits: SegmentLimits) -> bool:
+def unresolved_rows_fit_segment(log: Log, limits: SegmentLimits) -> bool:
     """True if there are rows that may not be sealed yet, and one segment could hold them."""
     query = f"SELECT count(*), total(length(CAST(msg || fields AS BLOB))) FROM messages WHERE NOT ({_RESOLVED})"  # noqa: S608
     rows, size = log.sql.execute(query).fetchone()
@@ -193,10 +193,16 @@ def oldest(log: Log, until: str, topic: str) -> Iterator[tuple[str, int]]:
     return log.sql.execute(query, (until, topic))
 
 
-def content_after(log: Log, after: str) -> int:
-    """The bytes of text and fields in the rows of `default` above an id."""
-    query = "SELECT total(length(CAST(msg || fields AS BLOB))) FROM messages WHERE id > ? AND +topic = ''"
-    return int(log.sql.execute(query, (after,)).fetchone()[0])
+def newest_default_id(log: Log) -> str:
+    """The highest id among the rows of `default`; "" if it has none."""
+    return str(log.sql.execute("SELECT max(id) FROM messages WHERE +topic = ''").fetchone()[0] or "")
+
+
+def default_rows_after(log: Log, after: str) -> tuple[int, int]:
+    """The number of rows of `default` above an id, and the bytes of their texts and fields."""
+    query = "SELECT count(*), total(length(CAST(msg || fields AS BLOB))) FROM messages WHERE id > ? AND +topic = ''"
+    count, size = log.sql.execute(query, (after,)).fetchone()
+    return count, int(size)
 
 
 def last_sequences(log: Log, bound: str, topic: str) -> dict[int, int]:

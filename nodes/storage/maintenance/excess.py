@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from common import ids
 from common.errors import StoreError
-from nodes.storage.log import totals, unsealed
+from nodes.storage.log import unsealed
 from nodes.storage.log.snapshot import Log
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
@@ -57,18 +57,20 @@ class ExcessSearch:
         log, tiers = log.within([topic]), SEALED if seals else tuple(Tier)
         unresolved = log.containing(log.pending.unresolved_between("", ABOVE_ALL), tiers)
         hiding = [*catalog.wasteful(log.sql, tiers, 0), *catalog.stale(log.sql), *unresolved]
-        self._hiding = {segment for segment in hiding if segment.topic == topic}  # these may have hidden rows
+        self._with_hidden_rows = {segment for segment in hiding if segment.topic == topic}
         in_order = catalog.overlapping(log.sql, "", ABOVE_ALL, tiers=tiers, topic=topic)
         oldest = list(itertools.islice(in_order, EXPIRE_SEGMENTS))
         self._until = oldest[-1].first_id if len(oldest) == EXPIRE_SEGMENTS else ABOVE_ALL
-        self._segments = sorted({*oldest, *self._hiding}, key=lambda segment: (segment.first_id, segment.name))
+        self._segments = sorted(
+            {*oldest, *self._with_hidden_rows}, key=lambda segment: (segment.first_id, segment.name)
+        )
         sizes = {tier: sums.size_bytes for tier, sums in catalog.topic_totals(log.sql).get(topic, {}).items()}
         self._newer_bytes = sum(sizes.get(tier, 0) for tier in tiers) - _file_bytes(self._segments)
         self._unsealed_bytes = unsealed.row_bytes(log, topic) + (sizes.get(Tier.BLOCK, 0) if seals else 0)
         starts = [segment.first_id for segment in oldest]
-        self._start = max((start for start in starts if self._least_from(start) > limit_bytes), default="")
+        self._start = max((start for start in starts if self._min_bytes_from(start) > limit_bytes), default="")
         self._unsealed = None  # stays so if the catalog alone decides
-        if self._start < self._until and self._most_from(self._start) > limit_bytes + tolerance_bytes:
+        if self._start < self._until and self._max_bytes_from(self._start) > limit_bytes + tolerance_bytes:
             self._unsealed = _as_segment(log, topic, journal.sizes) if seals else _as_rows(log, topic)
 
     async def bound(self) -> str:
@@ -77,7 +79,7 @@ class ExcessSearch:
         if not self._unsealed or (low_bytes := await self._bytes_from(self._start)) <= self._limit + self._tolerance:
             return bound
         candidates = await self._candidates(self._unsealed.message_ids)
-        low, high, high_bytes = -1, len(candidates), self._least_from(max(candidates, default=""))
+        low, high, high_bytes = -1, len(candidates), self._min_bytes_from(max(candidates, default=""))
         for step in itertools.count(1):
             if high - low == 1 or low_bytes <= self._limit + self._tolerance:
                 break
@@ -92,22 +94,22 @@ class ExcessSearch:
         return bound
 
     def _is_whole(self, segment: Segment, start: str) -> bool:
-        return start <= segment.first_id and segment not in self._hiding
+        return start <= segment.first_id and segment not in self._with_hidden_rows
 
     def _reaching(self, start: str) -> list[Segment]:
         return [segment for segment in self._segments if segment.messages and segment.last_id >= start]
 
-    def _least_from(self, start: str) -> int:
+    def _min_bytes_from(self, start: str) -> int:
         """A lower bound of `_bytes_from`, from the catalog."""
         return self._newer_bytes + _file_bytes(filter(partial(self._is_whole, start=start), self._segments))
 
-    def _most_from(self, start: str) -> int:
+    def _max_bytes_from(self, start: str) -> int:
         """An upper bound of `_bytes_from`, from the catalog."""
         return self._newer_bytes + _file_bytes(self._reaching(start)) + self._unsealed_bytes
 
     async def _bytes_from(self, start: str) -> int:
         """The size of the visible messages from an id on."""
-        journal, size = self._journal, self._least_from(start)
+        journal, size = self._journal, self._min_bytes_from(start)
         if self._unsealed:
             size += min(await journal.in_thread(partial(self._unsealed.bytes_from, start)), self._unsealed_bytes)
 
@@ -127,7 +129,7 @@ class ExcessSearch:
 
     async def _candidates(self, unsealed_ids: list[str]) -> list[str]:
         """Ascending ids of messages that may be in excess."""
-        segments = [old for old in self._reaching(self._start) if self._most_from(old.first_id) > self._limit]
+        segments = [old for old in self._reaching(self._start) if self._max_bytes_from(old.first_id) > self._limit]
         step = sum(segment.messages for segment in segments) // CANDIDATES + 1
 
         def sample(reader: Reader) -> list[str]:
@@ -156,14 +158,20 @@ class ExcessSearch:
 
 
 def sparing_newest(log: Log, until: str, limits: SegmentLimits) -> str:
-    """A bound for `default` that leaves its newest minute for followers to read, unless that overfills a segment."""
+    """A bound for `default` that leaves its newest minute for followers to read, unless that overfills a segment.
+
+    It opens no file, so a damaged one cannot stop retention.
+    """
     log = log.within([""])
-    if not (newest := log.newest_bound(0)) or until <= (older := ids.last_id(max(ids.time_ms(newest) - YOUNG_MS, 0))):
+    last = next(log.overlapping("", ABOVE_ALL, newest_first=True), None)
+    newest = max(until, unsealed.newest_default_id(log), last.last_id if last else "")
+    if until <= (older := ids.last_id(max(ids.time_ms(newest) - YOUNG_MS, 0))):
         return until
     young = [segment for segment in log.overlapping(older, ABOVE_ALL) if segment.first_id > older]
-    size = sum(segment.share(segment.content_bytes) for segment in young) + unsealed.content_after(log, older)
-    is_flood = size > limits.segment_bytes or totals.count_between(log, older, ABOVE_ALL) > limits.segment_rows
-    return until if is_flood else older
+    count, size = unsealed.default_rows_after(log, older)
+    count += sum(segment.messages for segment in young)
+    size += sum(segment.share(segment.content_bytes) for segment in young)
+    return until if size > limits.segment_bytes or count > limits.segment_rows else older
 
 
 def _as_rows(log: Log, topic: str) -> _UnsealedSizes:

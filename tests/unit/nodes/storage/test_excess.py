@@ -49,6 +49,29 @@ async def test_erased_messages_stop_counting_at_once():
     assert "" == await journal.find_excess("app", 50_000, seals=True)
 
 
+@pytest.mark.parametrize("topic", ["", "app"])
+async def test_erasures_take_nothing_from_the_limit(topic):
+    """A fifth of a full topic is erased. The erasures take far more space than they free."""
+    journal, message_ids = await sealed([1] * 3_000, topic=topic)
+    limit_bytes = (await journal.topic_sizes())[topic].bytes
+    await commit_own(journal, await journal.plan_erasure(*message_ids[::5]))
+    await journal.compactor.settle()
+    assert (await journal.size()).erasure_bytes > limit_bytes / 2
+
+    assert "" == await journal.find_excess(topic, limit_bytes, seals=True)
+    assert await journal.find_excess(topic, limit_bytes // 2, seals=True) > message_ids[0]
+
+
+@pytest.mark.parametrize("topic", ["", "app"])
+async def test_a_lost_newest_file_does_not_stop_retention(topic):
+    """On a full disk, no newer message could take its place."""
+    journal, message_ids = await sealed([1_000] * 300, rows=100, topic=topic)
+    files = journal.tables.folder.files
+    del files[max(files)]
+
+    assert message_ids[100] < await journal.find_excess(topic, 150_000, seals=True) < message_ids[200]
+
+
 async def test_a_lost_file_at_the_limit_does_not_keep_older_ones():
     """It cannot be divided, so it stays whole."""
     journal, message_ids = await sealed([1_000] * 300, rows=100)
