@@ -46,8 +46,9 @@ async def _full_s(journal: SqliteJournal, size: DiskUsage, now_ms: int, topics: 
         return -1
     others = await journal.in_background(lambda log: _declared_topics(log, from_hour)) if any(topics) else {}
     recent, stored_bytes = (sum(sums[index] for sums in others.values()) for index in (0, 1))
+    default_bytes = max(size.bytes - stored_bytes - size.erasure_bytes - journal.key_bytes, 0)
     growths = []
-    for topic, (count, size_bytes) in {**others, "": (messages - recent, max(size.bytes - stored_bytes, 0))}.items():
+    for topic, (count, size_bytes) in {**others, "": (messages - recent, default_bytes)}.items():
         day_bytes = count * message_bytes * DAY_MS / max(now_ms - from_hour * HOUR_MS, HOUR_MS)
         limits = topics.get(topic, TopicSettings())
         largest = min(limits.retention_days * day_bytes or math.inf, limits.retention_gb * GB or math.inf)

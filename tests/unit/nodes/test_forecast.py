@@ -59,6 +59,18 @@ def test_a_disk_is_not_full_if_retention_begins_before(keeps, *, fills):
     assert fills is (full_s(range(24), keeps) > 0)
 
 
+def test_keys_come_on_top_of_the_limit():
+    """They are most of the 1 GB so far, so 9.5 GB of messages do not fit into the 9 GB that are free."""
+
+    def with_keys(*arguments):
+        journal = SizedJournal(*arguments)
+        journal.key_bytes = 0.8 * GB
+        return journal
+
+    assert -1 == full_s(range(24), Retention(gb=9.5))
+    assert 0 < full_s(range(24), Retention(gb=9.5), with_keys)
+
+
 def test_a_log_that_does_not_grow_fills_no_disk():
     """Nothing came in the last day, or never."""
     assert -1 == full_s(range(48, 96))
