@@ -47,8 +47,8 @@ class _Schedule:
     """When the next round of a topic is due. Its sizes never decide what is removed.
 
     Attributes:
-        is_exact: the next round applies the age limit, and the size limit to 1 %. Otherwise it may leave most of a
-            segment in excess, so that the catalog alone decides while the topic grows.
+        next_is_exact: the next round applies the age limit, and the size limit to 1 %. Otherwise it may leave most of
+            a segment in excess, so that the catalog alone decides while the topic grows.
         usage, changed_s: the size at the last look, and when that last changed.
         judged_bytes: the size that the last round has accepted.
         was_exact, problem: about the last round; `problem` is why it failed, or "".
@@ -60,7 +60,7 @@ class _Schedule:
     usage: totals.Usage = totals.NO_USAGE
     changed_s: float = 0.0
     judged_bytes: int = 0
-    is_exact: bool = False
+    next_is_exact: bool = False
     was_exact: bool = False
     problem: str = ""
 
@@ -75,11 +75,16 @@ class _Schedule:
         """The size above the limit that no round has judged yet."""
         return self.usage.stored_bytes - max(self.limit_bytes, self.judged_bytes)
 
+    @property
+    def is_behind(self) -> bool:
+        """True if the topic grows faster than its rounds trim it, although they succeed."""
+        return not self.problem and self.growth_bytes > 2 * self.step_bytes
+
     def tolerance_bytes(self, *, exact: bool) -> int:
         """The excess that a round may leave."""
         return min(self.limit_bytes // 100, self.step_bytes) if exact else 3 * self.step_bytes
 
-    def look(self, usage: totals.Usage, now_s: float) -> None:
+    def note_size(self, usage: totals.Usage, now_s: float) -> None:
         """Note the size, and start a round if the topic has grown by a step, or has stopped above its limit."""
         if usage != self.usage:
             self.usage, self.changed_s = usage, now_s
@@ -87,7 +92,7 @@ class _Schedule:
         has_paused = now_s - self.changed_s >= QUIET_S
         over_bytes = self.growth_bytes if self.was_exact else usage.stored_bytes - self.limit_bytes
         if self.growth_bytes > self.step_bytes or (has_paused and over_bytes > self.tolerance_bytes(exact=True)):
-            self.is_exact |= has_paused
+            self.next_is_exact |= has_paused
             self.due.set()
 
 
@@ -125,7 +130,7 @@ class RetentionJob:
                 with contextlib.suppress(StoreError):  # the status reports a journal that fails
                     await self._journal.forget_keys(await self._clock.look() / 1_000)
                 for schedule in self._schedules.values():
-                    schedule.is_exact = True
+                    schedule.next_is_exact = True
                     schedule.due.set()
                 await asyncio.sleep(pause_s)
 
@@ -140,8 +145,8 @@ class RetentionJob:
             async with asyncio.timeout(WAIT_S):
                 while schedules:
                     seen = self._journal.changes.count
-                    await self._look()
-                    if all(topic.problem or topic.growth_bytes <= 2 * topic.step_bytes for topic in schedules):
+                    await self._note_sizes()
+                    if not any(schedule.is_behind for schedule in schedules):
                         return
                     await self._journal.changes.wait(seen)
 
@@ -150,7 +155,7 @@ class RetentionJob:
         if not (schedule := self._sized.get(request.topic)):
             return Excess()
         async with schedule.measuring:  # all nodes ask at about the same time, and the later ones find it cached
-            await self._look()
+            await self._note_sizes()
             least_bytes = min(SMALL_BYTES, schedule.step_bytes) if request.exact else schedule.step_bytes // 2
             if schedule.usage.stored_bytes > schedule.limit_bytes and schedule.usage.unsealed_bytes > least_bytes:
                 with contextlib.suppress(StoreError):  # on a full disk, they are measured in memory
@@ -163,27 +168,27 @@ class RetentionJob:
         while True:
             await schedule.due.wait()
             await self._until_writable()
-            exact, schedule.is_exact = schedule.is_exact, False
+            exact, schedule.next_is_exact = schedule.next_is_exact, False
             try:
                 until = await self._apply(topic, exact=exact)
             except (StoreError, PeerError) as error:
                 if str(error) != schedule.problem:
                     log.warning("old messages could not be removed", topic=topic or "default", reason=str(error))
                 schedule.problem = str(error)
-                schedule.is_exact |= exact
+                schedule.next_is_exact |= exact
                 await asyncio.sleep(retry_s)
                 continue
             if (unlogged := until or unlogged) and exact:
                 log.info("expired", until=ids.time_text(unlogged), **({"topic": topic} if topic else {}))
                 unlogged = ""
             before = schedule.usage
-            await self._look()
+            await self._note_sizes()
             # After a removal there may be more to remove, because one round covers only the oldest segments.
             most_bytes = schedule.limit_bytes + schedule.tolerance_bytes(exact=exact) if until else before.stored_bytes
             schedule.judged_bytes = min(schedule.usage.stored_bytes, most_bytes)
             schedule.was_exact, schedule.problem = exact, ""
-            if exact or not schedule.is_exact:
-                schedule.is_exact = False
+            if exact or not schedule.next_is_exact:
+                schedule.next_is_exact = False
                 schedule.due.clear()
             self._journal.changes.note()
 
@@ -241,14 +246,14 @@ class RetentionJob:
         while self._sized:
             await asyncio.sleep(GROWTH_S)
             seen, now_s = changes.count, clock()
-            await self._look()
+            await self._note_sizes()
             if all(now_s - schedule.changed_s >= QUIET_S for schedule in self._sized.values()):
                 await changes.wait(seen)
 
-    async def _look(self) -> None:
+    async def _note_sizes(self) -> None:
         with contextlib.suppress(StoreError):  # the next round reports it
             for topic, usage in (await self._journal.usages(self._sized)).items():
-                self._sized[topic].look(usage, asyncio.get_running_loop().time())
+                self._sized[topic].note_size(usage, asyncio.get_running_loop().time())
 
     async def _until_writable(self) -> None:
         await self._replicator.until(lambda: self._replicator.wire > 0 and not self._replicator.core.why_not_written())

@@ -42,14 +42,15 @@ class Sent(NamedTuple):
 class LimitRun:
     """A cluster with size limits, with or without topics and an archive, and the steps that may happen to it."""
 
-    def __init__(self, seed):
+    def __init__(self, seed, has_topics, restarts_alone):
+        self._restarts_alone = restarts_alone  # a host with other settings also runs without its peers
         self.result, self._chance = Result(seed), random.Random(seed)
         archive = ArchiveLimits(self._chance.choice((0, 10**7)), 4.0, grace_s=1.0, settle_s=0.3)
         self._simulation = simulation = Simulation(seed, seal="auto", archive=None if seed % 3 else archive)
         simulation.retention_s = 3.0
         rows = self._chance.choice((100, 5_000))
         simulation.sizes = simulation.sizes._replace(segment_rows=rows, group_rows=1_000, step_rows=500, block_rows=50)
-        self._topics, self._nodes = ("", DEBUG)[: 1 + seed % 2], list(simulation.nodes.values())
+        self._topics, self._nodes = ("", DEBUG) if has_topics else ("",), list(simulation.nodes.values())
         self._sent, self._dispensable, self._age_ms = {}, set(), 1_000 * HOUR_MS
         for node in self._nodes:
             node.topics = self._settings(LIMIT_BYTES)
@@ -120,7 +121,7 @@ class LimitRun:
         vars(odd).update(changes)
         self._restart([odd])
         self._pass_time(4.0)
-        if self.result.seed % 4 == 2:
+        if self._restarts_alone:
             for node in self._nodes:
                 node.kill()
             odd.start()
@@ -189,8 +190,13 @@ class LimitRun:
         self.result.problems.append(f"a topic keeps {largest} bytes, over its limit")
 
 
-def run(seed, steps=()):
-    """The Result of one run."""
+def run(seed):
+    """The Result of random steps."""
+    return run_steps(seed, (), has_topics=seed % 2 == 1, restarts_alone=seed % 4 >= 2)
+
+
+def run_steps(seed, steps, *, has_topics, restarts_alone):
+    """The Result of some STEPS."""
     with ending_all():
-        (limit_run := LimitRun(seed)).play(steps)
+        (limit_run := LimitRun(seed, has_topics, restarts_alone)).play(steps)
     return limit_run.result

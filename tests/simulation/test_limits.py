@@ -8,10 +8,10 @@ from tests.simulation import limits
 @pytest.mark.parametrize("step", limits.STEPS)
 def test_no_more_is_removed_than_the_limit_requires(step):
     """The log is at two thirds of its limit when the step begins."""
-    assert [] == limits.run(2, [step]).problems
+    assert [] == limits.run_steps(2, [step], has_topics=True, restarts_alone=True).problems
 
 
-@pytest.mark.parametrize("seed", [1, 3])
+@pytest.mark.parametrize("seed", [2, 3])
 def test_random_steps_break_no_promise(seed):
-    """With topics, and with an archive."""
+    """Without topics, and with topics and an archive."""
     assert [] == limits.run(seed).problems

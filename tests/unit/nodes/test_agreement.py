@@ -17,6 +17,7 @@ from nodes import agreement, erasure, retention, topic_reports
 from nodes.agreement import UNDECLARED, Agreement
 from tests.support.nodes.journals import commit_own, range_of
 from tests.support.nodes.replicas import new_journal
+from tests.support.virtual_time import in_virtual_time
 
 DEFAULT, AUDIT = TopicSettings(retention_days=7), TopicSettings(retention_days=400, retention_gb=5)
 OWN = {"": DEFAULT, "audit": AUDIT}
@@ -177,10 +178,9 @@ async def test_a_node_that_restarts_alone_remembers_its_peers(monkeypatch):
     assert wrong == await restarted.settings()
 
 
-async def test_a_growing_topic_is_trimmed_at_once_unless_its_limit_is_disputed(monkeypatch):
+@in_virtual_time
+async def test_a_growing_topic_is_trimmed_at_once_unless_its_limit_is_disputed():
     """Its messages are young, and no minute passes. Another topic fails meanwhile."""
-    monkeypatch.setattr(retention, "GROWTH_S", 0.001)
-    monkeypatch.setattr(retention, "QUIET_S", 0.01)
     small = TopicSettings(retention_gb=1e-5)
     own = {"": KEEP, "broken": small, "disputed": small, "debug": small}
     cluster = Cluster(own, own | {"disputed": KEEP})
@@ -208,6 +208,24 @@ async def overfull(limit_bytes, *, seals=False):
     cluster.journal.sealing = seals
     await cluster.store("debug", 100)
     return cluster
+
+
+@in_virtual_time
+async def test_a_batch_waits_while_its_topic_outgrows_retention():
+    """That bounds a flood. It waits for a limited time, and not at all in another topic or after the trim."""
+    cluster, clock = await overfull(10_000), asyncio.get_running_loop().time
+    await cluster.store("debug", 600)
+
+    async def waited_s(job, topic):
+        began_s = clock()
+        await job.wait_if_behind([topic])
+        return clock() - began_s
+
+    stalled = retention.RetentionJob(cluster.journal, cluster, cluster, cluster.agreement, cluster)
+    assert pytest.approx([retention.WAIT_S, 0]) == [await waited_s(stalled, topic) for topic in ("debug", "")]
+    async with cluster.running():
+        await cluster.until(lambda: cluster.count("debug") < 100)
+        assert 0 == await waited_s(cluster.retention, "debug")
 
 
 async def test_the_node_that_finds_least_decides():
