@@ -77,6 +77,7 @@ class Uploader:
         self._examined: dict[str, tuple[int, int]] = {}  # segments in which `rewrite` has found nothing to remove
         self._examined_spool: object = None  # its name, and the removals that it is known to lack
         self._cached_spool: tuple[str, spool.Spooled] = "", {}  # the name and records of the last one read or written
+        self._completed_without: set[str] | None = None  # the damaged files at `_complete_spool`; None if it is due
         self._planner = MergePlanner(journal, Tier.OBJECT, self._may_merge)
         self._unindexed = UnindexedSegments(journal, Tier.OBJECT)
         self._large_pace = LargeMergePace(journal.last_arrival, clock)
@@ -93,7 +94,7 @@ class Uploader:
     def step_down(self) -> None:
         """Note that another node uploads. Whichever node takes over lists the bucket to find the garbage."""
         self._garbage, self._listing, self._list_at_s = {}, None, -math.inf
-        self._cached_spool = "", {}
+        self._cached_spool, self._completed_without = ("", {}), None
 
     async def upload(
         self,
@@ -160,7 +161,7 @@ class Uploader:
         """
         is_purge, erased = self._clock() - self._purged_s >= EXPIRED_S, len(self._journal.erased)
 
-        if await self._rewrite_spool(erased):
+        if await self._rewrite_spool(erased) or await self._complete_spool():
             return True
 
         def find(log: Log) -> tuple[list[Segment], list[Slot]]:
@@ -275,6 +276,21 @@ class Uploader:
         await self._commit([], spooled=spooled)
         return True
 
+    async def _complete_spool(self) -> bool:
+        """After a takeover or a repair, add the messages of compacted topics to the spool; False if it has them.
+
+        The cut-off of a compaction is archived without its copies by 0.3.0, and while they are in a damaged file.
+        """
+        head, damaged = self.head, set(self._journal.segments.damaged)
+        if not head.number or damaged == self._completed_without:
+            return False
+        present = await self._read_spool()
+        ahead = await self._journal.in_background(lambda log: spool.collect_ahead(log, head.vector, present, damaged))
+        is_complete = set(ahead).issubset(present.get(spool.AHEAD, ()))
+        if is_complete or await self._commit([], spooled=spool.up_to_vector(present)):
+            self._completed_without = damaged
+        return not is_complete
+
     async def _read_spool(self) -> spool.Spooled:
         """The records of the present spool; none if it is missing or damaged."""
         if not (name := self.head.spool):
@@ -353,6 +369,8 @@ class Uploader:
         """
         async with self.lock:
             head, present = replace(self.head, **progress), await self._read_spool()
+            if (damaged := set(self._journal.segments.damaged)) != self._completed_without:
+                self._completed_without = None
 
             def read(log: Log) -> tuple[dict[int, int], list[Record], dict[str, str], spool.Spooled | None]:
                 """One snapshot, so that the cut-off of a compaction never comes without its copies."""
@@ -361,7 +379,7 @@ class Uploader:
                 if records is None and not is_lost and any(is_internal(removal.topic) for removal in removals):
                     records = spool.up_to_vector(present)
                 if records is not None:
-                    ahead = spool.collect_ahead(log, head.vector, present, self._journal.segments.damaged)
+                    ahead = spool.collect_ahead(log, head.vector, present, damaged)
                     records = records | {spool.AHEAD: ahead} if ahead else records
                 return log.vector, removals, uploads.twins(log.sql), records
 

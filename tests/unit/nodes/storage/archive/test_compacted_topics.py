@@ -6,10 +6,11 @@ import shutil
 import pytest
 
 from common.protocol.position import Position
+from nodes.storage.archive import spool
 from tests.support.nodes.journals import ORIGIN, commit_own
 from tests.unit.nodes.storage.archive.test_archiver import restored
 from tests.unit.nodes.storage.archive.test_topics import TwoNodes, spooled_text
-from tests.unit.nodes.storage.segments.journals import erase, everything
+from tests.unit.nodes.storage.segments.journals import erase, everything, files
 
 TOPIC = "_own"
 
@@ -97,6 +98,39 @@ async def test_a_lost_spool_is_replaced_whole(node, tmp_path):
 
     assert copies == await restored_messages(node, tmp_path)
     assert [audit] == await restored_messages(node, tmp_path, "audit")
+
+
+@pytest.mark.parametrize("place", ["object", "spool"])
+async def test_a_new_uploader_adds_the_copies_that_its_predecessor_left_out(node, tmp_path, monkeypatch, place):
+    """An uploader of 0.3.0 archives only the cut-off."""
+    cluster = await TwoNodes.started(node)
+    await cluster.flood(TOPIC, "audit")
+    if place == "object":
+        await cluster.first.settle()
+    copies = await compact(cluster)
+    with monkeypatch.context() as patch:
+        patch.setattr(spool, "collect_ahead", lambda *_: [])
+        await publish(cluster)
+    cluster.first.leads, cluster.second.leads = False, True
+    await cluster.rounds()
+
+    assert copies == await restored_messages(node, tmp_path)
+
+
+async def test_copies_in_a_damaged_file_reach_the_bucket_after_its_repair(node, tmp_path):
+    """An erasure does not wait for the repair, and its manifest has the cut-off."""
+    cluster = await TwoNodes.started(node)
+    await cluster.flood(TOPIC, "audit")
+    copies, journal = await compact(cluster), cluster.first.journal
+    await cluster.second.catch_up(cluster.first)
+    await journal.sealer.seal(TOPIC)
+    (damaged := next(file for file in files(cluster.first.path) if TOPIC in file.name)).unlink()
+    await journal.repairs.verify()
+    await publish(cluster)
+    await journal.repairs.rebuild(damaged.name, [await cluster.second.journal.load(ORIGIN, 0, len(cluster.sent))])
+    await cluster.rounds()
+
+    assert copies == await restored_messages(node, tmp_path)
 
 
 @pytest.mark.slow
