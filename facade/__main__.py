@@ -15,9 +15,9 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from common import config, hostport, keyring, process
 from common.config import config_option
 from common.roster import RosterFile
+from common.tokens import Tokens
 from facade import workers as worker_processes
 from facade.assembly import Assembly
-from facade.auth.tokens import Tokens
 from facade.scheduler import Scheduler
 from facade.server.certificate import RELOAD_S, CertificateFiles
 from facade.server.server import HttpServer

@@ -11,13 +11,13 @@ from common.cluster.identity import IdFollower
 from common.registry_client import Registration
 from common.roster import FOLLOW_S, Roster, RosterFile
 from common.rpc.client import PooledTransport, WaitingTransport
+from common.tokens import Tokens
 from facade.api.documents import client_limits, facade_documents
 from facade.api.ingest.maker import MessageMaker
 from facade.api.page.files import page_documents
 from facade.api.responses import StreamSemaphore
 from facade.app import create_app
 from facade.auth.access import Access, Origins
-from facade.auth.tokens import Tokens
 from facade.client.client import LATE_S, PROBE_INTERVAL_S, Client, RetryPolicy
 from facade.client.subscriptions import Subscriptions
 from facade.scheduler import Event, Scheduler

@@ -15,10 +15,10 @@ from common.errors import FatalError
 from common.files import version_of
 from common.roster import RosterFile
 from common.telemetry import logs, tracing
+from common.tokens import Tokens
 from facade import problem
 from facade.api.routes import error_response
 from facade.assembly import Assembly
-from facade.auth.tokens import Tokens
 from facade.scheduler import Scheduler
 from facade.server.bridge import Bridge
 from facade.server.waitress_host import WaitressHost

@@ -8,11 +8,10 @@ from pathlib import Path
 import click
 import msgspec
 
-from common import config, process
+from common import config, process, tokens
 from common.config import config_option
 from common.errors import FatalError
 from common.process import printable
-from facade.auth import tokens
 from facade.server import certificate
 from nodes.alerts.destinations import Destinations
 from scripts import output, selection

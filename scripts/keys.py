@@ -13,7 +13,7 @@ from common.errors import FatalError
 from common.files import write_private
 from common.keyring import OPERATOR, PUBLIC, SECRET
 from common.rpc import sockets
-from facade.auth.tokens import Scope
+from common.tokens import Scope
 from scripts import output, tokens
 from scripts.launcher import secret as shared
 

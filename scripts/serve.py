@@ -17,7 +17,7 @@ import click
 import msgspec
 import structlog
 
-from common import config, hostport, keyring, process, processor
+from common import config, hostport, keyring, process, processor, tokens
 from common.cluster.ids import NO_ID, ClusterId
 from common.cluster.settings import shared_settings
 from common.config import config_option, expanded
@@ -35,7 +35,6 @@ from common.roster import (
     write_roster,
 )
 from common.rpc.client import SingleTransport
-from facade.auth import tokens
 from facade.server import certificate
 from nodes.alerts.destinations import Destinations
 from nodes.storage.maintenance import backup

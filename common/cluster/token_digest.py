@@ -4,9 +4,9 @@ import hashlib
 import json
 from pathlib import Path
 
-import tomli
-
-from common.files import read_text, version_of
+from common import tokens
+from common.errors import ConfigError
+from common.files import version_of
 
 UNREADABLE = "unreadable"  # in place of a digest
 
@@ -32,11 +32,9 @@ class TokenDigest:
 
     def _read(self) -> str:
         try:
-            content = tomli.loads(read_text(self._file))
-            tokens = [token | {"scopes": sorted(token["scopes"])} for token in content.get("token", ())]
-            content["token"] = sorted(tokens, key=lambda token: token["name"])
-            return hashlib.sha256(json.dumps(content, sort_keys=True).encode()).hexdigest()
-        except OSError:
-            return UNREADABLE if self._is_required else ""
-        except (ValueError, TypeError, KeyError):
-            return UNREADABLE
+            content = tokens.load(self._file)
+        except ConfigError as error:
+            return "" if isinstance(error.__cause__, OSError) and not self._is_required else UNREADABLE
+        rows = sorted((token.name, sorted(token.scopes), token.sha256, token.topics) for token in content.token)
+        key = content.position_key if any(token.topics for token in content.token) else ""  # only they use it
+        return hashlib.sha256(json.dumps([rows, key]).encode()).hexdigest()

@@ -23,11 +23,11 @@ from common.errors import (
 )
 from common.telemetry import request_context, tracing
 from common.telemetry.metrics import Timing
+from common.tokens import Scope
 from facade import problem
 from facade.api import coding
 from facade.api.route import Route
 from facade.auth.access import Access, Origins, cors_headers, is_cross_site, is_of_browser, preflight_headers
-from facade.auth.tokens import Scope
 from facade.scheduler import CONNECTION_CLOSED, connection_closed
 from facade.status.metrics import FacadeMetrics
 

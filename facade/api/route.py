@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
-from facade.auth.tokens import Scope
+from common.tokens import Scope
 
 Named = dict[str, tuple[Any, str]]  # type and description by name
 

@@ -17,6 +17,7 @@ from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
 from common.query.histograms import MOST_BINS
 from common.query.parser import QUERY_CHARACTERS
+from common.tokens import Scope
 from common.topics import NAME as TOPIC_NAME
 from facade import problem
 from facade.api import erasures, resources
@@ -60,7 +61,6 @@ from facade.api.schema import (
     Text,
     TopicList,
 )
-from facade.auth.tokens import Scope
 from facade.status.schema import ClusterStatus, RequestRateHistory
 
 _Key = Annotated[

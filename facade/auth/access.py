@@ -13,8 +13,8 @@ from limits.storage import MemoryStorage
 from limits.strategies import SlidingWindowCounterRateLimiter
 
 from common.errors import CrossSiteError, ForbiddenError, MisdirectedError, RateError, UnauthenticatedError
+from common.tokens import Scope, Token, Tokens
 from facade.auth.seal import Seal
-from facade.auth.tokens import Scope, Token, Tokens
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")  # change nothing; a browser keeps their answers from pages of other sites
 ANY_HOST = "*"  # in `[facade] hosts`: every name is known

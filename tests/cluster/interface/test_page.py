@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import expect
 
+from common.tokens import Scope, Token, digest_of
 from facade.api.openapi import OPERATIONS
-from facade.auth.tokens import Scope, Token, digest_of
 from scripts import tokens
 from tests.support.clusters import another_facade, running_cluster
 from tests.support.page import CHROMIUM, downloaded, get, line_of, live, post, post_at, texts, url, violations

@@ -12,8 +12,8 @@ import pytest
 import urllib3
 
 from common.hostport import split
+from common.tokens import Scope, Token, digest_of
 from facade.api.openapi import OPERATIONS
-from facade.auth.tokens import Scope, Token, digest_of
 from scripts import tokens
 from tests.support.clusters import fill
 from tests.support.servers import facade_on, metric_values

@@ -8,7 +8,7 @@ import urllib3
 
 from common.protocol.messages import Append, Appended
 from common.rpc.client import SingleTransport, ask
-from facade.auth.tokens import Scope, Token, digest_of
+from common.tokens import Scope, Token, digest_of
 from scripts import tokens
 from tests.support import route_walk
 from tests.support.clusters import running_cluster

@@ -11,7 +11,7 @@ from common.keyring import Keyring
 from common.protocol.hosts import HostEntry
 from common.roster import Roster, write_roster
 from common.rpc.sockets import public_half
-from facade.auth.tokens import Tokens
+from common.tokens import Tokens
 from scripts import cli, served
 from scripts.launcher import secret
 from scripts.launcher.ports import write_config

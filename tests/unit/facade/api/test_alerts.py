@@ -13,10 +13,10 @@ from common.protocol.messages import Code, Failure
 from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import NO_SEARCH
 from common.telemetry.metrics import Timing
+from common.tokens import Scope, Token, Tokens, digest_of
 from common.topics import NOT_USABLE
 from facade.api.alerts import handlers, preview
 from facade.auth.access import Access
-from facade.auth.tokens import Scope, Token, Tokens, digest_of
 from facade.client import alert_store as store
 from scripts import tokens
 from tests.support.alert_api import DESTINATIONS, ScriptedEvaluator

@@ -9,9 +9,9 @@ from structlog.testing import capture_logs
 from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.messages import NOT_ERASABLE, Code, Failure
+from common.tokens import Scope, Token, Tokens, digest_of
 from facade.api import erasures
 from facade.auth.access import Access
-from facade.auth.tokens import Scope, Token, Tokens, digest_of
 from scripts import tokens
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode

@@ -2,9 +2,9 @@
 
 import pytest
 
+from common.tokens import Scope, Token, Tokens, digest_of
 from facade.api.messages import MessageMaker
 from facade.auth.access import Access
-from facade.auth.tokens import Scope, Token, Tokens, digest_of
 from scripts import tokens
 from tests.support.facade import NODES, OTHER_REGISTRY, REGISTRY
 

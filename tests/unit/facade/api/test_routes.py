@@ -2,8 +2,8 @@
 
 import pytest
 
+from common.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
-from facade.auth.tokens import Scope, Token, Tokens, digest_of
 from scripts import tokens
 from tests.support.facade import NODES
 from tests.support.ingest import stored

@@ -14,9 +14,9 @@ from common.protocol.messages import Code, Failure
 from common.protocol.position import Position
 from common.protocol.search import NO_SEARCH
 from common.telemetry.metrics import Timing
+from common.tokens import Scope, Token, Tokens, digest_of
 from facade.api.read.feed import Feed
 from facade.auth.access import Access
-from facade.auth.tokens import Scope, Token, Tokens, digest_of
 from facade.client.subscriptions import Subscriptions
 from scripts import tokens
 from tests.support import route_walk

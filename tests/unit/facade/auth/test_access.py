@@ -7,9 +7,9 @@ from functools import partial
 import pytest
 
 from common.errors import CrossSiteError, ForbiddenError, MisdirectedError, RateError, UnauthenticatedError
+from common.tokens import Scope, Token, Tokens, digest_of
 from facade.api.routes import ROUTES
 from facade.auth.access import Access, Origins
-from facade.auth.tokens import Scope, Token, Tokens, digest_of
 from scripts import tokens
 from tests.support.waiting import ManualClock
 

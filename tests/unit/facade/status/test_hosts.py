@@ -4,7 +4,7 @@ import pytest
 
 from common.cluster.token_digest import TokenDigest
 from common.protocol.identity import Profile
-from facade.auth.tokens import Token
+from common.tokens import Token
 from facade.status.hosts import listed_elsewhere, token_warnings
 from scripts import tokens
 
@@ -43,7 +43,8 @@ def test_a_file_that_cannot_be_reloaded_is_reported(tmp_path):
     """A machine without a facade needs none."""
     digests = [TokenDigest(tmp_path / "tokens", is_required=is_required) for is_required in (True, False)]
     assert "invalid at h0:5005, so" in warnings_of(*digests)[0]
-    for text in ("[", "token = 1", "[[token]]"):
+    valid = f'[[token]]\nname = "app"\nscopes = ["read"]\nsha256 = "{APP.sha256}"\n'
+    for text in ("[", "token = 1", "[[token]]", valid.replace("read", "raed"), valid * 2, f"{valid}revoked = true"):
         (tmp_path / "tokens").write_text(text)
         assert "invalid at h0:5005 and h1:5005" in warnings_of(*digests)[0]
 

@@ -9,10 +9,10 @@ import pytest
 
 from common.config import TopicSettings
 from common.protocol.messages import Code, failure
+from common.tokens import Scope, Token, Tokens, digest_of
 from common.topics import NOT_USABLE
 from facade.api.ingest.maker import MessageMaker
 from facade.auth.access import Access
-from facade.auth.tokens import Scope, Token, Tokens, digest_of
 from scripts import tokens
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
