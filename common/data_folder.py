@@ -50,7 +50,9 @@ def remember(path: Path, folder: Path, environ: Mapping[str, str]) -> None:
             links.mkdir(mode=0o700, parents=True, exist_ok=True)
             for link in (link for link in links.iterdir() if not os.path.exists(link)):  # noqa: PTH110 (never raises)
                 link.unlink(missing_ok=True)
-            (links / f"{_digest(path)}-{_digest(folder)}").symlink_to(folder.resolve())
+            for digest in _config_digests(path):
+                with contextlib.suppress(FileExistsError):
+                    (links / f"{digest}-{_digest(folder.resolve())}").symlink_to(folder.resolve())
 
 
 def folders_of(path: Path, environ: Mapping[str, str]) -> list[Path]:
@@ -61,20 +63,21 @@ def folders_of(path: Path, environ: Mapping[str, str]) -> list[Path]:
     """
     folders = [default_folder(path, environ)]
     with contextlib.suppress(OSError):
-        folders += sorted((config.state_folder(environ) / LINKS).glob(f"{_digest(path)}-*"))
+        for digest in _config_digests(path):
+            folders += sorted((config.state_folder(environ) / LINKS).glob(f"{digest}-*"))
     return [*dict.fromkeys(folder.resolve() for folder in folders if os.access(folder / CONFIG, os.R_OK))]
 
 
 def started_with_line(path: Path) -> str:
     """The line of CONFIG that says that a host was started with the configuration at `path`."""
-    return STARTED_WITH + _digest(path)
+    return STARTED_WITH + " ".join(_config_digests(path))
 
 
 def was_started_with(folder: Path, path: Path) -> bool:
     """False if the host of a folder names another configuration. All files of one directory share a default folder."""
     with contextlib.suppress(OSError):
         text = (folder / CONFIG).read_text("utf-8", "replace")
-        return STARTED_WITH not in text or started_with_line(path) in text
+        return STARTED_WITH not in text or any(digest in text for digest in _config_digests(path))
     return False
 
 
@@ -86,5 +89,10 @@ def has_registry(settings: config.Config) -> bool:
     return False
 
 
+def _config_digests(path: Path) -> list[str]:
+    """The digests of a configuration's path. A symbolic link also has its own, because a deployment may repoint it."""
+    return sorted({_digest(path.resolve()), _digest(path.parent.resolve() / path.name)})
+
+
 def _digest(path: Path) -> str:
-    return hashlib.sha256(os.fsencode(path.resolve())).hexdigest()[:16]
+    return hashlib.sha256(os.fsencode(path)).hexdigest()[:16]

@@ -212,3 +212,16 @@ def test_another_or_an_edited_configuration_is_not_taken_for_that_of_the_host(ma
         assert "host.tokens" in machine.run(f"config show --config {file} --data {folder}")[1]
 
     assert [expected] == [file.name for file in machine.folder.glob("*.tokens")]
+
+
+@pytest.mark.parametrize("name", ["data/serve", "elsewhere"])
+def test_tokens_finds_the_host_after_its_configuration_was_linked_to_a_new_version(machine, name):
+    """Deployment tools update a file in this way."""
+    machine.config.symlink_to(first := machine.config.rename(machine.folder / "v1.toml"))
+    folder = machine.host(name, tokens=machine.folder / "host.tokens", has_secrets=True)
+    machine.config.unlink()
+    machine.config.symlink_to(first.rename(machine.folder / "v2.toml"))
+    with served.locked(folder):
+        assert 0 == machine.run("tokens add app --scope read")[0]
+
+    assert (machine.folder / "host.tokens").exists()
