@@ -91,7 +91,7 @@ def has_registry(settings: config.Config) -> bool:
 
 def _config_digests(path: Path) -> list[str]:
     """The digests of a configuration's path. A symbolic link also has its own, because a deployment may repoint it."""
-    return sorted({_digest(path.resolve()), _digest(path.parent.resolve() / path.name)})
+    return sorted({_digest(path.resolve()), _digest(path.parent.resolve() / path.name), _digest(path.absolute())})
 
 
 def _digest(path: Path) -> str:

@@ -225,3 +225,19 @@ def test_tokens_finds_the_host_after_its_configuration_was_linked_to_a_new_versi
         assert 0 == machine.run("tokens add app --scope read")[0]
 
     assert (machine.folder / "host.tokens").exists()
+
+
+def test_tokens_finds_the_host_after_the_folder_of_its_configuration_was_linked_to_a_new_version(machine):
+    """As with `current` and a folder for each release."""
+    for release in ("v1", "v2"):
+        (machine.folder / release).mkdir()
+        (machine.folder / release / "config.toml").write_text(machine.config.read_text())
+    (current := machine.folder / "current").symlink_to("v1")
+    machine.config = current / "config.toml"
+    folder = machine.host("elsewhere", tokens=machine.folder / "host.tokens", has_secrets=True)
+    current.unlink()
+    current.symlink_to("v2")
+    with served.locked(folder):
+        assert 0 == machine.run(f"tokens add app --scope read --config {machine.config}")[0]
+
+    assert (machine.folder / "host.tokens").exists()
