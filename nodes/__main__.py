@@ -295,7 +295,7 @@ async def _serve(
             upkeep.scrub(journal, replicator),
             upkeep.measure_keys(journal),
             upkeep.check(journal),
-            *([archiving.run(settings.archive, bucket, journal, replicator, node)] if bucket else []),
+            *([archiving.run(settings.archive, bucket, journal, replicator, node, peers=peers)] if bucket else []),
         )
         agreeing = asyncio.create_task(identity.run(network, lambda: core.in_sync))
         watched = [mapping, agreeing, behind, asyncio.create_task(journal.wait_for_room()), *broken]

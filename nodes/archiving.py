@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import importlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from common import ids
@@ -34,13 +34,19 @@ async def bucket_of(settings: Archive) -> "Bucket | None":
 
 
 async def run(
-    settings: Archive, bucket: "Bucket", journal: SqliteJournal, replicator: Replicator, node: LoggingNode
+    settings: Archive,
+    bucket: "Bucket",
+    journal: SqliteJournal,
+    replicator: Replicator,
+    node: LoggingNode,
+    *,
+    peers: Sequence[str],
 ) -> None:
     """Keep the node in step with the configured archive until cancelled."""
     from nodes.storage.archive.archiver import ArchiveLimits  # noqa: PLC0415
 
     limits = ArchiveLimits(local_bytes=int(settings.local_gb * GB), interval_s=60 * settings.interval_minutes)
-    await run_archiver(limits, bucket, journal, replicator, node)
+    await run_archiver(limits, bucket, journal, replicator, node, peers=peers)
 
 
 async def run_archiver(
@@ -50,6 +56,7 @@ async def run_archiver(
     replicator: Replicator,
     node: LoggingNode,
     *,
+    peers: Sequence[str],
     now_ms: Callable[[], int] = ids.now_ms,
 ) -> None:
     """Run a node's archiver on the clock of the event loop, until cancelled. The first listed node uploads."""
@@ -74,7 +81,10 @@ async def run_archiver(
         has_no_older_peer = journal.is_young or journal.cluster_id.certainty is Certainty.FINAL
         return has_no_older_peer and replicator.wire >= HISTORY_WIRE
 
-    role = ArchiveRole(is_in_sync, leads, is_upgraded)
+    def has_all_peers() -> bool:
+        return {member.address for member in replicator.core.in_sync.listed}.issuperset(peers)
+
+    role = ArchiveRole(is_in_sync, leads, is_upgraded, has_all_peers)
     archiver = Archiver(journal, bucket, limits, role, clock=asyncio.get_running_loop().time, now_ms=now_ms)
     node.use_archive(archiver)
     await archiver.run()

@@ -400,7 +400,7 @@ class Node(Host):
             )
             if bucket:
                 parts = (store.limits, bucket, journal, replicator, self.service)
-                works += (archiving.run_archiver(*parts, now_ms=self.now_ms),)
+                works += (archiving.run_archiver(*parts, peers=peers, now_ms=self.now_ms),)
             self._background = [asyncio.create_task(work) for work in works]
             broken = [asyncio.create_task(part.broken.wait()) for part in (journal, replicator)]
             stopped = asyncio.create_task(self._stop.wait())

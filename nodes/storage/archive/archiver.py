@@ -71,11 +71,13 @@ class ArchiveRole(NamedTuple):
         is_in_sync: returns whether it has every acknowledged message.
         leads: takes a version vector; returns whether the node is the uploader, once those records are confirmed.
         is_upgraded: returns whether all nodes follow merges, and tolerate erasures that are published during an upload.
+        has_all_peers: returns whether every node of the cluster is in sync.
     """
 
     is_in_sync: Callable[[], bool]
     leads: Callable[[Mapping[int, int]], Awaitable[bool]]
     is_upgraded: Callable[[], bool] = lambda: True
+    has_all_peers: Callable[[], bool] = lambda: True
 
 
 class _Sample(NamedTuple):
@@ -114,7 +116,7 @@ class Archiver:
         self._journal, self._bucket, self._limits, self._role = journal, bucket, limits, role
         self._clock, self._now_ms = clock, now_ms
         journal.local_bytes = limits.local_bytes
-        self._uploader = Uploader(journal, bucket, limits.grace_s, clock)
+        self._uploader = Uploader(journal, bucket, limits.grace_s, clock, role.has_all_peers)
         self._round = asyncio.Lock()
         self._samples: deque[_Sample] = deque(maxlen=SAMPLES)
         self._turns = itertools.count()

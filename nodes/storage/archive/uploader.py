@@ -59,6 +59,7 @@ class Uploader:
         journal, bucket: where the messages are, and where they go.
         grace_s: how long an object stays after a manifest has replaced it, for nodes that still read it.
         clock: returns seconds from any start.
+        has_all_peers: returns whether every node of the cluster is in sync.
 
     Attributes:
         head: of the last manifest that the archiver has read between two jobs, or that was created here since.
@@ -66,7 +67,15 @@ class Uploader:
         held_up: the slots in which damage keeps the catalog from matching. Jobs leave their messages alone.
     """
 
-    def __init__(self, journal: SqliteJournal, bucket: Bucket, grace_s: float, clock: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        journal: SqliteJournal,
+        bucket: Bucket,
+        grace_s: float,
+        clock: Callable[[], float],
+        has_all_peers: Callable[[], bool],
+    ) -> None:
+        self._has_all_peers = has_all_peers
         self._journal, self._bucket, self._grace_s, self._clock = journal, bucket, grace_s, clock
         self._rest = Pace(journal.last_arrival, journal.sleep).rest
         self._urgent_rest = Pace(journal.last_arrival, journal.sleep, factor=URGENT_REST).rest
@@ -166,7 +175,7 @@ class Uploader:
 
         def find(log: Log) -> tuple[list[Segment], list[Slot]]:
             due = catalog.wasteful(log.sql, [Tier.OBJECT], 0 if is_purge else WASTE)
-            due = [segment for segment in due if not self._is_held_up(segment)]
+            due = [segment for segment in due if not self._must_stay(segment)]
             expired = [segment for segment in due[:REMOVED] if uploads.has_expired(log, segment)]
             if flushed_at is not None:
                 due = [
@@ -240,7 +249,14 @@ class Uploader:
         return segment.topic not in topics and self._is_replaceable(segment)
 
     def _is_replaceable(self, segment: Segment) -> bool:
-        return not (self._journal.segments.is_damaged(segment.name) or self._is_held_up(segment))
+        return not (self._journal.segments.is_damaged(segment.name) or self._must_stay(segment))
+
+    def _must_stay(self, segment: Segment) -> bool:
+        """True if an object may not be replaced or removed now.
+
+        A node that has missed a compaction of an internal topic lacks the copies, so it still needs the originals.
+        """
+        return (is_internal(segment.topic) and not self._has_all_peers()) or self._is_held_up(segment)
 
     def _is_held_up(self, segment: Segment) -> bool:
         """True if an object overlaps a slot that cannot be adopted because of damage."""

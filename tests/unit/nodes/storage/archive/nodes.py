@@ -45,7 +45,7 @@ class Node:
         self.url = url or f"file://{folder}/bucket"
         self.path, self.folder, self.leads, self.now_s = folder / name / "journal.sqlite", folder, leads, 0.0
         self._options = cluster, sizes, now_s, ArchiveLimits(local_bytes, interval_s=3_600, grace_s=GRACE_S, settle_s=0)
-        self.journal, self.is_in_sync, self.is_upgraded = None, True, True
+        self.journal, self.is_in_sync, self.is_upgraded, self.has_all_peers = None, True, True, True
         self.open()
 
     def open(self):
@@ -59,7 +59,7 @@ class Node:
         async def leads(_vector):
             return self.leads
 
-        role = ArchiveRole(lambda: self.is_in_sync, leads, lambda: self.is_upgraded)
+        role = ArchiveRole(lambda: self.is_in_sync, leads, lambda: self.is_upgraded, lambda: self.has_all_peers)
         self.archiver = Archiver(self.journal, self.bucket, limits, role, clock=lambda: self.now_s)
 
     def close(self):

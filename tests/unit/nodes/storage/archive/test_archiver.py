@@ -457,7 +457,7 @@ async def test_a_restore_has_what_was_archived_and_not_what_was_removed(node, tm
     await first.archiver.flush()
     await erase(first.journal, [ENTRIES[32]])
     await first.journal.commit([range_of(messages(53)[52:], after=52)], None)
-    uploader = Uploader(first.journal, first.bucket, GRACE_S, float)
+    uploader = Uploader(first.journal, first.bucket, GRACE_S, float, lambda: True)
     uploader.head = await first.head()
     await uploader.publish()
     third, head = await restored(node, tmp_path)

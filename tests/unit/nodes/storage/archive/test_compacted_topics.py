@@ -8,6 +8,7 @@ import pytest
 from common.protocol.position import Position
 from nodes.storage.archive import spool
 from tests.support.nodes.journals import ORIGIN, commit_own
+from tests.unit.nodes.storage.archive.nodes import archived_ids
 from tests.unit.nodes.storage.archive.test_archiver import restored
 from tests.unit.nodes.storage.archive.test_topics import TwoNodes, spooled_text
 from tests.unit.nodes.storage.segments.journals import erase, everything, files
@@ -85,6 +86,24 @@ async def test_an_uploader_that_lacks_the_copies_keeps_them(node, tmp_path):
     await second.settle()
 
     assert ("", copies) == (spooled_text(tmp_path), await restored_messages(node, tmp_path))
+
+
+async def test_a_node_that_has_missed_a_compaction_keeps_the_originals(node, tmp_path):
+    """The node that has the copies may never return. The originals leave the bucket when all nodes are in sync."""
+    cluster = await TwoNodes.started(node)
+    first, second, (original,) = cluster.first, cluster.second, await cluster.send([TOPIC])
+    await first.settle()
+    await cluster.rounds()
+    first.has_all_peers = False
+    await compact(cluster)
+    await first.settle()
+    await second.settle()
+    assert original in await everything(second.journal)
+    first.has_all_peers = True
+    await cluster.rounds()
+    await first.settle()
+
+    assert original.id not in archived_ids(tmp_path)
 
 
 async def test_a_lost_spool_is_replaced_whole(node, tmp_path):
