@@ -22,13 +22,13 @@ class Loopback:
 
     def __init__(self, folder):
         self.folder, self.started = folder, []
-        self._network = f"127.{random.randrange(1, 255)}.{random.randrange(255)}"
+        self.network = f"127.{random.randrange(1, 255)}.{random.randrange(255)}"
         self._port = hostport.split(free_addresses(1)[0])[1]
         self.config = folder / "config.toml"
         self.config.write_text('[storage]\nengine = "embedded"\n')
 
     def address(self, number):
-        return f"{self._network}.{number}:{self._port}"
+        return f"{self.network}.{number}:{self._port}"
 
     def data(self, number):
         return ("--data", str(self.folder / f"host{number}"))
@@ -107,7 +107,7 @@ def test_a_host_joins_with_the_secret_and_takes_over_from_the_first(site, tmp_pa
     status = wait_until_in_sync(site.address(1), site.address(2), token=token)
     assert (False, False) == (status["safe"], status["one_copy"])
     verified = site.run("cluster", "verify", *site.data(2))
-    assert (0, 2) == (verified.returncode, verified.stdout.count("127.")), verified.stdout + verified.stderr
+    assert (0, 2) == (verified.returncode, verified.stdout.count(site.network)), verified.stdout + verified.stderr
 
     eventually(lambda: site.run("cluster", "remove", site.address(1), *site.data(1)).returncode == 0, timeout_s=180)
     assert 0 == first.wait()
