@@ -16,7 +16,7 @@ from common import ids
 from common.errors import PeerError, RefusedError, StoreError
 from common.protocol.admin import HEALTH, Excess, FindExcess, Health
 from common.protocol.messages import Code, Lookup, LookupResult
-from common.protocol.replication import Record
+from common.protocol.replication import Member, Record
 from common.protocol.versions import HISTORY_WIRE
 from common.rpc.client import Network, expected
 from nodes.agreement import Agreement
@@ -169,6 +169,7 @@ class RetentionJob:
             await schedule.due.wait()
             await self._until_writable()
             exact, schedule.next_is_exact = schedule.next_is_exact, False
+            members = self._replicator.core.in_sync.members
             try:
                 until = await self._apply(topic, exact=exact)
             except (StoreError, PeerError) as error:
@@ -176,7 +177,10 @@ class RetentionJob:
                     log.warning("old messages could not be removed", topic=topic or "default", reason=str(error))
                 schedule.problem = str(error)
                 schedule.next_is_exact |= exact
-                await asyncio.sleep(retry_s)
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(retry_s):
+                        await self._until_changed(members)
+                    schedule.problem = ""  # a peer that has died must not lift the bound on a flood
                 continue
             if (unlogged := until or unlogged) and exact:
                 log.info("expired", until=ids.time_text(unlogged), **({"topic": topic} if topic else {}))
@@ -225,7 +229,7 @@ class RetentionJob:
         peers = [member.address for member in in_sync.listed if member.address != core.replica.own]
         if self._gate.is_off and (sealers := self._gate.sealing_peers) and sealers.isdisjoint(peers):
             raise StoreError(f"this node does not seal, so only {' or '.join(sorted(sealers))} can measure the topic")
-        changed = asyncio.create_task(self._replicator.until(lambda: core.in_sync.members != in_sync.members))
+        changed = asyncio.create_task(self._until_changed(in_sync.members))
         answers = asyncio.gather(*(self._excess_at(peer, request) for peer in peers))
         try:
             await asyncio.wait([changed, answers], return_when=asyncio.FIRST_COMPLETED)  # type: ignore[type-var]
@@ -254,6 +258,9 @@ class RetentionJob:
         with contextlib.suppress(StoreError):  # the next round reports it
             for topic, usage in (await self._journal.usages(self._sized)).items():
                 self._sized[topic].note_size(usage, asyncio.get_running_loop().time())
+
+    async def _until_changed(self, members: Sequence[Member]) -> None:
+        await self._replicator.until(lambda: self._replicator.core.in_sync.members != members)
 
     async def _until_writable(self) -> None:
         await self._replicator.until(lambda: self._replicator.wire > 0 and not self._replicator.core.why_not_written())

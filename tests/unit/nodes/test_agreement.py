@@ -228,6 +228,19 @@ async def test_a_batch_waits_while_its_topic_outgrows_retention():
         assert 0 == await waited_s(cluster.retention, "debug")
 
 
+@in_virtual_time
+async def test_a_round_is_repeated_as_soon_as_its_failed_peer_has_left():
+    """Batches do not wait for a round that fails, so a flood would have no bound until the next one."""
+    cluster = await overfull(10_000)
+    cluster.peer_excess = failure(Code.STARTING, "it stops")
+    async with cluster.running():
+        await cluster.until(lambda: cluster.retention.problem("debug"))
+        cluster.stop_peer()
+        await asyncio.sleep(retention.RETRY_S / 10)
+
+        assert (10, "") == (cluster.count("debug"), cluster.retention.problem("debug"))
+
+
 async def test_the_node_that_finds_least_decides():
     """The node finds 90 messages in excess, and its peer 30."""
     cluster = await overfull(10_000)
