@@ -47,8 +47,8 @@ class _Schedule:
     """When the next round of a topic is due. Its sizes never decide what is removed.
 
     Attributes:
-        next_is_exact: the next round applies the age limit, and the size limit to 1 %. Otherwise it may leave a
-            segment in excess, so that the catalog alone decides while the topic grows.
+        next_is_exact: the next round applies the age limit, and the size limit to 1 %. Otherwise it may leave most of
+            a segment in excess, so that the catalog alone decides while the topic grows.
         usage, changed_s: the size at the last look, and when that last changed.
         judged_bytes: the size that the last round has accepted.
         was_exact, problem: about the last round; `problem` is why it failed, or "".
@@ -82,7 +82,9 @@ class _Schedule:
 
     def tolerance_bytes(self, *, exact: bool) -> int:
         """The excess that a round may leave."""
-        return min(self.limit_bytes // 100, self.step_bytes) if exact else self.usage.segment_bytes + self.step_bytes
+        if exact:
+            return min(self.limit_bytes // 100, self.step_bytes)
+        return 3 * max(self.step_bytes, self.usage.segment_bytes // 4)
 
     def note_size(self, usage: totals.Usage, now_s: float) -> None:
         """Note the size, and start a round if the topic has grown by a step, or has stopped above its limit."""
