@@ -6,14 +6,15 @@ A wrong removal loses the log, and a late one costs some room. So in doubt, ever
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
+from typing import TypeVar
 
 import structlog
 
 from common import ids
 from common.errors import PeerError, RefusedError, StoreError
+from common.notifier import Notifier
 from common.protocol.admin import HEALTH, Excess, FindExcess, Health
 from common.protocol.messages import Code, Lookup, LookupResult
 from common.protocol.replication import Member, Record
@@ -27,7 +28,7 @@ from nodes.storage.log import totals
 
 log = structlog.get_logger()
 
-EXPIRE_S = 60.0  # pause between two rounds for all topics
+EXPIRE_S = 60.0  # longest pause between two rounds of a limit
 GROWTH_S = 0.25  # pause between two looks at the sizes, while the journal changes
 QUIET_S = 1.0  # the writes to a topic have paused if its size has not changed for so long
 RETRY_S = 5.0  # pause after a round has failed
@@ -40,29 +41,18 @@ KEY_SHARE, KEY_BYTES = 0.05, 1_000_000  # the keys of a declared topic's removed
 LOOKS = 10
 DAY_S, DAY_MS = 86_400, 86_400_000
 GB = 1_000_000_000
+AGE, SIZE = "retention_days", "retention_gb"
+
+T = TypeVar("T")
 
 
-@dataclass
-class _Schedule:
-    """When the next round of a topic is due. Its sizes never decide what is removed.
+class _Growth:
+    """Follows the rough size of a topic, which decides when it is measured, but never what is removed."""
 
-    Attributes:
-        next_is_exact: the next round applies the age limit, and the size limit to 1 %. Otherwise it may leave most of
-            a segment in excess, so that the catalog alone decides while the topic grows.
-        usage, changed_s: the size at the last look, and when that last changed.
-        judged_bytes: the size that the last round has accepted.
-        was_exact, problem: about the last round; `problem` is why it failed, or "".
-    """
-
-    limit_bytes: int
-    due: asyncio.Event = field(default_factory=asyncio.Event)
-    measuring: asyncio.Lock = field(default_factory=asyncio.Lock)
-    usage: totals.Usage = totals.NO_USAGE
-    changed_s: float = 0.0
-    judged_bytes: int = 0
-    next_is_exact: bool = False
-    was_exact: bool = False
-    problem: str = ""
+    def __init__(self, limit_bytes: int) -> None:
+        self.limit_bytes, self.usage = limit_bytes, totals.Usage(0, 0, 0)
+        self.accepted_bytes = 0  # the size that the last round has left
+        self.measuring, self._changed = asyncio.Lock(), Notifier()
 
     @property
     def step_bytes(self) -> int:
@@ -71,35 +61,38 @@ class _Schedule:
         return max(quarter, self.limit_bytes // 1_000)
 
     @property
-    def growth_bytes(self) -> int:
-        """The size above the limit that no round has judged yet."""
-        return self.usage.stored_bytes - max(self.limit_bytes, self.judged_bytes)
+    def new_bytes(self) -> int:
+        """The size above the limit that no round has seen yet."""
+        return self.usage.stored_bytes - max(self.limit_bytes, self.accepted_bytes)
 
     @property
     def is_behind(self) -> bool:
-        """True if the topic grows faster than its rounds trim it, although they succeed."""
-        return not self.problem and self.growth_bytes > 2 * self.step_bytes
+        """True if a round is due or running, and the topic is two steps larger than a round may leave it."""
+        most_bytes = self.limit_bytes + self.tolerance_bytes(exact=False) + 2 * self.step_bytes
+        return self.new_bytes > self.step_bytes and self.usage.stored_bytes > most_bytes
 
     def tolerance_bytes(self, *, exact: bool) -> int:
-        """The excess that a round may leave."""
+        """The excess that a round may leave: 1 %, or most of a segment, so that the catalog alone can decide."""
         if exact:
             return min(self.limit_bytes // 100, self.step_bytes)
         return 3 * max(self.step_bytes, self.usage.segment_bytes // 4)
 
-    def note_size(self, usage: totals.Usage, now_s: float) -> None:
-        """Note the size, and start a round if the topic has grown by a step, or has stopped above its limit."""
+    def note(self, usage: totals.Usage) -> None:
+        """Take the present size."""
         if usage != self.usage:
-            self.usage, self.changed_s = usage, now_s
-        self.judged_bytes = min(self.judged_bytes, usage.stored_bytes)
-        has_paused = now_s - self.changed_s >= QUIET_S
-        over_bytes = self.growth_bytes if self.was_exact else usage.stored_bytes - self.limit_bytes
-        if self.growth_bytes > self.step_bytes or (has_paused and over_bytes > self.tolerance_bytes(exact=True)):
-            self.next_is_exact |= has_paused
-            self.due.set()
+            self.usage, self.accepted_bytes = usage, min(self.accepted_bytes, usage.stored_bytes)
+            self._changed.notify()
+
+    async def wait_for_step(self, *, was_exact: bool) -> None:
+        """Return when the topic has grown by a step; raises TimeoutError if its writes pause above the limit."""
+        while self.new_bytes <= self.step_bytes:
+            over_bytes = self.new_bytes if was_exact else self.usage.stored_bytes - self.limit_bytes
+            async with asyncio.timeout(QUIET_S if over_bytes > self.tolerance_bytes(exact=True) else None):
+                await self._changed.wait()
 
 
 class RetentionJob:
-    """Applies the limits of each topic in a task of its own, so that none holds up another. Every node does so."""
+    """Applies each limit of each topic in a task of its own, so that none holds up another. Every node does so."""
 
     def __init__(
         self,
@@ -113,133 +106,124 @@ class RetentionJob:
     ) -> None:
         self._journal, self._replicator, self._network = journal, replicator, network
         self._agreement, self._gate = agreement, gate
-        self._clock = _AgreedClock(journal, network, agreement.peers, now_ms)
-        self._schedules = {
-            topic: _Schedule(max(int(own.retention_gb * GB), 1) if own.retention_gb else 0)
-            for topic, own in agreement.topics.items()
-            if own.retention_days or own.retention_gb
-        }
-        self._sized = {topic: schedule for topic, schedule in self._schedules.items() if schedule.limit_bytes}
+        self._clock, self._looked = _AgreedClock(journal, network, agreement.peers, now_ms), Notifier()
+        topics = agreement.topics.items()
+        self._days = {topic: own.retention_days for topic, own in topics if own.retention_days}
+        self._sizes = {topic: _Growth(max(int(own.retention_gb * GB), 1)) for topic, own in topics if own.retention_gb}
+        self._problems: dict[tuple[str, str], str] = {}  # why the last round has failed, by topic and setting
 
     async def run(self, pause_s: float = EXPIRE_S) -> None:
         """Work until cancelled; it returns at once if no topic has a limit."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._watch_sizes())
-            for topic in self._schedules:
-                tasks.create_task(self._run_topic(topic, min(RETRY_S, pause_s)))
-            while self._schedules:
+            for topic in self._sizes:
+                tasks.create_task(self._limit_size(topic, pause_s))
+            for topic in self._days:
+                tasks.create_task(self._limit_age(topic, pause_s))
+            while self._sizes or self._days:
                 await self._until_writable()
                 with contextlib.suppress(StoreError):  # the status reports a journal that fails
                     await self._journal.forget_keys(await self._clock.look() / 1_000)
-                for schedule in self._schedules.values():
-                    schedule.next_is_exact = True
-                    schedule.due.set()
+                self._looked.notify()
                 await asyncio.sleep(pause_s)
 
     def problem(self, topic: str) -> str:
-        """Why the limits of a topic could not be applied; "" if all is well."""
-        return self._schedules[topic].problem if topic in self._schedules else ""
+        """Why a limit of a topic could not be applied; "" if all is well."""
+        return self._problems.get((topic, SIZE)) or self._problems.get((topic, AGE), "")
 
     async def wait_if_behind(self, topics: Iterable[str]) -> None:
         """Wait up to WAIT_S while a topic outgrows its rounds. Called before each batch, this slows a flood down."""
-        schedules = [self._sized[topic] for topic in topics if topic in self._sized]
+        sizes = [self._sizes[topic] for topic in topics if topic in self._sizes and (topic, SIZE) not in self._problems]
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(WAIT_S):
-                while schedules:
+                while sizes:
                     seen = self._journal.changes.count
                     await self._note_sizes()
-                    if not any(schedule.is_behind for schedule in schedules):
-                        return
-                    await self._journal.changes.wait(seen)
+                    if sizes := [size for size in sizes if size.is_behind]:
+                        await self._journal.changes.wait(seen)
 
     async def find_excess(self, request: FindExcess) -> Excess:
         """Seal a topic that may exceed its limit, and measure it; raises StoreError."""
-        if not (schedule := self._sized.get(request.topic)):
+        if not (size := self._sizes.get(request.topic)):
             return Excess()
-        async with schedule.measuring:  # all nodes ask at about the same time, and the later ones find it cached
+        async with size.measuring:  # all nodes ask at about the same time, and the later ones find it cached
             await self._note_sizes()
-            least_bytes = min(SMALL_BYTES, schedule.step_bytes) if request.exact else schedule.step_bytes // 2
-            if schedule.usage.stored_bytes > schedule.limit_bytes and schedule.usage.unsealed_bytes > least_bytes:
+            least_bytes = min(SMALL_BYTES, size.step_bytes) if request.exact else size.step_bytes // 2
+            if size.usage.stored_bytes > size.limit_bytes and size.usage.unsealed_bytes > least_bytes:
                 with contextlib.suppress(StoreError):  # on a full disk, they are measured in memory
                     await self._journal.sealer.hurry(request.topic)
-            sizes = schedule.limit_bytes, schedule.tolerance_bytes(exact=request.exact)
-            return Excess(until=await self._journal.find_excess(request.topic, *sizes, seals=not self._gate.is_off))
+            bounds = size.limit_bytes, size.tolerance_bytes(exact=request.exact)
+            return Excess(until=await self._journal.find_excess(request.topic, *bounds, seals=not self._gate.is_off))
 
-    async def _run_topic(self, topic: str, retry_s: float) -> None:
-        schedule, unlogged = self._schedules[topic], ""
+    async def _limit_age(self, topic: str, pause_s: float) -> None:
+        async def find() -> str:
+            oldest_ms = self._clock.steady_ms - int(self._days[topic] * DAY_MS)
+            return ids.last_id(oldest_ms) if oldest_ms > 0 else ""
+
         while True:
-            await schedule.due.wait()
-            await self._until_writable()
-            exact, schedule.next_is_exact = schedule.next_is_exact, False
-            members = self._replicator.core.in_sync.members
-            try:
-                until = await self._apply(topic, exact=exact)
-            except (StoreError, PeerError) as error:
-                if str(error) != schedule.problem:
-                    log.warning("old messages could not be removed", topic=topic or "default", reason=str(error))
-                schedule.problem = str(error)
-                schedule.next_is_exact |= exact
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(retry_s):
-                        await self._until_changed(members)
-                    schedule.problem = ""  # a peer that has died must not lift the bound on a flood
-                continue
-            if (unlogged := until or unlogged) and exact:
-                log.info("expired", until=ids.time_text(unlogged), **({"topic": topic} if topic else {}))
-                unlogged = ""
-            before = schedule.usage
-            await self._note_sizes()
-            # After a removal there may be more to remove, because one round covers only the oldest segments.
-            most_bytes = schedule.limit_bytes + schedule.tolerance_bytes(exact=exact) if until else before.stored_bytes
-            schedule.judged_bytes = min(schedule.usage.stored_bytes, most_bytes)
-            schedule.was_exact, schedule.problem = exact, ""
-            if exact or not schedule.next_is_exact:
-                schedule.next_is_exact = False
-                schedule.due.clear()
-            self._journal.changes.note()
+            await self._looked.wait()
+            await self._round(topic, AGE, find, pause_s)
 
-    async def _apply(self, topic: str, *, exact: bool) -> str:
-        """One round; returns the id up to which it has removed messages, or ""."""
-        await self._agreement.ask_members()
-        limits, core, removed = self._agreement.of_topic(topic), self._replicator.core, ""
-        members = core.in_sync.members
+    async def _limit_size(self, topic: str, pause_s: float) -> None:
+        size, exact = self._sizes[topic], True
+        while True:
+            most_bytes = size.usage.stored_bytes
+            find = partial(self._common_excess, FindExcess(topic=topic, exact=exact))
+            if await self._round(topic, SIZE, find, pause_s):  # it covers only the oldest segments, so more may follow
+                most_bytes = size.limit_bytes + size.tolerance_bytes(exact=exact)
+            if topic and self._agreement.of_topic(topic).retention_gb:  # the keys of a day's flood could fill the disk
+                with contextlib.suppress(StoreError):
+                    await self._journal.forget_removed_keys(topic, max(KEY_SHARE * size.limit_bytes, KEY_BYTES))
+            await self._note_sizes()
+            size.accepted_bytes = min(size.usage.stored_bytes, most_bytes)
+            self._journal.changes.note()  # wakes the batches that wait
+            try:
+                async with asyncio.timeout(pause_s):
+                    await size.wait_for_step(was_exact=exact)
+                exact = False
+            except TimeoutError:
+                exact = True
+
+    async def _round(self, topic: str, setting: str, find: Callable[[], Awaitable[str]], pause_s: float) -> bool:
+        """Remove the messages up to the id that `find` returns, if all hosts agree on a setting; True if any went.
+
+        It is repeated until it has succeeded without a change of the in-sync set.
+        """
+        core, removed = self._replicator.core, False
 
         def is_valid() -> bool:
-            return core.in_sync.members == members and self._agreement.of_topic(topic) == limits
+            return core.in_sync.members == members and getattr(self._agreement.of_topic(topic), setting) > 0
 
-        remove = partial(expire, self._journal, self._replicator, topic=topic, is_valid=is_valid)
-        oldest_ms, failure = self._clock.steady_ms - int(limits.retention_days * DAY_MS), None
-        try:
-            if exact and limits.retention_days and oldest_ms > 0:
-                removed = await remove(ids.last_id(oldest_ms))
-        except StoreError as error:  # an unreadable file at the age limit must not let the disk fill up
-            failure = error
-        if limits.retention_gb and (until := await self._common_excess(FindExcess(topic=topic, exact=exact))):
-            removed = await remove(until) or removed
-        if failure:
-            raise failure
-        if limits.retention_gb and topic:  # keys last a day, in which those of a flood could fill the disk
-            await self._journal.forget_removed_keys(topic, max(KEY_SHARE * limits.retention_gb * GB, KEY_BYTES))
-        return removed if is_valid() else await self._apply(topic, exact=exact) or removed
+        while True:
+            await self._until_writable()
+            members = core.in_sync.members
+            await self._agreement.ask_members()
+            try:
+                if is_valid() and (until := await find()):
+                    removed |= await expire(self._journal, self._replicator, until, topic=topic, is_valid=is_valid)
+            except (StoreError, PeerError) as error:
+                if str(error) != self._problems.get((topic, setting)):
+                    log.warning("old messages could not be removed", topic=topic or "default", reason=str(error))
+                self._problems[topic, setting] = str(error)
+                if await self._unless_changed(members, asyncio.sleep(min(RETRY_S, pause_s), result=True)):
+                    continue
+            self._problems.pop((topic, setting), None)  # also after a peer's death, which must not unleash a flood
+            if core.in_sync.members == members:
+                return removed
 
     async def _common_excess(self, request: FindExcess) -> str:
         """The id up to which every in-sync node finds an excess; "" if one finds none, or if the members change."""
-        core = self._replicator.core
-        in_sync = core.in_sync
+        in_sync, own = self._replicator.core.in_sync, self._replicator.core.replica.own
         if not (until := (await self.find_excess(request)).until):
             return ""
-        peers = [member.address for member in in_sync.listed if member.address != core.replica.own]
+        peers = [member.address for member in in_sync.listed if member.address != own]
         if self._gate.is_off and (sealers := self._gate.sealing_peers) and sealers.isdisjoint(peers):
             raise StoreError(f"this node does not seal, so only {' or '.join(sorted(sealers))} can measure the topic")
-        changed = asyncio.create_task(self._until_changed(in_sync.members))
-        answers = asyncio.gather(*(self._excess_at(peer, request) for peer in peers))
-        try:
-            await asyncio.wait([changed, answers], return_when=asyncio.FIRST_COMPLETED)  # type: ignore[type-var]
-            return "" if changed.done() else min([until, *answers.result()])
-        finally:
-            changed.cancel()
-            answers.cancel()
-            answers.add_done_callback(lambda _: answers.cancelled() or answers.exception())  # or asyncio would log it
+
+        async def lowest() -> str:
+            return min([until, *await asyncio.gather(*(self._excess_at(peer, request) for peer in peers))])
+
+        return await self._unless_changed(in_sync.members, lowest()) or ""
 
     async def _excess_at(self, peer: str, request: FindExcess) -> str:
         try:
@@ -247,22 +231,28 @@ class RetentionJob:
         except RefusedError as error:
             raise StoreError(f"{peer} must be upgraded" if error.code == Code.INVALID else str(error)) from error
 
+    async def _unless_changed(self, members: Sequence[Member], work: Awaitable[T]) -> T | None:
+        """The result of some work; None if the in-sync set changes first."""
+        changed = asyncio.create_task(self._replicator.until(lambda: self._replicator.core.in_sync.members != members))
+        task = asyncio.ensure_future(work)
+        try:
+            await asyncio.wait([changed, task], return_when=asyncio.FIRST_COMPLETED)
+            return task.result() if task.done() else None
+        finally:
+            changed.cancel()
+            task.cancel()
+
     async def _watch_sizes(self) -> None:
-        clock, changes = asyncio.get_running_loop().time, self._journal.changes
-        while self._sized:
-            await asyncio.sleep(GROWTH_S)
-            seen, now_s = changes.count, clock()
+        while self._sizes:
+            seen = self._journal.changes.count
             await self._note_sizes()
-            if all(now_s - schedule.changed_s >= QUIET_S for schedule in self._sized.values()):
-                await changes.wait(seen)
+            await asyncio.sleep(GROWTH_S)
+            await self._journal.changes.wait(seen)
 
     async def _note_sizes(self) -> None:
         with contextlib.suppress(StoreError):  # the next round reports it
-            for topic, usage in (await self._journal.usages(self._sized)).items():
-                self._sized[topic].note_size(usage, asyncio.get_running_loop().time())
-
-    async def _until_changed(self, members: Sequence[Member]) -> None:
-        await self._replicator.until(lambda: self._replicator.core.in_sync.members != members)
+            for topic, usage in (await self._journal.usages(self._sizes)).items():
+                self._sizes[topic].note(usage)
 
     async def _until_writable(self) -> None:
         await self._replicator.until(lambda: self._replicator.wire > 0 and not self._replicator.core.why_not_written())
@@ -275,10 +265,10 @@ async def expire(
     *,
     topic: str = "",
     is_valid: Callable[[], bool] = lambda: True,
-) -> str:
+) -> bool:
     """Remove the messages of a topic up to the id `until` from all replicas, in steps, while that `is_valid`.
 
-    Returns: the id that the last step has reached; "" if there was none. Raises StoreError.
+    Returns: False if there was no step. Raises StoreError.
     """
     last: list[Record] = []
     while cutoffs := await journal.plan_cutoffs(until, topic=topic):
@@ -296,7 +286,9 @@ async def expire(
             with contextlib.suppress(StoreError):  # the compactor reports it
                 await journal.compactor.expire()
             break
-    return last[0].id if last else ""
+    if last:
+        log.info("expired", until=ids.time_text(last[0].id), **({"topic": topic} if topic else {}))
+    return bool(last)
 
 
 class _AgreedClock:

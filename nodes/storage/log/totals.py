@@ -27,9 +27,6 @@ class Usage(NamedTuple):
     segment_bytes: int
 
 
-NO_USAGE = Usage(0, 0, 0)
-
-
 def message_count(connection: sqlite3.Connection) -> int:
     """The number of clients' messages, including those that pending removals cover, in a journal of any version."""
     internal = internal_counts(connection).total()
@@ -69,11 +66,12 @@ def usages(log: Log, topics: Iterable[str], limits: SegmentLimits) -> dict[str, 
         tiers = stored.get(topic, {})
         sealed = Totals(*map(sum, zip((0,) * 5, *(tiers[tier] for tier in SEALED if tier in tiers), strict=True)))
         size = sum(sums.visible_bytes for sums in tiers.values())
-        if not topic and (rows := unsealed.count_default(log, stored)):
+        if rows := 0 if topic else unsealed.count_default(log, stored):
             size += int(rows * (unsealed.average_bytes(log) + schema.ROW_BYTES))
         full = max(sealed.messages / limits.segment_rows, sealed.content_bytes / limits.segment_bytes)
-        segment_bytes = min(int(sealed.visible_bytes / full), limits.segment_bytes) if full else limits.segment_bytes
-        by_topic[topic] = Usage(size, size - sealed.visible_bytes, segment_bytes)
+        messages = rows + sum(sums.messages for sums in tiers.values())
+        segment_bytes = sealed.visible_bytes / full if full else size * limits.segment_rows / max(messages, 1)
+        by_topic[topic] = Usage(size, size - sealed.visible_bytes, min(int(segment_bytes), limits.segment_bytes))
     return by_topic
 
 

@@ -214,6 +214,7 @@ async def overfull(limit_bytes, *, seals=False):
 async def test_a_batch_waits_while_its_topic_outgrows_retention():
     """That bounds a flood. It waits for a limited time, and not at all in another topic or after the trim."""
     cluster, clock = await overfull(10_000), asyncio.get_running_loop().time
+    cluster.journal.sizes = cluster.journal.sizes._replace(segment_rows=100)
     await cluster.store("debug", 600)
 
     async def waited_s(job, topic):
