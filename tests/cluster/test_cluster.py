@@ -9,7 +9,7 @@ from functools import partial
 
 import psutil
 
-from common.errors import RefusedError
+from common.errors import PeerError
 from common.hostport import split
 from common.protocol.messages import Lookup, LookupResult, Page, Read, State
 from common.rpc.client import SingleTransport, ask
@@ -81,15 +81,15 @@ def first_message(transport, node):
     """The first message that a node returns; None while it joins: on a busy machine it may be fenced and join again."""
     try:
         return ask(transport, node, Read(after="", limit=1), Page, timeout_s=2.0).entries[0].msg
-    except RefusedError:
+    except PeerError:
         return None
 
 
-def listed(transport, registry):
-    """The logging nodes that a registry lists; none while it is starting."""
+def listed(transport, registry, name="logging-service"):
+    """The addresses that a registry lists; none while it is starting or stands still."""
     try:
-        return ask(transport, registry, Lookup(name="logging-service"), LookupResult, timeout_s=1.0).values
-    except RefusedError:
+        return ask(transport, registry, Lookup(name=name), LookupResult, timeout_s=1.0).values
+    except PeerError:
         return ()
 
 
@@ -208,6 +208,6 @@ def test_all_ports_listen_on_tcp(cluster):
 def test_the_registry_returns_the_hazelcast_settings(cluster, transport):
     """Nodes look up the addresses of the members by the name of the setting."""
     registry = cluster.settings.registry.addresses[0]
-    known = ask(transport, registry, Lookup(name="hazelcast-clients"), LookupResult, timeout_s=1.0)
+    known = eventually(lambda: listed(transport, registry, "hazelcast-clients"))
 
-    assert cluster.settings.hazelcast.clients == known.values
+    assert cluster.settings.hazelcast.clients == known

@@ -5,9 +5,9 @@ import sqlite3
 import pytest
 
 from common.errors import FatalError
-from common.protocol.messages import PAGE_MESSAGES, Page, Read
-from common.rpc.client import ask
+from common.protocol.messages import PAGE_MESSAGES
 from nodes.storage.maintenance.backup import manifest_of
+from tests.chaos.convergence import page_of
 from tests.support.clusters import fill, quiet, running_cluster
 from tests.support.http_client import client
 from tests.support.processes import run_on_cluster
@@ -33,7 +33,7 @@ def test_everything_is_back_after_all_nodes_died_and_a_disk_was_lost(embedded_cl
         assert [] == list(embedded_cluster.folder.glob(f"{embedded_cluster.journal(2).name}*"))
         embedded_cluster.start([1, 2, 3], quiet)
         for node in embedded_cluster.settings.service_ips.logging_service:
-            page = ask(transport, node, Read(after="", limit=PAGE_MESSAGES), Page, timeout_s=2.0)
+            page = page_of(transport, node, "")
             assert texts[:PAGE_MESSAGES] == [entry.msg for entry in page.entries]
         embedded_cluster.kill([1, 3])
 

@@ -1,5 +1,7 @@
 """Whole clusters of processes, and messages in them."""
 
+import itertools
+import time
 from contextlib import closing, contextmanager, suppress
 
 import psutil
@@ -19,7 +21,8 @@ from scripts.launcher.processes import gone
 from tests.support.processes import started
 from tests.support.waiting import eventually
 
-FILL_TRIES = 30  # of one batch, at all nodes in turn
+REJOIN_S = 120.0  # for a node that a busy machine has fenced, perhaps several times
+RETRY_S = 0.1  # between two attempts
 FILL_BYTES = 524_288  # of the texts of one batch
 
 
@@ -101,14 +104,24 @@ def fill(cluster, texts):
     nodes = cluster.settings.service_ips.logging_service
     with closing(SingleTransport()) as transport:
         for number, batch in enumerate(batched(texts, len, max_bytes=FILL_BYTES, max_items=PAGE_MESSAGES)):
-            request = Append(entries=tuple(Message(ids.new_id(), text) for text in batch))
-            for attempt in range(FILL_TRIES):  # a busy node may be fenced meanwhile; repeated ids are harmless
-                try:
-                    ask(transport, nodes[(number + attempt) % len(nodes)], request, Appended, timeout_s=10.0)
-                    break
-                except PeerError:
-                    if attempt == FILL_TRIES - 1:
-                        raise
+            first = number % len(nodes)
+            append(transport, [*nodes[first:], *nodes[:first]], [Message(ids.new_id(), text) for text in batch])
+
+
+def append(transport, nodes, messages):
+    """Store messages at the first of the nodes that takes them. Any may be fenced, and repeated ids are harmless."""
+    request, turns = Append(entries=tuple(messages)), itertools.cycle(nodes)
+    _retried(lambda: ask(transport, next(turns), request, Appended, timeout_s=10.0), PeerError)
+
+
+def _retried(attempt, error_type):
+    """The result of the first attempt without such an error; after REJOIN_S the error is raised."""
+    ends_s = time.monotonic() + REJOIN_S
+    while time.monotonic() < ends_s:
+        with suppress(error_type):
+            return attempt()
+        time.sleep(RETRY_S)
+    return attempt()
 
 
 def alive(process):

@@ -15,21 +15,29 @@ from tests.support.waiting import eventually
 
 ID = "018bcfe5-687b-7fff-bfff-ffffffffffff"
 NEXT = "018bcfe5-687c-7000-8000-000000000000"  # other tests store later messages
+PASSING = ("starting", "failed")  # the codes of a server that is joining, or was too slow
 
 
 def test_a_client_needs_only_zeromq_and_msgpack(embedded_cluster):
     """Without our code it looks up a node, stores a message, reads it back, and gets errors that it can read."""
     with zmq.Context() as context:
 
-        def ask(address, **fields):
+        def attempt(address, fields):
             with context.socket(zmq.REQ) as socket:
-                socket.setsockopt(zmq.RCVTIMEO, 5_000)
                 socket.setsockopt(zmq.LINGER, 0)
                 socket.connect(f"tcp://{address}")
                 socket.send(msgpack.packb({"v": 4, **fields}))
-                return msgpack.unpackb(socket.recv())
+                reply = msgpack.unpackb(socket.recv()) if socket.poll(5_000) else {}
+                return reply.get("code") not in PASSING and reply
 
-        lookup = ask(embedded_cluster.settings.registry.addresses[0], type="lookup", name="logging-service")
+        def ask(address, **fields):
+            return eventually(partial(attempt, address, fields))
+
+        def all_nodes():
+            reply = ask(embedded_cluster.settings.registry.addresses[0], type="lookup", name="logging-service")
+            return len(reply.get("values", ())) == 3 and reply
+
+        lookup = eventually(all_nodes)
         node = lookup["values"][0]
         stored = ask(node, type="append", entries=[[ID, "from afar é"]])
         page = ask(node, type="read", after="", before=NEXT, limit=10)
@@ -58,7 +66,15 @@ def test_the_documented_client_stores_and_reads(embedded_cluster, tmp_path):
     program = re.search(r"```python\n(.*?)```", (ROOT / "docs/wire.md").read_text(), re.DOTALL)[1]
     assert "sys.argv" in program
     registries = [*free_addresses(1), *embedded_cluster.settings.registry.addresses]
-    output = subprocess.check_output([sys.executable, "-I", "-c", program, *registries], cwd=tmp_path, text=True)
+
+    def served():
+        """The program gives each address one second, and then gives up."""
+        command = [sys.executable, "-I", "-c", program, *registries]
+        ended = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+        assert ended.returncode == 0 or "ConnectionError: " in ended.stderr, ended.stderr
+        return ended.returncode == 0 and ended
+
+    output = eventually(served).stdout
 
     (message_id,) = re.findall(r"^(\S+) hello from REQ$", output, re.MULTILINE)
     with client(embedded_cluster.settings.facade.address) as http:

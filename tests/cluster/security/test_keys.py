@@ -3,7 +3,7 @@
 import pytest
 
 from common import keyring, process
-from common.errors import RefusedError, UnreachableError
+from common.errors import PeerError, UnreachableError
 from common.protocol.messages import Lookup, LookupResult, Ping
 from common.rpc.client import ask
 from tests.support.clusters import running_cluster
@@ -33,11 +33,11 @@ def test_a_cluster_with_keys_answers_only_its_own_processes(tmp_path):
 
 
 def listed_nodes(cluster):
-    """The logging nodes that the registry lists; none while it waits for the first renewals."""
+    """The logging nodes that the registry lists; none while it waits for the first renewals or stands still."""
     ring = process.keyring_of(cluster.settings, cluster.path.parent, keyring.OPERATOR)
     with single(ring) as transport:
         registry = cluster.settings.registry.addresses[0]
         try:
             return set(ask(transport, registry, Lookup(name="logging-service"), LookupResult, timeout_s=2.0).values)
-        except RefusedError:
+        except PeerError:
             return set()

@@ -6,12 +6,11 @@ from contextlib import closing
 import pytest
 import urllib3
 
-from common.protocol.messages import Append, Appended
-from common.rpc.client import SingleTransport, ask
+from common.rpc.client import SingleTransport
 from common.tokens import Scope, Token, digest_of
 from scripts import tokens
 from tests.support import route_walk
-from tests.support.clusters import running_cluster
+from tests.support.clusters import append, running_cluster
 from tests.support.route_walk import OTHERS, OWN
 from tests.support.waiting import eventually
 
@@ -45,8 +44,7 @@ def test_a_limited_token_does_not_notice_other_topics(cluster, tmp_path):
 
     def store(messages):
         with closing(SingleTransport()) as transport:
-            node = cluster.settings.service_ips.logging_service[0]
-            ask(transport, node, Append(entries=tuple(messages)), Appended, timeout_s=30.0)
+            append(transport, cluster.settings.service_ips.logging_service, messages)
 
     def answers():
         return [
