@@ -33,12 +33,12 @@ def converge(cluster):
         if time.monotonic() - began > HEAL_S:
             raise FatalError(f"the nodes were not in sync again within {HEAL_S} s")
         time.sleep(LOOK_S)
-        if not _in_sync(cluster):
+        if not is_in_sync(cluster):
             since = time.monotonic()
     return since - began
 
 
-def _in_sync(cluster):
+def is_in_sync(cluster):
     """True if all logging nodes answer and report the same in-sync set, with all of them in it."""
     nodes = cluster.settings.service_ips.logging_service
     try:

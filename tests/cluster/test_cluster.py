@@ -16,7 +16,7 @@ from common.rpc.client import SingleTransport, ask
 from scripts.client import Client
 from scripts.launcher.ports import free_addresses, is_free
 from scripts.load import Writers
-from tests.support.clusters import fill, quiet
+from tests.support.clusters import fill, quiet, wait_for_all_nodes
 from tests.support.http_client import client
 from tests.support.processes import started, wait_for
 from tests.support.servers import facade_on
@@ -32,6 +32,7 @@ def test_two_nodes_die_under_load_and_nothing_is_lost(restored_cluster):
     """The oldest member and another one are killed at once while clients post: no error, no loss, order is kept."""
     with Writers(partial(Client, facade(restored_cluster), retry_s=0.0), 4, "writer") as writers:
         writers.wait_for(100, timeout_s=60.0)
+        wait_for_all_nodes(restored_cluster)
         killed_at = time.monotonic()
         restored_cluster.kill([1, 2])
         writers.wait_for(100, timeout_s=60.0)
@@ -110,6 +111,7 @@ def test_a_restarted_registry_lists_the_right_nodes_within_a_heartbeat(embedded_
     (registry,) = embedded_cluster.settings.registry.addresses
     nodes = embedded_cluster.settings.service_ips.logging_service
     (pid,) = [status.pid for status in embedded_cluster.status() if status.part.name == "registry-1"]
+    wait_for_all_nodes(embedded_cluster)
     psutil.Process(pid).kill()
     embedded_cluster.kill([2])
     with client(facade(embedded_cluster)) as http_client:

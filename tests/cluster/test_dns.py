@@ -12,6 +12,7 @@ from scripts.launcher.processes import ROOT
 from tests.support.clusters import up_until_killed
 from tests.support.http_client import client
 from tests.support.processes import run_command
+from tests.support.waiting import eventually
 
 CONFIG = '[service_ips]\nlogging-service = ["a.test:5002", "b.test:5003", "c.test:5004"]\n'
 
@@ -52,6 +53,7 @@ def in_namespaces(folder):
             nodes.add(post())
         (folder / "hosts").write_text("")
         for victim in (3, 1):
+            eventually(lambda: post().endswith(":5003"))  # the node that stays is in sync
             cluster.kill([victim])
             assert b"\x04test" in name_server.recv(512)
             for _ in range(30):

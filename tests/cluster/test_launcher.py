@@ -15,7 +15,7 @@ from common.hostport import local_url, split
 from scripts.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
-from tests.support.clusters import quiet
+from tests.support.clusters import quiet, wait_for_all_nodes
 from tests.support.processes import run_on_cluster
 from tests.support.servers import scrape
 from tests.support.waiting import eventually
@@ -99,6 +99,7 @@ def test_a_cluster_has_ipv6_addresses(tmp_path):
             url = f"http://{cluster.settings.facade.address}"
             command = [sys.executable, "-m", "scripts.cli", "--url", url]
             subprocess.run([*command, "send", "six"], cwd=ROOT, check=True, capture_output=True, timeout=60)
+            wait_for_all_nodes(cluster)
             cluster.kill([1, 2])
             read = subprocess.run([*command, "read"], cwd=ROOT, check=True, capture_output=True, text=True, timeout=60)
             members = [status.members for status in cluster.status() if status.part.name == "logging-3"]

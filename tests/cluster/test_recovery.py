@@ -8,7 +8,7 @@ from common.errors import FatalError
 from common.protocol.messages import PAGE_MESSAGES
 from nodes.storage.maintenance.backup import manifest_of
 from tests.chaos.convergence import page_of
-from tests.support.clusters import fill, quiet, running_cluster
+from tests.support.clusters import fill, quiet, running_cluster, wait_for_all_nodes
 from tests.support.http_client import client
 from tests.support.processes import run_on_cluster
 from tests.support.waiting import eventually
@@ -35,6 +35,7 @@ def test_everything_is_back_after_all_nodes_died_and_a_disk_was_lost(embedded_cl
         for node in embedded_cluster.settings.service_ips.logging_service:
             page = page_of(transport, node, "")
             assert texts[:PAGE_MESSAGES] == [entry.msg for entry in page.entries]
+        wait_for_all_nodes(embedded_cluster)
         embedded_cluster.kill([1, 3])
 
         assert texts == http_client.read()
@@ -82,6 +83,7 @@ def test_an_export_restores_a_cluster_that_lost_everything(embedded_cluster):
         assert (0, f"imported {len(exported.splitlines())} messages\n") == (imported.returncode, imported.stderr)
 
     assert exported == run_on_cluster(embedded_cluster, "scripts.export").stdout
+    wait_for_all_nodes(embedded_cluster)
     compared = run_on_cluster(embedded_cluster, "scripts.cluster", "verify")
     assert 0 == compared.returncode, compared.stdout + compared.stderr
 

@@ -95,6 +95,7 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     wait_until_in_sync(*hosts.facades(*everyone))
     hosts.post(1, "kept")
     secret = eventually(lambda: post(first, "a password")[1].get("id"))
+    eventually(lambda: all(manifest_of(hosts.home(n) / "disk" / "journal-5002.sqlite").messages == 2 for n in (1, 2)))
     follow(hosts, 2, *steps("backup", "## Back up an unsealed log with SQLite"))
     assert "restored 2 messages" in hosts.run(2, "threefold restore backups/threefold --data drill")
     assert "backed up 2 messages" in follow(hosts, 1, *steps("backup", "## Back up"))
@@ -121,6 +122,7 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
 
     hosts.post(1, "after-the-backup")
     eventually(lambda: call(first, "DELETE", f"/v1/messages/{secret}")[0] == 204)
+    wait_until_in_sync(*hosts.facades(*everyone))  # the erasure is read from the first host's journal
     hosts.kill_all()
     save_erased, wipe, restore, erase_again = steps("backup", "## Restore")
     forgotten = hosts.attempt(1, wipe.replace(DATA, ""))

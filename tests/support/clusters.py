@@ -18,6 +18,7 @@ from scripts.cluster import Cluster
 from scripts.launcher.ping import ask_facade
 from scripts.launcher.ports import free_addresses, write_config
 from scripts.launcher.processes import gone
+from tests.chaos.convergence import is_in_sync
 from tests.support.processes import started
 from tests.support.waiting import eventually
 
@@ -97,6 +98,23 @@ def restore(cluster):
     """Start the parts of a cluster that do not run."""
     if any(status.pid is None for status in cluster.status()):
         cluster.up(quiet)
+
+
+def wait_for_all_nodes(cluster):
+    """Wait until all logging nodes are in sync. Only then does each have every message, and may any two die."""
+    eventually(lambda: is_in_sync(cluster), timeout_s=REJOIN_S, pause=lambda: time.sleep(RETRY_S))
+
+
+def compact_all(cluster):
+    """The results of a compaction of all logging nodes. One that is fenced may refuse, and a slow one is left out."""
+
+    def attempt():
+        wait_for_all_nodes(cluster)
+        if len(results := cluster.compact()) < len(cluster.logging_nodes()):
+            raise FatalError(f"only {len(results)} nodes were compacted")
+        return results
+
+    return _retried(attempt, FatalError)
 
 
 def fill(cluster, texts):

@@ -24,7 +24,7 @@ from tests.chaos.checker import WriteOutcome
 from tests.chaos.recorder import FULL, ONE_SLOW_WRITER, Recorder
 from tests.cluster.log.test_batches import post_batch
 from tests.cluster.log.test_retention import query, ship
-from tests.support.clusters import fill, quiet, up_until_killed
+from tests.support.clusters import compact_all, fill, quiet, up_until_killed, wait_for_all_nodes
 from tests.support.http_client import client
 from tests.support.nodes.journals import execute, numbered_entries, packed_of
 from tests.support.processes import run_on_cluster, run_program
@@ -261,6 +261,7 @@ def use_both_facades(mixed, sent):
             paths = ("/v1/counts", "/v1/counts?by=level", "/v1/fields", "/v1/messages?position=")
             assert {200} == {status, *(http.call("GET", path).status for path in paths)}
             assert sorted(sent) == sorted(http.read())
+    wait_for_all_nodes(mixed)
     assert [0, 0, 0] == [journal.repaired for journal in mixed.verify()]
 
 
@@ -357,7 +358,7 @@ def test_an_existing_installation_seals_only_with_consent_and_when_all_nodes_can
         assert [] == list(mixed.folder.glob("*.segments/*"))
 
         mixed.switch("logging-3")
-        assert [1, 1, 1] == [result.segments for result in mixed.compact()]
+        assert [1, 1, 1] == [result.segments for result in compact_all(mixed)]
         assert texts == http.read()
         eventually(lambda: not warns("seal"))
 

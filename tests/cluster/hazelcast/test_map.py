@@ -13,7 +13,7 @@ from common import ids
 from scripts.client import Client
 from scripts.launcher.processes import ROOT
 from scripts.output import map_summary
-from tests.support.clusters import fill, quiet, running_cluster
+from tests.support.clusters import fill, quiet, running_cluster, wait_for_all_nodes
 from tests.support.http_client import client
 from tests.support.servers import metric_values, scrape
 from tests.support.stock_client import stock_map, wait_for_members
@@ -139,6 +139,7 @@ def test_a_paused_member_changes_no_answer(own_cluster, api, the_map):
 
 def test_the_last_node_takes_over_when_the_feeder_and_another_node_die(own_cluster, api, the_map):
     """It also restarts its own member when that dies, and refills the map from nothing."""
+    wait_for_all_nodes(own_cluster)
     feeder = eventually(lambda: api.cluster()["hazelcast"]["feeder"])
     number = own_cluster.settings.service_ips.logging_service.index(feeder) + 1
     other, last = {1, 2, 3} - {number}

@@ -16,7 +16,7 @@ from scripts.client import Client
 from scripts.launcher import processes
 from scripts.launcher.processes import ROOT
 from scripts.load import Writers
-from tests.support.clusters import quiet
+from tests.support.clusters import quiet, wait_for_all_nodes
 from tests.support.commands import command, objects, run, url
 from tests.support.waiting import eventually
 
@@ -145,6 +145,7 @@ def test_following_survives_the_death_of_two_nodes(embedded_cluster):
         eventually(lambda: one and two)
         begin = len(writers.acknowledged)
         writers.wait_for(200, timeout_s=20.0)
+        wait_for_all_nodes(embedded_cluster)
         embedded_cluster.kill([1, 2])
         writers.wait_for(200, timeout_s=20.0)
         writers.stop()

@@ -9,6 +9,7 @@ import pytest
 from scripts.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
+from tests.support.clusters import wait_for_all_nodes
 
 Run = subprocess.CompletedProcess[str]
 
@@ -62,6 +63,7 @@ def test_the_walk_through_loses_nothing(shell):
     assert (0, SENT) == ((posted := shell("send_post_req.sh")).returncode, posted.stdout)
     ten, twenty = (f'{{"logs":[{",".join(logs)}],"message":"{len(logs)} messages' for logs in (LOGS, LOGS * 2))
     assert (0, ten) == ((got := shell("send_get_req.sh")).returncode, got.stdout.partition(", the last")[0])
+    wait_for_all_nodes(shell.cluster)
     assert 0 == shell("test_shut_down.sh", "1").returncode
     assert (0, ten) == ((got := shell("send_get_req.sh")).returncode, got.stdout.partition(", the last")[0])
     assert (0, SENT) == ((posted := shell("send_post_req.sh")).returncode, posted.stdout)

@@ -29,7 +29,7 @@ from scripts.launcher.processes import ROOT
 from tests.chaos.convergence import differing
 from tests.cluster.log.test_sealed import NODES, operate
 from tests.support import seaweedfs
-from tests.support.clusters import fill, quiet, running_cluster
+from tests.support.clusters import compact_all, fill, quiet, running_cluster, wait_for_all_nodes
 from tests.support.commands import url
 from tests.support.http_client import client
 from tests.support.processes import run_on_cluster, run_program
@@ -138,6 +138,7 @@ def test_every_read_of_a_log_of_ten_times_the_disk_equals_the_input(archived, ap
 
 def test_a_new_node_downloads_no_history(archived):
     """Only the newest object; it serves all of them nevertheless."""
+    wait_for_all_nodes(archived)
     archived.kill([3])
     archived.wipe([3])
     archived.start([3], quiet)
@@ -193,7 +194,7 @@ def test_the_bucket_alone_restores_the_cluster_without_erased_messages(archived,
     assert 0 == differing(archived, set(texts))
     assert messages[-1].id == api.send("keyed", key="order-7")
     api.send("after the restore")
-    operate(archived, "cluster", "compact")
+    compact_all(archived)
     wait_until_archived(archived)
     texts = sorted([*texts, "after the restore"])  # merged objects stay for their grace period
     eventually(lambda: texts == texts_in_bucket(), timeout_s=WAIT_S, pause=lambda: time.sleep(2))

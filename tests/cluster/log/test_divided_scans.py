@@ -41,6 +41,7 @@ def test_a_kill_during_a_divided_scan_changes_no_answer(tmp_path):
         wait_until(is_divided)
 
         for _ in range(2):
+            wait_until(lambda: all(cluster.metric("threefold_replica_in_sync", n) == len(alive) for n in alive))
             found = [next(lines := stream())]  # the brief request is answered, so the parts are starting
             cluster.kill([alive.pop()])
             assert expected == [*found, *lines]

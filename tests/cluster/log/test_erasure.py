@@ -10,7 +10,7 @@ from common import ids
 from nodes.hazelcast.client import MAP
 from nodes.storage.maintenance.backup import back_up, restore
 from scripts.client import Client, RefusedError
-from tests.support.clusters import quiet
+from tests.support.clusters import quiet, wait_for_all_nodes
 from tests.support.commands import run, url
 from tests.support.processes import run_on_cluster
 from tests.support.waiting import eventually
@@ -34,17 +34,20 @@ def test_nothing_brings_an_erased_message_back(module_cluster, tmp_path):
         (stored,) = client.store([line.encode()], are_records=True)
         client.send("it stays")
         exported = [one for one in run_on_cluster(cluster, "scripts.export").stdout.splitlines() if secret in one]
+        wait_for_all_nodes(cluster)
         back_up(cluster.journal(1), backup)
         assert exported
         assert files_with(cluster, secret)
 
         assert 0 == run(cluster, "erase", stored["id"]).returncode
         eventually(lambda: not files_with(cluster, secret))
+        wait_for_all_nodes(cluster)
         cluster.kill([1, 2])
         cluster.wipe([1, 2])
         restore(backup, cluster.journal(1))
         cluster.start([1, 2], quiet)
         assert 0 == run_on_cluster(cluster, "scripts.import", stdin=exported[0]).returncode
+        wait_for_all_nodes(cluster)
         assert [0, 0, 0] == [one.repaired for one in cluster.verify()]
 
         eventually(lambda: not files_with(cluster, secret))

@@ -6,7 +6,7 @@ import time
 
 from common import ids
 from scripts.api import Api
-from tests.support.clusters import quiet
+from tests.support.clusters import quiet, wait_for_all_nodes
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.waiting import eventually
 
@@ -45,6 +45,7 @@ def test_fields_and_nodes_are_at_every_node(embedded_cluster):
         posted = http_client.call("POST", "/v1/messages", body, {"Content-Type": "application/json"})
         node = posted.headers["x-logging-node"]
         number = 1 + [part.address for part in embedded_cluster.parts if part.name.startswith("logging")].index(node)
+        wait_for_all_nodes(embedded_cluster)
         embedded_cluster.kill([number])
         for _ in range(6):
             found = http_client.call("GET", f"/v1/messages/{posted.document['id']}").document

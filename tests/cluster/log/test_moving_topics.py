@@ -10,7 +10,7 @@ import pytest
 
 from nodes.storage.segments.catalog import topic_of
 from tests.cluster.log.test_sealed import NODES, operate
-from tests.support.clusters import quiet, running_cluster
+from tests.support.clusters import compact_all, quiet, running_cluster
 from tests.support.http_client import client
 from tests.support.processes import run_on_cluster
 from tests.support.versions import checkout_of
@@ -42,7 +42,7 @@ def flooded(bucket, tmp_path_factory):
     """A cluster that has uploaded a flood of `debug`, with some messages of `audit` and `default` before it."""
     with running_cluster(tmp_path_factory.mktemp("flooded"), engine="embedded", more=SETTINGS.format(bucket)) as made:
         post(made, "default", ["first"])
-        operate(made, "cluster", "compact")  # the next upload of quiet topics is then due in an hour
+        compact_all(made)  # the next upload of quiet topics is then due in an hour
         post(made, "audit", ["login", "logout"])
         post(made, "default", ["second"])
         for batch in range(2):

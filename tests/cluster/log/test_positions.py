@@ -14,7 +14,7 @@ import urllib3
 
 from scripts.client import Client, RefusedError
 from scripts.launcher.processes import ROOT, end
-from tests.support.clusters import fill, restore
+from tests.support.clusters import fill, restore, wait_for_all_nodes
 from tests.support.commands import command, objects, run, url
 from tests.support.waiting import eventually
 
@@ -74,6 +74,7 @@ def test_a_follower_misses_nothing_when_nodes_die_and_its_facade_restarts(module
     follower = client.follow(since="now")
     client.send("before")
     first = next(follower)
+    wait_for_all_nodes(module_cluster)
     module_cluster.kill([1, 2])
     client.send("meanwhile")
     end([module_cluster.process(module_cluster.parts[-1])], psutil.Process.terminate)

@@ -6,7 +6,7 @@ from common import keyring, process
 from common.errors import PeerError, UnreachableError
 from common.protocol.messages import Lookup, LookupResult, Ping
 from common.rpc.client import ask
-from tests.support.clusters import running_cluster
+from tests.support.clusters import running_cluster, wait_for_all_nodes
 from tests.support.http_client import client
 from tests.support.servers import single
 from tests.support.waiting import eventually
@@ -24,6 +24,7 @@ def test_a_cluster_with_keys_answers_only_its_own_processes(tmp_path):
             for address in (*cluster.settings.registry.addresses, *nodes):
                 with pytest.raises(UnreachableError):
                     transport.call(address, Ping(), timeout_s=1.0)
+        wait_for_all_nodes(cluster)
         cluster.kill([1])
         assert 200 == http_client.post("with one node less").status
         assert eventually(lambda: listed_nodes(cluster) == set(nodes[1:]))
