@@ -25,10 +25,10 @@ def clock(offset):
     return {"LD_PRELOAD": str(library), "FAKETIME": offset, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
 
 
-def warning(address):
-    """What the state of a cluster says about a clock, as soon as it does."""
+def wait_for_warning(address, text):
+    """Wait until the status has only this warning about clocks; it has another while just one node answers in time."""
     with closing(Api(f"http://{address}")) as api:
-        return eventually(lambda: [one for one in api.cluster()["warnings"] if one.startswith("the clock")])
+        eventually(lambda: [text] == [one for one in api.cluster()["warnings"] if one.startswith("the clock")])
 
 
 def test_a_node_with_a_wrong_clock_fails_no_post_and_is_named(embedded_cluster):
@@ -36,20 +36,19 @@ def test_a_node_with_a_wrong_clock_fails_no_post_and_is_named(embedded_cluster):
     facade, (node,) = embedded_cluster.settings.facade.address, free_addresses(1)
     command = ("nodes", "logging", "--engine", "embedded", "--port", node.partition(":")[2])
     with started(*command, "--config", str(embedded_cluster.path), **clock("-300")), client(facade) as poster:
-        found = warning(facade)
+        wait_for_warning(facade, f"the clock of {node} is 5 minutes behind that of this facade")
         assert [200] * 60 == [poster.post(f"clock-{number}").status for number in range(60)]
-
-    assert [f"the clock of {node} is 5 minutes behind that of this facade"] == found
 
 
 def test_a_facade_with_a_wrong_clock_says_so(embedded_cluster, tmp_path):
     """It is not ready, because no node takes what it dates ahead; a post fails at once, with the reason."""
     with another_facade(embedded_cluster, tmp_path, **clock("+300")) as address, client(address) as poster:
-        found = warning(address)
+        wait_for_warning(
+            address, f"the clock of this facade, {address}, is 5 minutes ahead of those of all logging nodes"
+        )
         refused = poster.post("from the future")
         with pytest.raises(FatalError, match="answers 503 for /readyz"):
             ask_facade(address, "/readyz")
 
-    assert [f"the clock of this facade, {address}, is 5 minutes ahead of those of all logging nodes"] == found
     assert 503 == refused.status
     assert "is over 60 s ahead of the clocks of 127.0.0.1:" in refused.document["message"]

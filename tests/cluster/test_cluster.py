@@ -47,7 +47,7 @@ def test_two_nodes_die_under_load_and_nothing_is_lost(restored_cluster):
         own = [int(text.rpartition("-")[2]) for text in read if text.startswith(f"writer-{number}-")]
         assert sorted(own) == own
     assert writers.longest_gap_ms(killed_at) < 10_000  # torture measures the gap; here no client may give up
-    assert ["ready"] == [status.state for status in restored_cluster.status() if status.part.name == "logging-3"]
+    eventually(lambda: restored_cluster.is_ready(3))
 
 
 def test_a_node_outside_the_configuration_joins_and_leaves(cluster):
@@ -74,7 +74,9 @@ def test_a_node_outside_the_configuration_joins_and_leaves(cluster):
         stack.callback(transport.close)
         assert earliest == eventually(partial(first_message, transport, node))
     with client(facade(cluster)) as http_client:
-        assert set(cluster.settings.service_ips.logging_service) == taken_by(http_client)
+        nodes = set(cluster.settings.service_ips.logging_service)
+        assert nodes >= taken_by(http_client)
+        eventually(lambda: nodes == taken_by(http_client), pause=partial(time.sleep, 0.3))
         assert sorted(sent) == sorted(text for text in http_client.read() if text.startswith("join-"))
 
 

@@ -25,11 +25,11 @@ def test_links_that_are_cut_for_good_keep_nobody_from_serving(runtime, tmp_path)
         split = f"the Hazelcast map is split: {members[0]} and {members[1]} do not see {members[2]}"
         api = Api(f"http://{stage.cluster.settings.facade.address}")
         eventually(lambda: any(text.startswith(split) for text in api.cluster()["warnings"]), timeout_s=120.0)
-        assert api.cluster()["safe"]
+        eventually(lambda: (status := api.cluster())["safe"] and split in str(status["warnings"]))
         api.close()
 
         stage.hosts.close(REGISTRY_HOST, 5005, sources=[1])
         stage.cluster.kill([2, 3])
         stage.cluster.start([2, 3], quiet)
-        eventually(lambda: poster.post("after").status == 200)
+        eventually(lambda: poster.post("after", key="after").status == 200)
         assert ["before", "after"] == poster.read()

@@ -52,6 +52,10 @@ class Machines(Site):
     def in_sync(self, *numbers):
         return wait_until_in_sync(*self.facades(*numbers))
 
+    def safe(self, *numbers):
+        """The status as soon as it is safe; hosts that are in sync may still report different terms."""
+        return eventually(lambda: (status := self.in_sync(*numbers))["safe"] and status, timeout_s=LONGEST_S)
+
     def says(self, number, text):
         """The status at a host, as soon as its reason or a warning has a text."""
 
@@ -152,8 +156,7 @@ def test_founders_that_were_split_become_one_cluster_which_a_typo_and_a_copy_do_
     (site.home(3) / "data").rename(site.home(4) / "data")
     ((number, line),) = commands("Change the address of a host")
     site.start(number, f"{line} --data data")
-    status = site.in_sync(1, 2, 4)
-    assert (True, cluster_id) == (status["safe"], status["cluster_id"])
+    assert cluster_id == site.safe(1, 2, 4)["cluster_id"]
     assert ["side-1", "side-2", "after-the-copy"] == site.read(4)
 
 
@@ -213,7 +216,7 @@ def test_settings_that_differ_are_refused_or_not_safe(site, tmp_path):
     assert "[archive] url" in site.refusal(3, "--peers 10.0.0.1")
     assert 2 == len(site.roster(1)["entries"])
     site.serve(3, "--peers 10.0.0.1", **archive, **STRICT)  # another limit endangers nothing
-    assert site.in_sync(1, 2, 3)["safe"]
+    site.safe(1, 2, 3)
     site.says(1, "nothing is removed by size until all hosts agree")
 
     assert 0 == site.running[3].stop()

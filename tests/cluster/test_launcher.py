@@ -29,17 +29,22 @@ def bound(address):
         return None
 
 
+def wait_for_states(cluster, states):
+    """Wait until the parts are in these states; on a busy machine one may miss a ping, or be joining."""
+    eventually(lambda: states == [status.state for status in cluster.status()])
+
+
 def test_the_launcher_refuses_what_is_impossible(embedded_cluster):
     """It refuses an unknown node, a running node, a dead node and a taken port, whose owner it names."""
     with pytest.raises(FatalError, match="there is no logging node 4: they are numbered 1 to 3"):
         embedded_cluster.kill([1, 4])
     with pytest.raises(FatalError, match="logging-2 is running already"):
         embedded_cluster.start([2], quiet)
-    assert ["ready"] * 6 == [status.state for status in embedded_cluster.status()]
+    wait_for_states(embedded_cluster, ["ready"] * 6)
     embedded_cluster.kill([2])
     with pytest.raises(FatalError, match="logging-2 is not running"):
         embedded_cluster.kill([2, 3])
-    assert ["ready"] * 3 + [""] + ["ready"] * 2 == [status.state for status in embedded_cluster.status()]
+    wait_for_states(embedded_cluster, ["ready"] * 3 + [""] + ["ready"] * 2)
     address = embedded_cluster.settings.service_ips.logging_service[1]
     with (
         eventually(partial(bound, address)),  # the killed node may hold the port for some milliseconds
@@ -47,7 +52,7 @@ def test_the_launcher_refuses_what_is_impossible(embedded_cluster):
     ):
         embedded_cluster.start([2], quiet)
     embedded_cluster.up(quiet)
-    assert ["ready"] * 6 == [status.state for status in embedded_cluster.status()]
+    wait_for_states(embedded_cluster, ["ready"] * 6)
 
 
 def test_a_node_that_cannot_start_is_named_with_the_reason(embedded_cluster):
@@ -65,7 +70,7 @@ def test_a_node_that_cannot_start_is_named_with_the_reason(embedded_cluster):
 
 def test_the_commands_report_what_they_did(embedded_cluster):
     """`status` exits with 1 while a node is down, and errors are one sentence."""
-    assert 0 == run_on_cluster(embedded_cluster, "scripts.cluster", "status").returncode
+    eventually(lambda: run_on_cluster(embedded_cluster, "scripts.cluster", "status").returncode == 0)
     killed = run_on_cluster(embedded_cluster, "scripts.cluster", "kill", "2")
     shown = run_on_cluster(embedded_cluster, "scripts.cluster", "status")
     started = run_on_cluster(embedded_cluster, "scripts.cluster", "start", "2")

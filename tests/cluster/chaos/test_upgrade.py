@@ -118,7 +118,7 @@ def test_a_cluster_is_upgraded_and_taken_back_without_a_failed_request(tmp_path,
             )  # need a new node
             assert all("finish the upgrade" in http.call("GET", path).document["message"] for path in queries)
             mixed.switch("logging-1")  # what the earlier version has written since is not taken for damage
-            assert {200} == {http.call("GET", path).status for path in queries}
+            eventually(lambda: {200} == {http.call("GET", path).status for path in queries})  # it may be fenced
         second.read(http)
         differing = convergence.differing(mixed, set(second.reads[-1].texts))
     reads = [

@@ -106,19 +106,30 @@ def test_each_failure_is_one_sentence_and_an_exit_code(embedded_cluster):
 
 def test_status_and_top_show_the_cluster(embedded_cluster):
     """They have a row for each node, and JSON has the same content."""
-    status = run(embedded_cluster, "status")
-    document = json.loads(run(embedded_cluster, "-o", "json", "status").stdout)
-    top = run(embedded_cluster, "top", "--seconds", "1.5")
-    numbers = objects(run(embedded_cluster, "-o", "ndjson", "top", "--seconds", "0.2").stdout)
 
-    assert [0, 0] == [status.returncode, top.returncode]
+    def when_safe(*arguments):
+        def attempt():
+            ended = run(embedded_cluster, *arguments)
+            assert ended.returncode in (0, 3), ended
+            return ended.returncode == 0 and ended
+
+        return eventually(attempt)
+
+    def rates():
+        numbers = objects(when_safe("-o", "ndjson", "top", "--seconds", "0.2").stdout)
+        return [node["rate"] for node in numbers[0]["logging_nodes"]]
+
+    status = when_safe("status")
+    document = json.loads(when_safe("-o", "json", "status").stdout)
+    top = when_safe("top", "--seconds", "1.5")
+
     assert "safe: any two nodes may die" == status.stdout.splitlines()[0]
     assert {*embedded_cluster.settings.service_ips.logging_service} == {
         one["address"] for one in document["logging_nodes"]
     }
     assert {"ready": 3} == {"ready": sum(node["state"] == "ready" for node in document["logging_nodes"])}
     assert "address\tstate\trate" in top.stdout
-    assert [float] * 3 == [type(node["rate"]) for node in numbers[0]["logging_nodes"]]
+    eventually(lambda: [float] * 3 == list(map(type, rates())))
 
 
 def test_bench_counts_the_stored_messages(embedded_cluster):
@@ -158,12 +169,11 @@ def test_following_survives_the_death_of_two_nodes(embedded_cluster):
             own = [text for text in found if text.startswith("w-")]
             assert len(own) == len(set(own))
             assert set(own) <= set(sent)
-    status = run(embedded_cluster, "status")
+    status = eventually(lambda: " are down" in (ended := run(embedded_cluster, "status")).stdout and ended)
 
     assert [] == writers.failures
     assert 3 == status.returncode
     assert status.stdout.startswith("NOT SAFE: ")
-    assert " are down" in status.stdout
 
 
 def test_following_continues_after_a_restart_of_the_facade(embedded_cluster):

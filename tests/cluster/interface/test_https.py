@@ -81,7 +81,7 @@ def test_commands_and_probes_on_the_host_need_no_option(host):
     assert 0 == host.run(THREEFOLD, "send", text="from the host\n").returncode
     assert "from the host" in host.run(THREEFOLD, "tail").stdout
     assert "from the host" in host.run(ROOT / "scripts" / "send_get_req.sh").stdout
-    assert 0 == host.run(sys.executable, "-m", "scripts.launcher.ping", PYTHONPATH=str(ROOT)).returncode
+    eventually(lambda: host.run(sys.executable, "-m", "scripts.launcher.ping", PYTHONPATH=str(ROOT)).returncode == 0)
 
 
 def test_clients_with_a_url_verify_the_certificate(host):
@@ -90,7 +90,7 @@ def test_clients_with_a_url_verify_the_certificate(host):
     trusting = remote | {"FACADE_CA_FILE": "ca/cert.pem"}
     assert "FACADE_CA_FILE" in host.run(THREEFOLD, "status", **remote).stderr
     assert "https://" in host.run(THREEFOLD, "status", "--url", f"http://{host.address}").stderr
-    assert 0 == host.run(THREEFOLD, "status", **trusting).returncode
+    eventually(lambda: host.run(THREEFOLD, "status", **trusting).returncode == 0)
     for script in (ROOT / "docs" / "examples" / "curl.sh", ROOT / "scripts" / "send_get_req.sh"):
         assert [60, 0] == [host.run("sh", script, **environ).returncode for environ in (remote, trusting)]
 

@@ -513,5 +513,5 @@ def test_the_page_warns_of_a_facade_that_is_open_to_everybody(strict_page, embed
     """A facade that listens at all addresses without tokens is named in a notice, below a banner that is green."""
     with another_facade(embedded_cluster, tmp_path, host="0.0.0.0") as address:
         strict_page.goto(f"http://{address}/cluster")
-        expect(strict_page.locator(".notice")).to_contain_text("everybody who reaches 0.0.0.0")
+        expect(strict_page.locator(".notice", has_text="everybody who reaches 0.0.0.0")).to_be_visible()
         expect(strict_page.locator(".banner.good")).to_be_visible()

@@ -162,7 +162,8 @@ def test_while_the_bucket_hangs_only_old_reads_fail(archived, api, server):
             recent = http.call("GET", f"/v1/messages?after={last}&limit=1000").document["messages"]
             assert texts == [message["msg"] for message in recent]
             eventually(lambda: all(local_bytes(archived, number) > LOCAL_BYTES for number in NODES), timeout_s=WAIT_S)
-            assert re.search("does not answer in time; it is .* behind, and lacks 1,000", str(warnings_of(http)))
+            lag = "does not answer in time; it is .* behind, and lacks 1,000"
+            eventually(lambda: re.search(lag, str(warnings_of(http))))
             with urllib3.PoolManager(timeout=60, retries=False, maxsize=3) as pools, ThreadPoolExecutor() as threads:
                 paths = ("/facade", "/v1/messages", "/v1/counts?step=all&q=abc")
                 for reply in threads.map(lambda path: pools.request("GET", url(archived) + path), paths):

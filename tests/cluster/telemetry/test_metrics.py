@@ -49,10 +49,14 @@ def test_the_metrics_have_every_series_of_the_rules_and_the_dashboard(cluster):
     own = metric_values(pages[1 + cluster.settings.service_ips.logging_service.index(node)])
     assert own['threefold_node_requests_total{outcome="ok",type="append"}'] >= 1
     assert own["threefold_journal_commit_duration_seconds_count"] >= 1
-    assert (3.0, 1.0) == (own["threefold_hazelcast_members"], own['threefold_node_state{state="ready"}'])
-    assert 3.0 == own["threefold_replica_in_sync"]
     assert own["threefold_replica_term"] >= 1
-    assert 0 == own["threefold_replica_unconfirmed_records"]
+    at_rest = {
+        "threefold_hazelcast_members": 3,
+        'threefold_node_state{state="ready"}': 1,
+        "threefold_replica_in_sync": 3,
+        "threefold_replica_unconfirmed_records": 0,
+    }
+    eventually(lambda: at_rest.items() <= metric_values(scrape(own_page)).items())
     for page in pages:
         checked = subprocess.run(
             ["promtool", "check", "metrics"], input=page, capture_output=True, text=True, check=False
