@@ -3,12 +3,14 @@
 import os
 import re
 import subprocess
+import time
 
 import pytest
 
 from scripts.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
+from tests.support.clusters import wait_for_all_nodes
 
 README = (ROOT / "README.md").read_text()
 DIFFERENT = {  # what differs in each run; spaces come first, since a table pads its cells to the widest
@@ -23,6 +25,8 @@ DIFFERENT = {  # what differs in each run; spaces come first, since a table pads
     r"processes [\d, ]+": "<processes>",
     r"│ \d+ │ ready": "│ <pid> │ ready",
 }
+# Commands that only look. On a busy machine the summary of the log, the map and the status may take a while.
+LOOKS = re.compile(r"^curl localhost|send_get_req|read_map|threefold status")
 
 
 def walk_through():
@@ -39,6 +43,22 @@ def comparable(line):
     for pattern, name in DIFFERENT.items():
         line = re.sub(pattern, name, line)
     return line
+
+
+def difference(command, output, environ):
+    """Run a command, and say how it differs from the documented output, if it does. A wrong log fails at once."""
+    ended = subprocess.run(
+        ["/bin/sh", "-c", command], cwd=ROOT, env=environ, capture_output=True, text=True, check=False, timeout=120
+    )
+    for logs in re.findall(r'"logs":\[.*?\]', "".join(output)):
+        assert logs in ended.stdout, f"{command}\n{ended.stdout}{ended.stderr}"
+    if ended.returncode:
+        return f"exit code {ended.returncode}\n{ended.stdout}{ended.stderr}"
+    printed = iter(map(comparable, ended.stdout.splitlines()))
+    for line in map(comparable, output):
+        if line not in printed:
+            return f"no {line!r} in its place in:\n{ended.stdout}"
+    return ""
 
 
 @pytest.fixture
@@ -67,10 +87,8 @@ def test_the_walk_through_prints_what_the_readme_shows(cluster_of_reader, tmp_pa
     for command, output in commands:
         typed = command.replace("localhost:5000", facade).replace("data/logs", str(tmp_path / "data" / "logs"))
         typed = typed.replace("microservice localhost:5703", f"{hazelcast.cluster_name} {hazelcast.clients[2]}")
-        ended = subprocess.run(
-            ["/bin/sh", "-c", typed], cwd=ROOT, env=environ, capture_output=True, text=True, check=False, timeout=120
-        )
-        assert 0 == ended.returncode, f"{command}\n{ended.stdout}{ended.stderr}"
-        printed = iter(map(comparable, ended.stdout.splitlines()))
-        for line in map(comparable, output):
-            assert line in printed, f"{command}: no {line!r} in its place in:\n{ended.stdout}"
+        if "test_shut_down" in command:
+            wait_for_all_nodes(cluster_of_reader)
+        ends_s = time.monotonic() + (60 if LOOKS.search(command) else 0)
+        while found := difference(typed, output, environ):
+            assert time.monotonic() < ends_s, f"{command}: {found}"

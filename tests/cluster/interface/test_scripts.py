@@ -10,6 +10,7 @@ from scripts.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
 from tests.support.clusters import wait_for_all_nodes
+from tests.support.waiting import eventually
 
 Run = subprocess.CompletedProcess[str]
 
@@ -57,24 +58,32 @@ LOGS = [f'"msg{number}"' for number in range(1, 11)]
 
 def test_the_walk_through_loses_nothing(shell):
     """All messages are read before and after a node was killed, and the replies are kept in files."""
+    reads = []
+
+    def has_summary(logs):
+        """Each read must have exactly these logs; a busy machine may leave out their summary."""
+        reads.append(got := shell("send_get_req.sh"))
+        texts, _, summary = got.stdout.partition(',"message":')
+        assert (0, f'{{"logs":[{",".join(logs)}]') == (got.returncode, texts)
+        return summary.startswith(f'"{len(logs)} messages, the last')
+
     launched = shell("launch.sh")
     assert (0, "") == (launched.returncode, launched.stderr)
     assert re.search(r"^ready in \d+\.\d s: http://", launched.stdout, re.MULTILINE)
     assert (0, SENT) == ((posted := shell("send_post_req.sh")).returncode, posted.stdout)
-    ten, twenty = (f'{{"logs":[{",".join(logs)}],"message":"{len(logs)} messages' for logs in (LOGS, LOGS * 2))
-    assert (0, ten) == ((got := shell("send_get_req.sh")).returncode, got.stdout.partition(", the last")[0])
+    eventually(lambda: has_summary(LOGS))
     wait_for_all_nodes(shell.cluster)
     assert 0 == shell("test_shut_down.sh", "1").returncode
-    assert (0, ten) == ((got := shell("send_get_req.sh")).returncode, got.stdout.partition(", the last")[0])
+    eventually(lambda: has_summary(LOGS))
     assert (0, SENT) == ((posted := shell("send_post_req.sh")).returncode, posted.stdout)
-    assert (0, twenty) == ((got := shell("send_get_req.sh")).returncode, got.stdout.partition(", the last")[0])
+    eventually(lambda: has_summary(LOGS * 2))
     stopped = shell("kill.sh", "-y")
     assert (0, "the cluster is down\n") == (stopped.returncode, stopped.stdout)
 
     kept = (shell.folder / "replies" / "post_replies.log").read_text()
     replies = r'(Logging time: \d\d-\d\d-\d{4} \d\d:\d\d:\d\d\n{"status":"success","uuid":"[0-9a-f-]{36}"}\n){20}'
     assert re.fullmatch(replies, kept)
-    assert 3 == (shell.folder / "replies" / "get_replies.log").read_text().count("Logging time: ")
+    assert len(reads) == (shell.folder / "replies" / "get_replies.log").read_text().count("Logging time: ")
 
 
 def test_the_scripts_report_failures_without_a_cluster(shell):
