@@ -47,9 +47,9 @@ def test_a_worker_that_dies_is_replaced(facade):
     process, address = facade
     (victim, *rest) = process.children()
     victim.kill()
+    eventually(lambda: not alive(victim))  # until then it may get a connection
     assert all(answers(address) for _ in range(20))
-    eventually(lambda: len(process.children()) == 3)
-    assert victim.pid not in {worker.pid for worker in process.children()}
+    eventually(lambda: len(workers := process.children()) == 3 and victim not in workers)  # a zombie is a child, too
     assert {worker.pid for worker in rest} < {worker.pid for worker in process.children()}
 
 

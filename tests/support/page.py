@@ -12,7 +12,7 @@ from playwright.sync_api import expect, sync_playwright
 CHROMIUM = "chromium"  # that of Debian
 OPTIONS = ["--no-sandbox", "--disable-gpu", "--disable-background-networking", "--disable-dev-shm-usage"]
 
-expect.set_options(timeout=20_000)  # the machine may be busy
+expect.set_options(timeout=60_000)  # on a busy machine, a fenced node may be kept out for 16 s before it joins
 
 
 @contextlib.contextmanager

@@ -156,5 +156,4 @@ def test_a_member_dies_with_its_parent(runtime, tmp_path):
     finally:
         child.kill()
         os.waitpid(pid, 0)
-    psutil.wait_procs([java], timeout=5.0)
-    assert not alive(java)
+    eventually(lambda: not alive(java))

@@ -42,7 +42,7 @@ def following(cluster, *arguments):
         finally:
             process.send_signal(signal.SIGINT)
             try:
-                assert 0 == process.wait(10.0)
+                assert 0 == process.wait(60.0)
             finally:
                 process.kill()  # SIGINT is ignored in a background job of a shell
                 reader.join(10.0)

@@ -105,7 +105,7 @@ def test_a_search_finds_a_message_wherever_it_is(embedded_cluster):
     with client(facade(embedded_cluster)) as http_client:
         assert 200 == post(http_client, lines(500, "hay")).status
         assert 200 == post(http_client, lines(10, "Needle")).status
-    eventually(lambda: len(found) == 5, timeout_s=20.0)
+    eventually(lambda: len(found) == 5)
     follower.join(10.0)
     api.close()
 

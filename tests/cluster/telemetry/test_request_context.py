@@ -21,15 +21,19 @@ def test_a_request_is_found_in_the_logs_of_facade_and_node(embedded_cluster):
     urllib.request.urlopen(urllib.request.Request(url, b"hi", headers), timeout=10).close()
     logs = embedded_cluster.folder / "logs"
 
-    (node,) = eventually(
+    (facade,) = eventually(
+        lambda: [
+            line for line in lines_of(logs / "facade.log") if line.get("request_ids") == ["order-7"] and "ids" in line
+        ]
+    )
+    node, *_ = eventually(  # an attempt that was too slow has left a line, too
         lambda: [
             line
             for path in logs.glob("logging-*.log")
             for line in lines_of(path)
-            if line.get("request_id") == "order-7"
+            if line.get("request_id") == "order-7" and line.get("node") == facade["node"]
         ]
     )
-    (facade,) = [line for line in lines_of(logs / "facade.log") if line.get("request_ids") == ["order-7"]]
     assert ("stored", TRACE) == (node["event"], node["traceparent"][3:35])
     assert ([node["id"]], node["node"], [node["traceparent"]]) == (
         facade["ids"],
