@@ -5,7 +5,6 @@ A wrong removal loses the log, and a late one costs some room. So in doubt, ever
 
 import asyncio
 import contextlib
-from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import TypeVar
@@ -15,11 +14,12 @@ import structlog
 from common import ids
 from common.errors import PeerError, RefusedError, StoreError
 from common.notifier import Notifier
-from common.protocol.admin import HEALTH, Excess, FindExcess, Health
-from common.protocol.messages import Code, Lookup, LookupResult
+from common.protocol.admin import Excess, FindExcess
+from common.protocol.messages import Code
 from common.protocol.replication import Member, Record
 from common.protocol.versions import HISTORY_WIRE
 from common.rpc.client import Network, expected
+from nodes.agreed_clock import AgreedClock
 from nodes.agreement import Agreement
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
@@ -31,14 +31,11 @@ log = structlog.get_logger()
 EXPIRE_S = 60.0  # longest pause between two rounds of a limit
 GROWTH_S = 0.25  # pause between two looks at the sizes, while the journal changes
 QUIET_S = 1.0  # the writes to a topic have paused if its size has not changed for so long
-RETRY_S = 5.0  # pause after a round has failed
+RETRY_S = 5.0  # pause after a round has failed, or has found its size limit disputed
 WAIT_S = 1.0  # limit on the time that a batch waits for a round, far below a facade's timeout
-ANSWER_S, MEASURE_S = 1.0, 120.0  # timeouts for a peer that is asked for its clock, and for its excess
+MEASURE_S = 120.0  # timeout for a peer that is asked for its excess
 SMALL_BYTES = 32_000  # fewer unsealed bytes are measured in memory, because their file would be mostly its footer
 KEY_SHARE, KEY_BYTES = 0.05, 1_000_000  # the keys of a declared topic's removed messages may take the larger of these
-# A message must be too old in each of the last LOOKS rounds. A clock that is wrong for some minutes removes nothing,
-# even if all nodes share it.
-LOOKS = 10
 DAY_S, DAY_MS = 86_400, 86_400_000
 GB = 1_000_000_000
 AGE, SIZE = "retention_days", "retention_gb"
@@ -67,8 +64,8 @@ class _Growth:
 
     @property
     def is_behind(self) -> bool:
-        """True if a round is due or running, and the topic is two steps larger than a round may leave it."""
-        most_bytes = self.limit_bytes + self.tolerance_bytes(exact=False) + 2 * self.step_bytes
+        """True if a round is due or running, and the topic is a step larger than a round may leave it."""
+        most_bytes = self.limit_bytes + self.tolerance_bytes(exact=False) + self.step_bytes
         return self.new_bytes > self.step_bytes and self.usage.stored_bytes > most_bytes
 
     def tolerance_bytes(self, *, exact: bool) -> int:
@@ -106,7 +103,7 @@ class RetentionJob:
     ) -> None:
         self._journal, self._replicator, self._network = journal, replicator, network
         self._agreement, self._gate = agreement, gate
-        self._clock, self._looked = _AgreedClock(journal, network, agreement.peers, now_ms), Notifier()
+        self._clock, self._looked = AgreedClock(journal, network, agreement.peers, now_ms), Notifier()
         topics = agreement.topics.items()
         self._days = {topic: own.retention_days for topic, own in topics if own.retention_days}
         self._sizes = {topic: _Growth(max(int(own.retention_gb * GB), 1)) for topic, own in topics if own.retention_gb}
@@ -171,14 +168,15 @@ class RetentionJob:
             find = partial(self._common_excess, FindExcess(topic=topic, exact=exact))
             if await self._round(topic, SIZE, find, pause_s):  # it covers only the oldest segments, so more may follow
                 most_bytes = size.limit_bytes + size.tolerance_bytes(exact=exact)
-            if topic and self._agreement.of_topic(topic).retention_gb:  # the keys of a day's flood could fill the disk
+            is_agreed = self._agreement.of_topic(topic).retention_gb > 0
+            if topic and is_agreed:  # the keys of a day's flood could fill the disk
                 with contextlib.suppress(StoreError):
                     await self._journal.forget_removed_keys(topic, max(KEY_SHARE * size.limit_bytes, KEY_BYTES))
             await self._note_sizes()
             size.accepted_bytes = min(size.usage.stored_bytes, most_bytes)
             self._journal.changes.note()  # wakes the batches that wait
             try:
-                async with asyncio.timeout(pause_s):
+                async with asyncio.timeout(pause_s if is_agreed else min(RETRY_S, pause_s)):
                     await size.wait_for_step(was_exact=exact)
                 exact = False
             except TimeoutError:
@@ -289,58 +287,3 @@ async def expire(
     if last:
         log.info("expired", until=ids.time_text(last[0].id), **({"topic": topic} if topic else {}))
     return bool(last)
-
-
-class _AgreedClock:
-    """The time by which messages expire. A decision reaches every disk, so one wrong clock must not advance it."""
-
-    def __init__(
-        self, journal: SqliteJournal, transport: Network, peers: Sequence[str], now_ms: Callable[[], int]
-    ) -> None:
-        self._journal, self._transport, self._peers, self._now_ms = journal, transport, peers, now_ms
-        self._offset_ms: int | None = None  # the last time that a peer confirmed, minus the monotonic clock
-        self._looks: deque[int] = deque(maxlen=LOOKS)
-
-    @property
-    def steady_ms(self) -> int:
-        """The earliest time of the last LOOKS looks, in milliseconds since 1970; 0 until there were so many."""
-        return min(self._looks) if len(self._looks) == LOOKS else 0
-
-    async def look(self) -> int:
-        """Read the time, and return the earliest of the last looks; raises StoreError if the journal cannot be read."""
-        self._looks.append(await self._read())
-        return min(self._looks)
-
-    async def _read(self) -> int:
-        """The time by the slowest clock of this node and its peers, in milliseconds since 1970; 0 if it is unknown.
-
-        While no peer answers, the last confirmed time advances with the monotonic clock. A node that has no peers takes
-        the time of its newest message as the second clock.
-
-        Raises:
-            StoreError: the journal cannot be read.
-        """
-        now_ms, monotonic_ms = self._now_ms(), int(1_000 * asyncio.get_running_loop().time())
-        if not self._peers:
-            newest, _ = await self._journal.read("", 1, newest_first=True)
-            return min([now_ms, *(ids.time_ms(message.id) for message in newest)])
-        peers = tuple(self._peers)  # `threefold serve` may change the list while they answer
-        answers = await asyncio.gather(*(_clock_of(self._transport, peer) for peer in peers))
-        if clocks := [(ms, peer) for peer, ms in zip(peers, answers, strict=True) if ms is not None]:
-            slowest_ms, peer = min(clocks)
-            if abs(ahead_ms := now_ms - slowest_ms) > ids.AHEAD_MS:
-                log.warning("clocks differ, and retention goes by the slowest", peer=peer, ahead_s=ahead_ms // 1_000)
-            self._offset_ms = min(now_ms, slowest_ms) - monotonic_ms
-        if self._offset_ms is None:
-            log.warning("retention by age waits until another logging node confirms the time")
-            return 0
-        return min(now_ms, self._offset_ms + monotonic_ms)
-
-
-async def _clock_of(transport: Network, peer: str) -> int | None:
-    """The clock of a peer, in milliseconds since 1970; None if it does not answer, or has another version."""
-    try:
-        reply = await transport.call(peer, Lookup(name=HEALTH), timeout_s=ANSWER_S)
-        return Health.of(reply).now_ms if isinstance(reply, LookupResult) else None
-    except (PeerError, ValueError):
-        return None

@@ -10,7 +10,8 @@ import click
 
 from common import ids
 from common.telemetry.metrics import quantile
-from nodes.retention import DAY_MS, LOOKS
+from nodes.agreed_clock import LOOKS
+from nodes.retention import DAY_MS
 from nodes.storage.db.files import segments_of
 from nodes.storage.segments import catalog
 from tests.bench.load.prefill import cluster_with, data_option, prefilled, realistic, wait_until_checked

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import random
 from types import SimpleNamespace
 
 import pytest
@@ -15,6 +16,7 @@ from common.protocol.messages import Code, failure
 from common.protocol.replication import InSyncSet, Member
 from nodes import agreement, erasure, retention, topic_reports
 from nodes.agreement import UNDECLARED, Agreement
+from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import commit_own, range_of
 from tests.support.nodes.replicas import new_journal
 from tests.support.virtual_time import in_virtual_time
@@ -36,6 +38,7 @@ class Cluster:
         self.core = SimpleNamespace(replica=replica, why_not_written=str)
         self.agreement, self._incarnation = Agreement(own, self, self, self.peers), 0
         self.retention, self.peer_excess = None, ids.last_id(ids.HIGHEST_MS)
+        self.measuring_s = 0
         self.start_peer(peer)
 
     @property
@@ -52,6 +55,7 @@ class Cluster:
 
     async def call(self, address, request, **_timeout):
         if isinstance(request, FindExcess):
+            await asyncio.sleep(self.measuring_s)
             return Excess(until=self.peer_excess) if isinstance(self.peer_excess, str) else self.peer_excess
         if request.name == HEALTH:
             return Health(ids.now_ms()).result()
@@ -227,6 +231,39 @@ async def test_a_batch_waits_while_its_topic_outgrows_retention():
     async with cluster.running():
         await cluster.until(lambda: cluster.count("debug") < 100)
         assert 0 == await waited_s(cluster.retention, "debug")
+
+
+@pytest.mark.parametrize("topic", ["", "debug"])
+@in_virtual_time
+async def test_a_flood_stays_within_the_limit_plus_two_segments(topic):
+    """Twenty times the limit arrive, ten segments in the time in which the peer measures once."""
+    limit_bytes, segment_rows, row_bytes, batch_rows = 200_000, 100, 500, 20
+    own = {"": KEEP, topic: TopicSettings(retention_gb=limit_bytes / 1e9)}
+    cluster, draw, sizes = Cluster(own, own), random.Random(0), []
+    journal, cluster.measuring_s = cluster.journal, 0.05
+    journal.sealing, journal.sizes = True, SegmentLimits.for_segments_of(segment_rows)
+    async with cluster.running():
+        for _ in range(20 * limit_bytes // (batch_rows * row_bytes)):
+            await cluster.retention.wait_if_behind([topic])
+            batch = [Message(ids.new_id(), draw.randbytes(row_bytes).hex(), topic=topic) for _ in range(batch_rows)]
+            await commit_own(journal, range_of(batch).records)
+            sizes.append((await journal.usages([topic]))[topic].stored_bytes)
+            await asyncio.sleep(0.001)
+
+    assert limit_bytes < max(sizes) <= limit_bytes + 2 * segment_rows * row_bytes
+
+
+@in_virtual_time
+async def test_a_limit_applies_soon_after_the_last_host_has_got_it():
+    """Nothing is written meanwhile."""
+    cluster = await overfull(10_000)
+    cluster.start_peer({"": KEEP})
+    async with cluster.running():
+        await asyncio.sleep(10)
+        assert 100 == cluster.count("debug")
+        cluster.start_peer(cluster.agreement.topics)
+        await asyncio.sleep(retention.RETRY_S + 1)
+        assert 10 == cluster.count("debug")
 
 
 @in_virtual_time
