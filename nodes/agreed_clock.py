@@ -16,7 +16,7 @@ from nodes.storage.journal import SqliteJournal
 log = structlog.get_logger()
 
 ANSWER_S = 1.0  # timeout for a peer that is asked for its clock
-# A message must be too old in each of the last LOOKS rounds. A clock that is wrong for some minutes removes nothing,
+# A message must be too old in each of the last LOOKS looks. A clock that is wrong for some minutes removes nothing,
 # even if all nodes share it.
 LOOKS = 10
 
@@ -25,9 +25,9 @@ class AgreedClock:
     """The time by which messages expire. A decision reaches every disk, so one wrong clock must not advance it."""
 
     def __init__(
-        self, journal: SqliteJournal, transport: Network, peers: Sequence[str], now_ms: Callable[[], int]
+        self, journal: SqliteJournal, network: Network, peers: Sequence[str], now_ms: Callable[[], int]
     ) -> None:
-        self._journal, self._transport, self._peers, self._now_ms = journal, transport, peers, now_ms
+        self._journal, self._network, self._peers, self._now_ms = journal, network, peers, now_ms
         self._offset_ms: int | None = None  # the last time that a peer confirmed, minus the monotonic clock
         self._looks: deque[int] = deque(maxlen=LOOKS)
 
@@ -55,7 +55,7 @@ class AgreedClock:
             newest, _ = await self._journal.read("", 1, newest_first=True)
             return min([now_ms, *(ids.time_ms(message.id) for message in newest)])
         peers = tuple(self._peers)  # `threefold serve` may change the list while they answer
-        answers = await asyncio.gather(*(_clock_of(self._transport, peer) for peer in peers))
+        answers = await asyncio.gather(*(_clock_of(self._network, peer) for peer in peers))
         if clocks := [(ms, peer) for peer, ms in zip(peers, answers, strict=True) if ms is not None]:
             slowest_ms, peer = min(clocks)
             if abs(ahead_ms := now_ms - slowest_ms) > ids.AHEAD_MS:
@@ -67,10 +67,10 @@ class AgreedClock:
         return min(now_ms, self._offset_ms + monotonic_ms)
 
 
-async def _clock_of(transport: Network, peer: str) -> int | None:
+async def _clock_of(network: Network, peer: str) -> int | None:
     """The clock of a peer, in milliseconds since 1970; None if it does not answer, or has another version."""
     try:
-        reply = await transport.call(peer, Lookup(name=HEALTH), timeout_s=ANSWER_S)
+        reply = await network.call(peer, Lookup(name=HEALTH), timeout_s=ANSWER_S)
         return Health.of(reply).now_ms if isinstance(reply, LookupResult) else None
     except (PeerError, ValueError):
         return None

@@ -43,11 +43,11 @@ AGE, SIZE = "retention_days", "retention_gb"
 T = TypeVar("T")
 
 
-class _Growth:
-    """Follows the rough size of a topic, which decides when it is measured, but never what is removed."""
+class _RoughSize:
+    """The estimated size of a topic. It decides when the topic is measured, but never what is removed."""
 
-    def __init__(self, limit_bytes: int) -> None:
-        self.limit_bytes, self.usage = limit_bytes, totals.Usage(0, 0, 0)
+    def __init__(self, limit_gb: float) -> None:
+        self.limit_bytes, self.usage = max(int(limit_gb * GB), 1), totals.Usage(0, 0, 0)
         self.accepted_bytes = 0  # the size that the last round has left
         self.measuring, self._changed = asyncio.Lock(), Notifier()
 
@@ -65,8 +65,8 @@ class _Growth:
     @property
     def is_behind(self) -> bool:
         """True if a round is due or running, and the topic is a step larger than a round may leave it."""
-        most_bytes = self.limit_bytes + self.tolerance_bytes(exact=False) + self.step_bytes
-        return self.new_bytes > self.step_bytes and self.usage.stored_bytes > most_bytes
+        untolerated_bytes = self.usage.stored_bytes - self.limit_bytes - self.tolerance_bytes(exact=False)
+        return self.new_bytes > self.step_bytes and untolerated_bytes > self.step_bytes
 
     def tolerance_bytes(self, *, exact: bool) -> int:
         """The excess that a round may leave: 1 %, or most of a segment, so that the catalog alone can decide."""
@@ -80,12 +80,16 @@ class _Growth:
             self.usage, self.accepted_bytes = usage, min(self.accepted_bytes, usage.stored_bytes)
             self._changed.notify()
 
-    async def wait_for_step(self, *, was_exact: bool) -> None:
-        """Return when the topic has grown by a step; raises TimeoutError if its writes pause above the limit."""
-        while self.new_bytes <= self.step_bytes:
-            over_bytes = self.new_bytes if was_exact else self.usage.stored_bytes - self.limit_bytes
-            async with asyncio.timeout(QUIET_S if over_bytes > self.tolerance_bytes(exact=True) else None):
-                await self._changed.wait()
+    async def grows_by_step(self, timeout_s: float, *, was_exact: bool) -> bool:
+        """Wait until a round is due: True after a step, False after the timeout or if writes pause above the limit."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while self.new_bytes <= self.step_bytes:
+                    over_bytes = self.new_bytes if was_exact else self.usage.stored_bytes - self.limit_bytes
+                    async with asyncio.timeout(QUIET_S if over_bytes > self.tolerance_bytes(exact=True) else None):
+                        await self._changed.wait()
+                return True
+        return False
 
 
 class RetentionJob:
@@ -105,8 +109,8 @@ class RetentionJob:
         self._agreement, self._gate = agreement, gate
         self._clock, self._looked = AgreedClock(journal, network, agreement.peers, now_ms), Notifier()
         topics = agreement.topics.items()
-        self._days = {topic: own.retention_days for topic, own in topics if own.retention_days}
-        self._sizes = {topic: _Growth(max(int(own.retention_gb * GB), 1)) for topic, own in topics if own.retention_gb}
+        self._days = {topic: limits.retention_days for topic, limits in topics if limits.retention_days}
+        self._sizes = {topic: _RoughSize(limits.retention_gb) for topic, limits in topics if limits.retention_gb}
         self._problems: dict[tuple[str, str], str] = {}  # why the last round has failed, by topic and setting
 
     async def run(self, pause_s: float = EXPIRE_S) -> None:
@@ -130,14 +134,15 @@ class RetentionJob:
 
     async def wait_if_behind(self, topics: Iterable[str]) -> None:
         """Wait up to WAIT_S while a topic outgrows its rounds. Called before each batch, this slows a flood down."""
-        sizes = [self._sizes[topic] for topic in topics if topic in self._sizes and (topic, SIZE) not in self._problems]
+        limited = self._sizes.keys() & topics
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(WAIT_S):
-                while sizes:
+                while limited:
                     seen = self._journal.changes.count
                     await self._note_sizes()
-                    if sizes := [size for size in sizes if size.is_behind]:
-                        await self._journal.changes.wait(seen)
+                    if not any(self._sizes[one].is_behind and (one, SIZE) not in self._problems for one in limited):
+                        return
+                    await self._journal.changes.wait(seen)
 
     async def find_excess(self, request: FindExcess) -> Excess:
         """Seal a topic that may exceed its limit, and measure it; raises StoreError."""
@@ -170,17 +175,12 @@ class RetentionJob:
                 most_bytes = size.limit_bytes + size.tolerance_bytes(exact=exact)
             is_agreed = self._agreement.of_topic(topic).retention_gb > 0
             if topic and is_agreed:  # the keys of a day's flood could fill the disk
-                with contextlib.suppress(StoreError):
+                with contextlib.suppress(StoreError):  # the status reports a journal that fails
                     await self._journal.forget_removed_keys(topic, max(KEY_SHARE * size.limit_bytes, KEY_BYTES))
             await self._note_sizes()
             size.accepted_bytes = min(size.usage.stored_bytes, most_bytes)
             self._journal.changes.note()  # wakes the batches that wait
-            try:
-                async with asyncio.timeout(pause_s if is_agreed else min(RETRY_S, pause_s)):
-                    await size.wait_for_step(was_exact=exact)
-                exact = False
-            except TimeoutError:
-                exact = True
+            exact = not await size.grows_by_step(pause_s if is_agreed else min(RETRY_S, pause_s), was_exact=exact)
 
     async def _round(self, topic: str, setting: str, find: Callable[[], Awaitable[str]], pause_s: float) -> bool:
         """Remove the messages up to the id that `find` returns, if all hosts agree on a setting; True if any went.
@@ -203,11 +203,13 @@ class RetentionJob:
                 if str(error) != self._problems.get((topic, setting)):
                     log.warning("old messages could not be removed", topic=topic or "default", reason=str(error))
                 self._problems[topic, setting] = str(error)
-                if await self._unless_changed(members, asyncio.sleep(min(RETRY_S, pause_s), result=True)):
-                    continue
-            self._problems.pop((topic, setting), None)  # also after a peer's death, which must not unleash a flood
-            if core.in_sync.members == members:
-                return removed
+                await self._unless_changed(members, asyncio.sleep(min(RETRY_S, pause_s)))
+                if core.in_sync.members != members:  # the failed peer may have left, so batches wait again
+                    del self._problems[topic, setting]
+            else:
+                self._problems.pop((topic, setting), None)
+                if core.in_sync.members == members:
+                    return removed
 
     async def _common_excess(self, request: FindExcess) -> str:
         """The id up to which every in-sync node finds an excess; "" if one finds none, or if the members change."""
@@ -248,7 +250,7 @@ class RetentionJob:
             await self._journal.changes.wait(seen)
 
     async def _note_sizes(self) -> None:
-        with contextlib.suppress(StoreError):  # the next round reports it
+        with contextlib.suppress(StoreError):  # the last sizes stay, and a round is due after EXPIRE_S anyway
             for topic, usage in (await self._journal.usages(self._sizes)).items():
                 self._sizes[topic].note(usage)
 

@@ -60,17 +60,18 @@ def topic_sizes(log: Log) -> dict[str, TopicSize]:
 
 
 def usages(log: Log, topics: Iterable[str], limits: SegmentLimits) -> dict[str, Usage]:
-    """The usage of some topics, without reading the catalog or many rows."""
+    """The usage of some topics, from the precomputed sums."""
     stored, by_topic = catalog.topic_totals(log.sql), {}
     for topic in topics:
         tiers = stored.get(topic, {})
         sealed = Totals(*map(sum, zip((0,) * 5, *(tiers[tier] for tier in SEALED if tier in tiers), strict=True)))
         size = sum(sums.visible_bytes for sums in tiers.values())
-        if rows := 0 if topic else unsealed.count_default(log, stored):
+        rows = 0 if topic else unsealed.count_default(log, stored)  # the sums leave out the rows of `default`
+        if rows:
             size += int(rows * (unsealed.average_bytes(log) + schema.ROW_BYTES))
-        full = max(sealed.messages / limits.segment_rows, sealed.content_bytes / limits.segment_bytes)
+        segments = max(sealed.messages / limits.segment_rows, sealed.content_bytes / limits.segment_bytes)
         messages = rows + sum(sums.messages for sums in tiers.values())
-        segment_bytes = sealed.visible_bytes / full if full else size * limits.segment_rows / max(messages, 1)
+        segment_bytes = sealed.visible_bytes / segments if segments else size * limits.segment_rows / max(messages, 1)
         by_topic[topic] = Usage(size, size - sealed.visible_bytes, min(int(segment_bytes), limits.segment_bytes))
     return by_topic
 
