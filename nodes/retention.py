@@ -241,6 +241,7 @@ class RetentionJob:
         finally:
             changed.cancel()
             task.cancel()
+            task.add_done_callback(lambda _: task.cancelled() or task.exception())  # or asyncio logs a late failure
 
     async def _watch_sizes(self) -> None:
         while self._sizes:

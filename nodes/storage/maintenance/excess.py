@@ -16,6 +16,7 @@ from common.errors import StoreError
 from nodes.storage.log import unsealed
 from nodes.storage.log.snapshot import Log
 from nodes.storage.maintenance.jobs import JobHost
+from nodes.storage.maintenance.merge_policy import fullness
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Tier
 from nodes.storage.segments.reader import Reader
@@ -28,6 +29,9 @@ if TYPE_CHECKING:
 ENCODED_SEGMENTS = 32  # limit on the full segments that one measurement encodes; each takes about 0.3 s
 OLDEST_ROWS = 50_000  # limit on the rows that one search finds to be in excess
 CANDIDATES = 8_192  # number of sealed messages, evenly spread, among which the bound is chosen
+# Sealing for a measurement makes files that are mostly footer and index until they are merged. So those among the newest
+# NEWEST_FILES that have at most TINY_SHARE of a segment are measured as one, together with the unsealed messages.
+NEWEST_FILES, TINY_SHARE = 32, 1 / 16
 YOUNG_MS = 60_000  # see `sparing_newest`
 
 T = TypeVar("T")
@@ -61,17 +65,19 @@ class ExcessSearch:
         in_order = catalog.overlapping(log.sql, "", ABOVE_ALL, tiers=tiers, topic=topic)
         oldest = list(itertools.islice(in_order, EXPIRE_SEGMENTS))
         self._until = oldest[-1].first_id if len(oldest) == EXPIRE_SEGMENTS else ABOVE_ALL
+        tiny = _tiny_files(log, topic, journal.sizes) if seals else []
         self._segments = sorted(
-            {*oldest, *self._with_hidden_rows}, key=lambda segment: (segment.first_id, segment.name)
+            {*oldest, *self._with_hidden_rows}.difference(tiny), key=lambda segment: (segment.first_id, segment.name)
         )
         sizes = {tier: sums.size_bytes for tier, sums in catalog.topic_totals(log.sql).get(topic, {}).items()}
-        self._newer_bytes = sum(sizes.get(tier, 0) for tier in tiers) - _file_bytes(self._segments)
-        self._unsealed_bytes = unsealed.row_bytes(log, topic) + (sizes.get(Tier.BLOCK, 0) if seals else 0)
+        self._newer_bytes = sum(sizes.get(tier, 0) for tier in tiers) - _file_bytes(self._segments + tiny)
+        block_bytes = sizes.get(Tier.BLOCK, 0) if seals else 0
+        self._unsealed_bytes = unsealed.row_bytes(log, topic) + block_bytes + _file_bytes(tiny)
         starts = [segment.first_id for segment in oldest]
         self._start = max((start for start in starts if self._min_bytes_from(start) > limit_bytes), default="")
         self._unsealed = None  # stays so if the catalog alone decides
         if self._start < self._until and self._max_bytes_from(self._start) > limit_bytes + tolerance_bytes:
-            self._unsealed = _as_segment(log, topic, journal.sizes) if seals else _as_rows(log, topic)
+            self._unsealed = _as_segment(log, topic, tiny, journal.sizes) if seals else _as_rows(log, topic)
 
     async def bound(self) -> str:
         """The id up to which the messages are in excess; "" if none is."""
@@ -182,15 +188,25 @@ def _as_rows(log: Log, topic: str) -> _UnsealedSizes:
     return _UnsealedSizes(message_ids, lambda start: sizes[bisect.bisect_left(message_ids, start)])
 
 
-def _as_segment(log: Log, topic: str, limits: SegmentLimits) -> _UnsealedSizes:
-    """The messages that the sealer would take next. This needs no room on the disk."""
+def _tiny_files(log: Log, topic: str, limits: SegmentLimits) -> list[Segment]:
+    newest = catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=SEALED, topic=topic)
+    files = (segment for segment in itertools.islice(newest, NEWEST_FILES) if not log.segments.is_remote(segment))
+    return [file for file in files if fullness(file, limits) <= TINY_SHARE]
+
+
+def _as_segment(log: Log, topic: str, tiny: list[Segment], limits: SegmentLimits) -> _UnsealedSizes:
+    """The messages that the sealer would take next, and those of some files. This needs no room on the disk."""
     import pyarrow as pa  # noqa: PLC0415
 
     from nodes.storage.maintenance import sealing  # noqa: PLC0415
 
-    if not (sources := sealing.read_oldest(log, topic, SegmentLimits(), lambda: None)):
+    batches = [source.records for source in sealing.read_oldest(log, topic, SegmentLimits(), lambda: None)]
+    for file in tiny:
+        with contextlib.suppress(StoreError):  # the status reports damage
+            batches += log.reader(file).records()
+    if not batches:
         return _UnsealedSizes([], lambda _: 0)
-    records = pa.concat_batches([source.records for source in sources]).sort_by("id")
+    records = pa.concat_batches(batches).sort_by("id")
     message_ids = records["id"].to_pylist()
     return _UnsealedSizes(
         message_ids, lambda start: _encoded_bytes([records[bisect.bisect_left(message_ids, start) :]], limits)

@@ -38,6 +38,23 @@ async def test_what_is_left_just_fits(sizes, rows, is_ordered):
     assert 94_000 < (await journal.topic_sizes())["app"].bytes <= 100_000
 
 
+@pytest.mark.parametrize("seed", range(3))
+async def test_sealing_in_pieces_does_not_make_a_topic_too_large(seed):
+    """Retention seals early, which must not cost messages that fit once the pieces are merged."""
+    (journal, _), chance = await sealed([]), random.Random(seed)
+    for piece in range(chance.randint(5, 30)):
+        times_ms = [START_MS + 100 * n + piece for n in range(chance.randint(1, 30))]
+        entries = [Message(ids.first_id(ms), chance.randbytes(20).hex(), topic="app") for ms in times_ms]
+        await commit_own(journal, range_of(entries).records)
+        await journal.sealer.hurry("app")
+    limit_bytes = (await journal.topic_sizes())["app"].bytes // 2
+
+    assert "" == await journal.find_excess("app", limit_bytes, seals=True)
+    assert await journal.find_excess("app", limit_bytes // 20, seals=True)
+    await journal.compactor.compact()
+    assert (await journal.topic_sizes())["app"].bytes < limit_bytes
+
+
 async def test_erased_messages_stop_counting_at_once():
     """They are few and large, and their file is not rewritten yet."""
     journal, message_ids = await sealed([1] * 500 + [10_000] * 20)
