@@ -218,7 +218,9 @@ class StatusCollector:
         has_settled = len(steady) == len(reports) and not any(answer.is_stale for answer in answers.values())
         is_quiet = (one_copy or not reason) and has_settled
         self._collected_signs, self._quiet_until_s = signs, self._clock() + (QUIET_S if is_quiet else 0)
-        self.topics = topics.combined(reports)
+        # A node that copies the files of a peer has no engine yet, and reports no topics.
+        opened = {address: report for address, report in reports.items() if report.engine}
+        self.topics = topics.combined(opened)
         return ClusterStatus(
             safe=not reason,
             one_copy=one_copy,
@@ -243,7 +245,7 @@ class StatusCollector:
             warnings=[
                 *self._warnings,
                 *agreement_warnings(reports, [answer.reply for answer in answers.values()], self._foreign),
-                *topics.topic_warnings(reports),
+                *topics.topic_warnings(opened),
                 *token_warnings(profiles),
                 *clock_warnings(nodes, self._own),
                 *disk_warnings(nodes),

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 ENCODED_SEGMENTS = 32  # limit on the full segments that one measurement encodes; each takes about 0.3 s
 OLDEST_ROWS = 50_000  # limit on the rows that one search finds to be in excess
 CANDIDATES = 8_192  # number of sealed messages, evenly spread, among which the bound is chosen
-# Sealing for a measurement makes files that are mostly footer and index until they are merged. So those among the newest
+# Sealing for a measurement makes files that are mostly footer and index until they are merged. So those of the last
 # NEWEST_FILES that have at most TINY_SHARE of a segment are measured as one, together with the unsealed messages.
 NEWEST_FILES, TINY_SHARE = 32, 1 / 16
 YOUNG_MS = 60_000  # see `sparing_newest`

@@ -5,7 +5,8 @@ import pytest
 
 from common import config
 from common.cluster.identity import profile_of
-from common.protocol.admin import TopicReport
+from common.protocol.admin import Report, TopicReport
+from common.protocol.messages import State
 from facade.status.metrics import FacadeMetrics
 from scripts import output
 from tests.unit.facade.status.test_collector import NODES, MemoryCluster
@@ -26,6 +27,17 @@ def collected(*topics, last_storage=None):
         profile = profile_of(config.check({"storage": storage}))
         cluster.reports[address] = changed(cluster.reports[address], topics=own, profile=profile, messages=7)
     return cluster.collector, msgspec.to_builtins(cluster.collector.status())
+
+
+def test_a_node_that_copies_files_is_not_taken_for_an_earlier_version():
+    """It reports no topics either."""
+    cluster = MemoryCluster()
+    cluster.reports |= {address: changed(cluster.reports[address], topics=(DEFAULT, AUDIT)) for address in NODES}
+    cluster.reports[NODES[2]] = Report(service="logging-service", state=State.JOINING, reason="it is copying")
+    status = cluster.collector.status()
+
+    assert "upgraded" not in str(status.warnings)
+    assert [0, 400] == [topic.retention_days for topic in status.topics]
 
 
 def test_the_status_and_the_metrics_show_each_topic(capsys):
