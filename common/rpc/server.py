@@ -163,6 +163,8 @@ class Server:
             ends_s = loop.time() + DRAIN_S
             while self._unanswered and loop.time() < ends_s:
                 await asyncio.sleep(DRAIN_PAUSE_S)
+            for task in self._tasks:  # or they would go on with a journal that their owner closes next
+                task.cancel()
             await asyncio.sleep(LAST_REPLIES_S)
             self._close()
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import zmq
 
-from common.errors import DisconnectedError, FatalError, InvalidMessageError, StoreError
+from common.errors import DisconnectedError, FatalError, InvalidMessageError, PeerError, StoreError
 from common.hostport import split
 from common.keyring import Keyring
 from common.protocol import codec, messages
@@ -88,6 +88,23 @@ async def test_a_stopping_server_answers_accepted_requests(transport):
 
     calling = asyncio.to_thread(transport.call, address, Ping(), timeout_s=60.0)
     assert [None, READY] == await asyncio.gather(Server(address, stop_and_answer).serve(stop), calling)
+
+
+async def test_no_handler_outlives_its_server(transport, monkeypatch):
+    """A node closes its journal after its server, and may go on in the same loop to copy the files of a peer."""
+    (address,), stop, handlers = free_addresses(1), asyncio.Event(), []
+    monkeypatch.setattr("common.rpc.server.DRAIN_S", 0.01)
+
+    async def stop_and_hang(_request):
+        handlers.append(asyncio.current_task())
+        stop.set()
+        await asyncio.Event().wait()
+
+    calling = asyncio.to_thread(transport.call, address, Ping(), timeout_s=60.0)
+    _, error = await asyncio.gather(Server(address, stop_and_hang).serve(stop), calling, return_exceptions=True)
+
+    assert [True] == [handler.cancelled() for handler in handlers]
+    assert isinstance(error, PeerError)
 
 
 OTHER_PROTOCOLS = (
