@@ -193,11 +193,11 @@ class Client:
         self.read_pages(Query(host=host), ALL_PAGES)
 
     def fill_and_empty(self):
-        """Fill half of SCRATCH, add a burst that fits only when it is sealed, and erase everything by a query."""
+        """Fill two thirds of SCRATCH, add a burst, and erase everything by a query. Both fit only when sealed."""
         host, entries = f"job-{len(self._ledger.entries)}", []
-        for count, random_bytes, padding in ((20, SCRATCH_BYTES // 40, 0), (100, 0, SCRATCH_BYTES // 100)):
-            options = {"topic": SCRATCH, "padding": padding}
-            entries += (batch := [self._ledger.new(host, ids.now_ms(), random_bytes, **options) for _ in range(count)])
+        options = {"topic": SCRATCH, "padding": SCRATCH_BYTES // 100}
+        for random_bytes in (SCRATCH_BYTES // 150, 0):
+            entries += (batch := [self._ledger.new(host, ids.now_ms(), random_bytes, **options) for _ in range(100)])
             self._ship(batch)
             time.sleep(self._chance.uniform(0, 5))
         self.read_pages(Query(topics=(SCRATCH,)), ALL_PAGES)
