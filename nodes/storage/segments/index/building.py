@@ -1,6 +1,6 @@
 """Builds the index of a part from the columns that are written to its file."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
 import pyarrow as pa
@@ -94,9 +94,24 @@ def _index_words(
             found.append(shapes.shapes_of(folded))
         rest()
     joined = pa.concat_arrays(found) if found else None
-    limit_bytes = max(FEW_SHAPE_BYTES, SHAPE_SHARE * sum(chunk.nbytes for chunk in chunks))
-    is_worth = joined is not None and len(joined.dictionary) <= MOST_SHAPES and joined.dictionary.nbytes <= limit_bytes
+    is_worth = joined is not None and _are_small(joined.dictionary, chunks)
     return joined if is_worth else None, id_filter.build(keys) if has_filter else id_filter.EVERYTHING
+
+
+def _are_small(distinct_shapes: pa.Array, chunks: Sequence[pa.Array]) -> bool:
+    """True if some shapes take little space beside their column."""
+    size = distinct_shapes.nbytes
+    if size <= FEW_SHAPE_BYTES:
+        return True
+    if len(distinct_shapes) > MOST_SHAPES or size > SHAPE_SHARE * sum(chunk.nbytes for chunk in chunks):
+        return False
+    # Among much repeated text, random text is within that share, but its shapes would nearly double the file.
+    stored = _compressed_bytes([distinct_shapes])
+    return bool(stored <= size / 2 or stored <= _compressed_bytes(_folded(chunks)) / 2)
+
+
+def _compressed_bytes(arrays: Iterable[pa.Array]) -> int:
+    return sum(len(pa.compress(shapes.joined(values.drop_null()), "zstd")) for values in arrays)
 
 
 def _folded(chunks: Sequence[pa.Array]) -> Iterator[pa.Array]:

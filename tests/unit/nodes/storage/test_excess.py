@@ -1,5 +1,6 @@
 """Tests of nodes.storage.maintenance.excess: sizes are measured, however unlike the messages are."""
 
+import base64
 import random
 
 import pytest
@@ -53,6 +54,18 @@ async def test_sealing_in_pieces_does_not_make_a_topic_too_large(seed):
     assert await journal.find_excess("app", limit_bytes // 20, seals=True)
     await journal.compactor.compact()
     assert (await journal.topic_sizes())["app"].bytes < limit_bytes
+
+
+@pytest.mark.parametrize("repeats", [200, 500, 900])
+async def test_repeated_text_does_not_inflate_the_messages_beside_it(repeats):
+    """The search index must not become a second copy of their random texts."""
+    (journal, _), chance = await sealed([]), random.Random(repeats)
+    texts = [base64.b64encode(chance.randbytes(2_000)).decode() for _ in range(50)] + ["." * 2_000] * repeats
+    entries = [Message(ids.first_id(START_MS + n), text, topic="app") for n, text in enumerate(texts)]
+    await commit_own(journal, range_of(entries).records)
+    await journal.sealer.seal_all()
+
+    assert "" == await journal.find_excess("app", 125_000, seals=True)
 
 
 async def test_erased_messages_stop_counting_at_once():
