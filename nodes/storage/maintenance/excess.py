@@ -166,7 +166,7 @@ class ExcessSearch:
 def sparing_newest(log: Log, until: str, limits: SegmentLimits) -> str:
     """A bound for `default` that leaves its newest minute for followers to read, unless that overfills a segment.
 
-    It opens no file, so a damaged one cannot stop retention.
+    The newest message always stays. It opens no file, so a damaged one cannot stop retention.
     """
     log = log.within([""])
     last = next(log.overlapping("", ABOVE_ALL, newest_first=True), None)
@@ -177,7 +177,8 @@ def sparing_newest(log: Log, until: str, limits: SegmentLimits) -> str:
     count, size = unsealed.default_rows_after(log, older)
     count += sum(segment.messages for segment in young)
     size += sum(segment.share(segment.content_bytes) for segment in young)
-    return until if size > limits.segment_bytes or count > limits.segment_rows else older
+    is_overfull = size > limits.segment_bytes or count > limits.segment_rows
+    return min(until, ids.previous(newest)) if is_overfull else older
 
 
 def _as_rows(log: Log, topic: str) -> _UnsealedSizes:

@@ -117,7 +117,9 @@ async def test_a_lost_file_at_the_limit_does_not_keep_older_ones():
 
 @pytest.mark.parametrize(("count", "is_spared"), [(100, True), (101, False)])
 async def test_default_spares_its_newest_minute_up_to_a_segment(count, is_spared):
-    """A flood of it is bounded like any other."""
+    """A flood of it is bounded like any other, but never leaves it empty."""
     journal, message_ids = await sealed([100] * count, rows=100, topic="")
+    until = await journal.find_excess("", 1_000, seals=True)
 
-    assert is_spared == (await journal.find_excess("", 1_000, seals=True) < message_ids[0])
+    assert is_spared == (until < message_ids[0])
+    assert until < message_ids[-1]
