@@ -75,7 +75,7 @@ class _RoughSize:
         return 3 * max(self.step_bytes, self.usage.segment_bytes // 4)
 
     def note(self, usage: totals.Usage) -> None:
-        """Take the present size."""
+        """Record the current size, and wake `grows_by_step` if it has changed."""
         if usage != self.usage:
             self.usage, self.accepted_bytes = usage, min(self.accepted_bytes, usage.stored_bytes)
             self._changed.notify()
@@ -269,7 +269,7 @@ async def expire(
 ) -> bool:
     """Remove the messages of a topic up to the id `until` from all replicas, in steps, while that `is_valid`.
 
-    Returns: False if there was no step. Raises StoreError.
+    Returns: True if it appended any cut-off. Raises StoreError.
     """
     last: list[Record] = []
     while cutoffs := await journal.plan_cutoffs(until, topic=topic):

@@ -101,7 +101,7 @@ def restore(cluster):
 
 
 def wait_for_all_nodes(cluster):
-    """Wait until all logging nodes are in sync. Only then does each have every message, and may any two die."""
+    """Wait until all logging nodes are in sync. Each then has every message, so any two may die."""
     eventually(lambda: is_in_sync(cluster), timeout_s=REJOIN_S, pause=lambda: time.sleep(RETRY_S))
 
 

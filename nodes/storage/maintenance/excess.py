@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 ENCODED_SEGMENTS = 32  # limit on the full segments that one measurement encodes; each takes about 0.3 s
 OLDEST_ROWS = 50_000  # limit on the rows that one search finds to be in excess
 CANDIDATES = 8_192  # number of sealed messages, evenly spread, among which the bound is chosen
-# Sealing for a measurement makes files that are mostly footer and index until they are merged. So those of the last
-# NEWEST_FILES that have at most TINY_SHARE of a segment are measured as one, together with the unsealed messages.
+# Sealing for a measurement makes files that are mostly footer and index until they are merged. A file is tiny if it
+# is among the NEWEST_FILES and has at most TINY_SHARE of a segment. Tiny files and unsealed messages count as one file.
 NEWEST_FILES, TINY_SHARE = 32, 1 / 16
 YOUNG_MS = 60_000  # see `sparing_newest`
 
