@@ -16,11 +16,13 @@ from tests.support.history import history_cluster, repeating, wait_until
 @click.command()
 @click.option("--limit-mb", default=2, show_default=True, help="The size limit of the flooded topic.")
 @click.option("--segment-records", default=1_000, show_default=True, help="Messages in a segment.")
-def main(limit_mb, segment_records):
+@click.option("--unordered", is_flag=True, help="Give the messages random times within a day.")
+def main(limit_mb, segment_records, unordered):
     """Print the figures of a flood with two kills, without and with an archive."""
+    flood = Flood(limit_mb * 1_000_000, segment_records, is_ordered=not unordered)
     for has_archive in (False, True):
         with tempfile.TemporaryDirectory() as folder:
-            figures = measure(Path(folder), Flood(limit_mb * 1_000_000, segment_records), has_archive=has_archive)
+            figures = measure(Path(folder), flood, has_archive=has_archive)
         report("with an archive" if has_archive else "without an archive", figures)
 
 

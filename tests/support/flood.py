@@ -1,6 +1,7 @@
 """A flood of the topic `debug` beside a small topic `audit`, on a HistoryCluster."""
 
 import random
+import time
 
 from nodes.storage.db.files import segments_of
 from nodes.storage.values import SegmentLimits
@@ -14,7 +15,8 @@ BATCH = 200
 class Flood:
     """The settings of a cluster whose topic `debug` has a size limit, and the requests that flood it."""
 
-    def __init__(self, limit_bytes, segment_records):
+    def __init__(self, limit_bytes, segment_records, *, is_ordered=True):
+        self.is_ordered = is_ordered
         full_records = min(segment_records, SegmentLimits().segment_bytes // (2 * RANDOM_BYTES))  # in hexadecimal
         self.limit_bytes, self.segment_bytes = limit_bytes, 1.3 * RANDOM_BYTES * full_records
         self.topics = {
@@ -31,6 +33,8 @@ class Flood:
         draw, kills = random.Random(0), {self.batches // 3: 1, 2 * self.batches // 3: 2}
         for batch in range(self.batches):
             records = [{"msg": f"{batch} {draw.randbytes(RANDOM_BYTES).hex()}"} for _ in range(BATCH)]
+            if not self.is_ordered:
+                records = [record | {"time": round(time.time() - draw.uniform(0, 86_400), 3)} for record in records]
             keyed = [record | {"key": f"k{batch * BATCH + number}"} for number, record in enumerate(records)]
             post(cluster, "debug", keyed if batch % 2 else records)
             after_batch()

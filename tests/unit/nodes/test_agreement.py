@@ -233,14 +233,14 @@ async def test_a_batch_waits_while_its_topic_outgrows_retention():
         assert 0 == await waited_s(cluster.retention, "debug")
 
 
-@pytest.mark.parametrize("topic", ["", "debug"])
+@pytest.mark.parametrize(("topic", "measuring_s"), [("", 0.05), ("debug", 1.5)])
 @in_virtual_time
-async def test_a_flood_stays_within_the_limit_plus_two_segments(topic):
-    """Twenty times the limit arrive, ten segments in the time in which the peer measures once."""
+async def test_a_flood_stays_within_the_limit_plus_two_segments(topic, measuring_s):
+    """Twenty times the limit arrive far faster than the peer measures, which takes long if times are unordered."""
     limit_bytes, segment_rows, row_bytes, batch_rows = 200_000, 100, 500, 20
     own = {"": KEEP, topic: TopicSettings(retention_gb=limit_bytes / 1e9)}
     cluster, draw, sizes = Cluster(own, own), random.Random(0), []
-    journal, cluster.measuring_s = cluster.journal, 0.05
+    journal, cluster.measuring_s = cluster.journal, measuring_s
     journal.sealing, journal.sizes = True, SegmentLimits.for_segments_of(segment_rows)
     async with cluster.running():
         for _ in range(20 * limit_bytes // (batch_rows * row_bytes)):
