@@ -132,6 +132,11 @@ class RetentionJob:
         """Why a limit of a topic could not be applied; "" if all is well."""
         return self._problems.get((topic, SIZE)) or self._problems.get((topic, AGE), "")
 
+    def flooded(self, topics: Iterable[str]) -> tuple[str, ...]:
+        """Those of some topics that have grown enough for a round, so that their next batches may have to wait."""
+        limited = sorted(self._sizes.keys() & topics)
+        return tuple(topic for topic in limited if self._sizes[topic].new_bytes > self._sizes[topic].step_bytes)
+
     async def wait_if_behind(self, topics: Iterable[str]) -> None:
         """Wait up to WAIT_S while a topic outgrows its rounds. Called before each batch, this slows a flood down."""
         limited = self._sizes.keys() & topics

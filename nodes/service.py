@@ -386,10 +386,11 @@ class LoggingNode:
 
     async def _store(self, request: Append, began_s: float) -> Appended | Failure:
         """Append all messages of a request that began at `began_s`, a time of `time.perf_counter`."""
-        entries = request.messages
+        entries, flooded = request.messages, tuple[str, ...]()
         if request.is_batch and not request.forwarded:
             await self._journal.sealer.wait_if_behind()
             if self._retention:
+                flooded = self._retention.flooded(request.topics_written)
                 await self._retention.wait_if_behind(request.topics_written)
         is_upgrading = 0 < self._replicator.wire < CUTOFF_WIRE  # older replicas cannot store a time of arrival
         arrived_ms = 0 if is_upgrading else min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS)
@@ -408,7 +409,7 @@ class LoggingNode:
                 places = stored_places(request, reply)
                 entries = tuple([entries[place] for place in places if entries[place].id == reply.stored_as[place]])
             await self._map.put_if_occasional(entries)
-        return structs.replace(reply, took_ms=ms_since(began_s))
+        return structs.replace(reply, took_ms=ms_since(began_s), flooded=flooded)
 
     def _log_stored(self, request: Append, reply: Appended) -> None:
         """Log each message; for several without request contexts, such as an import, log only their number."""

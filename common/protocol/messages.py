@@ -453,7 +453,10 @@ class Appended(WireReply, frozen=True, kw_only=True):
         expired: the places of messages that a node of version 5 or lower has refused as older than its retention.
         took_ms: milliseconds that the node took.
         vector: the incarnations that accepted the messages, and the origin sequence of the last one of each.
+        flooded: the topics of a batch whose next batches may have to wait for retention.
     """
+
+    ADDED = ("flooded",)
 
     node: Name
     stored_as: Annotated[tuple[MessageId, ...], Meta(max_length=PAGE_MESSAGES)] = ()
@@ -461,6 +464,7 @@ class Appended(WireReply, frozen=True, kw_only=True):
     expired: Annotated[tuple[Annotated[int, Meta(ge=0)], ...], Meta(max_length=PAGE_MESSAGES)] = ()
     took_ms: Milliseconds = 0.0
     vector: Vector = ()
+    flooded: Annotated[tuple[Topic, ...], Meta(max_length=PAGE_MESSAGES)] = ()
 
 
 class Erased(WireReply, frozen=True, kw_only=True):

@@ -124,7 +124,7 @@ def for_version_5(request: Replicate) -> Replicate:
 
 def for_sender(request: Request, reply: Reply) -> Reply:
     """The reply without its added fields, unless the sender of the request tolerates them."""
-    if not reply.ADDED or getattr(request, "wire", None) or getattr(request, "scanners", 0):
+    if not reply.ADDED or any(getattr(request, name, None) for name in ("wire", "scanners", "fresh")):
         return reply
     if getattr(reply, "unmatched", None):  # the sender knows stages
         return reply

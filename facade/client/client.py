@@ -269,6 +269,7 @@ class Client:
         self._removed: set[str] = set()  # the addresses of removed hosts
         self._feed_reads = Semaphore(scheduler, FEED_READS)
         self._throttle = Throttle(scheduler, policy.deadline_s, clock)
+        self._flood_throttle = Throttle(scheduler, policy.deadline_s, clock)
         self.posts = Posts(scheduler, self._append, policy.deadline_s, clock, now_ms)
         self.append, self.append_all = self.posts.append, self.posts.append_all
 
@@ -299,8 +300,9 @@ class Client:
         # A slow node keeps a batch, because the next node would repeat the same work. A node that hangs or is cut off
         # loses it long before this timeout: its connection breaks, or it is no longer listed.
         timeout_s = max(attempt_s, BATCH_SHARE * self._policy.deadline_s)
+        throttle = self._flood_throttle if any(map(self.posts.is_flooded, request.topics_written)) else self._throttle
         try:
-            with self._throttle.turn(_fullness(request)) as stalled_s:
+            with throttle.turn(_fullness(request)) as stalled_s:
                 return send(policy=RetryPolicy(timeout_s, max(left_s - stalled_s, attempt_s), self._policy.rounds))
         except TimeoutError as error:
             raise UnavailableError("logging-service", "earlier batches still wait for a logging node") from error

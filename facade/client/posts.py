@@ -58,6 +58,7 @@ RECENT_S = 0.5  # for this long after a single post, another one is expected
 AHEAD_S = ids.AHEAD_MS // 1_000  # nodes refuse a message whose time is later than that
 CLOCKS_MS = 5_000  # clocks that differ by more are wrong: the order of messages of several facades depends on them
 REFUSAL_S = 10.0  # for which a refusal by a clock is remembered: load balancers notice it, and clocks are set again
+FLOOD_S = 60.0  # how long a topic counts as flooded after a node has said so
 EXPIRED = "the time of the message is older than what retention has removed"
 KEY_CONFLICT = "the idempotency key was sent with another message before"
 
@@ -175,7 +176,8 @@ class Posts:
         self._scheduled = False
         self._refusal, self._refusal_ends_s = "", 0.0
         self._single_s = self._packing_refused_s = self._keys_refused_s = float("-inf")
-        self._gatherings: dict[str | None, Gathering[Iterable[Outcome]]] = {}
+        self._gatherings: dict[tuple[str, bool] | None, Gathering[Iterable[Outcome]]] = {}
+        self._flood_ends_s: dict[str, float] = {}  # by topic
 
     @property
     def refusal(self) -> str:
@@ -188,6 +190,10 @@ class Posts:
     def has_single_posts(self) -> bool:
         """True if a client has recently posted a single message. Large batches then leave room for the next one."""
         return self._clock() - self._single_s < RECENT_S
+
+    def is_flooded(self, topic: str) -> bool:
+        """True if nodes may hold back the batches of a topic for retention, so other topics must not queue behind."""
+        return topic in self._flood_ends_s and self._clock() < self._flood_ends_s[topic]
 
     def may_pack(self, *, with_keys: bool = False) -> bool:
         """False if a node has recently refused such a packed batch."""
@@ -253,8 +259,9 @@ class Posts:
         return list(islice(outcomes, rows.start, rows.stop))
 
     def _gathering_of(self, batch: Packed) -> Gathering[Iterable[Outcome]]:
-        """Batches with keys wait for their owners, which must not delay or fail the others. They go topic by topic."""
-        if (kind := batch.topic if batch.keys else None) not in self._gatherings:
+        """Batches that may wait, for the owners of their keys or in a flood, go topic by topic and delay no others."""
+        kind = (batch.topic, bool(batch.keys)) if batch.keys or self.is_flooded(batch.topic) else None
+        if kind not in self._gatherings:
             most = PAGE_MESSAGES if batch.keys else GROUP_MESSAGES
             self._gatherings[kind] = Gathering(self._scheduler, self._store_group, self._clock, most)
         return self._gatherings[kind]
@@ -364,6 +371,7 @@ class Posts:
             except UnavailableError as error:
                 outcomes |= {place: _write_error(entries[place].id, failures, error) for place in left}
                 break
+            self._flood_ends_s |= dict.fromkeys(appended.flooded, self._clock() + FLOOD_S)
             if self._refusal and self._now_ms() - ids.time_ms(max(ids_of(part.messages))) < CLOCKS_MS:
                 self._refusal = ""  # not for old records, which say nothing about the clock
             if part.contexts:  # it has the messages of several clients

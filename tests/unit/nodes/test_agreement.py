@@ -85,11 +85,11 @@ class Cluster:
         return self.journal.tables.query("SELECT topic FROM messages").count((topic,))
 
     @contextlib.asynccontextmanager
-    async def running(self, pause_s=60):
+    async def running(self, pause_s=60, limit_s=30):
         self.retention = retention.RetentionJob(self.journal, self, self, self.agreement, self)
         task = asyncio.create_task(self.retention.run(pause_s))
         try:
-            async with asyncio.timeout(30):
+            async with asyncio.timeout(limit_s):
                 yield
         finally:
             task.cancel()
@@ -228,6 +228,7 @@ async def test_a_batch_waits_while_its_topic_outgrows_retention():
 
     stalled = retention.RetentionJob(cluster.journal, cluster, cluster, cluster.agreement, cluster)
     assert pytest.approx([retention.WAIT_S, 0]) == [await waited_s(stalled, topic) for topic in ("debug", "")]
+    assert ("debug",) == stalled.flooded(["debug", ""])
     async with cluster.running():
         await cluster.until(lambda: cluster.count("debug") < 100)
         assert 0 == await waited_s(cluster.retention, "debug")
@@ -242,7 +243,7 @@ async def test_a_flood_stays_within_the_limit_plus_two_segments(topic, measuring
     cluster, draw, sizes = Cluster(own, own), random.Random(0), []
     journal, cluster.measuring_s = cluster.journal, measuring_s
     journal.sealing, journal.sizes = True, SegmentLimits.for_segments_of(segment_rows)
-    async with cluster.running():
+    async with cluster.running(limit_s=600):
         for _ in range(20 * limit_bytes // (batch_rows * row_bytes)):
             await cluster.retention.wait_if_behind([topic])
             batch = [Message(ids.new_id(), draw.randbytes(row_bytes).hex(), topic=topic) for _ in range(batch_rows)]

@@ -177,3 +177,13 @@ def test_a_refusal_of_topics_does_not_fail_the_other_batches_of_a_group():
     refused, accepted = node.outcomes(node.post(*batches))
 
     assert ({UnavailableError}, stored(batches[1])) == (set(map(type, refused)), accepted)
+
+
+def test_batches_of_a_flooded_topic_travel_apart():
+    """A node holds them back, and would hold back the other topics of their group, too."""
+    node = Node(lambda _request, _failures: Appended(node="n:1", flooded=("debug",)))
+    for _ in range(2):
+        node.outcomes(node.post(*(batch().in_topic(topic) for topic in ("debug", "audit", "debug", "app"))))
+
+    topics = [request.topics_written for request in node.requests]
+    assert [{"debug", "audit", "app"}, {"debug"}, {"audit", "app"}] == topics
