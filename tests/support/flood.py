@@ -46,7 +46,7 @@ class Flood:
 
 def post(cluster, topic, records):
     """Store records, as soon as the cluster takes them."""
-    dated = "&time_field=time&key_field=key" if "time" in records[0] else ""
+    dated = "&msg_field=msg&time_field=time&key_field=key" if "time" in records[0] else ""
 
     def is_stored():
         status, document = cluster.request("POST", f"/v1/messages?topic={topic}{dated}", records)
