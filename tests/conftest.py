@@ -16,6 +16,7 @@ from common.rpc.client import SingleTransport
 from scripts.prepare import prepare
 from tests.support.clusters import restore, running_cluster
 from tests.support.selection import suites
+from tests.support.selection.costs import Costs
 from tests.support.selection.groups import GroupScheduling, engines_of, sort_key
 from tests.support.selection.requirements import MissingRequirements
 
@@ -48,8 +49,12 @@ hypothesis.settings.load_profile("steady")
 
 
 def pytest_addoption(parser):
-    """Add `--suite`."""
+    parser.addoption("--costs", type=int, default=10, metavar="N", help="show the N tests and files with most CPU time")
     parser.addoption("--suite", choices=["quick", "alone", "rest"], help="only one suite; `make test` runs quick")
+
+
+def pytest_configure(config):
+    config.pluginmanager.register(Costs(config))
 
 
 def pytest_ignore_collect(collection_path, config):
