@@ -40,7 +40,16 @@ ThreefoldError
 """
 
 import difflib
+import enum
 import re
+
+
+class Cause(enum.StrEnum):
+    """Why a request was invalid, where its sender reacts in a special way. Branch on this, never on the reason."""
+
+    COSTLY_SEARCH = "costly-search"  # the search exceeds its time budget, as it would on any node
+    NOT_ERASABLE = "not-erasable"  # the topic of a message does not allow erasure
+    OUTDATED_PEER = "outdated-peer"  # the peer runs a release before 0.3.0
 
 
 class ThreefoldError(Exception):
@@ -57,6 +66,10 @@ class ConfigError(FatalError):
 
 class InvalidMessageError(ThreefoldError):
     """Raised when a wire message is built from wrong values, or decoded from wrong bytes; a retry cannot help."""
+
+    def __init__(self, reason: str, cause: Cause | None = None) -> None:
+        super().__init__(reason)
+        self.cause = cause
 
 
 class PeerError(ThreefoldError):
@@ -82,11 +95,17 @@ class ForeignError(UnreachableError):
 
 
 class RefusedError(PeerError):
-    """Raised when the peer answered that it did nothing; `code`, a `common.protocol.messages.Code`, says why."""
+    """Raised when the peer answered that it did nothing. `code` and `cause` are those of its Failure."""
 
-    def __init__(self, address: str, reason: str, code: str) -> None:
+    def __init__(self, address: str, reason: str, code: str, cause: str | None = None) -> None:
         super().__init__(address, reason)
         self.code = code
+        self.cause = cause
+
+    @property
+    def explanation(self) -> str:
+        """The peer's own words: the reason without the code before it."""
+        return self.reason.removeprefix(f"{self.code}: ")
 
     @property
     def kind(self) -> str:

@@ -5,6 +5,7 @@ import contextlib
 from collections.abc import Collection, Sequence
 
 from common.batches import batched
+from common.errors import Cause
 from common.protocol.messages import NOT_ERASABLE, Code, Erase, Failure, failure
 from common.protocol.replication import ERASURE_WIRE, Record
 from common.topics import TOPICS_WIRE
@@ -38,8 +39,8 @@ async def topic_refusal(topics: Collection[str], agreement: Agreement | None) ->
             own = agreement.topics.get(topic) if agreement else None
             if agreement and own and own.erasable and not agreement.dissenters(topic):  # so the client tries again
                 return failure(Code.STARTING, f"a node has not said yet whether the topic {topic} is erasable")
-            cause = "it has erasable = false" if own and not own.erasable else "not every host declares it as erasable"
-            return failure(Code.INVALID, f"{NOT_ERASABLE} in the topic {topic}, because {cause}")
+            why = "it has erasable = false" if own and not own.erasable else "not every host declares it as erasable"
+            return failure(Code.INVALID, f"{NOT_ERASABLE} in the topic {topic}, because {why}", Cause.NOT_ERASABLE)
     return None
 
 

@@ -89,7 +89,7 @@ class Gate(Generic[Inner]):
             if self._is_foreign(request):
                 return self.identity.refusal(_mismatch_of(request))
             reply = await handler(request)
-            if isinstance(request, Inspect) and request.wire and isinstance(reply, Report):
+            if isinstance(reply, Report):
                 profile = structs.replace(self.identity.report(), token_digest=self.identity.token_digest())
                 return structs.replace(reply, profile=profile)
             return reply

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import force_setattr, replace
 
-from common.errors import InvalidMessageError
+from common.errors import Cause, InvalidMessageError
 from common.protocol.admin import Compact, Compacted, Excess, FindExcess, Inspect, Leases, ListLeases, Report
 from common.protocol.alerts import (
     AlertReport,
@@ -39,6 +39,7 @@ from common.protocol.messages import (
     Arrived,
     Classified,
     Classify,
+    Code,
     Count,
     Counted,
     Deregister,
@@ -177,6 +178,12 @@ _LISTS_WITH_TOPICS = {
     kind: [name for name in ("entries", "records") if name in kind.__struct_fields__ and kind is not Report]
     for kind in ADDED_DEFAULTS
 }
+_REQUESTS_WITH_WIRE = {Inspect, ReadSince, Tail, Count}
+# Releases up to 0.3.0 send no cause. These are their words, which are read nowhere else.
+_CAUSES_BY_REASON = {
+    "the search takes too long for one message": Cause.COSTLY_SEARCH,
+    "erasure is not allowed": Cause.NOT_ERASABLE,
+}
 
 _REQUEST_TYPES, _REPLY_TYPES = (
     {kind.__struct_config__.tag: kind for kind in get_args(kinds)} for kinds in (Request, Reply)
@@ -199,6 +206,8 @@ _encoder = msgspec.msgpack.Encoder(enc_hook=attrgetter("data"))
 def encode(message: Request | Reply, context: RequestContext | None = None) -> bytes:
     """The frame of a message; `context` is the request context of a request."""
     framed = replace(message, v=OLDEST_WIRE, context=context or UNSET)
+    if type(message) in _REQUESTS_WITH_WIRE and message.wire is UNSET:  # type: ignore[union-attr]
+        force_setattr(framed, "wire", WIRE)
     # Older peers refuse a list that has grown. That is right for a record with a topic, which they cannot keep.
     if isinstance(message, Replicate):
         arrivals = tuple([record.arrived_ms for record in message.records])
@@ -229,7 +238,23 @@ def decode_request(frame: bytes) -> tuple[Request, RequestContext | None]:
 
 def decode_reply(frame: bytes) -> Reply:
     """The reply in a frame; raises InvalidMessageError for any other bytes."""
-    return _decode(_reply_decoder, frame, REPLY_BYTES, _REPLY_TYPES)[0]
+    reply = _decode(_reply_decoder, frame, REPLY_BYTES, _REPLY_TYPES)[0]
+    if isinstance(reply, Failure) and reply.code is Code.INVALID and not reply.cause:
+        causes = (cause for words, cause in _CAUSES_BY_REASON.items() if reply.reason.startswith(words))
+        return replace(reply, cause=next(causes, None))
+    return reply
+
+
+def for_sender(request: Request, reply: Reply) -> Reply:
+    """The reply without its ADDED fields, unless the request shows that its sender ignores unknown fields.
+
+    Programs that were written for versions 4 and 5 of the protocol may reject them.
+    """
+    if not reply.ADDED or request.cluster_id is not UNSET or getattr(reply, "unmatched", None):
+        return reply
+    if any(getattr(request, name, None) for name in ("wire", "scanners", "fresh")):
+        return reply
+    return replace(reply, **ADDED_DEFAULTS[type(reply)])
 
 
 def _decode(

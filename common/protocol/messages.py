@@ -12,7 +12,7 @@ from typing import Annotated, ClassVar, NamedTuple
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from common.errors import InvalidMessageError
+from common.errors import Cause, InvalidMessageError
 from common.protocol.content import (
     MESSAGE_BYTES,
     Cursor,
@@ -67,7 +67,7 @@ Cuts = Annotated[tuple[MessageId, ...], Meta(max_length=CUT_ROUNDS * SCANNERS)]
 Unmatched = Annotated[tuple[tuple[Cursor, Annotated[int, Meta(ge=0)]], ...], Meta(max_length=PAGE_MESSAGES + 2)]
 ClusterIdText = Annotated[str, Meta(pattern=r"^[0-9a-z.]{0,64}\Z")]  # empty: the process has none yet
 PackedKeys = Annotated[tuple[str, ...], Meta(max_length=PAGE_MESSAGES)]  # see `check_packed_keys`
-NOT_ERASABLE = "erasure is not allowed"  # begins the reason of a refused Erase
+NOT_ERASABLE = "erasure is not allowed"  # begins the reason of a refused Erase; 0.3.0 relies on these words
 REASON_CHARACTERS = 1_000  # two sentences with a path and an address; `failure` cuts longer ones
 Reason = Annotated[str, Meta(max_length=REASON_CHARACTERS)]
 
@@ -211,7 +211,7 @@ def check_packed_keys(packed: Packed | None, keys: Sequence[str], topic: str = "
 class Erase(WireMessage, frozen=True, kw_only=True):
     """Asks a logging node to erase messages in all journals. Answered by Erased.
 
-    If one of them is in a topic that is not erasable, none is erased, and the reason of the refusal begins with
+    If one of them is in a topic that is not erasable, none is erased, and the refusal has the cause
     NOT_ERASABLE. A request without any id only asks whether its `topics` may be erased in bulk.
 
     Attributes:
@@ -663,12 +663,20 @@ class Code(enum.StrEnum):
 
 
 class Failure(WireReply, frozen=True, kw_only=True):
-    """The reply of a server that refused a request or failed."""
+    """The reply of a server that refused a request or failed.
+
+    Attributes:
+        reason: a sentence for people.
+        cause: a `common.errors.Cause`, or one that a later release has added.
+    """
+
+    ADDED = ("cause",)
 
     code: Code
     reason: Reason
+    cause: Name | None = None
 
 
-def failure(code: Code, reason: str) -> Failure:
+def failure(code: Code, reason: str, cause: Cause | None = None) -> Failure:
     """A Failure with a reason of any length, which is cut after REASON_CHARACTERS."""
-    return Failure(code=code, reason=reason[:REASON_CHARACTERS])
+    return Failure(code=code, reason=reason[:REASON_CHARACTERS], cause=cause)

@@ -14,7 +14,7 @@ from common.batches import batched
 from common.errors import RefusedError
 from common.protocol.codec import ADDED_DEFAULTS, Reply, Request
 from common.protocol.content import OLD_FIELDS_BYTES, content_bytes
-from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, WIRE, Append
+from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, WIRE, Append, Failure
 from common.protocol.packed import wire_fields
 from common.protocol.replication import CUTOFF, Replicate
 from common.topics import NOT_USABLE
@@ -124,7 +124,11 @@ def for_version_5(request: Replicate) -> Replicate:
 
 def for_sender(request: Request, reply: Reply) -> Reply:
     """The reply without its added fields, unless the sender of the request tolerates them."""
-    if not reply.ADDED or any(getattr(request, name, None) for name in ("wire", "scanners", "fresh")):
+    if (
+        not reply.ADDED
+        or isinstance(reply, Failure)
+        or any(getattr(request, name, None) for name in ("wire", "scanners", "fresh"))
+    ):
         return reply
     if getattr(reply, "unmatched", None):  # the sender knows stages
         return reply

@@ -101,7 +101,9 @@ def expected(address: str, reply: Reply, expect: type[ReplyType]) -> ReplyType:
     if not isinstance(reply, Failure):
         raise FailedError(address, f"expected the reply {expect.__name__}, got {type(reply).__name__}")
     reason = f"{reply.code}: {reply.reason}"
-    raise FailedError(address, reason) if reply.code is Code.FAILED else RefusedError(address, reason, reply.code)
+    if reply.code is Code.FAILED:
+        raise FailedError(address, reason)
+    raise RefusedError(address, reason, reply.code, reply.cause)
 
 
 class LoopTransport(ABC, Generic[LinkType]):

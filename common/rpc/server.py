@@ -68,7 +68,7 @@ async def answer_request(handler: Handler, request: Request, source: RequestCont
         try:
             return await handler(request)
         except InvalidMessageError as error:
-            return failure(Code.INVALID, str(error))
+            return failure(Code.INVALID, str(error), error.cause)
         except ThreefoldError as error:
             return failure(Code.FAILED, str(error))
         except Exception:
@@ -263,7 +263,7 @@ class Server:
             self._unanswered_by_peer[peer] -= 1
             if not self._unanswered_by_peer[peer]:
                 del self._unanswered_by_peer[peer]
-            self._send(envelope, message)
+            self._send(envelope, codec.for_sender(request, message))
 
         async def answer() -> None:
             reply(await answer_request(self._handler, request, source))

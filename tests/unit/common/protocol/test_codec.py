@@ -5,13 +5,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from common.errors import InvalidMessageError
+from common.errors import Cause, InvalidMessageError
 from common.protocol import codec, messages
 from common.protocol.admin import HazelcastMember, Inspect, LeaseInfo, Leases, ListLeases, Report
 from common.protocol.content import Message, VectorEntry, canonical
 from common.protocol.messages import (
     Append,
     Appended,
+    Arrived,
     Code,
     Deregister,
     Describe,
@@ -23,6 +24,7 @@ from common.protocol.messages import (
     Page,
     Ping,
     Read,
+    ReadSince,
     Register,
     State,
     Status,
@@ -61,6 +63,8 @@ from common.topics import key_prefix
 ID = "018bcfe5-687b-7fff-bfff-ffffffffffff"
 CONTEXT = RequestContext("order-7", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
 RENEW = {"node": "a:1", "incarnation": 1, "registry": 0, "ready": True}
+READ = ReadSince(position="", limit=1)
+ARRIVED = Arrived(entries=(), positions=(), next="", more=False, node="a:1", truncated=True)
 ids = st.uuids().map(str)
 texts = st.text(st.characters(exclude_categories=["Cs"]), max_size=200)
 names = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=64)
@@ -89,7 +93,7 @@ sender = {"node": names, "incarnation": numbers}
 state = {**sender, "in_sync": in_sync, "vector": version_vectors, "pending": version_vectors, "watermark": numbers}
 requests = st.one_of(
     st.just(Ping()),
-    st.just(Inspect()),
+    st.just(Inspect(wire=messages.WIRE)),
     st.just(ListLeases()),
     st.just(Describe()),
     st.builds(Lookup, name=names),
@@ -109,7 +113,7 @@ requests = st.one_of(
         session=version_vectors,
         topics=st.none() | st.lists(topics, max_size=3).map(tuple),
     ),
-    st.builds(Tail, journal=names, after=numbers),
+    st.builds(Tail, journal=names, after=numbers, wire=st.just(messages.WIRE)),
     st.builds(
         Join, **sender, in_sync=in_sync, vector=version_vectors, wants_records=st.booleans(), can_serve=st.booleans()
     ),
@@ -273,3 +277,51 @@ def test_a_long_array_is_refused_before_it_is_decoded():
     vector = b"\xdd" + (300_000).to_bytes(4, "big") + b"\x92\x00\x00" * 300_000
     with pytest.raises(InvalidMessageError, match="300000 exceeds max_array_len"):
         codec.decode_request(bytes([head[0] + 1]) + head[1:] + b"\xa6vector" + vector)
+
+
+def frame_of(message):
+    """The fields in the frame of a message."""
+    return msgpack.unpackb(codec.encode(message))
+
+
+@pytest.mark.parametrize("value", [1, {"nested": [None]}, bytes(100_000)], ids=type)
+def test_an_unknown_field_is_ignored_in_a_reply_and_refused_in_a_request(value):
+    """In a request it may be a condition."""
+    assert ARRIVED == codec.decode_reply(msgpack.packb(frame_of(ARRIVED) | {"later": value}))
+    with pytest.raises(InvalidMessageError, match="later"):
+        codec.decode_request(msgpack.packb(frame_of(READ) | {"later": value}))
+
+
+@pytest.mark.parametrize("arrived_ms", [0, 5])
+def test_a_record_keeps_its_six_members(arrived_ms):
+    """Its time of arrival travels in a named field, if it has one."""
+    records = (Record(1, ID, "x", "key", arrived_ms=arrived_ms),)
+    request = Replicate(node="a:1", incarnation=1, term=1, origin=1, after=0, upto=1, records=records, watermark=0)
+
+    assert (6, bool(arrived_ms)) == (len(frame_of(request)["records"][0]), "arrivals" in frame_of(request))
+    assert request == codec.decode_request(codec.encode(request))[0]
+    with pytest.raises(InvalidMessageError, match="2 arrivals for 1 records"):
+        codec.decode_request(msgpack.packb(frame_of(request) | {"arrivals": [1, 2]}))
+
+
+@pytest.mark.parametrize("sign", [{}, {"wire": 6}, {"cluster_id": "abc"}], ids=str)
+def test_only_a_sender_that_tolerates_added_fields_gets_them(sign):
+    """A program that was written for version 5 may reject any other reply."""
+    request, _ = codec.decode_request(msgpack.packb({"v": 4, "type": "readsince", "position": "", "limit": 1} | sign))
+    refusal = messages.failure(Code.INVALID, "too slow", Cause.COSTLY_SEARCH)
+
+    assert bool(sign) == ("truncated" in frame_of(codec.for_sender(request, ARRIVED)))
+    assert bool(sign) == ("cause" in frame_of(codec.for_sender(request, refusal)))
+
+
+@pytest.mark.parametrize(
+    ("sent", "cause"),
+    [
+        ({"reason": "the search takes too long for one message"}, Cause.COSTLY_SEARCH),
+        ({"reason": "erasure is not allowed in the topic audit, because it has erasable = false"}, Cause.NOT_ERASABLE),
+        ({"reason": "unknown time zone 'erasure is not allowed'"}, None),
+        ({"reason": "erasure is not allowed", "cause": "of-a-later-release"}, "of-a-later-release"),
+    ],
+)
+def test_a_failure_has_its_cause_whichever_release_sent_it(sent, cause):
+    assert cause == codec.decode_reply(msgpack.packb({"v": 4, "type": "failure", "code": "invalid"} | sent)).cause
