@@ -20,8 +20,8 @@ import structlog
 
 from common.config import CONFIG_FILE, Config
 from common.errors import ConfigError, FatalError
-from common.keyring import PUBLIC, SECRET, Keyring
 from common.rpc import sockets
+from common.security.keyring import PUBLIC, SECRET, Keyring
 from common.telemetry import logs, tracing
 
 log = structlog.get_logger()

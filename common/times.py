@@ -2,10 +2,11 @@
 
 import re
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta, tzinfo
+from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
 from email.utils import parsedate_tz
 from typing import Literal
+from zoneinfo import ZoneInfo
 
 Zone = tzinfo | Literal["local"]  # that of this machine, with its summer time
 
@@ -165,3 +166,13 @@ def _us_of(moment: datetime, zone: Zone | None) -> int:
             raise NoOffsetError("it has no offset from UTC")
         moment = moment.astimezone() if zone == "local" else moment.replace(tzinfo=zone)
     return (moment - _EPOCH) // _MICROSECOND
+
+
+def zone_of(name: str) -> tzinfo:
+    """The time zone with an IANA name or an offset such as +02:00; raises ValueError."""
+    if offset := re.fullmatch("([-+ ])([0-9]{2}):?([0-5][0-9])", name):  # a plus in a URL arrives as a space
+        return timezone((-1 if offset[1] == "-" else 1) * timedelta(hours=int(offset[2]), minutes=int(offset[3])))
+    try:
+        return ZoneInfo("UTC" if name.lower() in ("utc", "z") else name)
+    except (LookupError, OSError, TypeError) as error:
+        raise ValueError(f"unknown time zone {name!r}") from error

@@ -12,10 +12,11 @@ import structlog
 from msgspec.structs import replace
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from common import config, hostport, keyring, process
+from common import config, hostport, process
+from common.cluster.roster import RosterFile
 from common.config import config_option
-from common.roster import RosterFile
-from common.tokens import Tokens
+from common.security import keyring
+from common.security.tokens import Tokens
 from facade import workers as worker_processes
 from facade.assembly import Assembly
 from facade.scheduler import Scheduler

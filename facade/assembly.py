@@ -5,16 +5,17 @@ from functools import partial
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from common import config, hostport, keyring
+from common import config, hostport
 from common.cluster.gate import PROFILE_S, BlockingGate, Gate
 from common.cluster.identity import IdFollower
-from common.registry_client import Registration
-from common.roster import FOLLOW_S, Roster, RosterFile
+from common.cluster.registry_client import Registration
+from common.cluster.roster import FOLLOW_S, Roster, RosterFile
 from common.rpc.client import PooledTransport, WaitingTransport
-from common.tokens import Tokens
+from common.security import keyring
+from common.security.tokens import Tokens
 from facade.api.documents import client_limits, facade_documents
 from facade.api.ingest.maker import MessageMaker
-from facade.api.page.files import page_documents
+from facade.api.page import page_documents
 from facade.api.responses import StreamSemaphore
 from facade.app import create_app
 from facade.auth.access import Access, Origins

@@ -10,12 +10,13 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 
 import structlog
 
-from common import config, data_folder, hostport, process
+from common import config, hostport, process
+from common.cluster.roster import RosterFile
+from common.config import data_folder
 from common.errors import FatalError
 from common.files import version_of
-from common.roster import RosterFile
+from common.security.tokens import Tokens
 from common.telemetry import logs, tracing
-from common.tokens import Tokens
 from facade import problem
 from facade.api.routes import error_response
 from facade.assembly import Assembly

@@ -13,17 +13,18 @@ import click
 import structlog
 import uvloop
 
-from common import config, hostport, keyring, process, processor
+from common import config, hostport, process, processor
 from common.cluster.gate import NetworkGate
 from common.cluster.identity import IdFollower, profile_of
+from common.cluster.registry_client import Registration
+from common.cluster.roster import Roster, RosterFile
 from common.config import config_option
 from common.errors import FailedError, FatalError, StoreError
 from common.protocol.codec import OTHER_VERSION
 from common.protocol.messages import OLDEST_WIRE, Ping, State
-from common.registry_client import Registration
-from common.roster import Roster, RosterFile
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
+from common.security import keyring
 from nodes import archiving, upkeep
 from nodes.agreement import Agreement
 from nodes.alerts.destinations import Destinations
@@ -54,7 +55,7 @@ from nodes.retention import RetentionJob
 from nodes.service import LoggingNode
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance.migrations import must_be_converted
-from nodes.storage.maintenance.sealer import RETRIES_S
+from nodes.storage.maintenance.seal.sealer import RETRIES_S
 from nodes.storage.segments.remote import Remote
 from nodes.storage.values import Retention, SegmentLimits
 

@@ -15,13 +15,13 @@ from common.cluster import ids
 from common.cluster.gate import NetworkGate
 from common.cluster.identity import Mismatch, ProcessIdentity
 from common.cluster.ids import ClusterId
+from common.cluster.roster import Roster
 from common.cluster.settings import why_not_join
 from common.errors import FatalError, StoreError
 from common.notifier import Notifier
 from common.protocol.identity import Certainty, Profile
 from common.protocol.messages import Failure
 from common.protocol.replication import InSyncSet
-from common.roster import Roster
 from nodes.storage.journal import SqliteJournal
 
 log = structlog.get_logger()

@@ -11,7 +11,7 @@ from common.protocol.replication import ERASURE_WIRE
 from nodes.replication.runtime import Replicator
 from nodes.retention import DAY_S
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance import patrol
+from nodes.storage.maintenance.damage import patrol
 
 log = structlog.get_logger()
 

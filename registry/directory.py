@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from msgspec import UNSET, structs
 
+from common.cluster.roster import Roster
 from common.config import Config, ServiceIps
 from common.errors import ConfigError, InvalidMessageError, suggestion
 from common.protocol import admin
@@ -28,7 +29,6 @@ from common.protocol.messages import (
     Status,
 )
 from common.protocol.replication import Admit, Bootstrap, Fence, Renew
-from common.roster import Roster
 from registry.in_sync import FIRST_RENEWALS_S, InSyncDirectory, ReplicaLease
 
 SERVICES = tuple(ServiceIps.__struct_encode_fields__)

@@ -9,11 +9,11 @@ from typing import Never
 import structlog
 
 from common.cluster.identity import ProcessIdentity
+from common.cluster.roster import Roster, ports_of
 from common.errors import FatalError, PeerError
 from common.protocol.codec import Reply, Request
 from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
 from common.protocol.messages import Code, failure
-from common.roster import Roster, ports_of
 from common.rpc.client import AsyncTransport, expected
 from registry.directory import Directory
 

@@ -15,10 +15,9 @@ import click
 from click.core import ParameterSource
 from click.shell_completion import get_completion_class
 
-from common import VERSION, config, data_folder, files, process
-from common.config import expanded
+from common import VERSION, config, files, process
+from common.config import data_folder, expanded
 from common.errors import ConfigError
-from scripts import output, selection
 from scripts.api import ApiError, field_options, own_errors
 from scripts.client import Client
 from scripts.client.client import TRUNCATED
@@ -31,7 +30,8 @@ from scripts.commands.search import query
 from scripts.commands.send import Duration, bench, send
 from scripts.commands.status import DEGRADED, REFRESH_S, status, top
 from scripts.commands.terminal import NAME, Terminal, form_option
-from scripts.trust import PinnedContext, pinned_context
+from scripts.shared import output, selection
+from scripts.shared.trust import PinnedContext, pinned_context
 
 __all__ = [
     "DEGRADED",

@@ -17,25 +17,26 @@ import psutil
 from msgspec import structs
 from rich.table import Table
 
-from common import config, hostport, ids, keyring, process
+from common import config, hostport, ids, process
 from common.cluster.gate import BlockingGate
 from common.cluster.identity import IdFollower, profile_of
+from common.cluster.roster import Roster, RosterFile
 from common.config import config_option
 from common.errors import DisconnectedError, FatalError, PeerError, TimedOutError, UnreachableError
 from common.protocol.admin import Compact, Compacted
 from common.protocol.messages import Ping, State, Status
 from common.protocol.replication import Verified, Verify
-from common.roster import Roster, RosterFile
 from common.rpc.client import SingleTransport, ask
+from common.security import keyring
 from facade.status.collector import StatusCollector
 from nodes.storage.maintenance import backup
 from nodes.storage.maintenance.migrations import ADOPTED, EMBEDDED
-from scripts import output
 from scripts.export import connected
 from scripts.launcher import ports, processes
 from scripts.launcher.hosts import HostsClient
 from scripts.launcher.ping import ask_facade
 from scripts.prepare import prepare
+from scripts.shared import output
 
 Progress = Callable[[str], None]
 ENGINES = ("hazelcast", "embedded")

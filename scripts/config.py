@@ -8,13 +8,14 @@ from pathlib import Path
 import click
 import msgspec
 
-from common import config, process, tokens
+from common import config, process
 from common.config import config_option
 from common.errors import FatalError
 from common.process import printable
+from common.security import tokens
 from facade.server import certificate
 from nodes.alerts.destinations import Destinations
-from scripts import output, selection
+from scripts.shared import output, selection
 
 
 @click.group()

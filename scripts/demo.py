@@ -26,9 +26,9 @@ from scripts.client import Client, Error
 from scripts.cluster import DEMO, Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT, wait_until
-from scripts.load import Writers
-from scripts.output import map_summary
 from scripts.prepare import prepare
+from scripts.shared.load import Writers
+from scripts.shared.output import map_summary
 
 MESSAGES = 10
 WRITERS = 2  # clients that post while a node is killed

@@ -18,22 +18,23 @@ from typing import Any
 import click
 import msgspec
 
-from common import config, ids, keyring, process
+from common import config, ids, process
 from common.batches import batched
 from common.cluster.gate import BlockingGate
 from common.cluster.identity import IdFollower
+from common.cluster.roster import RosterFile
 from common.config import config_option
 from common.errors import FatalError, InvalidMessageError, RequestError, ServiceError, without_pattern
 from common.files import arriving_lines, why_no_text
 from common.protocol.content import Message, MessageId, Text, canonical, content_bytes
 from common.protocol.search import fields_of
-from common.roster import RosterFile
 from common.rpc.client import PooledTransport, WaitingTransport
+from common.security import keyring
 from common.topics import DEFAULT, NAME, NAME_RULE, shown_name, stored_name
 from facade.client.client import Client, RetryPolicy
 from facade.client.posts import Outcome
 from facade.scheduler import Scheduler
-from scripts import output
+from scripts.shared import output
 
 POLICY = RetryPolicy(attempt_timeout_s=5.0, deadline_s=60.0)  # a person waits, and a node may be starting
 BATCH_BYTES, BATCH_MESSAGES = 65_536, 500  # limits of one request: bytes of text (encoded at most twice)

@@ -11,11 +11,12 @@ from common import config, hostport, process
 from common.config import config_option, expanded
 from common.errors import FatalError
 from common.files import write_private
-from common.keyring import OPERATOR, PUBLIC, SECRET
 from common.rpc import sockets
-from common.tokens import Scope
-from scripts import output, tokens
+from common.security.keyring import OPERATOR, PUBLIC, SECRET
+from common.security.tokens import Scope
+from scripts import tokens
 from scripts.launcher import secret as shared
+from scripts.shared import output
 
 FOLDER = "keys"  # beside config.toml, unless [security] keys names another folder
 

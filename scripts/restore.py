@@ -10,9 +10,9 @@ import click
 
 from common import config, ids, process, processor
 from common.cluster.ids import are_of_different_families
+from common.cluster.roster import RosterFile
 from common.config import config_option, expanded
 from common.errors import FatalError, StoreError
-from common.roster import RosterFile
 from nodes.storage.maintenance import backup
 from scripts.cluster import Cluster
 

@@ -17,12 +17,9 @@ import click
 import msgspec
 import structlog
 
-from common import config, hostport, keyring, process, processor, tokens
+from common import config, hostport, process, processor
 from common.cluster.ids import NO_ID, ClusterId
-from common.cluster.settings import shared_settings
-from common.config import config_option, expanded
-from common.errors import FatalError, StoreError
-from common.roster import (
+from common.cluster.roster import (
     FILE,
     FIRST_PORT,
     OFFSETS,
@@ -34,13 +31,16 @@ from common.roster import (
     read_roster,
     write_roster,
 )
+from common.cluster.settings import shared_settings
+from common.config import config_option, expanded
+from common.errors import FatalError, StoreError
 from common.rpc.client import SingleTransport
+from common.security import keyring, tokens
 from facade.server import certificate
 from nodes.alerts.destinations import Destinations
 from nodes.storage.maintenance import backup
-from scripts import served
 from scripts.cluster import ENGINES, FREED_S, Cluster, journal_name
-from scripts.launcher import ports, processes, secret
+from scripts.launcher import host_files, ports, processes, secret
 from scripts.launcher.admission import MOVE_MESSAGES, check_own_archive
 from scripts.launcher.hosts import HostsClient
 from scripts.launcher.removal import RemovalWatch
@@ -108,13 +108,13 @@ def main(
     given = certificate.with_files(config.load(path, os.environ), path.parent, tls)
     if given.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
-    folder = (expanded(data) if data else served.default_folder(path, os.environ)).resolve()
+    folder = (expanded(data) if data else host_files.default_folder(path, os.environ)).resolve()
     secrets = expanded(secrets).resolve() if secrets else None
     key = secret.read_secret(secrets) if secrets else None
 
     for number in _stop_signals():  # no process runs yet
         signal.signal(number, lambda *_: sys.exit(0))
-    with served.locked(folder):
+    with host_files.locked(folder):
         stored = _stored_roster(folder, own, earlier)
         if earlier and not (stored or others):  # it would found a new cluster
             raise FatalError(f"{folder} has no {FILE}: use the data folder of {earlier} as --data, or add --peers")
@@ -124,9 +124,9 @@ def main(
         for problem in Destinations(settings, folder).problems():  # the log must be served nevertheless
             log.warning("a destination of alerts cannot be used", reason=problem)
         _store_roster(folder, _enter(settings, folder, others, stored, key))
-        served.remember(path, folder, os.environ)
+        host_files.remember(path, folder, os.environ)
         environ = config.without_overrides(os.environ)
-        with closing(Cluster(served.write_config(folder, settings, path), environ=environ)) as cluster:
+        with closing(Cluster(host_files.write_config(folder, settings, path), environ=environ)) as cluster:
             _run(cluster, Supervisor({part.name: part.arguments for part in cluster.parts}, environ), key)
 
 

@@ -14,10 +14,10 @@ from common import config, process
 from common.config import config_option
 from common.errors import FatalError
 from common.files import write_private
-from common.tokens import KEY_BYTES, NAME, TOKEN_BYTES, Scope, Token, TokenFile, digest_of, load
+from common.security.tokens import KEY_BYTES, NAME, TOKEN_BYTES, Scope, Token, TokenFile, digest_of, load
 from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE
 from common.topics import NAME as TOPIC_NAME
-from scripts import output, selection
+from scripts.shared import output, selection
 
 FILE = "tokens.toml"  # beside config.toml, unless [security] tokens names another file
 

@@ -10,11 +10,11 @@ from msgspec import structs
 
 from common.cluster import ids
 from common.cluster.ids import ClusterId
+from common.cluster.roster import Roster, RosterFile, ports_of
 from common.cluster.settings import shared_settings
 from common.config import Config
 from common.protocol.identity import PROFILE_ADDRESSES, Profile
 from common.protocol.messages import Code, Failure
-from common.roster import Roster, RosterFile, ports_of
 
 log = structlog.get_logger()
 

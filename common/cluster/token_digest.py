@@ -4,9 +4,9 @@ import hashlib
 import json
 from pathlib import Path
 
-from common import tokens
 from common.errors import ConfigError
 from common.files import version_of
+from common.security import tokens
 
 UNREADABLE = "unreadable"  # in place of a digest
 

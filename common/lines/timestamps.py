@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import UTC
 
 from common import times
-from common.zones import zone_of
+from common.times import zone_of
 
 EARLIEST_NS = 10**17  # 1973; an earlier time comes from a clock that was never set
 AHEAD_NS = 86_400 * 10**9  # a time without a year may be this far ahead, because its zone may be wrong

@@ -11,11 +11,11 @@ from zmq.utils.monitor import recv_monitor_message
 
 from common import hostport
 from common.errors import UnreachableError
-from common.keyring import Keyring
 from common.protocol import messages
 from common.rpc import sockets
 from common.rpc.resolver import REFRESH_S, SYSTEM_RESOLVER, Resolver
 from common.rpc.sockets import CONNECT_MS, DOWN, UP, readable
+from common.security.keyring import Keyring
 
 IN_FLIGHT = 64  # default limit on the unanswered requests to one address
 RECONNECT_MS, RECONNECT_MAX_MS = 20, 200  # a restarted server is reached within 0.2 s; at most 50 attempts a second

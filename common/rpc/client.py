@@ -10,7 +10,6 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from common import hostport
 from common.errors import DisconnectedError, FailedError, InvalidMessageError, PeerError, RefusedError, UnreachableError
-from common.keyring import Keyring
 from common.protocol import codec, messages
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import Code, Failure
@@ -27,6 +26,7 @@ from common.rpc.pipeline import Pipeline, Watcher
 from common.rpc.pool import RequestPool, lane_of
 from common.rpc.resolver import SYSTEM_RESOLVER, Resolver
 from common.rpc.sockets import new_context
+from common.security.keyring import Keyring
 from common.telemetry import request_context, tracing
 
 PROBE_S = 0.5  # timeout for a host to accept or refuse a connection

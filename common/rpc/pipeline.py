@@ -7,9 +7,9 @@ from collections.abc import Callable
 import zmq
 
 from common.errors import DisconnectedError, PeerError, TimedOutError, UnreachableError
-from common.keyring import Keyring
 from common.rpc.channel import BROKEN, CONNECT_WAIT_S, IN_FLIGHT, Channel, Dialer
 from common.rpc.resolver import SYSTEM_RESOLVER, Resolver
+from common.security.keyring import Keyring
 
 _NUMBER = struct.Struct(">I")
 

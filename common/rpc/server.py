@@ -13,13 +13,13 @@ import zmq
 from zmq.utils.monitor import recv_monitor_message
 
 from common.errors import FatalError, InvalidMessageError, ThreefoldError
-from common.keyring import Keyring
 from common.protocol import codec, messages
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import Code, Deregister, Failure, Register, failure
 from common.protocol.replication import Admit, Bootstrap, Fence, Heartbeat, Join, Renew, Replicate
 from common.rpc import sockets
 from common.rpc.sockets import HANDSHAKE_FAILED, PEER_IN_FLIGHT, endpoint, limited, readable
+from common.security.keyring import Keyring
 from common.telemetry import request_context, tracing
 from common.telemetry.request_context import RequestContext
 

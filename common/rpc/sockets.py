@@ -10,7 +10,7 @@ import zmq
 from zmq.auth.thread import ThreadAuthenticator
 
 from common.errors import UnreachableError
-from common.keyring import Keyring
+from common.security.keyring import Keyring
 
 log = structlog.get_logger()
 

@@ -21,9 +21,9 @@ from common.errors import (
     ThreefoldError,
     UnauthenticatedError,
 )
+from common.security.tokens import Scope
 from common.telemetry import request_context, tracing
 from common.telemetry.metrics import Timing
-from common.tokens import Scope
 from facade import problem
 from facade.api import coding
 from facade.api.route import Route

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from common import VERSION
-from common.tokens import Scope
+from common.security.tokens import Scope
 from facade import problem
 from facade.api.route import Named, Operation
 from facade.api.routes import IN_PATHS, ROUTES

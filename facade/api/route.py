@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
-from common.tokens import Scope
+from common.security.tokens import Scope
 
 Named = dict[str, tuple[Any, str]]  # type and description by name
 

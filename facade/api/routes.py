@@ -17,7 +17,7 @@ from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
 from common.query.histograms import MOST_BINS
 from common.query.parser import QUERY_CHARACTERS
-from common.tokens import Scope
+from common.security.tokens import Scope
 from common.topics import NAME as TOPIC_NAME
 from facade import problem
 from facade.api import erasures, resources
@@ -26,7 +26,7 @@ from facade.api.alerts.schema import Alert, AlertList, AlertPreview, AlertReques
 from facade.api.coding import JSON, NDJSON, PROTOBUF, TEXT
 from facade.api.ingest import auto, destination, elastic, loki, otlp
 from facade.api.ingest import handlers as ingest
-from facade.api.page.files import PAGES
+from facade.api.page import PAGES
 from facade.api.query import LIMIT
 from facade.api.read import handlers as read
 from facade.api.read.counts import PERCENTILES, SORT

@@ -13,7 +13,7 @@ from limits.storage import MemoryStorage
 from limits.strategies import SlidingWindowCounterRateLimiter
 
 from common.errors import CrossSiteError, ForbiddenError, MisdirectedError, RateError, UnauthenticatedError
-from common.tokens import Scope, Token, Tokens
+from common.security.tokens import Scope, Token, Tokens
 from facade.auth.seal import Seal
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")  # change nothing; a browser keeps their answers from pages of other sites

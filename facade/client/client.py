@@ -19,6 +19,8 @@ import structlog
 from msgspec import structs
 
 from common import ids
+from common.cluster.registry_client import ANSWER_S, LookupOutcome, RegistryLookup
+from common.cluster.roster import Roster
 from common.errors import (
     CostlyQueryError,
     DisconnectedError,
@@ -64,8 +66,6 @@ from common.protocol.messages import (
 )
 from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search
 from common.protocol.versions import for_version_6, negotiate, refuses_version_7
-from common.registry_client import ANSWER_S, LookupOutcome, RegistryLookup
-from common.roster import Roster
 from common.rpc.client import Transport, ask
 from common.telemetry.metrics import Timing
 from common.topics import Topics, intersection

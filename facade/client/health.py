@@ -4,7 +4,7 @@ from collections import Counter, deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from common.registry_client import LookupOutcome
+from common.cluster.registry_client import LookupOutcome
 from common.telemetry.metrics import quantile
 
 SUSPECTS = 1_000  # most suspected addresses: as many as one answer of a registry can have

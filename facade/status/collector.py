@@ -20,9 +20,8 @@ from facade.client.client import Client
 from facade.client.health import NodeCounts
 from facade.scheduler import SingleFlight
 from facade.status import topics
-from facade.status.agreement import agreement_warnings, disagreements
+from facade.status.agreement import agreement_warnings, disagreements, listed_elsewhere, token_warnings
 from facade.status.alerts import AlertInquiry, AlertStatus, alert_warnings
-from facade.status.hosts import listed_elsewhere, token_warnings
 from facade.status.inquiry import Inquiry, TimedReply
 from facade.status.judgement import (
     DOWN,

@@ -10,11 +10,11 @@ import structlog
 from msgspec import structs
 
 from common import ids
+from common.cluster.registry_client import ANSWER_S
 from common.errors import PeerError, RefusedError, UnavailableError
 from common.protocol.codec import Request
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import WIRE, Code, Lookup, LookupResult, Page, Read, WireMessage
-from common.registry_client import ANSWER_S
 from common.rpc.client import AsyncTransport, expected
 from common.topics import Topics
 

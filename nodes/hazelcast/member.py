@@ -12,12 +12,12 @@ import msgspec
 import structlog
 
 from common import hostport
+from common.cluster.registry_client import ANSWER_S
+from common.cluster.roster import Roster, ports_of
 from common.errors import FatalError, PeerError
 from common.hostport import split
 from common.process import dying_with_this
 from common.protocol.messages import Lookup, LookupResult
-from common.registry_client import ANSWER_S
-from common.roster import Roster, ports_of
 from common.rpc.client import Network, expected
 from nodes.hazelcast.java import JavaRuntime, environment, find
 

@@ -11,7 +11,7 @@ from typing import Never
 
 import structlog
 
-from common.roster import RosterFile
+from common.cluster.roster import RosterFile
 from nodes.cluster_id import IdKeeper
 
 log = structlog.get_logger()

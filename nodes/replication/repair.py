@@ -12,7 +12,7 @@ from common.protocol.transfer import FetchedRecords, FetchRecords
 from common.rpc.client import AsyncTransport, expected
 from nodes.replication.core.machine import Core
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance.repair import CompressedRecords
+from nodes.storage.maintenance.damage.repair import CompressedRecords
 from nodes.storage.values import ABOVE_ALL, IdRange, Range
 
 log = structlog.get_logger()

@@ -13,6 +13,8 @@ from typing import Any, cast, get_args
 
 import structlog
 
+from common.cluster.registry_client import InSyncRegistries
+from common.cluster.roster import Roster
 from common.errors import DisconnectedError, PeerError, StoreError, TimedOutError, UnreachableError
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message
@@ -28,8 +30,6 @@ from common.protocol.versions import (
     refuses_version_6,
     unpacked,
 )
-from common.registry_client import InSyncRegistries
-from common.roster import Roster
 from common.rpc.client import Network, decoded
 from common.rpc.server import DirectHandler
 from nodes.replication.core.claims import KeyedAppend

@@ -58,13 +58,15 @@ from nodes.storage.log import tombstones, totals
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.verification import MessageCheck
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.maintenance import excess, integrity, settling
-from nodes.storage.maintenance.changes import ChangeSignal
-from nodes.storage.maintenance.compactor import Compactor
+from nodes.storage.maintenance import excess
+from nodes.storage.maintenance.compaction import settling
+from nodes.storage.maintenance.compaction.compactor import Compactor
+from nodes.storage.maintenance.damage import integrity
+from nodes.storage.maintenance.damage.repair import Repairs
+from nodes.storage.maintenance.jobs import ChangeSignal
 from nodes.storage.maintenance.migrations import EMBEDDED, left_by_embedded
 from nodes.storage.maintenance.opening import ADVICE, INHERITED, open_tables, remember_damage
-from nodes.storage.maintenance.repair import Repairs
-from nodes.storage.maintenance.sealer import Sealer
+from nodes.storage.maintenance.seal.sealer import Sealer
 from nodes.storage.read import feed, lookups, ranges, scans, views
 from nodes.storage.read.limits import ScanLimits, ScanQueue
 from nodes.storage.segments import catalog, claims

@@ -14,9 +14,8 @@ from .client import Client
 from .errors import Error, HintWarning, RefusedError, TruncatedWarning, UnavailableError
 from .handler import Handler
 from .messages import Message, Sent
-from .patterns import Pattern, Patterns
 from .search import Results
-from .summaries import Bin, Counts, Field, Fields, Group, Step
+from .summaries import Bin, Counts, Field, Fields, Group, Pattern, Patterns, Step
 
 __all__ = [
     "Bin",

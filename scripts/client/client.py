@@ -15,12 +15,10 @@ from urllib.parse import quote
 
 from . import alerts, erasures
 from .alerts import Duration
-from .connection import EVENTS, FIRST_PAUSE_S, LINES, Connection
-from .context import stored_context
+from .connection import EVENTS, FIRST_PAUSE_S, LINES, Connection, split_urls
 from .errors import BrokenStreamError, HintWarning, TruncatedWarning, UnavailableError
 from .keys import new_key, new_keys
 from .messages import BATCH_BYTES, BATCH_MESSAGES, Lookahead, Message, Sent, Value, batches, encoded, message_line
-from .patterns import PATTERNS, PATTERNS_TIMEOUT_S, Patterns
 from .records import KEY, MSG, TIME
 from .search import (
     PAGE_MESSAGES,
@@ -31,10 +29,21 @@ from .search import (
     Time,
     path_of,
     search_parameters,
+    stored_context,
     time_parameters,
 )
-from .summaries import GROUPS, VALUES, WHOLE_RANGE, Counts, Fields, count_parameters, read_counts
-from .urls import split_urls
+from .summaries import (
+    GROUPS,
+    PATTERNS,
+    PATTERNS_TIMEOUT_S,
+    VALUES,
+    WHOLE_RANGE,
+    Counts,
+    Fields,
+    Patterns,
+    count_parameters,
+    read_counts,
+)
 
 __all__ = ["BATCH_BYTES", "BATCH_MESSAGES", "PAGE_MESSAGES", "Client", "Message", "Sent", "Value", "encoded"]
 

@@ -3,8 +3,10 @@
 import json
 import math
 import re
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, date, datetime, timedelta
+from operator import itemgetter
 from typing import Any
 from urllib.parse import parse_qs, urlencode, urlsplit
 
@@ -16,6 +18,9 @@ PAGE_MESSAGES = 1_000  # the facade's limit on one page
 Parameters = Mapping[str, str | Sequence[str]]  # of a URL; one with several values is repeated
 Time = str | date | timedelta
 OnProgress = Callable[[int, datetime], object]  # gets the number of matches so far, and the time that was reached
+WAIT_S = 5  # of one request for new messages
+
+Json = dict[str, Any]
 
 
 class Search(Iterator[dict[str, Any]]):
@@ -135,3 +140,68 @@ def _time_text(value: Time) -> str:
         value = value if isinstance(value, datetime) else datetime(value.year, value.month, value.day)
         return value.astimezone().isoformat()
     return value
+
+
+def stored_context(
+    find: Callable[[Parameters, int], Iterable[Json]], matches: Iterable[Json], lines: int, *, newest_first: bool
+) -> Iterator[Json]:
+    """Yield sorted matches, each between its neighbours in the whole log; `find` is that of a client."""
+    forward, backward = ("desc", "asc") if newest_first else ("asc", "desc")
+
+    def precedes(first: Json, second: Json) -> bool:
+        return bool(first["id"] > second["id"] if newest_first else first["id"] < second["id"])
+
+    def excerpt() -> Iterator[tuple[Json, bool]]:
+        last: Json = {}
+        ahead: list[Json] = []  # the neighbours after `last`, held back because they may be matches, too
+        for match in matches:
+            between = [message for message in ahead if precedes(message, match)]
+            if len(between) == len(ahead):  # else the match is among them
+                last = between[-1] if between else last
+                behind = find({"order": backward, "after": match["id"]}, lines + 1)  # one more reveals a gap
+                between += [message for message in behind if not last or precedes(last, message)][::-1]
+            yield from ((message, False) for message in between)
+            yield match, True
+            last, ahead = match, list(find({"order": forward, "after": match["id"]}, lines))
+        yield from ((message, False) for message in ahead)
+
+    return _near_matches(excerpt(), lines) if lines else iter(matches)
+
+
+def arriving_context(
+    page_since: Callable[[str, Parameters], Json], position: str, search: Parameters, lines: int
+) -> Iterator[Json]:
+    """Yield the matches that arrive after a position, each between the messages that arrived around it."""
+
+    def arriving() -> Iterator[tuple[Json, bool]]:
+        read_to = searched_to = position
+        matches: dict[str, Json] = {}
+        while True:
+            page = page_since(read_to, {"limit": str(PAGE_MESSAGES), "wait": str(WAIT_S)})
+            read_to, has_more = page["next"], bool(page["messages"])
+            while has_more:  # after reading the page, so that the search covers all of it
+                found = page_since(searched_to, {**search, "limit": str(PAGE_MESSAGES)})
+                matches |= {match["id"]: match for match in found["messages"]}
+                searched_to, has_more = found["next"], found["more"]
+            for message in sorted(page["messages"], key=itemgetter("id")):  # a batch may arrive through several nodes
+                match = matches.pop(message["id"], None)
+                yield match or message, match is not None
+
+    return _near_matches(arriving(), lines)
+
+
+def _near_matches(messages: Iterable[tuple[Json, bool]], lines: int) -> Iterator[Json]:
+    """Yield the matches and up to `lines` messages on both sides; each message comes with whether it matches."""
+    held: deque[Json] = deque(maxlen=lines)
+    distance = None  # messages since the last match
+    for message, is_match in messages:
+        if is_match:
+            first, *others = *held, message
+            yield first | {"gap": True} if distance and distance > 2 * lines else first
+            yield from others
+            held.clear()
+            distance = 0
+        elif distance is not None and (distance := distance + 1) <= lines:
+            yield message | {"context": True}
+        else:
+            held.append(message | {"context": True})

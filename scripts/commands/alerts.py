@@ -11,11 +11,11 @@ import click
 from common import files
 from common.errors import suggestion
 from common.process import printable
-from scripts import output
 from scripts.api import ApiError
 from scripts.client import Client, Error, RefusedError
 from scripts.commands.search import QueryCommand, notify
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
+from scripts.shared import output
 
 MEMBERS = ["query", "notify", "by", "cooldown", "above", "window", "absent", "topic"]  # of a rule in a file
 _COLUMNS = ("name", "state", "query", "fires", "notify", "last fired", "problems")

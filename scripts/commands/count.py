@@ -16,14 +16,14 @@ from rich.table import Column, Table
 
 from common.query.dimensions import is_field
 from common.query.value_shapes import shape_of
-from common.zones import zone_of
-from scripts import output
+from common.times import zone_of
 from scripts.client import Counts, Fields, Step
 from scripts.client.search import Parameters
 from scripts.client.summaries import GROUPS, VALUES, WHOLE_RANGE, count_parameters
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
 from scripts.commands.shifts import groups_of, onset, shifts
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
+from scripts.shared import output
 
 NAMED_SHIFTS = 5  # limit on the notes about changes
 DISPENSABLE = ("min", "sum", "p90", "mean", "max")  # statistics that a narrow terminal leaves out, in this order

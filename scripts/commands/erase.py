@@ -8,11 +8,11 @@ from typing import Any
 
 import click
 
-from scripts import output
 from scripts.api import ApiError
 from scripts.client import Client
 from scripts.commands.search import notify, query, time_options
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
+from scripts.shared import output
 
 PROGRESS_S = 2.0  # between two lines of progress outside of a terminal
 _COLUMNS = ("time", "state", "token", "topics", "messages", "erased")

@@ -9,12 +9,12 @@ from rich.table import Column, Table
 from rich.text import Text
 
 from common.process import printable
-from scripts import output
 from scripts.client import Patterns
-from scripts.client.patterns import PATTERNS
 from scripts.client.search import Parameters
+from scripts.client.summaries import PATTERNS
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
+from scripts.shared import output
 
 BARS = "·▁▂▃▄▅▆▇█"
 TREND_COLUMNS = 15

@@ -11,11 +11,11 @@ from click.core import ParameterSource
 
 from common.config import expanded
 from common.protocol.position import NOW
-from scripts import bookmark, output
-from scripts.client.context import arriving_context, stored_context
-from scripts.client.search import Parameters
+from scripts.client.search import Parameters, arriving_context, stored_context
+from scripts.commands import bookmark
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
+from scripts.shared import output
 
 FOLLOW_S = 10.0  # for which `tail -f` waits for a facade: as long as a restart may take
 

@@ -15,7 +15,7 @@ from common.process import printable
 from scripts.api import ApiError, field_options
 from scripts.client import RefusedError
 from scripts.client.search import Parameters
-from scripts.output import FORMATS
+from scripts.shared.output import FORMATS
 
 EXCERPT = 35  # characters that are shown on each side of a syntax error
 _SHORT_OPTIONS = re.compile(rf"-f?([A-Za-z]\d*|o({'|'.join(FORMATS)}))")  # also unknown ones, such as grep's -v or -A5

@@ -12,11 +12,11 @@ from typing import IO, Any
 import click
 
 from common import files, times
-from common.zones import zone_of
-from scripts import load, output
+from common.times import zone_of
 from scripts.api import LINE_BYTES, ApiError, field_options, stored
 from scripts.client.client import BATCH_MESSAGES
 from scripts.commands.terminal import NAME, Terminal, form_option, write_topic_option
+from scripts.shared import load, output
 
 LARGE_BYTES = 1_000_000  # a file of this size gets a progress bar
 PAUSE_S = 0.5  # without input, after which --parse no longer waits for the rest of a stack trace

@@ -10,8 +10,8 @@ from typing import Any
 import click
 from rich.live import Live
 
-from scripts import output
 from scripts.commands.terminal import Terminal, form_option
+from scripts.shared import output
 
 DEGRADED = 3  # exit code of `status` and `top` when the cluster is not safe
 REFRESH_S = 1.0  # between two updates of `top`

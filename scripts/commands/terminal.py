@@ -5,8 +5,8 @@ from functools import partial
 
 import click
 
-from scripts import output
 from scripts.client import Client
+from scripts.shared import output
 
 NAME = "threefold"
 

@@ -7,11 +7,11 @@ from typing import NamedTuple
 from common.cluster import ids
 from common.cluster.identity import with_hosts
 from common.cluster.ids import ClusterId
+from common.cluster.roster import FILE, Roster
 from common.cluster.settings import ARCHIVE_URL, NO_ARCHIVE
 from common.errors import FatalError
 from common.protocol.hosts import HostsShared
 from common.protocol.identity import Certainty, Profile
-from common.roster import FILE, Roster
 
 MOVE_MESSAGES = (
     "keep this folder, which may have the only copy of its messages. To move them, start it without --peers and run "

@@ -12,13 +12,13 @@ import structlog
 from common import hostport
 from common.cluster.gate import in_threads
 from common.cluster.ids import NO_ID, ClusterId
+from common.cluster.roster import FILE, Roster, ports_of
 from common.cluster.settings import MIN_IN_SYNC, why_not_join
 from common.errors import FatalError, PeerError, RefusedError
 from common.protocol.admin import Inspect, Report
 from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
 from common.protocol.identity import Identified, Identify, Profile
 from common.protocol.messages import WIRE, Code, State
-from common.roster import FILE, Roster, ports_of
 from common.rpc.client import Transport, ask
 from scripts.launcher.admission import RunningPeer, check_may_join, check_same_cluster, has_strayed_from
 

@@ -5,9 +5,9 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 
+from common.cluster.roster import Roster, RosterFile
 from common.errors import FatalError
 from common.protocol.hosts import HostEntry
-from common.roster import Roster, RosterFile
 from scripts.launcher.hosts import HostsClient
 
 ASK_EVERY_S = 2.0  # pause between two rounds in which the hosts are asked for their rosters, if the file is outdated

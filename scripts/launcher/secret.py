@@ -10,12 +10,12 @@ import stat
 from collections.abc import Iterable
 from pathlib import Path
 
+from common.cluster.roster import ports_of
 from common.errors import FatalError
 from common.files import read_text, write_private
-from common.keyring import OPERATOR, PUBLIC, SECRET, z85
-from common.roster import ports_of
 from common.rpc.sockets import public_half
-from scripts import served
+from common.security.keyring import OPERATOR, PUBLIC, SECRET, z85
+from scripts.launcher import host_files
 
 FILE, TOKENS = "cluster.secret", "tokens.toml"  # in the folder of `--secrets`
 KEYS = "serve-keys"  # the derived keys, in the data folder
@@ -59,7 +59,7 @@ def write_keys(folder: Path, secret: bytes, own: str, hosts: Iterable[str]) -> N
             if host == own:
                 wanted[name + SECRET] = key
     for name, key in wanted.items():
-        served.update(folder / name, key)
+        host_files.update(folder / name, key)
     try:
         for file in folder.iterdir():
             if file.name not in wanted:

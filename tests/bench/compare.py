@@ -14,7 +14,7 @@ from scripts.client import Client
 from scripts.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
-from scripts.load import Writers
+from scripts.shared.load import Writers
 from tests.bench.load.wrk import cpu_s, medians, processes_of, with_cpu, wrk
 from tests.support.servers import facade_on
 from tests.support.versions import checkout_of

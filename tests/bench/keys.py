@@ -15,8 +15,8 @@ import uvloop
 
 from common.protocol.replication import Record
 from nodes.storage.db.files import segments_of
-from nodes.storage.maintenance.backlog import PAUSE_S
-from nodes.storage.maintenance.sealer import TICK_S
+from nodes.storage.maintenance.seal.backlog import PAUSE_S
+from nodes.storage.maintenance.seal.sealer import TICK_S
 from nodes.storage.segments import catalog
 from scripts.launcher.processes import ROOT
 from tests.bench.compare import Side, alternate, settle

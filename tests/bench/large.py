@@ -27,8 +27,8 @@ from common.protocol.search import Search
 from common.query.parser import parse
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.maintenance import merge_planner, rewriting
-from nodes.storage.segments.columns import RECORDS, records_of
+from nodes.storage.maintenance.compaction import merge_planner, rewriting
+from nodes.storage.segments.parquet.columns import RECORDS, records_of
 from nodes.storage.values import DEFAULT_LIMITS, HOUR_MS, RECORD_COLUMNS, Range
 from tests.bench.load.prefill import realistic
 

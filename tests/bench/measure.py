@@ -23,7 +23,7 @@ from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import Range
 from scripts import export
 from scripts.client import Client
-from scripts.load import Writers
+from scripts.shared.load import Writers
 from tests.bench.load.wrk import echo, medians, processes_of, with_cpu, wrk
 from tests.support.clusters import fill, running_cluster
 from tests.support.http_client import client

@@ -19,7 +19,7 @@ from scripts import export
 from scripts.api import Api, ApiError
 from scripts.client import Client
 from scripts.launcher.processes import ROOT
-from scripts.load import Writers
+from scripts.shared.load import Writers
 from tests.bench.load.wrk import echo, medians, processes_of, with_cpu, wrk
 from tests.bench.measure import a_cluster, old_line
 from tests.support.http_client import client

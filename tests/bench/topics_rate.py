@@ -12,8 +12,8 @@ from pathlib import Path
 import click
 import urllib3
 
-from nodes.storage.maintenance.backlog import PAUSE_S
-from nodes.storage.maintenance.sealer import TICK_S
+from nodes.storage.maintenance.seal.backlog import PAUSE_S
+from nodes.storage.maintenance.seal.sealer import TICK_S
 from scripts.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT

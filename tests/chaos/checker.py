@@ -12,7 +12,7 @@ from enum import StrEnum
 from itertools import pairwise
 
 from common.telemetry.metrics import quantile
-from scripts.load import outage_s
+from scripts.shared.load import outage_s
 
 
 class WriteOutcome(StrEnum):

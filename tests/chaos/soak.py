@@ -15,8 +15,8 @@ from rich.table import Table
 
 from common import process
 from common.errors import FatalError
-from scripts.load import outage_s
 from scripts.prepare import prepare
+from scripts.shared.load import outage_s
 from tests.chaos import checker, convergence
 from tests.chaos.faults import processes
 from tests.chaos.faults.stage import Stage, on_this_machine

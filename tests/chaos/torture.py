@@ -15,8 +15,8 @@ from rich.console import Console
 from rich.table import Table
 
 from common import process
-from scripts.load import outage_s
 from scripts.prepare import prepare
+from scripts.shared.load import outage_s
 from tests.chaos import checker, convergence, history
 from tests.chaos.checker import Verdict
 from tests.chaos.faults import disk, network, processes

@@ -15,7 +15,7 @@ from common.protocol.messages import Lookup, LookupResult, Page, Read, State
 from common.rpc.client import SingleTransport, ask
 from scripts.client import Client
 from scripts.launcher.ports import free_addresses, is_free
-from scripts.load import Writers
+from scripts.shared.load import Writers
 from tests.support.clusters import fill, quiet, wait_for_all_nodes
 from tests.support.http_client import client
 from tests.support.processes import started, wait_for

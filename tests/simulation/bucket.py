@@ -8,7 +8,7 @@ from unittest import mock
 
 from common.errors import StoreError
 from nodes.storage.archive import archiver, checkpoints, manifest, uploader
-from nodes.storage.maintenance import compactor
+from nodes.storage.maintenance.compaction import compactor
 from nodes.storage.segments import file_reader, remote, store
 
 LATENCY_S = (0.03, 0.1)  # of one request

@@ -17,6 +17,7 @@ from common import ids
 from common.cluster import ids as cluster_ids
 from common.cluster.gate import Gate, NetworkGate
 from common.cluster.identity import IdFollower, with_hosts
+from common.cluster.registry_client import ANSWER_S, RegistryLookup
 from common.config import TopicSettings
 from common.errors import (
     AttemptUnknownError,
@@ -51,7 +52,6 @@ from common.protocol.messages import (
     Status,
 )
 from common.protocol.packed import Packed
-from common.registry_client import ANSWER_S, RegistryLookup
 from common.rpc.client import expected
 from common.rpc.server import answer_request
 from common.topics import includes, key_prefix

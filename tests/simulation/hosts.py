@@ -7,12 +7,12 @@ import asyncio
 from functools import partial
 from itertools import combinations
 
+from common.cluster.roster import FOLLOW_S, Roster, ports_of
 from common.errors import UnreachableError
 from common.protocol.admin import Report
 from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
 from common.protocol.identity import Certainty, Identified, Identify
 from common.protocol.messages import State
-from common.roster import FOLLOW_S, Roster, ports_of
 from nodes.replication.core.machine import DEFAULT
 from nodes.replication.core.state import Phase
 from registry.gossip import Gossip

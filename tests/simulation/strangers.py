@@ -1,10 +1,10 @@
 """Machines of other clusters that meet a simulated one by an operator's mistake. No record may pass between them."""
 
+from common.cluster.roster import Roster
 from common.errors import FatalError
 from common.protocol.content import Message
 from common.protocol.hosts import HostEntry
 from common.protocol.messages import Append
-from common.roster import Roster
 from common.rpc.server import answer_request
 from tests.simulation.cluster import Disk
 from tests.simulation.hosts import MACHINES, Machine

@@ -6,7 +6,7 @@ from common.protocol.admin import Compact, Compacted
 from common.protocol.content import Message
 from common.protocol.messages import Append, Appended, Erase, Erased, Page, Read
 from nodes.storage.archive.archiver import ArchiveLimits
-from nodes.storage.maintenance.sealer import RETRIES_S
+from nodes.storage.maintenance.seal.sealer import RETRIES_S
 from tests.simulation import archive
 from tests.simulation.bucket import Outage
 from tests.simulation.cluster import NEVER, Node

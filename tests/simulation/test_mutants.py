@@ -10,9 +10,9 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from common.cluster.roster import Roster
 from common.protocol.packed import Packed
 from common.protocol.replication import InSyncSet
-from common.roster import Roster
 from nodes.agreement import Agreement
 from nodes.replication.core.claims import Claims
 from nodes.replication.core.effects import AppendOutcome, FinishAppend

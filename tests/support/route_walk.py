@@ -9,7 +9,7 @@ import re
 
 from common import ids
 from common.protocol.content import UUID, Message
-from facade.api.page.files import PAGES
+from facade.api.page import PAGES
 from facade.api.routes import ROUTES
 
 BEGIN_MS = ids.now_ms() - 36 * 3_600_000  # so that the summary of `GET /facade` stays `1 day ago`

@@ -17,7 +17,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from common.errors import CrossSiteError, MediaTypeError, RequestError, ServiceError, TooLargeError
 from common.lines.decoding import text_lines
 from common.lines.timestamps import Timestamps
-from common.zones import zone_of
+from common.times import zone_of
 from facade import problem
 from facade.api import middleware, query
 from facade.api.coding import JSON, type_and_charset

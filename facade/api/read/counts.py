@@ -20,7 +20,7 @@ from common.query.histograms import MOST_BINS
 from common.query.steps import ALL_MS, step_at
 from common.query.summaries import KEPT_VALUES, PERCENT, STATISTIC, Summary
 from common.telemetry.metrics import Timing
-from common.zones import zone_of
+from common.times import zone_of
 from facade.api import query
 from facade.api.read.groups import Listing, merge_similar, step_of
 from facade.api.read.patterns import PatternSearch

@@ -1,7 +1,7 @@
 """Delivers notifications to the destinations in `[notify]`, one attempt at a time. The caller retries.
 
 To add a service that speaks HTTP, write its function in `services.py`, and name its kind in `common.config` and
-`common.urls`.
+`common.config.urls`.
 """
 
 import base64
@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 from common import hostport, ids
 from common.config import Config, NotifySettings
+from common.config.urls import SCHEMES, WEB, why_no_url
 from common.errors import DeliveryError
 from common.files import read_text
-from common.urls import SCHEMES, WEB, why_no_url
 from nodes.alerts.destinations import services, web
 from nodes.alerts.destinations.attempts import DeliveryAttempt, DeliveryLane
 from nodes.alerts.destinations.letters import Letter

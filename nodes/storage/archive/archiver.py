@@ -27,7 +27,7 @@ from nodes.storage.archive.uploader import Uploader
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.writer import ChangedError
-from nodes.storage.maintenance.merge_policy import FAN_IN
+from nodes.storage.maintenance.compaction.merge_policy import FAN_IN
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.values import DiskUsage, covers

@@ -24,8 +24,8 @@ from nodes.storage.archive.manifest import SPOOL
 from nodes.storage.archive.manifest import download as download_object
 from nodes.storage.log import tombstones
 from nodes.storage.log.snapshot import Log
-from nodes.storage.maintenance import backlog
-from nodes.storage.maintenance.merge_policy import FAN_IN
+from nodes.storage.maintenance.compaction.merge_policy import FAN_IN
+from nodes.storage.maintenance.seal import backlog
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Tier
 from nodes.storage.values import ABOVE_ALL, Cutoff, SegmentLimits

@@ -33,11 +33,11 @@ from nodes.storage.archive.manifest import (
 )
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.snapshot import Log
-from nodes.storage.maintenance import merge_policy
-from nodes.storage.maintenance.compactor import EXPIRED_S, WASTE
-from nodes.storage.maintenance.indexing import UnindexedSegments
-from nodes.storage.maintenance.merge_planner import MergePlanner
-from nodes.storage.maintenance.merge_policy import Merge
+from nodes.storage.maintenance.compaction import merge_policy
+from nodes.storage.maintenance.compaction.compactor import EXPIRED_S, WASTE
+from nodes.storage.maintenance.compaction.indexing import UnindexedSegments
+from nodes.storage.maintenance.compaction.merge_planner import MergePlanner
+from nodes.storage.maintenance.compaction.merge_policy import Merge
 from nodes.storage.maintenance.pace import URGENT_REST, LargeMergePace, Pace, RewritePace
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment, Tier

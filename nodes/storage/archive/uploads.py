@@ -18,9 +18,10 @@ from nodes.storage.archive.manifest import SLOTS, Head, NewObject, Slot, merged,
 from nodes.storage.db.schema import CUTOFF_COLUMNS
 from nodes.storage.log import pending, tombstones, unsealed
 from nodes.storage.log.snapshot import Log
-from nodes.storage.maintenance import rewriting
-from nodes.storage.maintenance.merge_policy import FAN_IN
-from nodes.storage.segments import catalog, ordering
+from nodes.storage.maintenance.compaction import rewriting
+from nodes.storage.maintenance.compaction.merge_policy import FAN_IN
+from nodes.storage.segments import catalog
+from nodes.storage.segments.arrow import ordering
 from nodes.storage.segments.catalog import Segment, Span, Tier
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.reader import Probe, Reader

@@ -21,10 +21,10 @@ from common.protocol.content import Message
 from nodes.storage.db.connections import UnusableError
 from nodes.storage.log.snapshot import Course, Log, together
 from nodes.storage.log.streams import Place, decoded, descending_id, merge
-from nodes.storage.segments.batch import Batch, JsonBatch
+from nodes.storage.segments.arrow.batch import Batch, JsonBatch
+from nodes.storage.segments.arrow.file_batch import FileBatch
 from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment
-from nodes.storage.segments.file_batch import FileBatch
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.segments.reader import Reader

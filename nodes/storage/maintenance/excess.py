@@ -15,8 +15,8 @@ from common import ids
 from common.errors import StoreError
 from nodes.storage.log import unsealed
 from nodes.storage.log.snapshot import Log
+from nodes.storage.maintenance.compaction.merge_policy import fullness
 from nodes.storage.maintenance.jobs import JobHost
-from nodes.storage.maintenance.merge_policy import fullness
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Tier
 from nodes.storage.segments.reader import Reader
@@ -120,7 +120,7 @@ class ExcessSearch:
             size += min(await journal.in_thread(partial(self._unsealed.bytes_from, start)), self._unsealed_bytes)
 
         def measure(reader: Reader) -> int:
-            from nodes.storage.segments import ordering  # noqa: PLC0415 (imports pyarrow)
+            from nodes.storage.segments.arrow import ordering  # noqa: PLC0415 (imports pyarrow)
 
             kept = reader.segment.hiding(reader.rows_between("", start))
             if not kept.messages:
@@ -199,7 +199,7 @@ def _as_segment(log: Log, topic: str, tiny: list[Segment], limits: SegmentLimits
     """The messages that the sealer would take next, and those of some files. This needs no room on the disk."""
     import pyarrow as pa  # noqa: PLC0415
 
-    from nodes.storage.maintenance import sealing  # noqa: PLC0415
+    from nodes.storage.maintenance.seal import sealing  # noqa: PLC0415
 
     batches = [source.records for source in sealing.read_oldest(log, topic, SegmentLimits(), lambda: None)]
     for file in tiny:

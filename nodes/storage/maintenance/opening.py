@@ -17,7 +17,7 @@ from nodes.storage.db.schema import FORMAT, FORMAT_1, FORMATS
 from nodes.storage.db.tables import HOLDER, in_sync_set, new_incarnation, set_meta
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance import migrations
-from nodes.storage.maintenance.patrol import STEP_FILES
+from nodes.storage.maintenance.damage.patrol import STEP_FILES
 from nodes.storage.segments import catalog
 from nodes.storage.segments.store import Segments
 from nodes.storage.values import Opened

@@ -8,7 +8,7 @@ import pyarrow.compute as pc
 
 from common.query.histograms import Histogram
 from common.query.summaries import BUCKET_RATIO, EXACT_NUMBERS, REST, VALUE_CHARACTERS, Summary, Tally
-from nodes.storage.segments import strings
+from nodes.storage.segments.arrow import strings
 
 WAITING_NUMBERS = 100_000  # that are collected before the equal ones of each group are counted as points
 WAITING_POINTS = 40_000  # that are collected before they are merged

@@ -15,12 +15,12 @@ from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, Count
 from common.protocol.summaries import SENT_VALUES, SentHistogram, SentSummary
 from common.query.steps import step_at
 from common.query.summaries import Summary
-from common.zones import zone_of
+from common.times import zone_of
 from nodes.storage.log.snapshot import Log
 from nodes.storage.read import aggregates, dimensions, filters
 from nodes.storage.read.cube_counts import CubeCounter, StepPart
 from nodes.storage.read.limits import ScanLimits
-from nodes.storage.segments.batch import Batch, columns_named
+from nodes.storage.segments.arrow.batch import Batch, columns_named
 
 POINT_BYTES = 12  # of one point of a distribution in a reply
 SORTED_VALUES = 100_000  # a reply ends when a step has more values to sort by a statistic

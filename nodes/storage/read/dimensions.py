@@ -18,8 +18,8 @@ from common.query.dimensions import (
     shaped_field,
 )
 from nodes.storage.read import aggregates, forms
-from nodes.storage.segments import strings
-from nodes.storage.segments.batch import Batch, columns_named
+from nodes.storage.segments.arrow import strings
+from nodes.storage.segments.arrow.batch import Batch, columns_named
 
 COMPUTED_COST = 8  # of a dimension that is computed from each value, in the unit of `common.query.cost`
 

@@ -10,9 +10,9 @@ from common.query.cost import STEP_WORK, TimeBudget, stage_cost
 from common.query.stages import Stage
 from common.query.text import composed
 from nodes.storage.read.unwrapping import inner_texts
-from nodes.storage.segments import strings
-from nodes.storage.segments.batch import Batch, columns_named
-from nodes.storage.segments.fields import FieldArrays
+from nodes.storage.segments.arrow import strings
+from nodes.storage.segments.arrow.batch import Batch, columns_named
+from nodes.storage.segments.arrow.fields import FieldArrays
 
 _NO_TEXT = pa.scalar(None, pa.string())
 

@@ -171,7 +171,7 @@ def _tested(
     if not search:
         return ((record, True, False) for record in records), SCANNED, PAGE_BYTES
     from nodes.storage.read import filters  # noqa: PLC0415
-    from nodes.storage.segments.batch import MessageBatch  # noqa: PLC0415 (imports pyarrow)
+    from nodes.storage.segments.arrow.batch import MessageBatch  # noqa: PLC0415 (imports pyarrow)
 
     def test(part: Sequence[_Arrival]) -> Iterator[tuple[_Arrival, bool, bool]]:
         batch = filters.extracted(MessageBatch([log.message(record[-1]) for record in part]), search, limits)

@@ -12,7 +12,7 @@ from nodes.storage.log.snapshot import Log
 from nodes.storage.read import aggregates, filters, unmatched
 from nodes.storage.read.extraction import ExtractedBatch
 from nodes.storage.read.limits import ScanLimits
-from nodes.storage.segments.batch import Batch, columns_named
+from nodes.storage.segments.arrow.batch import Batch, columns_named
 from nodes.storage.segments.index.layout import Values
 from nodes.storage.segments.index.parts import PartIndex
 

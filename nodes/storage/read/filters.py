@@ -22,11 +22,11 @@ from nodes.storage.log.windows import ScanWindow, Shortcuts, windows
 from nodes.storage.read import forms, pruning
 from nodes.storage.read.extraction import ExtractedBatch
 from nodes.storage.read.limits import UNLIMITED_COST, ScanLimits
-from nodes.storage.segments import strings
-from nodes.storage.segments.batch import Batch, columns_named
-from nodes.storage.segments.columns import FIELD
+from nodes.storage.segments.arrow import strings
+from nodes.storage.segments.arrow.batch import Batch, columns_named
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN
 from nodes.storage.segments.index.parts import PartIndex
+from nodes.storage.segments.parquet.columns import FIELD
 from nodes.storage.values import ABOVE_ALL
 
 SLICE_BYTES = 500_000  # of strings that are tested at once: they stay in the processor's cache

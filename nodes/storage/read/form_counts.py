@@ -11,7 +11,7 @@ from common.query.steps import trend_step_ms
 from nodes.storage.log.snapshot import Log
 from nodes.storage.read import filters, forms, unmatched
 from nodes.storage.read.limits import ScanLimits
-from nodes.storage.segments.batch import Batch
+from nodes.storage.segments.arrow.batch import Batch
 
 MOST_BYTES = 3 * PAGE_BYTES  # of the forms in a reply
 FORM_BYTES, STEP_BYTES = 70, 14  # in a reply: of a form without its text, and of one step of its trend

@@ -5,8 +5,8 @@ import pyarrow.compute as pc
 
 from common.query import forms
 from nodes.storage.read.extraction import ExtractedBatch
-from nodes.storage.segments import strings
-from nodes.storage.segments.batch import Batch
+from nodes.storage.segments.arrow import strings
+from nodes.storage.segments.arrow.batch import Batch
 from nodes.storage.segments.index.shapes import shapes_of
 
 SLICE_BYTES = 500_000  # of texts whose shapes are made at once, which holds the interpreter lock

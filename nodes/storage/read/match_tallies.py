@@ -11,7 +11,7 @@ from common.protocol.alerts import MatchTally, Watch
 from common.protocol.notifications import LINES
 from common.query.dimensions import values_of
 from nodes.storage.read import dimensions
-from nodes.storage.segments.batch import Batch
+from nodes.storage.segments.arrow.batch import Batch
 
 GROUPS = 1_000  # limit on the groups of one watch in one reply
 ENCODED_BYTES = 300  # limit on a MatchTally on the wire, besides the values of its group

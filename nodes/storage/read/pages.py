@@ -10,7 +10,7 @@ from common.protocol.messages import PAGE_BYTES, Read
 from nodes.storage.log.snapshot import Log
 from nodes.storage.read import filters
 from nodes.storage.read.limits import ScanLimits
-from nodes.storage.segments.batch import Batch
+from nodes.storage.segments.arrow.batch import Batch
 from nodes.storage.values import Matches
 
 DECODED = 250  # messages that are decoded at once; a page of long texts ends after few of them

@@ -12,10 +12,10 @@ from common.query.cost import term_cost
 from common.query.tree import Builtin
 from common.query.words import Words
 from common.topics import shown_name
-from nodes.storage.segments.columns import FIELD
 from nodes.storage.segments.index import id_filter, shapes
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN
 from nodes.storage.segments.index.parts import PartIndex
+from nodes.storage.segments.parquet.columns import FIELD
 
 # Work on an index has no time budget, so it is bounded instead.
 MOST_WORDS = 200  # of a search that uses indexes; a term counts as at least one

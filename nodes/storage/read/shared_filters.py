@@ -18,8 +18,8 @@ from common.query.cost import TimeBudget
 from common.query.tree import Builtin
 from common.query.words import Words
 from nodes.storage.read import filters, pruning
-from nodes.storage.segments import strings
-from nodes.storage.segments.batch import Batch
+from nodes.storage.segments.arrow import strings
+from nodes.storage.segments.arrow.batch import Batch
 
 BRANCHES = 6  # into which a sieve divides its terms
 SIEVE_TERMS = 216  # limit on the terms of one expression, whose automaton must stay small

@@ -17,10 +17,10 @@ from nodes.storage.log.snapshot import Log
 from nodes.storage.log.streams import READ_AHEAD
 from nodes.storage.read import feed
 from nodes.storage.segments import catalog
-from nodes.storage.segments.batch import Batch, JsonBatch
+from nodes.storage.segments.arrow.batch import Batch, JsonBatch
+from nodes.storage.segments.arrow.file_batch import FileBatch
 from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment, Span
-from nodes.storage.segments.file_batch import FileBatch
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.write import aliases
 

@@ -11,7 +11,7 @@ from typing import Any
 from common import ids
 from common.protocol.messages import Count, Page, Read, Unmatched
 from common.query.steps import step_at
-from common.zones import zone_of
+from common.times import zone_of
 from nodes.storage.read.limits import ScanLimits
 from nodes.storage.values import ABOVE_ALL
 

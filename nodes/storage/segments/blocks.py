@@ -159,7 +159,7 @@ def read(connection: sqlite3.Connection, block: Segment) -> tuple[Packed, Header
 
 def joined_records(connection: sqlite3.Connection, whole: Iterable[Segment]) -> "pa.RecordBatch":
     """All rows of some blocks as `columns.RECORDS`, in any order; raises UnusableError if one is damaged."""
-    from nodes.storage.segments.columns import records_of  # noqa: PLC0415 (imports pyarrow)
+    from nodes.storage.segments.parquet.columns import records_of  # noqa: PLC0415 (imports pyarrow)
 
     lists = defaultdict[str, list[Any]](list)
     for block in whole:
@@ -249,7 +249,7 @@ class BlockReader(Reader):
 
     def unordered_records(self) -> "pa.RecordBatch":
         """The visible rows as `columns.RECORDS`, in any order."""
-        from nodes.storage.segments.columns import records_of  # noqa: PLC0415 (imports pyarrow)
+        from nodes.storage.segments.parquet.columns import records_of  # noqa: PLC0415 (imports pyarrow)
 
         origin, columns = _columns(self._connection, self.segment)
         records = records_of(columns | {"origin": [origin] * self.segment.length, "arrival": self._arrivals})

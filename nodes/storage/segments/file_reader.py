@@ -23,10 +23,10 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from common.errors import DamagedError, StoreError
-from nodes.storage.segments import chunks, columns, footers
 from nodes.storage.segments.catalog import Segment, Span, is_intact
-from nodes.storage.segments.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.index.parts import PartIndex, parts_of
+from nodes.storage.segments.parquet import chunks, columns, footers
+from nodes.storage.segments.parquet.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.reader import Probe, Reader
 from nodes.storage.segments.remote import (
     CHECKSUMS,

@@ -33,7 +33,7 @@ class Probe:
         """The values and their hashes, ordered by the latter: ascending binary searches hit the processor's cache."""
         import pyarrow as pa  # noqa: PLC0415 (takes 0.3 s and 50 MB)
 
-        from nodes.storage.segments import columns  # noqa: PLC0415
+        from nodes.storage.segments.parquet import columns  # noqa: PLC0415
 
         if column not in self._for_files:
             values = pa.array(list(self.values), pa.string())

@@ -14,9 +14,9 @@ from nodes.storage.db.erasure_pages import ErasureIndex
 from nodes.storage.db.folder import Folder
 from nodes.storage.db.reserve import Reserve
 from nodes.storage.segments.catalog import BLOCK, HISTORY, SEALED, Segment, is_intact
-from nodes.storage.segments.changed import ChangedRanges
 from nodes.storage.segments.claims import ClaimIndex
 from nodes.storage.segments.remote import ByteRange, Fetched, Remote, fetch
+from nodes.storage.values import IdRange
 
 logger = structlog.get_logger()
 
@@ -33,6 +33,29 @@ PART_BYTES = 300  # memory for one of them, besides its content
 _SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # these say nothing about the file
 
 T = TypeVar("T")
+MOST_RANGES = 256  # of one topic; more are replaced by one that covers them all
+
+
+class ChangedRanges:
+    """The bounds of the segments of one tier that were added, dropped or masked. Any thread may use it."""
+
+    def __init__(self) -> None:
+        self._ranges: dict[str, set[IdRange]] = {}
+        self._lock = threading.Lock()
+
+    def note(self, segment: Segment) -> None:
+        """Add the bounds of a segment."""
+        with self._lock:
+            ranges = self._ranges.setdefault(segment.topic, set())
+            ranges.add(IdRange(segment.first_id, segment.last_id))
+            if len(ranges) > MOST_RANGES:
+                self._ranges[segment.topic] = {IdRange(min(ranges).first, max(ids.last for ids in ranges))}
+
+    def take(self) -> dict[str, set[IdRange]]:
+        """The ranges of each topic since the last call."""
+        with self._lock:
+            ranges, self._ranges = self._ranges, {}
+        return ranges
 
 
 class Cache:

@@ -13,13 +13,14 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from common.protocol.content import Message
-from nodes.storage.segments import chunks, columns, fields, footers
-from nodes.storage.segments.batch import Batch, shown_names
+from nodes.storage.segments.arrow import fields
+from nodes.storage.segments.arrow.batch import Batch, shown_names
+from nodes.storage.segments.arrow.fields import FieldArrays
 from nodes.storage.segments.catalog import Segment, Span, name_of
-from nodes.storage.segments.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, UNCHANGED, FilePart, Footer
-from nodes.storage.segments.fields import FieldArrays
 from nodes.storage.segments.index import building, layout
 from nodes.storage.segments.index.layout import BuiltPart
+from nodes.storage.segments.parquet import chunks, columns, footers
+from nodes.storage.segments.parquet.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, UNCHANGED, FilePart, Footer
 from nodes.storage.values import SegmentLimits
 
 GROUP_BYTES = 3_000_000  # limit on the texts and fields of a row group, which a read of one message decodes

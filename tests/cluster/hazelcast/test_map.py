@@ -12,7 +12,7 @@ import pytest
 from common import ids
 from scripts.client import Client
 from scripts.launcher.processes import ROOT
-from scripts.output import map_summary
+from scripts.shared.output import map_summary
 from tests.support.clusters import fill, quiet, running_cluster, wait_for_all_nodes
 from tests.support.http_client import client
 from tests.support.servers import metric_values, scrape

@@ -15,7 +15,7 @@ from common import ids
 from scripts.client import Client
 from scripts.launcher import processes
 from scripts.launcher.processes import ROOT
-from scripts.load import Writers
+from scripts.shared.load import Writers
 from tests.support.clusters import quiet, wait_for_all_nodes
 from tests.support.commands import command, objects, run, url
 from tests.support.waiting import eventually

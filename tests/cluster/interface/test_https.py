@@ -17,7 +17,7 @@ from scripts.client import Client
 from scripts.cluster import Cluster
 from scripts.launcher.ports import free_addresses, write_config
 from scripts.launcher.processes import ROOT
-from scripts.load import Writers
+from scripts.shared.load import Writers
 from tests.support.certificates import issue, pair_in, served_certificate
 from tests.support.manual import blocks
 from tests.support.page import chromium, texts

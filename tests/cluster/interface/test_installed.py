@@ -20,8 +20,8 @@ from tests.support.collector import collecting
 LONGEST_S = 120
 NEEDED = {  # beside modules
     "common/default.toml",
-    "facade/api/page/assets/index.html",
-    "facade/api/page/assets/vendor/preact.module.js",
+    "facade/page/index.html",
+    "facade/page/vendor/preact.module.js",
     "nodes/hazelcast/member.yaml",
     "scripts/launch.sh",
     f"threefold-{VERSION}.dist-info/entry_points.txt",

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import expect
 
-from common.tokens import Scope, Token, digest_of
+from common.security.tokens import Scope, Token, digest_of
 from facade.api.openapi import OPERATIONS
 from scripts import tokens
 from tests.support.clusters import another_facade, running_cluster

@@ -5,7 +5,7 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from common.tokens import Scope, Token, digest_of
+from common.security.tokens import Scope, Token, digest_of
 from scripts import tokens
 from scripts.client import Client
 from tests.support.clusters import restore, running_cluster

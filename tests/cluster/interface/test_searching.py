@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from scripts.client import Client, HintWarning, RefusedError
-from scripts.client.context import arriving_context
+from scripts.client.search import arriving_context
 from scripts.launcher.processes import ROOT
 from tests.support.commands import command, objects, run, url
 from tests.support.incident import ERRORS, ERRORS_AFTER_EXCLUSIONS, EXCLUSIONS, store_incident, store_spread

@@ -12,7 +12,7 @@ import pytest
 import urllib3
 
 from common.hostport import split
-from common.tokens import Scope, Token, digest_of
+from common.security.tokens import Scope, Token, digest_of
 from facade.api.openapi import OPERATIONS
 from scripts import tokens
 from tests.support.clusters import fill

@@ -2,10 +2,11 @@
 
 import pytest
 
-from common import keyring, process
+from common import process
 from common.errors import PeerError, UnreachableError
 from common.protocol.messages import Lookup, LookupResult, Ping
 from common.rpc.client import ask
+from common.security import keyring
 from tests.support.clusters import running_cluster, wait_for_all_nodes
 from tests.support.http_client import client
 from tests.support.servers import single

@@ -5,7 +5,7 @@ import http.client
 
 import pytest
 
-from common.tokens import Scope, Token, digest_of
+from common.security.tokens import Scope, Token, digest_of
 from scripts import tokens
 from tests.support.clusters import another_facade
 

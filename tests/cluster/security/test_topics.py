@@ -7,7 +7,7 @@ import pytest
 import urllib3
 
 from common.rpc.client import SingleTransport
-from common.tokens import Scope, Token, digest_of
+from common.security.tokens import Scope, Token, digest_of
 from scripts import tokens
 from tests.support import route_walk
 from tests.support.clusters import append, running_cluster

@@ -1,9 +1,9 @@
-"""Tests of common.keyring: the files of keys, and the names that belong to them."""
+"""Tests of common.security.keyring: the files of keys, and the names that belong to them."""
 
 import pytest
 
 from common.errors import ConfigError
-from common.keyring import Keyring
+from common.security.keyring import Keyring
 from scripts import keys
 from tests.support.waiting import ManualClock
 

@@ -1,14 +1,21 @@
-"""Tests of common.registry_client: which registry is asked, what counts when none answers, and registrations."""
+"""Tests of common.cluster.registry_client: which registry is asked, what counts when none answers, registrations."""
 
 import asyncio
 import contextlib
 
 import pytest
 
+from common.cluster.registry_client import (
+    ANSWER_S,
+    Found,
+    InSyncRegistries,
+    LookupOutcome,
+    Registration,
+    RegistryLookup,
+)
 from common.errors import RefusedError, TimedOutError, UnavailableError, UnreachableError
 from common.protocol.messages import Code, Lookup, LookupResult
 from common.protocol.replication import Fence, Identity, InSyncSet, Member, Renew, Renewed, Standing
-from common.registry_client import ANSWER_S, Found, InSyncRegistries, LookupOutcome, Registration, RegistryLookup
 from common.rpc.client import PipelinedTransport
 from registry.directory import Directory
 from scripts.launcher.ports import free_addresses

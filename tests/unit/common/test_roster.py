@@ -1,13 +1,13 @@
-"""Tests of common.roster."""
+"""Tests of common.cluster.roster."""
 
 import itertools
 import random
 
 import pytest
 
+from common.cluster.roster import FILE, Roster, RosterFile, ports_of, read_roster, write_roster
 from common.errors import FatalError
 from common.protocol.hosts import HostEntry
-from common.roster import FILE, Roster, RosterFile, ports_of, read_roster, write_roster
 
 A, B, C, D = (f"10.0.0.{number}:5000" for number in (1, 2, 3, 4))
 

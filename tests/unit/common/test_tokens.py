@@ -1,9 +1,9 @@
-"""Tests of common.tokens: the file of tokens."""
+"""Tests of common.security.tokens: the file of tokens."""
 
 import pytest
 
 from common.errors import ConfigError
-from common.tokens import Scope, Token, Tokens, digest_of
+from common.security.tokens import Scope, Token, Tokens, digest_of
 from scripts import tokens
 from tests.support.waiting import ManualClock
 

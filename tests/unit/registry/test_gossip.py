@@ -4,12 +4,12 @@ import asyncio
 
 import pytest
 
+from common.cluster.roster import Roster, ports_of
 from common.config import Config
 from common.errors import FatalError
 from common.protocol.admin import ListLeases
 from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
 from common.protocol.messages import Code, Lookup
-from common.roster import Roster, ports_of
 from registry.directory import Directory
 from registry.gossip import AGREED_S, GOSSIP_S, Gossip
 from tests.support.memory_transport import AsyncMemoryTransport

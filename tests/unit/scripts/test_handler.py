@@ -10,7 +10,7 @@ from decimal import Decimal
 import pytest
 
 from scripts.client import Client, Handler
-from scripts.client.sender import WAITING
+from scripts.client.handler.sender import WAITING
 from tests.support.collector import collecting
 from tests.support.waiting import eventually
 
@@ -81,8 +81,8 @@ def test_a_secret_does_not_become_a_field(facade, name, capfd):
 @pytest.mark.parametrize("wait_s", [None, 600])
 def test_a_burst_waits_for_room_in_the_queue(facade, monkeypatch, wait_s):
     """With `wait_s` it also waits through a failure."""
-    monkeypatch.setattr("scripts.client.sender.WAITING", 10)
-    monkeypatch.setattr("scripts.client.sender.STALLED_S", 600)
+    monkeypatch.setattr("scripts.client.handler.sender.WAITING", 10)
+    monkeypatch.setattr("scripts.client.handler.sender.STALLED_S", 600)
     facade.status = lambda _records: 503 if wait_s and len(facade.requests) == 1 else 200
     texts = [str(number) for number in range(100)]
     with closing(new_handler(facade.url, wait_s=wait_s)) as handler:

@@ -5,12 +5,12 @@ from msgspec.structs import replace
 
 from common.cluster.identity import with_hosts
 from common.cluster.ids import ClusterId
+from common.cluster.roster import Roster, RosterFile, ports_of, write_roster
 from common.errors import FatalError, UnreachableError
 from common.protocol.admin import Report
 from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
 from common.protocol.identity import Certainty, Identified, Identify, Profile
 from common.protocol.messages import Code, Failure, State
-from common.roster import Roster, RosterFile, ports_of, write_roster
 from scripts.launcher.hosts import HostsClient
 from scripts.launcher.removal import RemovalWatch
 from tests.support.waiting import ManualClock, eventually

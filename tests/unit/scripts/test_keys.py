@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from common.errors import FatalError
-from common.keyring import OPERATOR
+from common.security.keyring import OPERATOR
 from scripts import keys
 from scripts.launcher.ports import write_config
 

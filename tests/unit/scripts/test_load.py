@@ -1,12 +1,12 @@
-"""Tests of scripts.load, on a small HTTP server in the place of a facade."""
+"""Tests of scripts.shared.load, on a small HTTP server in the place of a facade."""
 
 import json
 from functools import partial
 
 import pytest
 
-from scripts import load
 from scripts.client import Client
+from scripts.shared import load
 from tests.support.servers import respond
 
 SECONDS = 0.15  # of a run; long enough for a thread to start on a busy machine

@@ -8,7 +8,7 @@ from common import config
 from common.cluster.settings import differences, shared_settings
 from common.errors import ConfigError
 from scripts import config as command
-from scripts import served
+from scripts.launcher import host_files
 
 PRIVATE = "s3cr3t"
 URL = f"http://127.0.0.1:9/{PRIVATE}"
@@ -76,8 +76,8 @@ def test_serve_writes_the_tables_only_if_they_are_used(tmp_path):
     text = f'{EMAIL}from = "a@example.org"\nto = "b@example.org"\n[alerts]\nheartbeat_url = "{URL}"'
     settings = config.check(tomli.loads(text))
 
-    assert settings == config.load(served.write_config(tmp_path, settings))
-    unused = config.tables_in(served.write_config(tmp_path, config.Config()))
+    assert settings == config.load(host_files.write_config(tmp_path, settings))
+    unused = config.tables_in(host_files.write_config(tmp_path, config.Config()))
     assert not {"alerts", "notify", "allow_rollback"} & {*unused, *unused["storage"]}
 
 

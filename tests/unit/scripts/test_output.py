@@ -1,4 +1,4 @@
-"""Tests of scripts.output, on pipes, and on a terminal that is a text in memory."""
+"""Tests of scripts.shared.output, on pipes, and on a terminal that is a text in memory."""
 
 import io
 import json
@@ -7,7 +7,7 @@ import os
 import pytest
 from rich.console import Console
 
-from scripts import output
+from scripts.shared import output
 
 NODE = {
     "address": "n:1",

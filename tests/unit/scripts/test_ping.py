@@ -5,8 +5,8 @@ from click.testing import CliRunner
 
 from common.config import load
 from common.errors import FatalError
-from common.keyring import Keyring
 from common.protocol.messages import State, Status
+from common.security.keyring import Keyring
 from scripts import keys
 from scripts.launcher import ping
 from scripts.launcher.ports import write_config

@@ -10,11 +10,12 @@ import pytest
 from click.testing import CliRunner
 
 from common import config
+from common.cluster.roster import Roster, ports_of, write_roster
 from common.errors import FatalError
-from common.roster import Roster, ports_of, write_roster
 from nodes.storage.journal import SqliteJournal
-from scripts import cli, served
+from scripts import cli
 from scripts.cluster import Cluster, journal_name
+from scripts.launcher import host_files
 from scripts.launcher.ports import free_addresses, write_config
 
 COMMANDS = ["status", "read", "backup copy", "restore copy", "export", "import"]
@@ -41,8 +42,8 @@ class Machine:
             "storage": {"directory": str(folder)},
             "service_ips": {"logging-service": [ports_of(own).node]},
         }
-        served.write_config(folder, config.check(tables), self.config)
-        served.remember(self.config, folder, self.environ)
+        host_files.write_config(folder, config.check(tables), self.config)
+        host_files.remember(self.config, folder, self.environ)
         SqliteJournal(folder / journal_name(ports_of(own).node), "logs", own).close()
         return folder
 
@@ -89,7 +90,7 @@ def test_a_running_host_is_named_although_another_folder_is_newer(machine):
     """`--data` was forgotten."""
     folder = machine.host("elsewhere")
     machine.launched(at_s=2**32)
-    with served.locked(folder):
+    with host_files.locked(folder):
         for line in COMMANDS:
             code, text = machine.run(line)
             assert (1, True) == (code, f"runs in {folder}: add `--data {folder}`" in text), (line, text)
@@ -99,7 +100,7 @@ def test_a_running_host_is_named_although_another_folder_is_newer(machine):
 def test_a_host_at_the_configured_addresses_is_asked_but_keeps_its_files(machine):
     """That is a host on loopback, whose nodes commands reach without `--data`."""
     folder = machine.host("elsewhere", registry=config.load(machine.config).registry.addresses[0])
-    with served.locked(folder):
+    with host_files.locked(folder):
         assert f"check that `threefold serve` runs in {folder}" in machine.run("cluster verify")[1]
         assert f"add `--data {folder}`" in machine.run("backup copy")[1]
 
@@ -162,13 +163,16 @@ def test_tokens_and_config_find_the_running_host(machine, name):
     """A rotation edits the file of its `--secrets`. A check also covers the file for the next start."""
     file = machine.folder / "secrets.toml"
     folder = machine.host(name, tokens=file)
-    with served.locked(folder):
+    with host_files.locked(folder):
         for line in ("add old --scope read", "add new --scope read", "remove old"):
             code, text = machine.run(f"tokens {line}")
             assert (0, 1) == (code, len(text.splitlines())), text
         assert (True, False) == ('"new"' in file.read_text(), '"old"' in file.read_text())
         shown = {row["key"]: row for row in json.loads(machine.run("config show -o json")[1].splitlines()[-1])}
-        assert (str(file), f"file:{folder / served.CONFIG}") == (shown["tokens"]["value"], shown["tokens"]["source"])
+        assert (str(file), f"file:{folder / host_files.CONFIG}") == (
+            shown["tokens"]["value"],
+            shown["tokens"]["source"],
+        )
         assert ("default", 0) == (shown["retention_gb"]["source"], machine.run("config check")[0])
         for broken in (file, machine.config):
             broken.write_text("[")
@@ -179,7 +183,7 @@ def test_tokens_and_config_find_the_running_host(machine, name):
 def test_tokens_does_not_guess_between_the_files_of_hosts(machine):
     """`--data` decides, in any position."""
     one, two = (machine.host(name, tokens=machine.folder / f"{name}.toml") for name in ("one", "two"))
-    with served.locked(one), served.locked(two):
+    with host_files.locked(one), host_files.locked(two):
         assert "add `--data" in machine.run("tokens add app --scope read")[1]
     for line in (f"--data {two} tokens add a", f"tokens --data {two} add b", f"tokens add c --data {two}"):
         assert 0 == machine.run(f"{line} --scope read")[0]
@@ -205,8 +209,8 @@ def test_another_or_an_edited_configuration_is_not_taken_for_that_of_the_host(ma
     """A token for another cluster must not open this one. `--secrets` overrides the host's own configuration."""
     folder = machine.host("data/serve", tokens=machine.folder / "host.tokens", has_secrets=has_secrets)
     (file := machine.folder / name).write_text('[security]\ntokens = "next.tokens"\n')
-    os.utime(folder / served.CONFIG if file == machine.config else file, (1_000, 1_000))
-    with served.locked(folder):
+    os.utime(folder / host_files.CONFIG if file == machine.config else file, (1_000, 1_000))
+    with host_files.locked(folder):
         assert 0 == machine.run(f"tokens add app --scope admin --config {file}")[0]
         assert "next.tokens" in machine.run(f"config show --config {file}")[1]
         assert "host.tokens" in machine.run(f"config show --config {file} --data {folder}")[1]
@@ -221,7 +225,7 @@ def test_tokens_finds_the_host_after_its_configuration_was_linked_to_a_new_versi
     folder = machine.host(name, tokens=machine.folder / "host.tokens", has_secrets=True)
     machine.config.unlink()
     machine.config.symlink_to(first.rename(machine.folder / "v2.toml"))
-    with served.locked(folder):
+    with host_files.locked(folder):
         assert 0 == machine.run("tokens add app --scope read")[0]
 
     assert (machine.folder / "host.tokens").exists()
@@ -237,7 +241,7 @@ def test_tokens_finds_the_host_after_the_folder_of_its_configuration_was_linked_
     folder = machine.host("elsewhere", tokens=machine.folder / "host.tokens", has_secrets=True)
     current.unlink()
     current.symlink_to("v2")
-    with served.locked(folder):
+    with host_files.locked(folder):
         assert 0 == machine.run(f"tokens add app --scope read --config {machine.config}")[0]
 
     assert (machine.folder / "host.tokens").exists()

@@ -6,14 +6,14 @@ import pytest
 from click.testing import CliRunner
 
 from common import config
+from common.cluster.roster import Roster, write_roster
 from common.errors import FatalError
-from common.keyring import Keyring
 from common.protocol.hosts import HostEntry
-from common.roster import Roster, write_roster
 from common.rpc.sockets import public_half
-from common.tokens import Tokens
-from scripts import cli, served
-from scripts.launcher import secret
+from common.security.keyring import Keyring
+from common.security.tokens import Tokens
+from scripts import cli
+from scripts.launcher import host_files, secret
 from scripts.launcher.ports import write_config
 
 A, B = "127.0.0.1:5000", "127.0.0.2:5000"
@@ -100,8 +100,8 @@ def test_the_effective_configuration_keeps_every_setting(tmp_path):
     """Also texts with quotes and letters beyond ASCII."""
     settings = config.check({"storage": {"directory": '/dätä/"😀"\\', "retention_gb": 1e-7, "seal": False}})
 
-    assert settings == config.load(served.write_config(tmp_path, settings))
-    assert "tls_cert" not in (tmp_path / served.CONFIG).read_text()  # earlier releases reject unknown keys
+    assert settings == config.load(host_files.write_config(tmp_path, settings))
+    assert "tls_cert" not in (tmp_path / host_files.CONFIG).read_text()  # earlier releases reject unknown keys
 
 
 def test_hosts_with_one_secret_know_the_keys_of_each_other(run, tmp_path):

@@ -7,7 +7,7 @@ import tomllib
 from click.testing import CliRunner
 
 from common.errors import FatalError
-from common.tokens import Scope, Token, Tokens, digest_of
+from common.security.tokens import Scope, Token, Tokens, digest_of
 from scripts import tokens
 from scripts.launcher.ports import write_config
 

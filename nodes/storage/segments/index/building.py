@@ -8,10 +8,10 @@ import pyarrow.compute as pc
 
 from common.protocol.summaries import SENT_VALUES
 from common.query.summaries import VALUE_CHARACTERS
-from nodes.storage.segments import strings
-from nodes.storage.segments.columns import FIELD
+from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.index import cubes, id_filter, layout, shapes
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN, BuiltPart, PartEntry, Values
+from nodes.storage.segments.parquet.columns import FIELD
 
 # A column keeps its shapes if they have at most a share of its bytes, or are few anyway. Random text has no shapes.
 SHAPE_SHARE, FEW_SHAPE_BYTES = 1 / 6, 16_000

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from nodes.storage.segments import strings
+from nodes.storage.segments.arrow import strings
 
 GRAM = 8
 BITS_PER_KEY = 7  # with 5 hash functions, 1 in 29 absent keys seems present

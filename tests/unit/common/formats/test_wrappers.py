@@ -3,7 +3,7 @@
 import pytest
 
 from common.formats.wrappers import unwrapped
-from scripts import output
+from scripts.shared import output
 
 TIME = "2025-11-24T08:00:00.000Z"
 

@@ -6,11 +6,11 @@ import contextlib
 import pytest
 
 from common.errors import DisconnectedError, FailedError, RefusedError, TimedOutError, UnreachableError
-from common.keyring import Keyring
 from common.protocol import codec, messages
 from common.protocol.messages import Code, Describe, Description, Failure, Lookup, LookupResult, Ping, Status
 from common.rpc.client import PipelinedTransport, PooledTransport, SingleTransport, ask
 from common.rpc.sockets import PEER_IN_FLIGHT
+from common.security.keyring import Keyring
 from common.telemetry import request_context
 from common.telemetry.request_context import RequestContext
 from scripts import keys

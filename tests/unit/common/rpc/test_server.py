@@ -11,11 +11,11 @@ import zmq
 
 from common.errors import DisconnectedError, FatalError, InvalidMessageError, PeerError, StoreError
 from common.hostport import split
-from common.keyring import Keyring
 from common.protocol import codec, messages
 from common.protocol.messages import Code, Describe, Failure, LeaseGranted, Ping, Register
 from common.rpc.client import PipelinedTransport, SingleTransport
 from common.rpc.server import LAST_REPLIES_S, SURPLUS, Server, answer_request, shut_down
+from common.security.keyring import Keyring
 from scripts import keys
 from scripts.launcher.ports import free_addresses
 from tests.support.servers import (

@@ -6,11 +6,11 @@ import pytest
 import zmq
 
 from common.errors import PeerError, RefusedError, UnreachableError
-from common.keyring import Keyring
 from common.protocol import codec
 from common.protocol.messages import Code, Ping, Status
 from common.rpc.client import ask
 from common.rpc.server import Server
+from common.security.keyring import Keyring
 from scripts import keys
 from scripts.launcher.ports import free_addresses
 from tests.support.servers import READY, piped, reply_or_none, running_in_thread, serving, single

@@ -12,8 +12,8 @@ from common.protocol.content import Message
 from common.protocol.messages import Code, Failure
 from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import NO_SEARCH
+from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
-from common.tokens import Scope, Token, Tokens, digest_of
 from common.topics import NOT_USABLE
 from facade.api.alerts import handlers, preview
 from facade.auth.access import Access

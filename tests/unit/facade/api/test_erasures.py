@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.messages import NOT_ERASABLE, Code, Failure
-from common.tokens import Scope, Token, Tokens, digest_of
+from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.api import erasures
 from facade.auth.access import Access
 from scripts import tokens

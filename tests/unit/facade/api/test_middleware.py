@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.tokens import Scope, Token, Tokens, digest_of
+from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.api.messages import MessageMaker
 from facade.auth.access import Access
 from scripts import tokens

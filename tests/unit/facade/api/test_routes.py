@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.tokens import Scope, Token, Tokens, digest_of
+from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
 from scripts import tokens
 from tests.support.facade import NODES

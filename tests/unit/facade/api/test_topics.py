@@ -13,8 +13,8 @@ from common.protocol.content import Message
 from common.protocol.messages import Code, Failure
 from common.protocol.position import Position
 from common.protocol.search import NO_SEARCH
+from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
-from common.tokens import Scope, Token, Tokens, digest_of
 from facade.api.read.feed import Feed
 from facade.auth.access import Access
 from facade.client.subscriptions import Subscriptions

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from common.errors import CrossSiteError, ForbiddenError, MisdirectedError, RateError, UnauthenticatedError
-from common.tokens import Scope, Token, Tokens, digest_of
+from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.api.routes import ROUTES
 from facade.auth.access import Access, Origins
 from scripts import tokens

@@ -18,7 +18,7 @@ from facade.scheduler import CONNECTION_CLOSED, PACE_S, Scheduler
 from facade.server.certificate import load
 from facade.server.tls import HandshakeQueue
 from scripts.client import Client, RefusedError
-from scripts.trust import unverified_context
+from scripts.shared.trust import unverified_context
 from tests.support.certificates import issue
 from tests.support.facade import ManualScheduler
 from tests.support.servers import get, hello, raw_response, respond, serving_http

@@ -8,7 +8,7 @@ from common.cluster.identity import profile_of
 from common.protocol.admin import Report, TopicReport
 from common.protocol.messages import State
 from facade.status.metrics import FacadeMetrics
-from scripts import output
+from scripts.shared import output
 from tests.unit.facade.status.test_collector import NODES, MemoryCluster
 
 DEFAULT = TopicReport(topic="", messages=5, size_bytes=500, oldest_ms=1_000)

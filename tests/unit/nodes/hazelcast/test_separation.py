@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
+from common.cluster.roster import Roster, RosterFile, write_roster
 from common.protocol.hosts import HostEntry
-from common.roster import Roster, RosterFile, write_roster
 from nodes.hazelcast import separation
 from nodes.hazelcast.separation import STAGGER_S, RemovedHosts
 from tests.support.waiting import ManualClock

@@ -13,7 +13,7 @@ from nodes import erasure
 from nodes.storage.db.reserve import reserve_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
-from scripts import served
+from scripts.launcher import host_files
 from tests.support.disks import fill, small_disk
 from tests.support.nodes.journals import range_of
 from tests.support.versions import unpack
@@ -104,10 +104,10 @@ async def test_a_journal_without_a_reserve_is_read_until_there_is_room(path, tmp
 
 def test_settings_are_rewritten_in_place_and_new_files_are_refused(path):
     """The error says that the disk is full."""
-    served.update(settings := path.with_name("serve.toml"), "a long old text")
+    host_files.update(settings := path.with_name("serve.toml"), "a long old text")
     fill(path.parent)
-    served.update(settings, "new")
+    host_files.update(settings, "new")
 
     assert "new\n" == settings.read_text()
     with pytest.raises(FatalError, match="disk full"):
-        served.update(path.with_name("new.key"), "key")
+        host_files.update(path.with_name("new.key"), "key")

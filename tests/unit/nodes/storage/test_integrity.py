@@ -1,4 +1,4 @@
-"""Tests of nodes.storage.maintenance.integrity: damage of any kind, in any part of the file, is found."""
+"""Tests of nodes.storage.maintenance.damage.integrity: damage of any kind, in any part of the file, is found."""
 
 import asyncio
 import random

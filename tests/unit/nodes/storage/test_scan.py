@@ -12,8 +12,8 @@ from common.query.parser import parse
 from common.query.text import folded
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.read import filters
-from nodes.storage.segments import strings
-from nodes.storage.segments.batch import MessageBatch
+from nodes.storage.segments.arrow import strings
+from nodes.storage.segments.arrow.batch import MessageBatch
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import range_of
 

@@ -9,7 +9,7 @@ import pytest
 
 from common.config import TopicSettings
 from common.protocol.messages import Code, failure
-from common.tokens import Scope, Token, Tokens, digest_of
+from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.topics import NOT_USABLE
 from facade.api.ingest.maker import MessageMaker
 from facade.auth.access import Access

@@ -1,9 +1,9 @@
-"""Tests of facade.api.page.files."""
+"""Tests of facade.api.page."""
 
 import hashlib
 import re
 
-from facade.api.page import files as pages
+from facade.api import page as pages
 
 VENDOR = pages.FOLDER / "vendor"
 

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pytest
 
 from common.query.value_shapes import shape_of
-from nodes.storage.segments import strings
+from nodes.storage.segments.arrow import strings
 
 SHAPES = {
     "/api/orders/13802": "/api/orders/*",

@@ -17,7 +17,7 @@ from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db.files import segments_of
 from nodes.storage.log import snapshot
 from nodes.storage.log.read_ahead import MOST_SEGMENTS
-from nodes.storage.maintenance import settling
+from nodes.storage.maintenance.compaction import settling
 from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, range_of
 from tests.unit.nodes.storage.archive.nodes import objects
 from tests.unit.nodes.storage.archive.test_archiver import ENTRIES, IDS, archived

@@ -11,7 +11,8 @@ from common.errors import FatalError, StoreError
 from common.ids import time_ms
 from common.protocol.replication import PackedRecords, Record
 from nodes.storage.db import checksums
-from nodes.storage.maintenance import backlog, backup, sealer
+from nodes.storage.maintenance import backup
+from nodes.storage.maintenance.seal import backlog, sealer
 from nodes.storage.segments import blocks
 from nodes.storage.values import ABOVE_ALL, Claim, Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, execute, expire, packed_of, packed_range, range_of

@@ -12,11 +12,12 @@ import pytest
 from common import ids
 from common.errors import StoreError
 from common.protocol.content import Message, canonical
-from nodes.storage.maintenance import merge_planner
+from nodes.storage.maintenance.compaction import merge_planner
+from nodes.storage.maintenance.damage.repair import CompressedRecords
 from nodes.storage.maintenance.pace import HEAVY_PAUSE_S, HEAVY_RATE, LargeMergePace
-from nodes.storage.maintenance.repair import CompressedRecords
-from nodes.storage.segments import catalog, columns
+from nodes.storage.segments import catalog
 from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.segments.parquet import columns
 from nodes.storage.values import Range
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, expire, range_of, sealed_texts

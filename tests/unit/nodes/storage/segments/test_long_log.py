@@ -13,7 +13,8 @@ from common.protocol.replication import ERASURE, Record
 from common.protocol.search import Search
 from nodes import forecast, upkeep
 from nodes.storage import journal as journal_module
-from nodes.storage.maintenance import compactor, patrol
+from nodes.storage.maintenance.compaction import compactor
+from nodes.storage.maintenance.damage import patrol
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Span, Tier
 from nodes.storage.values import ABOVE_ALL, HOUR_MS

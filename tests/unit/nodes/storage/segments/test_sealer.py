@@ -18,7 +18,8 @@ from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.replication import ERASURE, Record
 from nodes.storage.db import tables
-from nodes.storage.maintenance import backlog, compactor, sealer
+from nodes.storage.maintenance.compaction import compactor
+from nodes.storage.maintenance.seal import backlog, sealer
 from nodes.storage.values import Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables

@@ -9,7 +9,7 @@ import pytest
 from common import ids
 from common.errors import StoreError
 from common.protocol.replication import ERASURE, PackedRecords, Record
-from nodes.storage.maintenance import backlog
+from nodes.storage.maintenance.seal import backlog
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.values import ALL_IDS, Range, SegmentLimits
@@ -73,7 +73,7 @@ def test_a_pause_does_not_seal_a_few_internal_messages(count, due_s):
 @in_virtual_time
 async def test_a_quiet_topic_gets_one_file_an_hour(flood, monkeypatch):
     """One message a minute, alone or beside a busy topic, whose sealing it does not hold up."""
-    monkeypatch.setattr("nodes.storage.maintenance.sealer.TICK_S", 10.0)
+    monkeypatch.setattr("nodes.storage.maintenance.seal.sealer.TICK_S", 10.0)
     monkeypatch.setattr(backlog, "LINGER_S", 600.0)
     entries, written = spread(8 * (flood + 1), ["audit"] + ["debug"] * flood), set()
     with running(sizes=TINY) as journal:

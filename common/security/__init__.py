@@ -1,0 +1,1 @@
+"""Credentials: the CURVE keys of processes and the bearer tokens of clients."""

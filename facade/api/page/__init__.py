@@ -1,1 +1,0 @@
-"""The web pages: the log, the state of the cluster, and the description of the API."""

@@ -1,0 +1,1 @@
+"""Compaction merges and rewrites segments, and applies the removals that commits have deferred."""

@@ -1,0 +1,136 @@
+"""Replaces files by new ones with their visible rows. The caller holds the compactor's lock during each call."""
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Self
+
+from common.errors import StoreError
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.maintenance.compaction.merge_policy import Merge
+from nodes.storage.maintenance.jobs import JobHost
+from nodes.storage.maintenance.pace import LargeMergePace
+from nodes.storage.maintenance.seal.sealer import Sealer
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Segment
+
+if TYPE_CHECKING:
+    from nodes.storage.maintenance.compaction.rewriting import NewSegment
+
+RETRY_LARGE_S = 60.0  # pause before the next large merge after one has failed, as on a full disk
+
+
+class Replacement:
+    """One merge or rewrite. It holds one new file at a time, and needs no snapshot.
+
+    Raises:
+        StoreError: a file could not be read or written.
+        ChangedError: a source has changed.
+    """
+
+    def __init__(self, journal: JobHost, sources: Sequence[Segment], steps: "Iterator[NewSegment | None]") -> None:
+        self._journal, self._sources, self._steps = journal, sources, steps
+        self._written: list[NewSegment] = []
+
+    @classmethod
+    async def prepare(cls, journal: JobHost, sealer: Sealer, rest: Callable[[], None], merge: Merge) -> Self:
+        """Open the sources; `rest` is called between the steps of encoding."""
+        await journal.require_checked_catalog()
+        if not (sources := [segment for segment in merge.sources if segment.messages]):
+            return cls(journal, merge.sources, iter(()))
+        await sealer.load_pyarrow()
+        from nodes.storage.maintenance.compaction import rewriting  # noqa: PLC0415
+        from nodes.storage.segments.arrow import ordering  # noqa: PLC0415
+
+        readers, limits = await journal.in_background(lambda log: list(map(log.file_reader, sources))), journal.sizes
+        if merge.is_large:
+            return cls(journal, merge.sources, rewriting.encode_large(readers, limits, rest))
+        return cls(journal, merge.sources, rewriting.encode(ordering.in_segments(readers, limits), limits, rest))
+
+    async def is_outdated(self) -> bool:
+        """True if another job has changed a source."""
+        sources = self._sources
+        entries = await self._journal.in_background(lambda log: [catalog.find(log.sql, old.name) for old in sources])
+        return any(not now or now.mask != old.mask for now, old in zip(entries, sources, strict=True))
+
+    async def advance(self) -> bool:
+        """Do one step; True if the sources are replaced. It never pauses with a file, which a sweep would delete."""
+        if await self._journal.in_thread(self._step) and not self._written:
+            return False
+        await self.finish()
+        return True
+
+    async def finish(self) -> None:
+        """Do all remaining steps, and replace the sources."""
+        while await self._journal.in_thread(self._step):
+            pass
+        await self._journal.in_transaction(self._swap)
+
+    def _step(self) -> bool:
+        """Encode a part, and write the file that it completes; False if no step was left."""
+        try:
+            new = next(self._steps)
+        except StopIteration:
+            return False
+        if new:
+            self._journal.segments.write(new.segment.name, new.data)
+            self._written.append(new._replace(data=b""))
+        return True
+
+    def _swap(self, log: LogWriter) -> None:
+        entries = log.require_unchanged(self._sources)
+        for segment in entries:
+            log.drop(segment.name)
+        stale, has_claims = max(segment.stale for segment in entries), all(segment.has_claims for segment in entries)
+        for _, segment, spans, sums in self._written:
+            log.add(segment._replace(stale=stale, has_claims=has_claims), spans, sums)
+
+
+class LargeMerger:
+    """Runs one large merge at a time, part by part, so that other jobs can run in between.
+
+    If one of them changes a source, the merge is given up, and the next one runs without pauses. So a trickle of
+    erasures cannot undo it again and again. Any error also ends the merge.
+    """
+
+    def __init__(self, journal: JobHost, prepare: Callable[[Merge], Awaitable[Replacement]]) -> None:
+        self._prepare = prepare
+        self._pace = LargeMergePace(journal.last_arrival, _now_s)
+        self._current: Replacement | None = None
+        self._due_s, self._was_interrupted = -math.inf, False
+
+    @property
+    def is_running(self) -> bool:
+        """True if a merge is under way. Its result is only in memory."""
+        return self._current is not None
+
+    def must_wait(self) -> bool:
+        """True if heavy ingestion holds back the next part; otherwise the caller should `advance` a running merge."""
+        return self.is_running and not self._pace.allows(1)
+
+    async def start(self, merge: Merge, *, eager: bool) -> bool:
+        """Begin a merge, and finish an eager one; False if it is too soon after a failure."""
+        if not eager and _now_s() < self._due_s:
+            return False
+        self._current = await self._prepare(merge)
+        if eager or self._was_interrupted:
+            while self.is_running:
+                await self.advance()
+        return True
+
+    async def advance(self) -> None:
+        """Do the next step of the running merge, if there is one."""
+        current, self._current = self._current, None
+        if not current:
+            return
+        self._was_interrupted = await current.is_outdated()
+        try:
+            if not (self._was_interrupted or await current.advance()):
+                self._current = current
+        except StoreError:
+            self._due_s = _now_s() + RETRY_LARGE_S
+            raise
+
+
+def _now_s() -> float:
+    return asyncio.get_running_loop().time()

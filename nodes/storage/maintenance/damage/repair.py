@@ -1,0 +1,185 @@
+"""Finds damaged segments, and rebuilds them from the records of a peer."""
+
+import asyncio
+import heapq
+import itertools
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import cramjam
+import msgspec
+
+from common.batches import batched
+from common.errors import StoreError
+from common.protocol.content import content_bytes
+from common.protocol.replication import Record
+from nodes.storage.db.schema import HAS_TOPICS
+from nodes.storage.db.tables import meta_number
+from nodes.storage.log import pending, tombstones, unsealed
+from nodes.storage.log.snapshot import Log
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.maintenance.compaction.compactor import Compactor
+from nodes.storage.maintenance.compaction.merge_policy import is_large
+from nodes.storage.maintenance.damage.patrol import verify_listed
+from nodes.storage.maintenance.jobs import JobHost
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import SEALED, Segment, Span
+from nodes.storage.values import ALL_IDS, RECORD_COLUMNS, IdRange, Range, SegmentLimits
+from nodes.storage.write import aliases, retention
+
+if TYPE_CHECKING:
+    from nodes.storage.maintenance.compaction.rewriting import NewSegment
+
+
+class CompressedRecords(Sequence[Record]):
+    """Records that wait for a repair. As objects, those of a large segment would take 700 MB."""
+
+    def __init__(self, records: Sequence[Record]) -> None:
+        self._length, self._data = len(records), bytes(cramjam.zstd.compress(msgspec.msgpack.encode(records), level=1))
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __iter__(self) -> Iterator[Record]:
+        return map(Record._make, msgspec.msgpack.decode(cramjam.zstd.decompress(self._data)))
+
+    def __getitem__(self, index: Any) -> Any:
+        return list(self)[index]
+
+
+class Repairs:
+    """Verifies and rebuilds the segments of a journal. All methods raise StoreError."""
+
+    def __init__(self, journal: JobHost, compactor: Compactor) -> None:
+        self._journal, self._segments, self._compactor = journal, journal.segments, compactor
+
+    async def verify(self, *, share: float = 1.0) -> None:
+        """Compare each file with its hash, in a `share` of the time; `Segments.damaged` has the result."""
+        journal, clock = self._journal, asyncio.get_running_loop().time
+        files = await journal.in_background(lambda log: catalog.file_sizes(log.sql))
+        for name in [*files, *await journal.in_thread(self._segments.copies)]:
+            began_s = clock()
+            await journal.in_background(partial(verify_listed, name=name))
+            await asyncio.sleep(min(clock() - began_s, 0.1) * (1 / share - 1))  # a longer time was spent in the queue
+
+    async def spans(self, name: str) -> list[Span]:
+        """The ranges of records from which a segment can be rebuilt."""
+        return await self._journal.in_background(lambda log: catalog.spans(log.sql, name))
+
+    async def ids(self, name: str) -> IdRange:
+        """The ids that a segment may have."""
+        segment = await self._journal.in_background(lambda log: catalog.find(log.sql, name))
+        return IdRange(segment.first_id, segment.last_id) if segment else ALL_IDS
+
+    async def topics(self, name: str) -> tuple[str] | None:
+        """The topic of a segment, whose spans may have far more records of others; None in a journal without topics."""
+        has_topics = await self._journal.in_background(lambda log: meta_number(log.sql, HAS_TOPICS))
+        return (catalog.topic_of(name),) if has_topics else None
+
+    async def rebuild(self, name: str, ranges: Sequence[Range]) -> None:
+        """Replace a damaged segment, given another replica's records for all of its spans."""
+        journal = self._journal
+        async with self._compactor.lock:
+            old = await journal.in_background(lambda log: catalog.find(log.sql, name))
+            if not old or name not in self._segments.damaged:
+                return
+            written = await journal.in_background(lambda log: _write(log, old, ranges, journal.sizes))
+            await journal.in_transaction(partial(_swap, old=old, written=written))
+            self._segments.clear_damage([name])
+        await self._compactor.sweep()
+
+
+def _write(log: Log, old: Segment, ranges: Sequence[Range], limits: SegmentLimits) -> "list[NewSegment]":
+    """Write a damaged segment again, if any of its messages is left; raises StoreError if the ranges lack a span."""
+    import pyarrow as pa  # noqa: PLC0415 (takes 0.3 s and 50 MB)
+
+    from nodes.storage.maintenance.compaction import rewriting  # noqa: PLC0415
+    from nodes.storage.segments.parquet.columns import records_of  # noqa: PLC0415
+
+    count = 0
+
+    def numbered(pairs: Iterable[tuple[Record, int]]) -> Iterator[pa.RecordBatch]:
+        """The records in id order, unless there are none. Their arrival numbers go on counting from 0."""
+        nonlocal count
+        if unique := list({record.id: (record, origin) for record, origin in pairs}.values()):
+            lists = dict(zip(RECORD_COLUMNS, zip(*(record for record, _ in unique), strict=True), strict=True))
+            arrivals, count = range(count, count + len(unique)), count + len(unique)
+            yield records_of({**lists, "origin": [origin for _, origin in unique], "arrival": arrivals}).sort_by("id")
+
+    def renumbered(records: pa.RecordBatch) -> pa.RecordBatch:
+        """The arrival numbers were only in the file. New ones would make followers read the messages again."""
+        shifted = pa.compute.add(records["arrival"], old.last_arrival - count + 1)
+        arrivals = pa.compute.max_element_wise(shifted, old.first_arrival)
+        return records.set_column(records.schema.get_field_index("arrival"), "arrival", arrivals)
+
+    merged = _all_lost(log, old, ranges)
+    new: NewSegment | None = None
+    if is_large(old, limits):  # sorted in normal segments, which are never listed, and merged from those
+        pieces = batched(
+            merged, lambda pair: content_bytes(pair[0]), max_bytes=limits.segment_bytes, max_items=limits.segment_rows
+        )
+        readers = []
+        for piece in rewriting.encode(itertools.chain.from_iterable(map(numbered, pieces)), limits, lambda: None):
+            log.segments.write(piece.segment.name, piece.data)
+            readers.append(log.file_reader(piece.segment))
+        if readers:
+            *_, new = rewriting.encode_large(readers, limits, lambda: None, renumbered)
+    else:
+        new = next(rewriting.encode(map(renumbered, numbered(merged)), limits, lambda: None), None)
+    if not new:
+        return []
+    log.segments.folder.write(new.segment.name, new.data)
+    return [new]
+
+
+def _swap(log: LogWriter, old: Segment, written: "Sequence[NewSegment]") -> None:
+    """List the result of `_write` in place of the damaged segment. The peer may have removed messages."""
+    (now,) = log.require_unchanged([old])
+    log.drop(old.name)
+    for _, segment, spans, sums in written:
+        log.add(segment._replace(stale=now.stale, has_claims=now.has_claims), spans, sums)
+
+
+def _all_lost(log: Log, old: Segment, ranges: Sequence[Range]) -> Iterator[tuple[Record, int]]:
+    """The records of a damaged segment with their origins: roughly by id, and in the order of each origin."""
+
+    def of_origin(spans: Iterable[Span]) -> Iterator[tuple[Record, int]]:
+        for span in spans:
+            for records in _covering(span, ranges):
+                yield from ((record, span.origin) for record in _lost(log, old, span.origin, records))
+
+    by_origin = itertools.groupby(sorted(catalog.spans(log.sql, old.name)), lambda span: span.origin)
+    return heapq.merge(*(of_origin(list(spans)) for _, spans in by_origin), key=lambda pair: pair[0].id)
+
+
+def _covering(span: Span, ranges: Iterable[Range]) -> Iterator[list[Record]]:
+    """The records in a span, in parts."""
+    reached = span.after
+    for part in sorted(ranges, key=lambda part: part.after):
+        if part.origin == span.origin and part.after <= reached < min(part.upto, span.upto):
+            yield [record for record in part.records if reached < record.sequence <= span.upto]
+            reached = part.upto
+    if reached < span.upto:
+        raise StoreError(f"the records {reached + 1} to {span.upto} of origin {span.origin} are missing for the repair")
+
+
+def _lost(log: Log, old: Segment, origin: int, records: list[Record]) -> list[Record]:
+    """Those records whose messages belong in a damaged segment, because they are in no row or intact segment."""
+    records = [
+        record
+        for record in retention.surviving(log.sql, origin, records)
+        if record.term >= 0 and record.topic == old.topic and old.first_id <= record.id <= old.last_id
+    ]
+    if not (ids := [record.id for record in records]):
+        return []
+    first, last = min(ids), max(ids)
+    query = "SELECT sequence FROM aliases WHERE origin = ? AND sequence BETWEEN ? AND ?"
+    bounds = (log.number(origin), records[0].sequence, records[-1].sequence)
+    aliased = {row[0] for row in log.sql.execute(query, bounds)}
+    intact = (segment for segment in log.containing(ids, SEALED) if segment.name not in log.segments.damaged)
+    intact = (segment for segment in intact if segment.topic == old.topic or segment.name not in log.segments.lost)
+    known = {message_id for message_id, _ in log.find(intact, "id", ids, log.stored_reader)}
+    known.update(set(unsealed.ids_between(log, first, last)) - pending.unresolved_among(log.sql, ids))
+    known.update(tombstones.between(log, first, last), aliases.merged_between(log, first, last))
+    return [record for record in records if record.id not in known and record.sequence not in aliased]

@@ -1,0 +1,1 @@
+"""Sealing moves messages from SQLite into new segment files."""

@@ -1,0 +1,236 @@
+"""Seals rows and blocks when `backlog` says that their topic is due, and runs the steps beside the commits."""
+
+import asyncio
+import contextlib
+import importlib
+import itertools
+import math
+from collections import deque
+from collections.abc import Callable, Collection
+from functools import partial
+from operator import attrgetter
+from typing import TYPE_CHECKING
+
+import structlog
+
+from common.batches import batched
+from common.errors import StoreError
+from nodes.storage.db.schema import HAS_TOPICS
+from nodes.storage.db.tables import RECENT_AFTER, meta_number, raise_meta_number
+from nodes.storage.log import unsealed
+from nodes.storage.log.snapshot import Log
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.maintenance.jobs import JobHost
+from nodes.storage.maintenance.pace import Pace
+from nodes.storage.maintenance.seal import backlog
+from nodes.storage.maintenance.seal.backlog import MANY, PAUSE_S, SealingSchedule
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Segment, Tier
+
+if TYPE_CHECKING:
+    from nodes.storage.maintenance.seal.sealing import SealInput
+
+logger = structlog.get_logger()
+
+TICK_S = 1.0  # pause between two looks at the rows, while writes go on
+RETRY_S = 10.0  # pause after a failure
+SHRINK_S = 30.0  # interval in which SQLite returns free pages while writes go on, which would reuse them
+RETRIES_S = 30.0  # for which a facade may repeat a request: three times its default deadline
+WAIT_S = 1.0  # limit on that wait, far below a facade's timeout
+
+
+class Sealer:
+    """Moves messages from SQLite into segments. All methods but `run` raise StoreError, and may then be called again.
+
+    Attributes:
+        lock: is held while files are in the making.
+        filling: is held for the shorter time in which new segments are listed, but do not have all their messages.
+        error: why the last round of `run` failed; "" if it succeeded.
+    """
+
+    def __init__(self, journal: JobHost) -> None:
+        self._journal = journal
+        self._pace, self._hurrying = Pace(journal.last_arrival, journal.sleep), 0
+        self._has_freed = bool(journal.segments.last_id)  # SQLite may have free pages
+        self._schedule = SealingSchedule()
+        self._keeps_up = asyncio.Event()
+        self._keeps_up.set()
+        self.lock, self.filling, self.error = asyncio.Lock(), asyncio.Lock(), ""
+
+    async def wait_if_behind(self) -> None:
+        """Wait up to WAIT_S while sealing is far behind. Called before each batch, this slows their senders down."""
+        if not self._keeps_up.is_set() and self._journal.sealing:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(WAIT_S):
+                    await self._keeps_up.wait()
+
+    async def run(self, retries_s: float = RETRIES_S) -> None:
+        """Seal while the journal's `sealing` is set, until cancelled; a request may be repeated for `retries_s`."""
+        clock, arrival = asyncio.get_running_loop().time, self._journal.last_arrival()
+        written_s = shrunk_s = sampled_s = clock()
+        samples = deque[int]()  # of the last arrival. They are counted, not timed, because the process may stand still.
+        ended: int | None = None  # the arrival number up to which retries have ended
+        while True:
+            seen = self._journal.changes.count
+            if arrival != self._journal.last_arrival():
+                arrival, written_s = self._journal.last_arrival(), clock()
+            try:
+                if clock() - sampled_s >= TICK_S:
+                    sampled_s = clock()
+                    samples.append(arrival)
+                    if len(samples) > retries_s / TICK_S:
+                        await self._end_retries(ended := samples.popleft())
+                else:
+                    ended = None
+                due_in_s = await self._seal_if_due(written_s) if self._journal.sealing else math.inf
+                if self._has_freed and (clock() - written_s >= PAUSE_S or clock() - shrunk_s >= SHRINK_S):
+                    self._has_freed, shrunk_s = not await self._journal.scrub(), clock()
+                self.error = ""
+                await asyncio.sleep(TICK_S if due_in_s else 0)
+                if ended == arrival and not self._has_freed and due_in_s > TICK_S:
+                    await self._journal.changes.wait(seen, due_in_s - TICK_S)
+            except StoreError as error:
+                logger.warning("segments could not be written", reason=str(error))
+                self.error = str(error)
+                self._keeps_up.set()  # waiting would not help
+                await asyncio.sleep(RETRY_S)
+
+    async def seal_all(self, topics: Collection[str] | None = None) -> None:
+        """Seal the rows and blocks that are present now, of some topics or of all, if `sealing` is set."""
+        journal, upto = self._journal, self._journal.last_arrival()
+        if topics is None:
+            topics = await journal.in_background(partial(backlog.measure, limits=journal.sizes))
+        for topic in sorted(topics):
+            has_unsealed = partial(_has_unsealed, topic=topic, upto=upto)
+            while await journal.in_background(has_unsealed) and await self.seal(topic):
+                await journal.scrub()  # so that a conversion needs little room
+
+    async def seal(self, topic: str | None = None) -> bool:
+        """Move the oldest rows and blocks of a topic into new segments; by default of the topic that has most.
+
+        Returns: False if there are none, or if `sealing` is not set.
+        """
+        if not self._journal.sealing:
+            return False
+        async with self.lock:
+            await self.load_pyarrow()
+            from nodes.storage.maintenance.seal import sealing  # noqa: PLC0415
+
+            def read(log: Log) -> "list[SealInput]":
+                chosen = backlog.largest(backlog.measure(log, self._journal.sizes)) if topic is None else topic
+                return sealing.read_oldest(log, chosen, self._journal.sizes, self._rest)
+
+            return await self._seal(read)
+
+    async def hurry(self, topic: str) -> None:
+        """Seal the present rows and blocks of a topic without rests, if `sealing` is set."""
+        has_unsealed = partial(_has_unsealed, topic=topic, upto=self._journal.last_arrival())
+        self._hurrying += 1
+        try:
+            while await self._journal.in_background(has_unsealed) and await self.seal(topic):
+                pass
+        finally:
+            self._hurrying -= 1
+
+    async def seal_wasteful_blocks(self, waste: float) -> None:
+        """Seal the blocks that have erased messages, or more than a share of expired ones; also if `sealing` is off."""
+        journal, limits = self._journal, self._journal.sizes
+        wasteful = partial(_wasteful_blocks, waste=waste)
+
+        def weight(block: Segment) -> int:
+            return max(block.messages, block.content_bytes * limits.segment_rows // limits.segment_bytes)
+
+        if not await journal.in_background(wasteful):
+            return
+        async with self.lock:
+            await self.load_pyarrow()
+            from nodes.storage.maintenance.seal import sealing  # noqa: PLC0415
+
+            due = await journal.in_background(wasteful)
+            if empty := [block for block in due if not block.messages]:
+                await journal.in_transaction(partial(_drop, blocks=empty))
+                journal.needs_scrub = True
+            by_topic = sorted((block for block in due if block.messages), key=attrgetter("topic"))
+            for _, of_topic in itertools.groupby(by_topic, attrgetter("topic")):
+                for blocks in batched(of_topic, weight, max_bytes=limits.segment_rows, max_items=limits.segment_rows):
+                    await self._seal(partial(sealing.read_blocks, blocks=blocks, limits=limits, rest=self._rest))
+
+    async def load_pyarrow(self) -> None:
+        """Import the modules that need pyarrow, outside the event loop."""
+        for module in ("maintenance.sealing", "log.read_ahead", "read.pages", "read.counts", "read.fields"):
+            await self._journal.in_thread(partial(importlib.import_module, f"nodes.storage.{module}"))
+        await self._journal.in_thread(partial(importlib.import_module, "pyarrow.acero"))  # or the first count would
+
+    async def _seal(self, read: "Callable[[Log], list[SealInput]]") -> bool:
+        import pyarrow as pa  # noqa: PLC0415
+
+        from nodes.storage.maintenance.seal import sealing  # noqa: PLC0415
+
+        journal, segments = self._journal, self._journal.segments
+        if not (sources := await journal.in_background(read)):
+            return False
+        had_hidden_rows = any(isinstance(source.place, list) and source.place[0].mask for source in sources)
+        arrival = journal.last_arrival()
+        try:
+            sealed = await journal.in_thread(partial(sealing.write, segments, sources, journal.sizes, self._rest))
+            if journal.last_arrival() - arrival < MANY:  # else the next segment would soon take the memory again
+                await journal.in_thread(pa.default_memory_pool().release_unused)
+            async with self.filling:
+                segments.unfinished = frozenset(segment.name for segment, _ in sealed.segments)
+                await journal.in_transaction(partial(sealing.list_hidden, sealed=sealed))
+                for moves in sealed.transactions:
+                    await journal.in_transaction(partial(sealing.hand_over, moves=moves))
+                    await journal.in_thread(self._rest)
+        finally:
+            segments.unfinished, self._has_freed = frozenset(), True
+            journal.needs_scrub |= had_hidden_rows  # the write-ahead log may still contain them
+            journal.changes.note()
+        return True
+
+    def _rest(self) -> None:
+        if not self._hurrying:
+            self._pace.rest()
+
+    async def _end_retries(self, arrival: int) -> None:
+        """Note that no retry can repeat the messages up to an arrival number, if that spares commits a segment."""
+
+        def is_passed(log: Log) -> bool:
+            recent = catalog.recent(log.sql, meta_number(log.sql, RECENT_AFTER))
+            return any(segment.newest_arrival <= arrival for segment in recent)
+
+        def note(log: LogWriter) -> None:
+            raise_meta_number(log.sql, RECENT_AFTER, arrival)
+
+        if await self._journal.in_background(is_passed):
+            await self._journal.in_transaction(note)
+
+    async def _seal_if_due(self, written_s: float) -> float:
+        """Seal the topic that is due, if any; returns the seconds until the next one may be due, or 0 if it sealed."""
+        clock, limits = asyncio.get_running_loop().time, self._journal.sizes
+        backlogs, has_topics = await self._journal.in_background(
+            lambda log: (backlog.measure(log, limits), bool(meta_number(log.sql, HAS_TOPICS)))
+        )
+        if backlog.is_behind(backlogs):
+            self._keeps_up.clear()
+        else:
+            self._keeps_up.set()
+        due_s, topic = self._schedule.next(backlogs, now_s := clock(), written_s, has_topics=has_topics)
+        if due_s > now_s:
+            return due_s - now_s
+        has_sealed = await self.seal(topic)
+        self._schedule.note_sealed(topic, clock(), limits)
+        return 0 if has_sealed else TICK_S
+
+
+def _has_unsealed(log: Log, topic: str, upto: int) -> bool:
+    has_block = any(block.first_arrival <= upto for block in catalog.blocks_of(log.sql, topic))
+    return has_block or bool(unsealed.arrivals(log, topic, upto, 1))
+
+
+def _wasteful_blocks(log: Log, waste: float) -> list[Segment]:
+    return catalog.wasteful(log.sql, [Tier.BLOCK], waste)
+
+
+def _drop(log: LogWriter, blocks: list[Segment]) -> None:
+    for block in blocks:
+        log.drop(block.name)

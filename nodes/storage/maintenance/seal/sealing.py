@@ -1,0 +1,207 @@
+"""The steps of sealing. Each leaves the journal consistent, so a crash may come between any two.
+
+Files are written from a snapshot while commits go on, and listed with every row hidden. Short transactions then each
+delete some rows or blocks, and show their copies. What has changed meanwhile stays in SQLite.
+"""
+
+import bisect
+import itertools
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.batches import batched
+from nodes.storage.db import checksums
+from nodes.storage.db.connections import suspecting_damage
+from nodes.storage.log import unsealed
+from nodes.storage.log.snapshot import Log
+from nodes.storage.log.unsealed import RowStep
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.segments import catalog, claims, writer
+from nodes.storage.segments.arrow import ordering
+from nodes.storage.segments.arrow.batch import times_of
+from nodes.storage.segments.blocks import BlockReader, joined_records
+from nodes.storage.segments.catalog import Segment, Span
+from nodes.storage.segments.claims import ClaimPage
+from nodes.storage.segments.parquet import columns
+from nodes.storage.segments.store import Segments
+from nodes.storage.segments.sums import Sums, sums_of
+from nodes.storage.values import ABOVE_ALL, AFTER_ARRIVALS, BEFORE_ARRIVALS, SegmentLimits, fingerprint_of
+
+STEP_BYTES = 1_000_000  # limit on what one transaction deletes
+STEP_BLOCKS = 16  # limit on the blocks that one transaction deletes; short ones count a quarter
+
+
+class SealInput(NamedTuple):
+    """Some rows or blocks, with their records and hourly sums."""
+
+    place: RowStep | list[Segment]
+    records: pa.RecordBatch
+    sums: list[Sums]
+
+
+class Share(NamedTuple):
+    """The rows of a new segment that have the messages of one source, and their hourly sums."""
+
+    name: str
+    rows: Sequence[int]
+    sums: list[Sums]
+
+
+class Move(NamedTuple):
+    """Some rows or blocks, where their messages are in the new segments, and the claims of their keys."""
+
+    place: RowStep | list[Segment]
+    shares: list[Share]
+    claims: list[ClaimPage]
+
+
+class Sealed(NamedTuple):
+    """New files, and the moves of each transaction that follows their listing."""
+
+    segments: list[tuple[Segment, list[Span]]]
+    transactions: list[list[Move]]
+
+
+def read_oldest(log: Log, topic: str, limits: SegmentLimits, rest: Callable[[], None]) -> list[SealInput]:
+    """The oldest rows and blocks of a topic that fill a segment; raises UnusableError if one is damaged."""
+    blocks, upto = _oldest_blocks(log, topic, limits)
+    room_rows = limits.segment_rows - sum(block.messages for block in blocks)
+    room_bytes = max(limits.segment_bytes - sum(block.content_bytes for block in blocks), 1)
+    sources, after, step_rows = [], BEFORE_ARRIVALS, limits.step_rows
+    while room_rows > 0 and room_bytes > 0:
+        count, size, last = unsealed.extent(log, topic, after, upto, min(step_rows, room_rows))
+        if not count:
+            break
+        step_rows = min(max(1, int(0.8 * count * STEP_BYTES / (size + 1))), limits.step_rows)
+        if size > STEP_BYTES and count > 1:
+            continue
+        lists, step = unsealed.read(log, topic, after, last)
+        with suspecting_damage():
+            sources.append(SealInput(step, columns.records_of(lists), step.sums))
+        after, room_rows, room_bytes = last, room_rows - count, room_bytes - size
+        rest()
+    if not (sources or blocks):  # the totals may count a row whose topic is damaged
+        checksums.check_row_totals(log.sql)
+    return sources + read_blocks(log, blocks, limits, rest)
+
+
+def read_blocks(
+    log: Log, blocks: Iterable[Segment], limits: SegmentLimits, rest: Callable[[], None]
+) -> list[SealInput]:
+    """The visible rows of some blocks; raises UnusableError if one is damaged.
+
+    Short blocks are read and handed over together, because each input costs as much as a hundred records.
+    """
+    sources, short = [], []
+    for block in catalog.find_all(log.sql, (earlier.name for earlier in blocks)):  # as they are now
+        if not block.mask and block.length < 2 * limits.block_rows:
+            short.append(block)
+        elif block.messages:
+            records = BlockReader(log.sql, log.segments, block).unordered_records()
+            sources.append(SealInput([block], records, catalog.hours(log.sql, block.name)))
+            rest()
+    for some in batched(short, _block_bytes, max_bytes=STEP_BYTES, max_items=4 * STEP_BLOCKS):
+        sums = catalog.total_hours(log.sql, (block.name for block in some))
+        sources.append(SealInput(some, joined_records(log.sql, some), sums))
+        rest()
+    return sources
+
+
+def write(segments: Segments, sources: list[SealInput], limits: SegmentLimits, rest: Callable[[], None]) -> Sealed:
+    """Store some sources of one topic durably, with stragglers in files of their own. `sources` is emptied."""
+    sources.sort(key=lambda source: source.records["id"][0].as_py())
+    places = [(source.place, len(source.records), source.sums, _claims(source.records, rest)) for source in sources]
+    records = pa.concat_batches([source.records for source in sources])
+    sources.clear()
+    order = pc.sort_indices(records["id"]).cast(pa.int64())
+    if not order.equals(pa.arange(0, len(order))):
+        records = records.take(order)
+    written, cuts = [], ordering.straggler_cuts(records)
+    for start, stop in itertools.pairwise(cuts):
+        encoded = writer.encode(records[start:stop], limits, rest)
+        segments.write(encoded.segment.name, encoded.data)
+        written.append((encoded.segment, encoded.spans))
+
+    def shares(positions: pa.Array, sums: list[Sums]) -> list[Share]:
+        first, last = (bisect.bisect(cuts, position) - 1 for position in pc.min_max(positions).as_py().values())
+        parts = []
+        for index in range(first, last + 1):
+            within = positions.filter(
+                pc.and_(pc.greater_equal(positions, cuts[index]), pc.less(positions, cuts[index + 1]))
+            )
+            part_sums = sums if first == last else sums_of(columns.checksums(records.take(within)))
+            rows = pc.subtract(within, cuts[index])
+            if len(rows):
+                parts.append(
+                    Share(written[index][0].name, memoryview(rows.buffers()[1]).cast("q")[: len(rows)], part_sums)
+                )
+        return parts
+
+    positions, moves, start = pc.inverse_permutation(order), [], 0
+    for place, count, sums, pages in places:
+        moves.append(Move(place, shares(positions.slice(start, count), sums), pages))
+        start += count
+    steps = batched(moves, _step_bytes, max_bytes=STEP_BYTES, max_items=STEP_BLOCKS)
+    return Sealed(written, list(steps))
+
+
+def list_hidden(log: LogWriter, sealed: Sealed) -> None:
+    """List new segments with all rows hidden, because SQLite has them. Rows that stay hidden are rewritten away."""
+    for segment, spans in sealed.segments:
+        if not catalog.find(log.sql, segment.name):  # else an interrupted attempt has listed the same rows
+            log.add(segment.showing(bytes(segment.length))._replace(urgent=True), spans, [])
+
+
+def hand_over(log: LogWriter, moves: Iterable[Move]) -> None:
+    """Delete the sources of some moves, and show their sealed copies. One that has changed stays for the next time."""
+    by_name = defaultdict[str, list[Share]](list)
+    for move in moves:
+        if log.release_rows(move.place) if isinstance(move.place, RowStep) else log.release_blocks(move.place):
+            log.add_claims(move.claims)
+            for share in move.shares:
+                by_name[share.name].append(share)
+    for name, shares in by_name.items():
+        rows = itertools.chain.from_iterable(share.rows for share in shares)
+        log.show(name, rows, [hour for share in shares for hour in share.sums])
+
+
+def _oldest_blocks(log: Log, topic: str, limits: SegmentLimits) -> tuple[list[Segment], int]:
+    """The oldest blocks that fit a segment with the rows before them, and the arrival number before the next block."""
+    blocks, in_blocks, total_bytes = list[Segment](), 0, 0
+    has_rows = unsealed.oldest_id(log, topic) < ABOVE_ALL
+    rows = unsealed.arrivals(log, topic, AFTER_ARRIVALS, limits.segment_rows) if has_rows else []
+    for block in catalog.blocks_of(log.sql, topic):
+        total = in_blocks + bisect.bisect_left(rows, block.first_arrival)
+        if total and (total + block.messages > limits.segment_rows or total_bytes >= limits.segment_bytes):
+            return blocks, block.first_arrival - 1
+        blocks.append(block)
+        in_blocks, total_bytes = in_blocks + block.messages, total_bytes + block.content_bytes
+    return blocks, AFTER_ARRIVALS
+
+
+def _claims(records: pa.RecordBatch, rest: Callable[[], None]) -> list[ClaimPage]:
+    if records["key"].null_count == len(records):
+        return []
+    rest()
+    keyed = records.filter(records["key"].is_valid()) if records["key"].null_count else records
+    keys, message_ids, texts, fields, terms, arrivals = (
+        keyed[name].to_pylist() for name in ("key", "id", "msg", "fields", "term", "arrived_ms")
+    )
+    times_ms = [
+        arrived_ms or id_ms for arrived_ms, id_ms in zip(arrivals, times_of(keyed["id"]).to_pylist(), strict=True)
+    ]
+    return claims.pages_of_columns(keys, message_ids, list(map(fingerprint_of, texts, fields)), terms, times_ms)
+
+
+def _step_bytes(move: Move) -> int:
+    if isinstance(move.place, RowStep):
+        return STEP_BYTES + 1  # rows go alone
+    return sum(map(_block_bytes, move.place))
+
+
+def _block_bytes(block: Segment) -> int:
+    return max(block.size_bytes, STEP_BYTES // (4 * STEP_BLOCKS))

@@ -1,0 +1,1 @@
+"""Messages in memory as Arrow columns. Importing any of these modules imports pyarrow."""

@@ -1,0 +1,191 @@
+"""Batches: messages as Arrow columns. A scan sees rows and segments only in this form."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import cache
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.protocol.content import Message
+from common.query.levels import LEVELS, MAY_NAME_LEVEL, level_fields, level_of
+from common.query.text import composed
+from common.topics import shown_name
+from nodes.storage.segments.arrow.fields import FieldArrays, split
+from nodes.storage.segments.index.parts import PartIndex
+
+_LEVELS = pa.array(LEVELS)
+
+
+def times_of(message_ids: pa.Array) -> pa.Array:
+    """The times in some ids, in milliseconds since 1970."""
+    digits = pc.binary_replace_slice(pc.binary_replace_slice(message_ids, 13, 36, ""), 8, 9, "")
+    return pc.binary_replace_slice(digits, 0, 0, "0x").cast(pa.int64())
+
+
+def shown_names(topics: pa.Array) -> pa.Array:
+    """The names by which users know some topics, as a dictionary array."""
+    stored = topics.dictionary_encode()
+    return pa.DictionaryArray.from_arrays(stored.indices, list(map(shown_name, stored.dictionary.to_pylist())))
+
+
+class Batch(ABC):
+    """Some messages, whose columns are read on demand. Each column is an array with one element per message.
+
+    Attributes:
+        columns: the names of the fields that have a column of their own. All others are in `overflow`.
+        index: of the part of a file that has these messages, and maybe others.
+        is_whole_part: it has no others.
+    """
+
+    columns: Collection[str] = ()
+    index: PartIndex | None = None
+    is_whole_part = False
+
+    @abstractmethod
+    def __len__(self) -> int: ...
+
+    @abstractmethod
+    def ids(self) -> pa.Array:
+        """The ids, as strings."""
+
+    @abstractmethod
+    def texts(self) -> pa.Array:
+        """The texts."""
+
+    @abstractmethod
+    def topics(self) -> pa.Array:
+        """The names by which users know the topics, as a dictionary array."""
+
+    @abstractmethod
+    def overflow(self) -> FieldArrays:
+        """The fields that are not in `columns`."""
+
+    @abstractmethod
+    def messages(self, rows: Sequence[int]) -> list[Message]:
+        """The whole messages at some indices."""
+
+    def times(self) -> pa.Array:
+        """The times in the ids, in milliseconds since 1970."""
+        return times_of(self.ids())
+
+    def time_bounds(self) -> tuple[int, int]:
+        """Times between which all of these lie, both inclusive."""
+        times = self.times()
+        return times[0].as_py(), times[-1].as_py()
+
+    def levels(self) -> pa.Array:
+        """The result of `level_of` for each message, as a dictionary array with null for no level."""
+
+        def numbers(levels: Iterable[str]) -> pa.Array:
+            return pc.index_in(pa.array(levels, pa.string()), _LEVELS)
+
+        found = pa.nulls(len(self), pa.int32())
+        for name, _ in level_fields(tuple(name for name in self.names() if level_fields((name,)))):
+            if (column := self.field(name)) is not None:
+                values = column.dictionary_encode()
+                of_values = numbers(level_of("", {name: value}) for value in values.dictionary.to_pylist())
+                found = pc.coalesce(found, of_values.take(values.indices))
+        if found.null_count:
+            texts = self.texts().filter(found.is_null())
+            texts = pc.if_else(pc.match_substring_regex(texts, MAY_NAME_LEVEL), texts, "").dictionary_encode()
+            of_texts = numbers(level_of(text, {}) for text in texts.dictionary.to_pylist())
+            found = pc.replace_with_mask(found, found.is_null(), of_texts.take(texts.indices))
+        return pa.DictionaryArray.from_arrays(found, _LEVELS)
+
+    def names(self) -> list[str]:
+        """The names of all fields. It may include names that only neighbours of these messages have."""
+        return [*self.columns, *self.overflow().names.dictionary.to_pylist()]
+
+    def field(self, name: str) -> pa.Array | None:
+        """The values of a field as plain or dictionary-encoded strings, null where it is absent; None if unknown."""
+        members = self.overflow()
+        if (index := members.names.dictionary.index(name).as_py()) < 0:
+            return None
+        is_named = pc.equal(members.names.indices, pa.scalar(index, pa.int32()))
+        used = members.values.indices.filter(is_named).dictionary_encode()
+        indices = pc.scatter(used.indices, members.rows.filter(is_named), max_index=len(self) - 1)
+        return pa.DictionaryArray.from_arrays(indices, members.values.dictionary.take(used.dictionary))
+
+    def shapes(self) -> pa.Array | None:
+        """The shapes of the texts, as a dictionary array; None if they are unknown."""
+        return None
+
+    def texts_where(self, mask: pa.Array) -> pa.Array:
+        """The texts for which a mask is true."""
+        return self.texts().filter(mask)
+
+    def is_text(self, name: str) -> pa.Array:
+        """Whether the value of one of the `columns` is a JSON string."""
+        raise KeyError(name)
+
+
+def columns_named(batch: Batch, name: str) -> list[pa.Array]:
+    """The values of a field; there are several columns if its name is stored in several Unicode compositions."""
+    spellings = [name] if name.isascii() else [stored for stored in batch.names() if composed(stored) == composed(name)]
+    return [column for column in map(batch.field, spellings) if column is not None]
+
+
+class JsonBatch(Batch):
+    """A batch whose fields are stored as JSON texts.
+
+    Args:
+        length: the number of messages.
+        strings: reads "id", "msg", "fields" or "topic" of all messages.
+        messages: reads the messages at some indices.
+    """
+
+    def __init__(
+        self, length: int, strings: Callable[[str], pa.Array], messages: Callable[[Sequence[int]], list[Message]]
+    ) -> None:
+        self._length, self._messages = length, messages
+        self._array = array = cache(strings)
+        self._members = cache(lambda: split(array("fields"))[0])
+        self._fields: dict[str, pa.Array | None] = {}
+        self._levels: pa.Array | None = None
+
+    def __len__(self) -> int:
+        return self._length
+
+    def ids(self) -> pa.Array:
+        """The ids, as strings."""
+        return self._array("id")
+
+    def texts(self) -> pa.Array:
+        """The texts."""
+        return self._array("msg")
+
+    def topics(self) -> pa.Array:
+        """The topic of each message."""
+        return shown_names(self._array("topic"))
+
+    def overflow(self) -> FieldArrays:
+        """All fields."""
+        return self._members()
+
+    def field(self, name: str) -> pa.Array | None:
+        """The values of a field; they are kept for the next term."""
+        if name not in self._fields:
+            self._fields[name] = super().field(name)
+        return self._fields[name]
+
+    def levels(self) -> pa.Array:
+        """The levels; they are kept for the next term."""
+        if self._levels is None:
+            self._levels = super().levels()
+        return self._levels
+
+    def messages(self, rows: Sequence[int]) -> list[Message]:
+        """The whole messages at some indices."""
+        return self._messages(rows)
+
+
+class MessageBatch(JsonBatch):
+    """A list of messages as a batch."""
+
+    def __init__(self, messages: Sequence[Message]) -> None:
+        super().__init__(
+            len(messages),
+            lambda name: pa.array([getattr(message, name) for message in messages], pa.string()),
+            lambda rows: [messages[row] for row in rows],
+        )

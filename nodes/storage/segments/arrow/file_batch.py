@@ -1,0 +1,131 @@
+"""Rows of a segment file as a batch for a scan."""
+
+from collections.abc import Callable, Sequence
+from functools import cached_property
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common import ids
+from common.protocol.content import Message
+from common.topics import shown_name
+from nodes.storage.segments.arrow.batch import Batch
+from nodes.storage.segments.arrow.fields import FieldArrays
+from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.segments.index.parts import PartIndex
+from nodes.storage.segments.parquet import columns
+from nodes.storage.segments.parquet.columns import FIELD
+from nodes.storage.values import Stored
+
+
+class FileBatch(Batch):
+    """The visible ones among consecutive rows of a segment; with an `index`, of one of its parts."""
+
+    def __init__(
+        self, reader: FileReader, rows: range, message: Callable[[Stored], Message], index: PartIndex | None = None
+    ) -> None:
+        self._reader, self._rows, self._message = reader, rows, message
+        self._mask = None if reader.shows_all(rows) else reader.mask().slice(rows.start, len(rows))
+        self._arrays: dict[str, pa.Array] = {}
+        self.columns = index.entry.fields if index else reader.footer.fields
+        self.index, self.is_whole_part = index, bool(index and index.rows == rows and self._mask is None)
+
+    def __len__(self) -> int:
+        return len(self._rows) if self._mask is None else int(self._mask.true_count)
+
+    def ids(self) -> pa.Array:
+        """The ids, as strings."""
+        return self._column("id")
+
+    def times(self) -> pa.Array:
+        """The stored times, so that no id is read."""
+        return self._column("time").view(pa.int64())
+
+    def texts(self) -> pa.Array:
+        """The texts."""
+        return self._column("msg")
+
+    def topics(self) -> pa.Array:
+        """That of the segment, so that no column is read."""
+        indices = pa.repeat(pa.scalar(0, pa.int32()), len(self))
+        return pa.DictionaryArray.from_arrays(indices, [shown_name(self._reader.segment.topic)])
+
+    def time_bounds(self) -> tuple[int, int]:
+        """Those of the part, so that no column is read."""
+        if not self.index:
+            return super().time_bounds()
+        return ids.time_ms(self.index.entry.first_id), ids.time_ms(self.index.entry.last_id)
+
+    def shapes(self) -> pa.Array | None:
+        """The shapes of the texts, from the index."""
+        if not self.index or (shapes := self.index.text_shapes()) is None:
+            return None
+        return self._visible(shapes, self.index.rows.start)
+
+    def texts_where(self, mask: pa.Array) -> pa.Array:
+        """Reads only the row groups that have such texts."""
+        if "msg" in self._arrays:
+            return super().texts_where(mask)
+        if self._mask is not None:
+            mask = pc.replace_with_mask(self._mask, self._mask, mask)
+        texts, rows = [], self._rows
+        for group in self._reader.groups_of(rows):
+            base, end = self._reader.footer.starts[group : group + 2]
+            start, stop = max(base, rows.start), min(end, rows.stop)
+            if (within := mask[start - rows.start : stop - rows.start]).true_count:
+                texts.append(self._reader.texts(group)[start - base : stop - base].filter(within))
+        return pa.concat_arrays(texts)
+
+    def levels(self) -> pa.Array:
+        """The levels that were computed when the file was written."""
+        return self._column("level")
+
+    def field(self, name: str) -> pa.Array | None:
+        """The values of a field, from its column or from the overflow."""
+        return self._column(FIELD + name) if name in self.columns else super().field(name)
+
+    def is_text(self, name: str) -> pa.Array:
+        """The types of a field, from the column `layout`."""
+        layout, code = self._column("layout"), 2 * self._reader.footer.fields.index(name) + 1
+        return pc.match_substring(layout.dictionary, bytes([code])).take(layout.indices)
+
+    def overflow(self) -> FieldArrays:
+        """The fields that have no column in this file."""
+        return self._overflow
+
+    def messages(self, rows: Sequence[int]) -> list[Message]:
+        """Decode whole messages. The columns are freed, because a page may hold the batches of many files."""
+        self._arrays.clear()
+        return list(map(self._message, self._reader.stored(self._in_file(rows)))) if rows else []
+
+    @cached_property
+    def _overflow(self) -> FieldArrays:
+        has_overflow = self.index.entry.overflow_names != [] if self.index else self._reader.footer.has_overflow
+        if not has_overflow:
+            return _NO_FIELDS
+        return _field_arrays(self._column("overflow"))
+
+    def _in_file(self, rows: Sequence[int]) -> list[int]:
+        if self._mask is not None:
+            rows = pc.indices_nonzero(self._mask).take(pa.array(rows, pa.int64())).to_pylist()
+        return [self._rows[row] for row in rows]
+
+    def _column(self, name: str) -> pa.Array:
+        if name not in self._arrays:
+            groups = self._reader.groups_of(self._rows)
+            array = self._reader.column(name, groups)
+            self._arrays[name] = self._visible(array, self._reader.footer.starts[groups[0]])
+        return self._arrays[name]
+
+    def _visible(self, array: pa.Array, first_row: int) -> pa.Array:
+        """The elements of this batch in an array that begins at some row."""
+        array = array.slice(self._rows.start - first_row, len(self._rows))
+        return array if self._mask is None else array.filter(self._mask)
+
+
+def _field_arrays(lists: pa.Array) -> FieldArrays:
+    names, values, is_text = lists.flatten().flatten()
+    return FieldArrays(lists.value_parent_indices(), names.dictionary_encode(), values.dictionary_encode(), is_text)
+
+
+_NO_FIELDS = _field_arrays(pa.array([], columns.OVERFLOW_TYPE))

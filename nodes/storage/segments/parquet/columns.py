@@ -1,0 +1,185 @@
+"""The columns and the footer of a segment file; docs/storage.md describes them."""
+
+import array
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.protocol.replication import Record
+from nodes.storage.segments.arrow import fields as field_arrays
+from nodes.storage.segments.arrow.fields import FieldArrays
+from nodes.storage.values import RECORD_COLUMNS, Stored, checksums_of
+
+FIELD = "field."  # begins the name of a field's column
+FIELD_COLUMNS = 100  # limit on those columns; below OVERFLOW
+OVERFLOW = 127  # the column number of a field that is in the column `overflow`
+OVERFLOW_TYPE = pa.list_(pa.struct({"name": pa.string(), "value": pa.string(), "is_text": pa.bool_()}))
+FOOTER_KEY = b"threefold"
+
+# Records in memory, before they are encoded and after they are decoded: the attributes of Record, then those of Stored.
+RECORDS = pa.schema(
+    {name: pa.int64() if column.is_integer else pa.string() for name, column in RECORD_COLUMNS.items()}
+    | {"origin": pa.int64(), "arrival": pa.int64()}
+)
+UNCHANGED = [name for name in RECORDS.names if name != "fields"]  # stored as they are
+
+
+class FilePart(msgspec.Struct, array_like=True):
+    """Consecutive row groups with the records of at most one normal segment. A large file has several parts.
+
+    Attributes:
+        groups: the number of its row groups.
+        arrivals: its lowest and its highest arrival number.
+        sequences: the lowest and the highest sequence number of each origin.
+    """
+
+    groups: int
+    arrivals: tuple[int, int]
+    sequences: dict[int, tuple[int, int]]
+
+
+class Footer(msgspec.Struct, omit_defaults=True):
+    """What a file says about itself, as JSON in its Parquet metadata.
+
+    Attributes:
+        fields: the names of the fields that have a column, by column number.
+        dictionaries: the columns with few distinct values.
+        has_overflow: whether any field has no column.
+        starts: the first row of each row group, and finally the number of rows.
+        first_ids, last_ids, row_bytes: the bounds and the average uncompressed row size of each row group.
+        parts, offsets: only in a large file. The second is the result of `footers.row_group_offsets`.
+        checksums, has_index: the result of `chunks.checksums_of`, and whether an index precedes the footer. Files of
+            0.3.0 and earlier have neither entry.
+    """
+
+    fields: list[str]
+    dictionaries: list[str]
+    has_overflow: bool
+    starts: list[int]
+    first_ids: list[str]
+    last_ids: list[str]
+    row_bytes: list[int]
+    version: int
+    parts: list[FilePart] = []
+    offsets: list[int] = []
+    checksums: bytes = b""
+    has_index: bool = False
+
+
+def records_of(lists: Mapping[str, Sequence[Any]]) -> pa.RecordBatch:
+    """RECORDS from one list for each column, by name."""
+    return pa.record_batch([_array_of(lists[column.name], column.type) for column in RECORDS], schema=RECORDS)
+
+
+def _array_of(values: Sequence[Any], kind: pa.DataType) -> pa.Array:
+    """A column as an array; quickly if it is a range, or has one value throughout."""
+    if isinstance(values, range):
+        return pa.arange(values.start, values.stop)
+    if values and values[0] == values[-1] and values.count(values[0]) == len(values):
+        return pa.repeat(pa.scalar(values[0], kind), len(values))
+    return pa.array(values, kind)
+
+
+def stored_of(records: pa.RecordBatch) -> list[Stored]:
+    """RECORDS as Python objects."""
+    attributes = map(Record._make, tuples(records.select(list(RECORD_COLUMNS))))
+    return list(map(Stored, attributes, records["origin"].to_pylist(), records["arrival"].to_pylist()))
+
+
+def keyed_records(records: pa.RecordBatch) -> Iterator[Record]:
+    """Those of some RECORDS that have an idempotency key."""
+    return map(Record._make, tuples(records.select(list(RECORD_COLUMNS)).filter(records["key"].is_valid())))
+
+
+def checksums(records: pa.RecordBatch) -> Iterator[tuple[str, int]]:
+    """The id and the checksum of each of some RECORDS."""
+    message_ids, texts, fields = (records[name].to_pylist() for name in ("id", "msg", "fields"))
+    return zip(message_ids, checksums_of(message_ids, texts, fields), strict=True)
+
+
+def tuples(batch: pa.RecordBatch) -> Iterator[Any]:
+    """The rows of some columns."""
+    return zip(*(column.to_pylist() for column in batch.columns), strict=True)
+
+
+def footer_bytes(file: pa.NativeFile) -> bytes:
+    """The end of a Parquet file: its metadata, their length in 4 bytes, and 4 magic bytes."""
+    size = file.size()
+    length = min(size, int.from_bytes(file.read_at(4, size - 8), "little") + 8)
+    return bytes(file.read_at(length, size - length))
+
+
+def hashes(texts: pa.Array) -> pa.Array:
+    """The CRC-32 of those ids or keys that are not null, for the columns that index them."""
+    crcs = array.array("I", map(zlib.crc32, texts.drop_null().view(pa.binary()).to_pylist()))
+    return pa.Array.from_buffers(pa.uint32(), len(crcs), [None, pa.py_buffer(crcs)])
+
+
+def id_hashes(message_ids: pa.Array) -> pa.Array:
+    """Hashes of some ids, for memory alone: of the digits that differ most, the last ones of the time and of the id."""
+    padded, total = pc.ascii_rpad(message_ids, 36).view(pa.binary()), pa.scalar(0, pa.uint64())
+    for start, multiplier in ((10, 0x9E3779B97F4A7C15), (28, 0xC2B2AE3D27D4EB4F)):
+        digits = pa.Array.from_buffers(
+            pa.uint64(), len(padded), pc.binary_slice(padded, start, start + 8).buffers()[::2]
+        )
+        total = pc.add(total, pc.multiply(digits, pa.scalar(multiplier, pa.uint64())))
+    return pc.shift_right(total, pa.scalar(32, pa.uint64())).cast(pa.uint32())
+
+
+def encode_fields(
+    texts: pa.Array, parsed: FieldArrays, inexact: list[int], names: Sequence[str]
+) -> dict[str, pa.Array]:
+    """The columns for fields, given as JSON texts and as the result of `fields.split`.
+
+    `layout` keeps their order and types: one byte per field, twice its column number plus 1 for a string.
+    """
+    count = len(texts)
+    numbers = pc.index_in(parsed.names.dictionary, pa.array(names, pa.string())).take(parsed.names.indices)
+    cells = pc.add(pc.multiply(numbers, count), parsed.rows)
+    grid = pc.scatter(parsed.values.indices, cells, max_index=len(names) * count)
+    columns = {
+        FIELD + name: parsed.values.dictionary.take(grid.slice(number * count, count))
+        for number, name in enumerate(names)
+    }
+    codes = pc.add(pc.multiply(numbers.fill_null(OVERFLOW), 2), parsed.is_text.cast(pa.int8())).cast(pa.uint8())
+    buffers = [None, field_arrays.offsets(parsed.rows, count).buffers()[1], codes.buffers()[1]]
+    columns["layout"] = pa.Array.from_buffers(pa.binary(), count, buffers)
+    has_repeated_names = pc.count(grid) != pc.count(cells)
+    is_inexact = pc.is_in(pa.arange(0, count), pa.array(inexact, pa.int64()))
+    columns["verbatim"] = texts if has_repeated_names else pc.if_else(is_inexact, texts, None)
+    rest = parsed.filter(numbers.is_null())
+    arrays = [rest.names.dictionary_decode(), rest.values.dictionary_decode(), rest.is_text]
+    entries = pa.StructArray.from_arrays(arrays, type=OVERFLOW_TYPE.value_type)
+    columns["overflow"] = pa.ListArray.from_arrays(field_arrays.offsets(rest.rows, count), entries)
+    return columns
+
+
+def decode(rows: pa.RecordBatch, names: Sequence[str]) -> pa.RecordBatch:
+    """Rows of a file as RECORDS; `names` are the fields that have a column."""
+    count, layout = len(rows), rows["layout"].cast(pa.binary())
+    _, offsets, data = layout.buffers()
+    all_codes = pa.Array.from_buffers(pa.uint8(), data.size, [None, data])
+    lists = pa.Array.from_buffers(pa.list_(pa.uint8()), count, [None, offsets], 0, layout.offset, [all_codes])
+    codes, parents = lists.flatten(), lists.value_parent_indices()
+    numbers = pc.shift_right(codes, 1)
+    is_rest = pc.equal(numbers, OVERFLOW)
+    rest, rest_number = rows["overflow"].flatten(), pc.cumulative_sum(is_rest.cast(pa.int64()), start=-1)
+
+    def gather(own: list[pa.Array], indices: pa.Array, part: str) -> pa.Array:
+        """The name or value of each field: from `own` if the field has a column, else from the overflow."""
+        indices = pc.if_else(is_rest, rest_number, pc.add(indices, len(rest)))
+        return pa.DictionaryArray.from_arrays(indices, pa.concat_arrays([rest.field(part), *own]))
+
+    grid = [rows[FIELD + name].cast(pa.string()) for name in names]
+    parsed = FieldArrays(
+        parents,
+        gather([pa.array(names, pa.string())], numbers, "name"),
+        gather(grid, pc.add(pc.multiply(numbers, count), parents), "value"),
+        pc.bit_wise_and(codes, 1).cast(pa.bool_()),
+    )
+    fields = pc.coalesce(rows["verbatim"], field_arrays.join(parsed, count))
+    return pa.record_batch([fields if name == "fields" else rows[name] for name in RECORDS.names], schema=RECORDS)

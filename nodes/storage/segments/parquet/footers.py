@@ -1,0 +1,89 @@
+"""Cuts the Parquet footer of a large file, so that a read parses only the metadata of the row groups that it needs.
+
+A footer is a struct in Thrift's compact protocol. Its field 4 lists the row groups, and is nearly all of it. With a
+slice of that list, it is a valid footer for those row groups, because their offsets count from the start of the file.
+"""
+
+from collections.abc import Sequence
+
+from nodes.storage.segments.parquet.columns import FOOTER_KEY
+
+_ROW_GROUPS = 4  # the number of that field
+_TRUE, _FALSE, _BYTE, _I16, _I32, _I64, _DOUBLE, _BINARY, _LIST, _SET, _MAP, _STRUCT = range(1, 13)  # Thrift's types
+_LONG_LIST = 15  # in the header of a list whose length follows
+_ENTRY = bytes([len(FOOTER_KEY), *FOOTER_KEY, 0x10 | _BINARY])  # our key, and the header of its value
+
+
+def row_group_offsets(footer: bytes) -> list[int]:
+    """Where the list of row groups begins, where each of them begins, and where the last one ends."""
+    position = number = 0
+    while True:
+        header, position = footer[position], position + 1
+        if (number := number + (header >> 4)) == _ROW_GROUPS:
+            break
+        position = _skip(footer, position, header & 15)
+    count, first = _list_header(footer, position)
+    offsets = [position, first]
+    for _ in range(count):
+        offsets.append(_skip(footer, offsets[-1], _STRUCT))
+    return offsets
+
+
+def only(footer: bytes, offsets: Sequence[int], groups: range) -> bytes:
+    """A footer that lists only some row groups, numbered from 0; `offsets` are those of `row_group_offsets`."""
+    header = bytes([_LONG_LIST << 4 | _STRUCT]) + _encode_number(len(groups))
+    listed = footer[offsets[groups.start + 1] : offsets[groups.stop + 1]]
+    return _closed(footer[: offsets[0]] + header + listed + footer[offsets[-1] : -8])
+
+
+def description(footer: bytes) -> bytes:
+    """The value of the entry FOOTER_KEY. It is JSON, which cannot contain the control characters around its key."""
+    length, start = _decode_number(footer, footer.rindex(_ENTRY) + len(_ENTRY))
+    return footer[start : start + length]
+
+
+def with_description(footer: bytes, value: bytes) -> bytes:
+    """A footer with another `description`. The row groups precede it, and so keep their offsets."""
+    start = footer.rindex(_ENTRY) + len(_ENTRY)
+    rest = footer[_skip(footer, start, _BINARY) : -8]
+    return _closed(footer[:start] + _encode_number(len(value)) + value + rest)
+
+
+def _closed(struct: bytes) -> bytes:
+    return struct + len(struct).to_bytes(4, "little") + b"PAR1"
+
+
+def _skip(data: bytes, position: int, kind: int) -> int:
+    """The position after a value. Parquet has no maps, and no lists of booleans in its footer."""
+    if kind == _STRUCT:
+        while header := data[position]:
+            position = position + 1 if header >> 4 else _decode_number(data, position + 1)[1]
+            position = _skip(data, position, header & 15)
+        return position + 1
+    if kind in (_LIST, _SET):
+        element = data[position] & 15
+        count, position = _list_header(data, position)
+        for _ in range(count):
+            position = _skip(data, position, element)
+        return position
+    if kind in (_I16, _I32, _I64, _BINARY):
+        number, position = _decode_number(data, position)
+        return position + number if kind == _BINARY else position
+    return position + {_TRUE: 0, _FALSE: 0, _BYTE: 1, _DOUBLE: 8}[kind]
+
+
+def _list_header(data: bytes, position: int) -> tuple[int, int]:
+    count = data[position] >> 4
+    return _decode_number(data, position + 1) if count == _LONG_LIST else (count, position + 1)
+
+
+def _decode_number(data: bytes, position: int) -> tuple[int, int]:
+    """A number with 7 bits in each byte, and the position after it."""
+    number = shift = 0
+    while data[position] & 0x80:
+        number, shift, position = number | (data[position] & 0x7F) << shift, shift + 7, position + 1
+    return number | data[position] << shift, position + 1
+
+
+def _encode_number(number: int) -> bytes:
+    return bytes([number & 0x7F | 0x80]) + _encode_number(number >> 7) if number >> 7 else bytes([number])

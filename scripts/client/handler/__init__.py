@@ -1,0 +1,218 @@
+"""A handler for Python's `logging`."""
+
+import atexit
+import codecs
+import contextlib
+import logging
+import multiprocessing
+import multiprocessing.util
+import os
+import sys
+import weakref
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from ..client import Client
+from ..records import LONGEST, line_of, text_of
+from . import configuration
+from .exits import ExitHooks
+from .sender import BATCH, GATHER_S, STALLED_S, WAITING, WAITING_BYTES, Sender, is_sending, report
+
+__all__ = ["BATCH", "CLOSE_S", "GATHER_S", "LONGEST", "WAITING", "WAITING_BYTES", "Handler"]
+
+CLOSE_S = 10.0  # the end of a program waits this long for queued records: longer than the restart of a facade
+FAILING_EXIT_S = 1.0  # os._exit waits this long once requests fail, because a forking worker waits in every job
+SECRETS = frozenset({"api_key", "auth", "credentials", "headers", "password"})  # arguments of other handlers
+
+
+class Handler(logging.Handler):
+    """Stores log records as messages, with the fields `level`, `logger` and those in `extra`.
+
+        logging.getLogger().addHandler(threefold.Handler("http://localhost:5000"))
+
+    A thread sends the records in batches, with idempotency keys. Failures are reported on stderr. Like a FileHandler,
+    the handler keeps working after `close`, which every `dictConfig` calls.
+
+    Args:
+        client: a Client, or the URLs for a new one. Records go into its topic: `Handler(Client(topic="audit"))`.
+        token, url, urls, ca_file: arguments of a new Client; by default it uses FACADE_URL and FACADE_TOKEN.
+            Beside a Client, `url` and `urls` are fields.
+        level: records below this level are ignored. A text that names no level is a field.
+        wait_s: seconds for which a log call waits for room in the queue, and in a daemon process until its record is
+            stored. By default it waits only while the facade responds.
+        retry_s: seconds for which `flush`, `close` and the end of the program wait for a failing facade. By default
+            CLOSE_S, and FAILING_EXIT_S at `os._exit`.
+        exit_hooks: also send queued records before `os._exit`, `os.exec*` and `signal.raise_signal`.
+        fields: fields of every message.
+        more: further fields, each as an argument: `Handler(url, service="shop")`.
+
+    Raises:
+        ValueError: an argument is invalid, or contradicts another one.
+    """
+
+    def __init__(
+        self,
+        client: Client | str | Sequence[str] | Mapping[str, Any] | None = None,
+        token: str | None = None,
+        *,
+        url: str | Sequence[str] = "",
+        urls: str | Sequence[str] = "",
+        ca_file: str | os.PathLike[str] | None = None,
+        level: int | str = logging.NOTSET,
+        wait_s: float | None = None,
+        retry_s: float | None = None,
+        exit_hooks: bool = True,
+        fields: Mapping[str, object] | None = None,
+        **more: object,
+    ) -> None:
+        for name in sorted(SECRETS & more.keys()):
+            del more[name]
+            report(
+                f'{name} is ignored, because it may be a secret: authenticate with token="..." or with '
+                f'url="http://user:password@localhost:5000", or store it with fields={{"{name}": ...}}'
+            )
+        if isinstance(level, str) and level not in (levels := logging.getLevelNamesMapping()):
+            if level.upper() not in levels:
+                more["level"] = level
+            level = levels.get(level.upper(), logging.NOTSET)
+        if isinstance(client, Mapping):  # dictConfig does not call a nested factory
+            client = Client(**{name: client[name] for name in client if name != "()"})
+        if hasattr(client, "store"):
+            more |= {name: value for name, value in (("url", url), ("urls", urls)) if value}
+            url = urls = ""
+        if sum(map(bool, (client, url, urls))) > 1 or (isinstance(client, Client) and (token or ca_file)):
+            raise ValueError(
+                'give either a client or its arguments, such as Handler(url="http://localhost:5000"); '
+                "a field with the name of an argument goes in fields={...}"
+            )
+        if client is None or isinstance(client, Sequence):
+            client = Client(client or url or urls, token, ca_file=ca_file)
+        elif not hasattr(client, "store"):
+            raise ValueError(
+                'expected a client or a URL first, such as Handler("http://localhost:5000", level="ERROR")'
+            )
+        self._client = client
+        self._wait_s = None if wait_s is None else float(wait_s)
+        self._retry_s = CLOSE_S if retry_s is None else float(retry_s)
+        self._failing_exit_s = FAILING_EXIT_S if retry_s is None else self._retry_s
+        self._exit_hooks = exit_hooks
+        # 0.1.0 took `fields` for a field.
+        self._fields = {**({"fields": fields} if isinstance(fields, str | int | float) else fields or {}), **more}
+        self._senders: dict[int, Sender] = {}  # by process id: a fork copies the queue of its parent, but no thread
+        self._flushed_in_vain = False
+        super().__init__(level)
+        for module in ("connection", "connectionpool", "response", "util.retry"):
+            logging.getLogger(f"urllib3.{module}").addFilter(_is_foreign)
+        self._sender()
+
+    @property
+    def lost(self) -> int:
+        """The number of records of this process that were not stored."""
+        return self._sender().lost
+
+    def handle(self, record: logging.LogRecord) -> bool:
+        """Filter and queue a record, without the handler's lock: a call that waits must not block other threads."""
+        if is_sending() and (record.levelno < logging.WARNING or record.name.startswith(("urllib3", "py.warnings"))):
+            return False  # a record about a request would cause the next request
+        if passed := self.filter(record):
+            self.emit(passed if isinstance(passed, logging.LogRecord) else record)
+        return bool(passed)
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Queue a record."""
+        try:
+            sender, line = self._sender(), self._line(record)
+            self._flushed_in_vain = False
+            if _process.is_exiting or sys.is_finalizing():
+                sender.send_now(line, self._retry_s)
+                return
+            configuration.register(self)
+            if not _may_wait():
+                sender.put(line, 0.0)
+            else:
+                sender.put(line, self._wait_s)
+                if multiprocessing.current_process().daemon:  # such as the worker of a pool, which is killed unwarned
+                    sender.flush(sender.patience_s(STALLED_S if self._wait_s is None else self._wait_s))
+        except Exception:
+            self.handleError(record)
+
+    def flush(self, timeout_s: float | None = None) -> None:
+        """Wait until the records logged so far are sent: at most `timeout_s`, or `retry_s` without progress."""
+        if not _may_wait():
+            return
+        if timeout_s is None:
+            self._flushed_in_vain = not self._sender().drain(self._retry_s)
+        else:
+            self._sender().flush(timeout_s)
+
+    def close(self) -> None:
+        """Flush, and report lost records. When a new logging configuration calls this, sending simply continues."""
+        if _may_wait():
+            self._sender().finish(0.0 if self._flushed_in_vain else self._retry_s)  # logging.shutdown calls both
+        elif configuration.is_configuring():
+            configuration.watch(self, Handler)
+        super().close()
+
+    def _sender(self) -> Sender:
+        if (sender := self._senders.get(pid := os.getpid())) is None:
+            sender = self._senders.setdefault(pid, Sender(self._client, self._fields))
+            _process.add(sender, self._retry_s, self._failing_exit_s, exit_hooks=self._exit_hooks)
+        return sender
+
+    def _line(self, record: logging.LogRecord) -> bytes:
+        try:
+            return line_of(record, text_of(self.format(record)), self._fields)
+        except Exception as error:  # such as arguments that do not fit the format
+            text = text_of(record.msg) + (f" {text_of(record.args)}" if record.args else "")
+            if record.exc_info:
+                with contextlib.suppress(Exception):
+                    text += "\n" + logging.Formatter().formatException(record.exc_info)
+            return line_of(record, text, self._fields | {"threefold.format_error": error})
+
+
+class _Process:
+    """Empties the queues of this process before it ends, including those of handlers that were discarded."""
+
+    def __init__(self) -> None:
+        self.is_exiting = False
+        self._senders = weakref.WeakKeyDictionary[Sender, tuple[int, float, float]]()  # process id, and time limits
+        self._hooks = ExitHooks(self._finish)
+        codecs.lookup("idna")  # sockets import it on first use, which fails while the interpreter exits
+        atexit.register(self._exit)
+
+    def add(self, sender: Sender, retry_s: float, failing_exit_s: float, *, exit_hooks: bool) -> None:
+        self._senders[sender] = os.getpid(), retry_s, failing_exit_s
+        if exit_hooks:
+            self._hooks.install()
+        else:
+            self._add_finalizer()
+
+    def _add_finalizer(self) -> None:
+        """Children of multiprocessing end with os._exit, and drop the finalizers that were added before their start."""
+        if multiprocessing.parent_process():
+            multiprocessing.util.Finalize(None, self._finish, exitpriority=0)
+        else:
+            multiprocessing.util.register_after_fork(self, _Process._add_finalizer)
+
+    def _finish(self, function: str = "") -> None:
+        with configuration.unlocked():
+            for sender, (pid, retry_s, failing_exit_s) in list(self._senders.items()):
+                if pid == os.getpid():
+                    sender.finish(retry_s, failing_exit_s if function == "_exit" else retry_s)
+
+    def _exit(self) -> None:
+        self.is_exiting = True  # other exit functions may still log
+        self._finish()
+
+
+def _may_wait() -> bool:
+    """False if the sending thread cannot proceed until the caller does."""
+    return not (configuration.is_configuring() or is_sending() or sys.is_finalizing())
+
+
+def _is_foreign(_record: logging.LogRecord) -> bool:
+    """Hide urllib3's records about our requests from all handlers: a QueueHandler would pass them back to ours."""
+    return not is_sending()
+
+
+_process = _Process()

@@ -1,0 +1,252 @@
+"""The queue behind a logging handler, and the thread that sends it in batches."""
+
+import collections
+import contextlib
+import logging
+import math
+import random
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from http import HTTPStatus
+
+from ..client import Client
+from ..connection import FIRST_PAUSE_S
+from ..errors import Error, RefusedError, UnavailableError
+from ..records import line_of
+
+WAITING = 10_000  # limit on the queued records
+WAITING_BYTES = 33_554_432  # the same in bytes
+BATCH, BATCH_BYTES = 500, 524_288  # a request ends at either limit
+GATHER_S = 0.05  # for which the first record of a batch waits for others
+IDLE_S = 5.0  # without a record; then the thread ends, so that a discarded handler leaves nothing behind
+STALLED_S = 3.0  # after which log calls stop waiting for a request; far longer than a failover
+LONGEST_PAUSE_S = 2.0  # between retries: several fit into the time that an exit waits
+LONGEST_RETRY_AFTER_S = 300.0  # limit on the pause that a server may ask for
+REPORT_S = 60.0  # between two lines on stderr about the same kind of failure
+
+_local = threading.local()
+
+
+def is_sending() -> bool:
+    """True while the calling thread makes a request for any handler."""
+    return getattr(_local, "is_sending", False)
+
+
+def report(text: str) -> None:
+    """Write one line to stderr, which may be closed or missing."""
+    with contextlib.suppress(Exception):
+        sys.stderr.write(f"threefold: {' '.join(text.split())}\n")
+        sys.stderr.flush()
+
+
+class Sender:
+    """Sends lines in order, and retries each batch until it is stored or refused. It belongs to one process.
+
+    A line stays in the queue until its outcome is known. The lock is reentrant, because signal handlers and finalizers
+    may log in the middle of a log call.
+
+    Args:
+        client: makes the requests.
+        fields: of the message that says how many records were lost.
+
+    Attributes:
+        lost: the number of records that were not stored.
+    """
+
+    def __init__(self, client: Client, fields: Mapping[str, object]) -> None:
+        self._client = client
+        self._fields = fields
+        self._changed = threading.Condition(threading.RLock())
+        self._queue: collections.deque[bytes] = collections.deque()
+        self._bytes = 0
+        self._finished = 0  # lines that have left the queue
+        self._waiters = 0
+        self._has_thread = False
+        self._began_s: float | None = None  # of the first attempt at the current batch
+        self._is_failing = self._has_given_up = False
+        self._reported_s: dict[object, float] = {}  # by kind of failure
+        self.lost = self._lost_in_log = self._lost_on_stderr = 0
+
+    def put(self, line: bytes, wait_s: float | None) -> None:
+        """Queue a line. If the queue is full, wait `wait_s` for room, or with None as long as requests succeed."""
+        with self._changed:
+            if not self._has_room() and wait_s is None:
+                self._wait(lambda: self._has_room() or self._is_failing, self.patience_s(STALLED_S))
+            elif not self._has_room() and wait_s:
+                self._wait(self._has_room, wait_s)
+            if is_full := not self._has_room():
+                self.lost += 1
+            elif self._start_thread():
+                self._queue.append(line)
+                self._bytes += len(line)
+                if len(self._queue) in (1, BATCH):
+                    self._changed.notify_all()
+                return
+        if is_full:
+            self._report("full", "the queue is full, so log records are dropped")
+        else:
+            self.send_now(line, STALLED_S)
+
+    def send_now(self, line: bytes, retry_s: float) -> None:
+        """Send a line in the calling thread, without the lock: the interpreter stops other threads when it exits."""
+        try:
+            if self._has_given_up or is_sending():
+                self.lost += 1
+                self._report("exit", "log records are dropped while the program exits")
+            else:
+                self.lost += self._store([line], retry_s).count(False)
+        except UnavailableError as error:
+            self.lost += 1
+            self._has_given_up = True
+            report(f"a log record was not stored: {error}")
+
+    def patience_s(self, limit_s: float) -> float:
+        """What is left of `limit_s` for the current batch, so that an outage delays a program only once."""
+        began_s = self._began_s
+        return limit_s if began_s is None else began_s + limit_s - time.monotonic()
+
+    def flush(self, timeout_s: float) -> bool:
+        """Wait for the lines that are queued now; False if some are left after `timeout_s`."""
+        with self._changed:
+            goal = self._finished + len(self._queue)
+            return self._wait(lambda: self._finished >= goal, timeout_s)
+
+    def drain(self, timeout_s: float, failing_s: float = math.inf) -> bool:
+        """As `flush`, but the limits are for each batch: a slow facade that works gets the whole queue.
+
+        A batch has `timeout_s` in all, and at most `failing_s` once a request has failed.
+        """
+        with self._changed:
+            goal = self._finished + len(self._queue)
+            while (before := self._finished) < goal:
+                end_s = time.monotonic() + timeout_s
+                self._wait(lambda: self._finished > before or self._is_failing, timeout_s)
+                if not self._wait(lambda: self._finished > before, min(end_s - time.monotonic(), failing_s)):
+                    return False
+        return True
+
+    def finish(self, timeout_s: float, failing_s: float = math.inf) -> None:
+        """Drain the queue, drop what is left, and report all losses."""
+        with self._changed:
+            if not self.drain(timeout_s, failing_s):
+                self._has_given_up = True
+                self.lost += len(self._queue)
+                self._remove(len(self._queue))
+            lost, self._lost_on_stderr = self.lost - self._lost_on_stderr, self.lost
+        if lost:
+            report(f"{lost} log records were not stored")
+
+    def _has_room(self) -> bool:
+        return len(self._queue) < WAITING and self._bytes < WAITING_BYTES
+
+    def _wait(self, is_done: Callable[[], bool], timeout_s: float) -> bool:
+        if timeout_s <= 0:
+            return is_done()
+        self._waiters += 1
+        try:
+            self._changed.notify_all()
+            return self._changed.wait_for(is_done, min(timeout_s, threading.TIMEOUT_MAX))
+        finally:
+            self._waiters -= 1
+
+    def _remove(self, count: int) -> None:
+        for _ in range(count):
+            size = len(self._queue.popleft())
+            self._bytes -= size
+        self._finished += count
+        self._changed.notify_all()
+
+    def _start_thread(self) -> bool:
+        if not self._has_thread:
+            self._has_thread = True
+            try:
+                threading.Thread(target=self._run, name="threefold", daemon=True).start()
+            except RuntimeError:  # Python 3.12 starts no thread once the main thread has ended
+                self._has_thread = False
+        return self._has_thread
+
+    def _run(self) -> None:
+        while True:
+            with self._changed:
+                if not self._changed.wait_for(lambda: self._queue, IDLE_S):
+                    self._has_thread = False
+                    return
+                self._changed.wait_for(lambda: self._waiters or len(self._queue) >= BATCH, GATHER_S)
+                batch, size = list[bytes](), 0
+                while len(batch) < min(len(self._queue), BATCH) and size < BATCH_BYTES:
+                    batch.append(self._queue[len(batch)])
+                    size += len(batch[-1])
+                first, self._began_s = self._finished, time.monotonic()
+            with self._watchdog():
+                stored = self._deliver(batch, first)
+            with self._changed:
+                self._began_s, self._is_failing = None, False
+                if self._finished == first:  # else `finish` has dropped the batch meanwhile
+                    self.lost += len(batch) - stored
+                    self._remove(len(batch))
+
+    def _deliver(self, batch: list[bytes], first: int) -> int:
+        """Retry a batch while it is at the head of the queue; returns the number of its lines that are stored."""
+        lost, notice, pause_s = self.lost, [], FIRST_PAUSE_S
+        if lost > self._lost_in_log:
+            record = logging.LogRecord("threefold", logging.WARNING, "", 0, "", (), None)
+            notice = [
+                line_of(record, f"{lost - self._lost_in_log} log records before this one were lost", self._fields)
+            ]
+        while self._finished == first:
+            try:
+                stored = self._store(batch + notice, 0.0)
+            except UnavailableError as error:
+                self._report("unavailable", f"cannot store log records, retrying: {error}")
+                asked_s = min(error.retry_after_s, LONGEST_RETRY_AFTER_S)
+                with self._changed:
+                    self._is_failing = True
+                    self._changed.notify_all()
+                    jittered_s = pause_s * random.uniform(0.5, 1.0)
+                    self._changed.wait_for(lambda: self._finished != first, max(jittered_s, asked_s))
+                pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+            else:
+                self._has_given_up = False
+                if all(stored[len(batch) :]):
+                    self._lost_in_log = lost
+                return sum(stored[: len(batch)])
+        return 0
+
+    def _store(self, lines: list[bytes], retry_s: float) -> list[bool]:
+        """Send lines, and return whether each is stored; raises UnavailableError."""
+        _local.is_sending = True
+        try:
+            results = self._client.store(lines, are_records=True, retry_s=retry_s)
+            reasons = [result.get("message") for _, result in zip(lines, results, strict=True)]
+        except UnavailableError:
+            raise
+        except Exception as error:  # the thread must survive any response
+            status = error.status if isinstance(error, RefusedError) else 0
+            if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and (half := len(lines) // 2):
+                return self._store(lines[:half], retry_s) + self._store(lines[half:], retry_s)
+            self._report(status, f"log records are not stored: {error if isinstance(error, Error) else repr(error)}")
+            return [False] * len(lines)
+        finally:
+            _local.is_sending = False
+        if reason := next(filter(None, reasons), None):
+            self._report("invalid", f"a log record is not stored: {reason}")
+        return [not reason for reason in reasons]
+
+    @contextlib.contextmanager
+    def _watchdog(self) -> Iterator[None]:
+        """Report a first request that hangs, as at an address behind a firewall, long before it times out."""
+        text = f"cannot store log records yet: no response within {STALLED_S:g} s for {self._client!r}"
+        timer = threading.Timer(STALLED_S, self._report, ("unavailable", text))
+        if not self._finished:
+            with contextlib.suppress(RuntimeError):
+                timer.start()
+        yield
+        timer.cancel()
+
+    def _report(self, kind: object, text: str) -> None:
+        now_s = time.monotonic()
+        if kind not in self._reported_s or now_s - self._reported_s[kind] > REPORT_S:
+            self._reported_s[kind] = now_s
+            report(text)

@@ -1,0 +1,93 @@
+"""`--position-file`: prints the messages that have arrived after the position in a file, and saves the next one."""
+
+import contextlib
+import itertools
+import os
+import re
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from common import files, times
+from common.errors import FatalError, InvalidMessageError
+from common.protocol.position import BEGINNING, NOW, PREFIX, Position
+from scripts.client import Client
+from scripts.client.search import PAGE_MESSAGES, Parameters
+from scripts.shared import output
+
+WAIT_S = 5  # of one request while following; with the facade's own 10 s it is within the timeout of the client
+
+
+def print_new(
+    client: Client,
+    file: Path,
+    search: Parameters,
+    form: output.Format,
+    *,
+    limit: int | None = None,
+    follow: bool = False,
+    report: Callable[[str, int], object] = lambda _hint, _unmatched: None,
+) -> bool:
+    """Print at most `limit` messages, or `follow` without an end. The file is replaced after each page was written.
+
+    `report` gets the hint of the first page, and at the end the number of messages that did not fit a stage.
+    Returns whether more messages may be waiting.
+
+    Raises:
+        FatalError: the file has no position, or cannot be read or written.
+    """
+    position = saved = _load(file)
+    left, unwritten = limit or sys.maxsize, list[dict[str, Any]]()
+    unmatched = 0
+    for number in itertools.count():
+        wait_s = WAIT_S if follow and position != NOW else 0  # a request that is sent again would have a later "now"
+        query = {**search, "limit": str(min(left, PAGE_MESSAGES)), "wait": str(wait_s)}
+        page = client.page_since(position, query)
+        report("" if number else page.get("hint", ""), 0)
+        unmatched += page.get("unmatched", 0)
+        position, left = page["next"], left - len(page["messages"])
+        unwritten += page["messages"]
+        is_last = not left or not (follow or page["more"])
+        if is_last or form != "json":  # a JSON array is written as a whole
+            output.messages(unwritten, form)
+            unwritten.clear()
+            if position != saved:
+                _save(file, saved := position)
+        if is_last:
+            break
+    report("", unmatched)
+    return bool(page["more"])
+
+
+def _load(file: Path) -> str:
+    """The position in a file; the beginning if there is no such file."""
+    if not os.path.exists(file):  # noqa: PTH110 (Path.exists raises for a long text)
+        if str(file) in (NOW, "-") or re.fullmatch(re.escape(PREFIX) + r"[\w-]{20,}", str(file)):
+            raise FatalError(
+                "--position-file takes the name of a file; to start now, first run `echo now > log.position`"
+            )
+        with contextlib.suppress(ValueError, OverflowError):
+            times.ns_of_typed(str(file), time.time_ns(), "local")
+            raise FatalError(f"--position-file (--since) takes a file; for a time, use `read --from {file}`")
+        return BEGINNING
+    if not file.is_file():  # such as /dev/null, which must not be replaced
+        raise FatalError(f"{file} is not a regular file: use a separate file, such as log.position")
+    try:
+        text = files.read_text(file).strip()
+        if text != NOW:
+            Position.parse(text)
+    except OSError as error:
+        raise FatalError(f"cannot read {file}: {error.strerror}") from error
+    except (ValueError, InvalidMessageError) as error:
+        raise FatalError(f"{file} does not contain a position: use a separate file, such as log.position") from error
+    return text
+
+
+def _save(file: Path, position: str) -> None:
+    """Replace the file, after the output is on its disk."""
+    sys.stdout.flush()
+    with contextlib.suppress(OSError):  # a pipe or a terminal has no disk
+        os.fsync(sys.stdout.fileno())
+    files.write_private(file.resolve(), f"{position}\n")

@@ -1,0 +1,97 @@
+"""What `threefold serve` writes into its data folder: its lock, and the configuration that other commands read."""
+
+import contextlib
+import errno
+import fcntl
+import json
+import stat
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+
+from common import config
+from common.config.data_folder import CONFIG, LOCK, default_folder, remember, running_config, started_with_line
+from common.errors import FatalError
+from common.files import read_text, write_private
+
+__all__ = ["CONFIG", "LOCK", "default_folder", "locked", "remember", "running_config", "update", "write_config"]
+
+LOCK_S = 1.0  # wait for the lock, which other commands take for a moment to test it
+LOCK_PAUSE_S = 0.05
+
+
+@contextlib.contextmanager
+def locked(folder: Path) -> Iterator[None]:
+    """Create the data folder, and keep other `threefold serve` commands out of it while the block runs.
+
+    Raises:
+        FatalError: it cannot be written, or is in use.
+    """
+    try:
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        file = (folder / LOCK).open("ab")
+    except OSError as error:
+        raise FatalError(f"cannot write to {folder}: {error.strerror}; choose another folder with --data") from error
+    with file:
+        ends_s = time.monotonic() + LOCK_S
+        while True:
+            try:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                break
+            except BlockingIOError:
+                if time.monotonic() > ends_s:
+                    raise FatalError(f"another `threefold serve` uses {folder}: stop it, or use --data") from None
+                time.sleep(LOCK_PAUSE_S)
+        yield
+
+
+def write_config(folder: Path, settings: config.Config, source: Path | None = None) -> Path:
+    """Write the effective configuration into the data folder, and return its path. `source` is `--config`.
+
+    Empty settings are left out, so that after a rollback an earlier release finds no unused key that it does not know.
+    """
+    lines = ["# Written by `threefold serve` at each start. Put your settings into the file of --config instead."]
+    lines += [started_with_line(source)] if source else []
+    tables = config.by_heading(msgspec.to_builtins(settings))
+    if settings.alerts == config.AlertSettings():
+        del tables["alerts"]
+    if settings.storage.allow_rollback:  # the default; 0.2.0 refuses the key
+        del tables["storage"]["allow_rollback"]
+    for table, keys in tables.items():
+        lines += [
+            "",
+            f"[{table}]",
+            *(f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in keys.items() if value != ""),
+        ]
+    update(folder / CONFIG, "\n".join(lines))
+    with contextlib.suppress(OSError):
+        (folder / CONFIG).touch()  # `threefold config` compares its time with that of the source
+    return folder / CONFIG
+
+
+def update(path: Path, text: str) -> None:
+    """Make a file private and give it a text. It is written only if it differs.
+
+    A disk without room for a second file gets the text in place. Each start repeats this, so a torn write is repaired.
+
+    Raises:
+        FatalError: it cannot be written.
+    """
+    with contextlib.suppress(OSError, ValueError):
+        if not path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO) and read_text(path).strip() == text:
+            return
+    try:
+        write_private(path, text + "\n")
+    except FatalError as error:
+        if getattr(error.__cause__, "errno", 0) not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+        try:
+            path.with_name(f"{path.name}.new").unlink(missing_ok=True)  # the draft of `write_private`
+            with path.open("r+", encoding="utf-8") as file:
+                path.chmod(0o600)
+                file.write(text + "\n")
+                file.truncate()
+        except OSError:
+            raise FatalError(f"cannot write {path}: disk full; free some space") from error

@@ -1,0 +1,236 @@
+"""Chooses the data folder on which a command of `threefold` acts, and says what to do if nothing runs there.
+
+`threefold serve` and `threefold cluster up` have different folders, and `serve` may have any. A command without
+`--data` therefore stops if a host of the same configuration runs elsewhere, or has run there more recently.
+"""
+
+import contextlib
+import os
+import shlex
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+import click
+
+from common import config
+from common.cluster.roster import FIRST_PORT
+from common.config import data_folder, expanded
+from common.config.data_folder import CONFIG
+from common.errors import FatalError
+
+STARTS = ("cluster up", "cluster start", "cluster kill")  # commands that only `cluster up` has
+USES_PROCESSES = ("cluster down", "cluster status")
+USES_FILES = ("backup", "restore", "cluster wipe", *USES_PROCESSES)
+USES_NODES = ("export", "import", "cluster verify", "cluster compact", "cluster remove")
+ELSEWHERE = "If `threefold serve` was started with --data or --config, add that option to this command"
+
+data_option = click.option(
+    "--data",
+    type=click.Path(path_type=Path),
+    callback=lambda context, _option, data: data or context.find_root().params.get("data"),
+    help="Data folder of `threefold serve`. Default: that of the host that runs on this machine.",
+)
+
+
+def served_config(path: Path, data: Path | str | None) -> Path:
+    """The configuration of the `threefold serve` that has the folder `data`, or that runs with `path`; else `path`."""
+    if data is None:
+        return data_folder.running_config(path, os.environ)
+    if not os.access(file := expanded(data) / CONFIG, os.R_OK):
+        raise FatalError(f"cannot read {file}: --data must be the data folder of `threefold serve`, and readable")
+    return file
+
+
+def check_no_other_cluster(file: Path) -> None:
+    """Raise FatalError if a configuration is that of a stopped host, and another cluster has its addresses now."""
+    is_stopped = file.name == CONFIG and not data_folder.is_running(file.parent)
+    if is_stopped and data_folder.has_registry(settings := config.load(file, {})):
+        raise FatalError(f"{_stopped(file.parent)}. Another cluster runs at its address, {settings.serve.host}")
+
+
+def select(path: Path, data: Path | None, command: str) -> None:
+    """Point the configuration in the environment at the folder that a command such as "cluster wipe" means.
+
+    Raises:
+        FatalError: the command would act on the wrong folder, or needs a host that is stopped.
+    """
+    directory = config.variable_of("storage", "directory")
+    is_unserved = data and not os.path.lexists(expanded(data) / CONFIG)  # new, restored, or that of `cluster up`
+    if data and is_unserved and (command == "restore" or (command in USES_FILES and _journals(expanded(data)))):
+        if command in USES_PROCESSES and expanded(data).resolve() != _launcher_folder(path):
+            raise FatalError(
+                f"nothing runs in {data}: `threefold {command}` acts on the cluster of {_launcher_folder(path)}"
+            )
+        os.environ[directory] = str(expanded(data).resolve())
+        return
+    file = served_config(path, data)
+    if file == path and command in (*USES_FILES, *USES_NODES) and not config.load(path, os.environ).serve.host:
+        file = _without_running_host(path, command)
+    if file != path:
+        os.environ.pop(directory, None)  # `--data` may have overridden it
+        os.environ[config.CONFIG_FILE] = str(file)
+    if file.name == CONFIG and command != "restore" and not data_folder.is_running(file.parent):
+        if command in (*STARTS, "cluster down", "export", "import"):  # the others can use files, or other hosts
+            raise FatalError(_stopped(file.parent))
+        if command in USES_NODES:
+            check_no_other_cluster(file)
+        click.echo(f"note: {_stopped(file.parent)}", err=True)
+
+
+def host_config(path: Path, data: Path | None) -> Path:
+    """The effective configuration of the host in `data`, or of the only one that runs with `path` as it is now.
+
+    Without such a host it is `path`.
+    """
+    if data:
+        return served_config(path, data)
+    if not (running := [*filter(data_folder.is_running, _hosts_started_with(path))]):
+        return path
+    is_edited = path.exists() and path.stat().st_mtime > (running[0] / CONFIG).stat().st_mtime
+    if len(running) == 1 and not is_edited:
+        return running[0] / CONFIG
+    click.echo(f"note: this is about the next start. For a running host, add {_data_options(running)}", err=True)
+    return path
+
+
+def token_file(path: Path, data: Path | None, default: Path) -> Path:
+    """The token file of the host in `data`, else of the running host, else of the configuration, else `default`.
+
+    Raises:
+        FatalError: running hosts use different files, and the configuration has none of its own.
+    """
+    configured = _token_file(path, os.environ)
+    if data:
+        return _token_file(served_config(path, data), {}) or configured or default
+    files = {host: tokens for host in _hosts_started_with(path) if (tokens := _token_file(host / CONFIG, {}))}
+    # As at the next start, only `--secrets` overrides the file that the configuration names.
+    in_use = {files[host] for host in files if data_folder.is_running(host) and (not configured or _has_secrets(host))}
+    if len(in_use) > 1 and not configured and not default.exists():
+        raise FatalError(f"the hosts on this machine have different token files: add {_data_options(files)}")
+    chosen = in_use.pop() if len(in_use) == 1 else configured or default
+    for host, file in files.items():
+        if file.resolve() != chosen.resolve():
+            advice = f"to act on that file, add {_data_options([host])}"
+            click.echo(f"warning: this acts on {chosen}, but the host of {host} uses {file}: {advice}", err=True)
+    return chosen
+
+
+def why_no_facade(path: Path, data: Path | str | None) -> str:
+    """Advice for a client command whose facade on this machine refuses connections."""
+    if (file := served_config(path, data)).name == CONFIG:
+        if data_folder.is_running(file.parent):
+            return f"the host of {file.parent.resolve()} is starting or stopping: try again, or read its log"
+        return _stopped(file.parent)
+    folder = _launcher_folder(path)
+    if hosts := _likelier_hosts(path, folder):
+        return _other_host(hosts, "", data_folder.default_folder(path, os.environ).resolve())
+    return _nothing_runs(path, folder)
+
+
+def _without_running_host(path: Path, command: str) -> Path:
+    """The configuration for a command without `--data` while no host runs in the default folder."""
+    settings, folder = config.load(path, os.environ), _launcher_folder(path)
+    hosts = _likelier_hosts(path, folder)
+    # A host on loopback has the default addresses, so it is the one that answers there; but it has its own files.
+    running = {
+        config.load(host / CONFIG, {}).registry.addresses[0]: host for host in filter(data_folder.is_running, hosts)
+    }
+    answering = [running[address] for address in settings.registry.addresses if address in running]
+    if command != "cluster remove":
+        if answering and command in USES_NODES:
+            return answering[0] / CONFIG
+        if not answering and (command in USES_NODES or _used_s(folder)) and data_folder.has_registry(settings):
+            return path
+    if hosts == [folder]:
+        return folder / CONFIG
+    if hosts:
+        raise FatalError(_other_host(hosts, command, folder))
+    is_empty = not _used_s(folder)
+    if is_empty and command == "backup":
+        raise FatalError(f"there is no journal, and {_nothing_runs(path, folder)}")
+    if command == "cluster remove":
+        raise FatalError(f"found no running `threefold serve`; {_nothing_runs(path, folder)}")
+    if command != "restore":
+        click.echo(f"note: {_nothing_runs(path, folder)}", err=True)
+    return path
+
+
+def _likelier_hosts(path: Path, folder: Path) -> list[Path]:
+    """The folders of the hosts that run; else of those that were used after `folder`, the latest first."""
+    hosts = data_folder.folders_of(path, os.environ)
+    later = [host for host in hosts if host == folder or _used_s(host) > _used_s(folder)]
+    return [*filter(data_folder.is_running, hosts)] or sorted(later, key=_used_s, reverse=True)
+
+
+def _hosts_started_with(path: Path) -> list[Path]:
+    return [host for host in _likelier_hosts(path, _launcher_folder(path)) if data_folder.was_started_with(host, path)]
+
+
+def _data_options(hosts: Iterable[Path]) -> str:
+    return " or ".join(f"`--data {shlex.quote(str(host))}`" for host in hosts)
+
+
+def _has_secrets(folder: Path) -> bool:
+    """True if a host was started with `--secrets`, from which it derives keys in its data folder."""
+    return Path(config.load(folder / CONFIG, {}).security.keys).parent == folder.resolve()
+
+
+def _other_host(hosts: list[Path], command: str, looked_at: Path) -> str:
+    """Tell the user to name the folder of a host."""
+    if hosts == [looked_at]:
+        return _stopped(looked_at)
+    is_running = data_folder.is_running(hosts[0])
+    option = f"--data {shlex.quote(str(hosts[0]))}"
+    text = f"nothing runs in {looked_at}, but `threefold serve` {'runs' if is_running else 'last ran'} in "
+    text += f"{' and '.join(map(str, hosts))}: add `{option}` to this command"
+    if not is_running and command not in ("backup", "restore", "cluster wipe"):
+        text += f", after you have started the host with {_start_command(hosts[0])}"
+    if command in USES_FILES and _journals(looked_at):
+        text += f". For the cluster of `threefold cluster up`, add `--data {shlex.quote(str(looked_at))}`"
+    return text
+
+
+def _nothing_runs(path: Path, folder: Path) -> str:
+    if os.access(folder / "logs" / "facade.log", os.F_OK):
+        return f"the cluster of {folder} is not running: `threefold cluster up` starts it. {ELSEWHERE}"
+    looked_at = dict.fromkeys(map(str, (data_folder.default_folder(path, os.environ).resolve(), folder)))
+    start = f"threefold serve --data {shlex.quote(str(folder))}" if _journals(folder) else "threefold serve"
+    return f"nothing runs in {' or '.join(looked_at)}: `{start}` starts a host. {ELSEWHERE}"
+
+
+def _stopped(folder: Path) -> str:
+    return f"the host of {folder.resolve()} is stopped: start it with {_start_command(folder)}"
+
+
+def _start_command(folder: Path) -> str:
+    settings = config.load(folder / CONFIG, {})
+    words = ["threefold", "serve", "--host", settings.serve.host.removesuffix(f":{FIRST_PORT}")]
+    words += ["--data", str(folder.resolve())]
+    if _has_secrets(folder):
+        words += ["--secrets", str(Path(settings.security.tokens).parent)]
+    return f"`{shlex.join(words)}` and its other options"
+
+
+def _launcher_folder(path: Path) -> Path:
+    """The folder of `threefold cluster up`, and of processes that are started by hand."""
+    return (path.parent / config.load(path, os.environ).storage.directory).resolve()
+
+
+def _token_file(path: Path, environ: Mapping[str, str]) -> Path | None:
+    name = config.load(path, environ).security.tokens
+    return path.parent / name if name else None
+
+
+def _journals(folder: Path) -> list[Path]:
+    with contextlib.suppress(OSError):
+        return [*folder.glob("*.sqlite")]
+    return []
+
+
+def _used_s(folder: Path) -> float:
+    """When a cluster or host last wrote to a folder, in seconds since 1970; 0 if none has."""
+    times = [folder.stat().st_mtime if os.access(folder / CONFIG, os.F_OK) else 0.0]  # a wipe counts, too
+    for pattern in ("*.sqlite*", "logs/*", CONFIG):
+        with contextlib.suppress(OSError):  # a file is gone, or the folder is another account's
+            times += [file.stat().st_mtime for file in folder.glob(pattern) if not file.name.endswith(("-shm", "-wal"))]
+    return max(times)
