@@ -67,6 +67,7 @@ from common.topics import ERASURES_TOPIC, NOT_USABLE, TOPICS_WIRE, is_internal, 
 from nodes import erasure, forecast, retention, topic_reports
 from nodes.agreement import Agreement
 from nodes.hazelcast.map import MessageMap
+from nodes.query.scanner import Scanner
 from nodes.replication.anti_entropy import ANSWER_S, AntiEntropy
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.state import Phase, merge, to_wire
@@ -214,6 +215,7 @@ class LoggingNode:
         self._address = address
         self._engine = engine
         self._journal = journal
+        self._scanner = Scanner(journal)
         self._replicator = replicator
         self._gate = gate
         self._agreement = agreement
@@ -490,7 +492,7 @@ class LoggingNode:
     async def _read(self, request: Read) -> Page:
         began_s = time.perf_counter()
         if request.search:
-            page, vector = await self._consistent(request, lambda: self._journal.search(request))
+            page, vector = await self._consistent(request, lambda: self._scanner.scan(request))
             self.reads["disk"] += len(page.entries)
             return structs.replace(page, node=self._address, took_ms=ms_since(began_s), vector=vector)
         (entries, following), vector = await self._consistent(
@@ -523,7 +525,7 @@ class LoggingNode:
     async def _read_since(self, request: ReadSince) -> Arrived:
         began_s, replica = time.perf_counter(), self._replicator.core.replica
         page, vector = await self._consistent(
-            request, lambda: self._journal.since(request, dict(replica.vector), sorted(replica.live_origins()))
+            request, lambda: self._scanner.since(request, dict(replica.vector), sorted(replica.live_origins()))
         )
         self.reads["disk"] += len(page.entries)
         return Arrived(
@@ -541,20 +543,20 @@ class LoggingNode:
     async def _match(self, request: Match) -> Matched:
         began_s, replica = time.perf_counter(), self._replicator.core.replica
         results, vector = await self._consistent(
-            request, lambda: self._journal.match(request, dict(replica.vector), sorted(replica.live_origins()))
+            request, lambda: self._scanner.match(request, dict(replica.vector), sorted(replica.live_origins()))
         )
         return Matched(results=results, node=self._address, took_ms=ms_since(began_s), vector=vector)
 
     async def _count(self, request: Count) -> Counted:
-        reply, vector = await self._consistent(request, lambda: self._journal.count(request))
+        reply, vector = await self._consistent(request, lambda: self._scanner.scan(request))
         return structs.replace(reply, node=self._address, vector=vector)
 
     async def _survey(self, request: Survey) -> Surveyed:
-        reply, vector = await self._consistent(request, lambda: self._journal.survey(request))
+        reply, vector = await self._consistent(request, lambda: self._scanner.scan(request))
         return structs.replace(reply, node=self._address, vector=vector)
 
     async def _classify(self, request: Classify) -> Classified:
-        reply, vector = await self._consistent(request, lambda: self._journal.classify(request))
+        reply, vector = await self._consistent(request, lambda: self._scanner.scan(request))
         return structs.replace(reply, node=self._address, vector=vector)
 
     async def _tail(self, request: Tail) -> Tailed:
@@ -571,7 +573,7 @@ class LoggingNode:
             if request.prefetch and request.wire:  # else the reply would lose its positions
                 await self._replicator.may_be_shown(dict(replica.pending))  # then the vector includes `last`
                 wanted = ReadSince(position=request.prefetch, limit=PAGE_MESSAGES, each=True, topics=request.topics)
-                page = await journal.since(wanted, dict(replica.vector), sorted(replica.live_origins()))
+                page = await self._scanner.since(wanted, dict(replica.vector), sorted(replica.live_origins()))
                 reply = structs.replace(reply, entries=tuple(page.entries), more=page.more, truncated=page.truncated)
                 return structs.replace(reply, position=page.next, positions=tuple(page.positions))
             if is_known and last > request.after:

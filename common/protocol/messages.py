@@ -22,15 +22,14 @@ from common.protocol.content import (
     Vector,
     text_bytes,
 )
-from common.protocol.forms import REPLY_FORMS, FormCount
 from common.protocol.packed import Packed, Runs
 from common.protocol.position import PositionText
 from common.protocol.search import NAME_CHARACTERS, NO_SEARCH, FieldName, Search, Wanted
-from common.protocol.summaries import SentHistogram, SentSummary
+from common.protocol.summaries import REPLY_FORMS, FormCount, SentHistogram, SentSummary
 from common.query.dimensions import DIMENSIONS
-from common.query.histograms import MOST_BINS
+from common.query.reducers.histograms import MOST_BINS
+from common.query.reducers.summaries import FIELD_NAMES, STATISTIC
 from common.query.steps import HOUR_MS
-from common.query.summaries import FIELD_NAMES, STATISTIC
 from common.telemetry.request_context import RequestContext
 from common.topics import Topic, Topics
 
@@ -388,7 +387,7 @@ class Survey(WireMessage, frozen=True, kw_only=True):
 
 
 class Classify(WireMessage, frozen=True, kw_only=True):
-    """Asks a logging node for the forms of messages (`common.query.forms`), newest first. Answered by Classified.
+    """Asks a logging node for the forms of messages (`common.query.masking`), newest first. Answered by Classified.
 
     Attributes:
         after, before, search, session, ticket, scanners, brief, topics: as in Read.

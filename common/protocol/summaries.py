@@ -1,4 +1,4 @@
-"""The summaries of `common.query.summaries` as they travel from a node to a facade."""
+"""The states of reducers (`common.query.reducers`) as they travel from a node to a facade."""
 
 import bisect
 import itertools
@@ -6,12 +6,17 @@ from typing import Annotated, NamedTuple
 
 from msgspec import Meta
 
+from common.protocol.content import Cursor
 from common.query.dimensions import KEY_CHARACTERS
-from common.query.histograms import CELLS_PER_BIN, HIGHEST_EXPONENT, LOWEST_EXPONENT, MOST_BINS
-from common.query.summaries import KEPT_POINTS, Summary
+from common.query.levels import LEVELS
+from common.query.masking import FORM_CHARACTERS
+from common.query.reducers.histograms import CELLS_PER_BIN, HIGHEST_EXPONENT, LOWEST_EXPONENT, MOST_BINS
+from common.query.reducers.summaries import KEPT_POINTS, Summary
+from common.query.steps import TREND_STEPS
 
 SENT_VALUES = 2_000  # limit on the values of one summary
 SENT_BYTES = 400_000  # limit on the keys of one summary, which may be much longer than plain values
+REPLY_FORMS = 10_000  # limit on the forms of a reply
 
 _Number = Annotated[int, Meta(ge=0)]
 _Value = Annotated[str, Meta(max_length=KEY_CHARACTERS)]
@@ -71,3 +76,25 @@ class SentSummary(NamedTuple):
         summary.values.add(self.values, has_more=self.has_more, is_approximate=self.is_approximate)
         for part in self.numbers:
             summary.numbers[part.value].add(part.total, part.lowest, part.points, part.weights)
+
+
+class FormCount(NamedTuple):
+    """The messages that have one form.
+
+    Attributes:
+        form: see `common.query.masking`.
+        messages: their number.
+        level: the highest one, as an index of LEVELS; -1 if none has a level.
+        first_ms: the time of the oldest.
+        last_id: of the newest.
+        steps: the steps of time that have any, counted from 1970.
+        counts: the messages in each of these.
+    """
+
+    form: Annotated[str, Meta(max_length=FORM_CHARACTERS)]
+    messages: _Number
+    level: Annotated[int, Meta(ge=-1, lt=len(LEVELS))]
+    first_ms: _Number = 0
+    last_id: Cursor = ""
+    steps: Annotated[tuple[_Number, ...], Meta(max_length=TREND_STEPS)] = ()
+    counts: Annotated[tuple[_Number, ...], Meta(max_length=TREND_STEPS)] = ()

@@ -2,17 +2,17 @@
 
 A group has one value for each dimension. Nodes and facades add groups up by a *key*, one string for all these values.
 
-To add a dimension, name it in COMPUTED, and give its column in `nodes.storage.read.dimensions`.
+To add a dimension, name it in COMPUTED, and give its column in `nodes.query.dimensions`.
 """
 
 import re
 from collections.abc import Iterable
 
-from common.query.summaries import VALUE_CHARACTERS
+from common.query.reducers.summaries import VALUE_CHARACTERS
 
 DIMENSIONS = 4  # limit on the dimensions of one count
 LEVEL = "@level"  # the normalised level; plain `level` is the field as it is stored
-PATTERN = "@pattern"  # nodes count by the forms of `common.query.forms`, and the facade merges similar ones
+PATTERN = "@pattern"  # nodes count by the forms of `common.query.masking`, and the facade merges similar ones
 TOPIC = "@topic"  # the name by which users know the topic
 COMPUTED = (LEVEL, PATTERN, TOPIC)
 TEXT = "msg"  # in `@shape(msg)`, the text of a message

@@ -8,8 +8,8 @@ import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 
-from common.query.forms import error_of
 from common.query.levels import level_of
+from common.query.masking import error_of
 from common.query.stages import Stage, StagedQuery
 from common.query.text import FieldValue, as_text, composed, fields_of, folded
 from common.query.tree import (

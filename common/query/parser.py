@@ -16,7 +16,7 @@ from typing import Any, NoReturn
 from msgspec.structs import replace
 
 from common.errors import QueryError
-from common.query import forms, levels, stages
+from common.query import levels, masking, stages
 from common.query.dimensions import TOPIC
 from common.query.stages import Stage, StagedQuery
 from common.query.text import composed, folded
@@ -214,8 +214,8 @@ class _QueryParser:
 
     def _pattern(self) -> Condition:
         start, text = self._position, self._quoted()
-        if text is None or len(template := forms.parsed(text)) > forms.FORM_CHARACTERS:
-            reason = f"expected a pattern of at most {forms.FORM_CHARACTERS} characters in double quotes"
+        if text is None or len(template := masking.parsed(text)) > masking.FORM_CHARACTERS:
+            reason = f"expected a pattern of at most {masking.FORM_CHARACTERS} characters in double quotes"
             self._fail(reason, '@pattern="took <*> ms"', start)
         return Pattern(Builtin.TEXT, template)
 

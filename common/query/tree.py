@@ -1,4 +1,4 @@
-"""The expression tree of a search. The facade builds it, and nodes evaluate it (`nodes.storage.read.filters`).
+"""The expression tree of a search. The facade builds it, and nodes evaluate it (`nodes.query.filters`).
 
 A leaf is a term: a test of one value. It is false for a message that lacks the value. To add an operator, add its term
 here, its syntax to the parser, and its Arrow kernel to the evaluator.
@@ -15,7 +15,7 @@ from typing import Annotated, Any, Literal
 import re2
 from msgspec import Meta, Struct
 
-from common.query import forms
+from common.query import masking
 from common.query.text import composed, folded
 from common.query.value_shapes import shape_of
 
@@ -148,17 +148,17 @@ class Compare(Term, frozen=True):
 
 
 class Pattern(Term, frozen=True):
-    """The form of the value fits a template; see `common.query.forms`."""
+    """The form of the value fits a template; see `common.query.masking`."""
 
-    template: Annotated[str, Meta(max_length=forms.FORM_CHARACTERS)]
+    template: Annotated[str, Meta(max_length=masking.FORM_CHARACTERS)]
 
     def __post_init__(self) -> None:
         if self.subject is not Builtin.TEXT:
             raise ValueError("only texts have patterns")
 
     def accepts(self, value: str, error: str = "") -> bool:
-        """Compute the form of a text, with the value of the first of `forms.ERROR_FIELDS` in its message."""
-        return forms.fits(forms.with_error(forms.form_of(value), error and forms.form_of(error)), self.template)
+        """Compute the form of a text, with the value of the first of `masking.ERROR_FIELDS` in its message."""
+        return masking.fits(masking.with_error(masking.form_of(value), error and masking.form_of(error)), self.template)
 
 
 class HasShape(Term, frozen=True):

@@ -15,8 +15,8 @@ from common.protocol.alert_rules import RULE_NAME
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
-from common.query.histograms import MOST_BINS
 from common.query.parser import QUERY_CHARACTERS
+from common.query.reducers.histograms import MOST_BINS
 from common.security.tokens import Scope
 from common.topics import NAME as TOPIC_NAME
 from facade import problem

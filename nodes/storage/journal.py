@@ -19,23 +19,9 @@ import structlog
 from common import ids
 from common.cluster.ids import ClusterId
 from common.errors import FatalError, StoreError
-from common.protocol.alerts import Match, Watched
 from common.protocol.content import Message
-from common.protocol.messages import (
-    Classified,
-    Classify,
-    Count,
-    Counted,
-    Page,
-    Read,
-    ReadSince,
-    ScanRequest,
-    Survey,
-    Surveyed,
-)
 from common.protocol.position import Position, draw_incarnation
 from common.protocol.replication import HourDigest, InSyncSet, PackedRecords, Record
-from common.protocol.search import NO_SEARCH, Search
 from common.topics import ERASURES_TOPIC, Topics, is_internal
 from nodes.storage.db import checksums, schema, tables
 from nodes.storage.db.cache import Change
@@ -67,8 +53,7 @@ from nodes.storage.maintenance.jobs import ChangeSignal
 from nodes.storage.maintenance.migrations import EMBEDDED, left_by_embedded
 from nodes.storage.maintenance.opening import ADVICE, INHERITED, open_tables, remember_damage
 from nodes.storage.maintenance.seal.sealer import Sealer
-from nodes.storage.read import feed, lookups, ranges, scans, views
-from nodes.storage.read.limits import ScanLimits, ScanQueue
+from nodes.storage.read import lookups, ranges
 from nodes.storage.segments import catalog, claims
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.segments.remote import Downloads, Fetched, NotFetchedError, Remote
@@ -104,7 +89,6 @@ REOPEN_S = 60.0  # and before the next attempt if the disk has room, but too lit
 DISK_FULL = "disk full"
 
 T = TypeVar("T")
-R = TypeVar("R", bound=ScanRequest | ReadSince)
 
 
 def _only_removals(new: Sequence[Range]) -> bool:
@@ -151,7 +135,7 @@ class SqliteJournal:
         cache: what the writer keeps of the tables in memory.
         broken: set when the content cannot be trusted any more.
         why: the reason for `broken`, "" before.
-        scan_s: seconds after which a scan returns what it has, with a cursor.
+        scan_s: seconds for which a `long_read` should keep its connection; a scan then returns a cursor.
         key_bytes: the size of the idempotency keys at the last `measure_keys`.
         local_bytes: the size to which an archiver limits the segment files.
         needs_scrub: the files may still hold removed messages, or the space that they took.
@@ -190,7 +174,7 @@ class SqliteJournal:
         self.changes, self._is_sealing = ChangeSignal(), False
         self._damaged: Mapping[str, str] = {}  # as `changes` has last counted it
         self._is_catalog_checked, self._checking_catalog = False, asyncio.Lock()
-        self.scan_s, self._scans = SCAN_S, ScanQueue()
+        self.scan_s = SCAN_S
         self.key_bytes = 0
         self._erasure_size = (0, 0, 0), 0  # the counts of erasures when their size was last measured, and that size
         self.local_bytes = math.inf
@@ -528,77 +512,34 @@ class SqliteJournal:
         *,
         before: str = "",
         newest_first: bool = False,
-        wanted: Search = NO_SEARCH,
         topics: Topics = EVERY_TOPIC,
     ) -> Matches:
         """The first messages with an id above `after` and below `before` ("": no bound), in id order.
 
-        Only those that match `wanted`, at most `limit`, and about PAGE_BYTES. With `newest_first`: the last ones, in
-        descending order. The node that accepted a message is known if it was in an in-sync set that was committed here.
-        A search also ends after `scan_s`, with what it has found until then.
+        At most `limit`, and about PAGE_BYTES. With `newest_first`: the last ones, in descending order. The node that
+        accepted a message is known if it was in an in-sync set that was committed here.
         """
         bounds = (after, before or ABOVE_ALL, limit)
-        if not wanted:
-            return await self._read(
-                self._readers, lambda log: lookups.page(log, *bounds, newest_first=newest_first), topics=topics
-            )
-        request = Read(after=after, before=before, limit=limit, newest_first=newest_first, search=wanted, topics=topics)
-        page = await self.search(request)
-        return Matches(list(page.entries), page.next)
-
-    async def search(self, wanted: Read) -> Page:
-        """The first matches, as far as they are found within `scan_s`."""
-        return await self._scan(scans.search, wanted)
+        return await self.short_read(lambda log: lookups.page(log, *bounds, newest_first=newest_first), topics)
 
     async def get(self, message_ids: Collection[str], topics: Topics = EVERY_TOPIC) -> list[Message]:
         """The messages in the log that have one of up to PAGE_MESSAGES ids, in id order."""
         wanted = [message_id for message_id in message_ids if message_id not in self.erased]  # those need no bucket
-        return await self._read(self._readers, partial(lookups.get, message_ids=wanted), topics=topics)
+        return await self.short_read(partial(lookups.get, message_ids=wanted), topics)
 
     async def newest_bound(self, count: int, topics: Topics = EVERY_TOPIC) -> str:
         """The id of the message just below the newest `count` ones; "" if the log has no more than those."""
-        return await self._read(self._readers, lambda log: log.newest_bound(count), topics=topics)
+        return await self.short_read(lambda log: log.newest_bound(count), topics)
 
-    async def since(self, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> feed.FeedPage:
-        """The first messages that a position lacks, in the order of their arrival.
-
-        Args:
-            wanted: the position, and which messages are wanted.
-            stored: a committed version vector; later records are not read.
-            live: the origins that may accept records now.
-
-        Raises:
-            InvalidMessageError: the position is not valid.
-        """
-        if wanted.search:
-            return await self._scan(partial(feed.read, stored=stored, live=live), wanted)
+    async def short_read(self, work: Callable[[Log], T], topics: Topics = EVERY_TOPIC) -> T:
+        """Run `work` on a snapshot of some topics, in a thread that no scan occupies."""
         return await self._read(
-            self._readers, lambda log: feed.read(log, wanted, stored=stored, live=live), topics=wanted.topics
+            self._readers, work, view=None if topics == EVERY_TOPIC else lambda log: log.within(topics)
         )
 
-    async def match(self, wanted: Match, stored: Mapping[int, int], live: Sequence[int]) -> tuple[Watched, ...]:
-        """The matches of each watch, as far as they are found within `scan_s`; the other arguments as in `since`."""
-
-        def scan(log: Log, limits: ScanLimits) -> tuple[Watched, ...]:
-            from nodes.storage.read import matching  # noqa: PLC0415 (imports pyarrow)
-
-            return matching.match(log, wanted, limits, stored=stored, live=live)
-
-        return await self._scans.run(
-            lambda limits: self._read(self._scanners, partial(scan, limits=limits)), self.scan_s
-        )
-
-    async def count(self, wanted: Count) -> Counted:
-        """The messages in each step of time, as far as they are counted within `scan_s`."""
-        return await self._scan(scans.count, wanted)
-
-    async def survey(self, wanted: Survey) -> Surveyed:
-        """The fields of as many of the newest matches as are scanned within `scan_s`."""
-        return await self._scan(scans.survey, wanted)
-
-    async def classify(self, wanted: Classify) -> Classified:
-        """The forms of as many of the newest matches as are scanned within `scan_s`."""
-        return await self._scan(scans.classify, wanted)
+    async def long_read(self, work: Callable[[Log], T], view: Callable[[Log], Log] | None = None) -> T:
+        """Run a scan on a snapshot, which `view` may narrow. It should return after about `scan_s`."""
+        return await self._read(self._scanners, work, view=view)
 
     async def lacking(self, entries: Sequence[Message]) -> list[Message]:
         """Those of some messages that are neither stored, merged nor erased here."""
@@ -622,7 +563,7 @@ class SqliteJournal:
 
         About PAGE_BYTES, at most PAGE_MESSAGES. Numbers may be missing, and are never reused.
         """
-        return await self._read(self._readers, lambda log: lookups.arrivals(log, after, upto), topics=topics)
+        return await self.short_read(lambda log: lookups.arrivals(log, after, upto), topics)
 
     def last_arrival(self) -> int:
         """The arrival number of the last message that was committed."""
@@ -767,34 +708,23 @@ class SqliteJournal:
 
     # Internals
 
-    async def _scan(self, scan: Callable[[Log, R, ScanLimits], T], request: R) -> T:
-        """Run a scan within its limits; raises InvalidMessageError if its search is too costly."""
-        return await self._scans.run(
-            lambda limits: self._read(
-                self._scanners, lambda log: scan(log, request, limits), topics=request.topics, search=request.search
-            ),
-            self.scan_s,
-            is_brief=getattr(request, "brief", False),
-        )
-
     async def _read(
         self,
         pool: Database | ConnectionPool,
         work: Callable[[Log], T],
         fetched: Fetched | None = None,
         *,
-        topics: Topics = EVERY_TOPIC,
-        search: Search = NO_SEARCH,
+        view: Callable[[Log], Log] | None = None,
     ) -> T:
         """Run `work` in a thread, on one snapshot. If it needs the bucket, fetch without a connection and repeat.
 
-        The snapshot has only the `topics`, and of those only the ones in which `search` may find something.
+        `view` narrows the snapshot, both for `work` and for the fetches ahead of it.
         """
         downloads = Downloads(self.request, self._fetches)
         downloads.fetched.update(fetched or {})
 
         def attempt(whole: Log) -> T:
-            log = views.of_request(whole, topics, search)
+            log = view(whole) if view else whole
             try:
                 return work(log)
             except NotFetchedError as miss:

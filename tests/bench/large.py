@@ -31,6 +31,7 @@ from nodes.storage.maintenance.compaction import merge_planner, rewriting
 from nodes.storage.segments.parquet.columns import RECORDS, records_of
 from nodes.storage.values import DEFAULT_LIMITS, HOUR_MS, RECORD_COLUMNS, Range
 from tests.bench.load.prefill import realistic
+from tests.support.nodes.journals import search_page
 
 ROWS = 64_000  # of a segment
 BEGIN_MS, STEP_MS = 1_780_000_000_000, 9  # 400,000 records an hour
@@ -108,7 +109,7 @@ async def ask(path, count, seed):
         async def hour(first):
             after, before = id_of(first), id_of(first + HOUR_MS // STEP_MS)
             while after is not None:
-                _, after = await journal.read(after, 100, before=before, wanted=Search.of(parse("nowhere")))
+                _, after = await search_page(journal, after, 100, before=before, search=Search.of(parse("nowhere")))
 
         async def measure(name, read):
             began_s = time.process_time()

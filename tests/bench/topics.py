@@ -25,6 +25,7 @@ from common.protocol.replication import PackedRecords
 from common.protocol.search import Search
 from common.query.parser import parse
 from common.topics import shown_name, stored_name
+from nodes.query.scanner import Scanner
 from nodes.storage.db import tables
 from nodes.storage.db.files import segments_of
 from nodes.storage.journal import SqliteJournal
@@ -118,21 +119,25 @@ async def reads(journal, topic):
 
     async def search(query, topics=topics):
         request = Read(after="", limit=100, search=Search.of(parse(query, has_topics=True)), topics=topics)
-        return len((await journal.search(request)).entries)
+        return len((await Scanner(journal).scan(request)).entries)
 
     async def page():
         return len((await journal.read("", 100, newest_first=True, topics=topics)).entries)
 
     async def count(**more):
-        return sum(step.messages for step in (await journal.count(Count(step_ms=HOUR_MS, topics=topics, **more))).steps)
+        return sum(
+            step.messages for step in (await Scanner(journal).scan(Count(step_ms=HOUR_MS, topics=topics, **more))).steps
+        )
 
     async def fields():
-        return (await journal.survey(Survey(topics=topics))).messages
+        return (await Scanner(journal).scan(Survey(topics=topics))).messages
 
     async def by_position():
-        pages = [await journal.since(request := ReadSince(position="", limit=1_000, topics=topics), vector, ORIGINS)]
+        pages = [
+            await Scanner(journal).since(request := ReadSince(position="", limit=1_000, topics=topics), vector, ORIGINS)
+        ]
         while pages[-1].more:
-            pages.append(await journal.since(replace(request, position=pages[-1].next), vector, ORIGINS))
+            pages.append(await Scanner(journal).since(replace(request, position=pages[-1].next), vector, ORIGINS))
         return sum(len(page.entries) for page in pages)
 
     return {

@@ -10,7 +10,7 @@ from common.query import parser
 from common.query.message import DecodedMessage
 from common.query.stages import StagedQuery
 from common.query.tree import And, terms
-from nodes.storage.read import filters
+from nodes.query import filters
 from nodes.storage.segments.arrow.batch import MessageBatch
 from tests.fuzz.outcome import Outcome
 

@@ -14,6 +14,7 @@ from common.cluster.roster import Roster
 from common.protocol.packed import Packed
 from common.protocol.replication import InSyncSet
 from nodes.agreement import Agreement
+from nodes.query import feed
 from nodes.replication.core.claims import Claims
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.machine import Core
@@ -25,7 +26,6 @@ from nodes.retention import RetentionJob
 from nodes.storage.archive import adoption
 from nodes.storage.archive.uploader import Uploader
 from nodes.storage.log.pending import PendingRemovals
-from nodes.storage.read import feed
 from nodes.storage.values import ABOVE_ALL, Range
 from nodes.storage.write import erasures, keys, retention, screening
 from registry.in_sync import InSyncDirectory

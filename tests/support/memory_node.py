@@ -16,7 +16,6 @@ from common.protocol.messages import (
     TAIL_S,
     Append,
     Code,
-    Count,
     Failure,
     Lookup,
     Ping,
@@ -27,6 +26,7 @@ from common.protocol.messages import (
 )
 from common.protocol.replication import InSyncSet, Member, Record, Renew, Renewed
 from nodes import service
+from nodes.query.scanner import Scanner
 from nodes.storage.db.tables import add_incarnation
 from nodes.storage.values import Claim, Range, digest
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
@@ -89,8 +89,10 @@ class MemoryNode:
             case Append():
                 ahead = service.ahead(request.messages, self._now_ms(), self.address)
                 return ahead or await self.append(request)
-            case messages.Erase() | Read() | ReadSince() | Tail() | Count() | messages.Survey() | messages.Classify():
+            case messages.Erase() | Read() | ReadSince() | Tail():
                 return await getattr(self, type(request).__name__.lower())(request)
+            case _ if isinstance(request, messages.ScanRequest):
+                return await self.scan(request)
         raise InvalidMessageError(f"a node in memory does not answer {type(request).__name__}")
 
     async def erase(self, request):
@@ -102,17 +104,9 @@ class MemoryNode:
             await self.commit(Range(self.incarnation, after, self._sequence, records))
         return messages.Erased(known=bool(erasures), node=self.address)
 
-    async def count(self, request):
-        """Count messages."""
-        return replace(await self.journal.count(request), node=self.address)
-
-    async def classify(self, request):
-        """Count the forms of messages."""
-        return replace(await self.journal.classify(request), node=self.address)
-
-    async def survey(self, request):
-        """List fields."""
-        return replace(await self.journal.survey(request), node=self.address)
+    async def scan(self, request):
+        """The reply of a reducer."""
+        return replace(await Scanner(self.journal).scan(request), node=self.address)
 
     def _now_ms(self):
         return ids.now_ms() - self.behind_ms
@@ -154,7 +148,7 @@ class MemoryNode:
         """A page of messages."""
         seen = tuple(VectorEntry(*entry) for entry in dict(self.tables.vector).items())
         if request.search:
-            return replace(await self.journal.search(request), node=self.address, vector=seen)
+            return replace(await self.scan(request), vector=seen)
         entries, following = await self.journal.read(
             request.after,
             request.limit,
@@ -168,7 +162,7 @@ class MemoryNode:
         """The messages that a position lacks."""
         with self.tables.changed:
             vector = dict(self.tables.vector)
-            page = await self.journal.since(request, vector, sorted(self.tables.nodes))
+            page = await Scanner(self.journal).since(request, vector, sorted(self.tables.nodes))
         return messages.Arrived(**page._asdict(), node=self.address, vector=tuple(vector.items()))
 
     async def tail(self, request):

@@ -20,6 +20,7 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
 }
 
 STORAGE = "nodes/storage/"
+EARLIER_NAMES = {ROOT / CLIENT / "api.py", ROOT / STORAGE / "sqlite.py"}  # for other programs; they import upwards
 STORAGE_LAYERS = ("values", "db", "segments", "log", "write", "read", "maintenance", "journal", "sqlite", "archive")
 
 
@@ -31,7 +32,7 @@ def imports():
 
 def _imports():
     for package in PACKAGES:
-        for path in {*(ROOT / package).rglob("*.py")} - {ROOT / CLIENT / "api.py"}:  # which has an earlier name
+        for path in {*(ROOT / package).rglob("*.py")} - EARLIER_NAMES:
             for node in ast.walk(ast.parse(path.read_text())):
                 names = [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
                 if isinstance(node, ast.ImportFrom) and node.level:

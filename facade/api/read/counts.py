@@ -16,9 +16,9 @@ from common.protocol.messages import COUNTED_VALUES, PAGE_MESSAGES, Count, Count
 from common.protocol.search import NAME_CHARACTERS
 from common.protocol.summaries import SentSummary
 from common.query import dimensions
-from common.query.histograms import MOST_BINS
+from common.query.reducers.histograms import MOST_BINS
+from common.query.reducers.summaries import KEPT_VALUES, PERCENT, STATISTIC, Summary
 from common.query.steps import ALL_MS, step_at
-from common.query.summaries import KEPT_VALUES, PERCENT, STATISTIC, Summary
 from common.telemetry.metrics import Timing
 from common.times import zone_of
 from facade.api import query

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from msgspec import UNSET
 
 from common.protocol.messages import Survey, Surveyed
-from common.query.summaries import FIELD_NAMES, VALUE_CHARACTERS, Summary, most_common
+from common.query.reducers.summaries import FIELD_NAMES, VALUE_CHARACTERS, Summary, most_common
 from common.telemetry.metrics import Timing
 from facade.api import query
 from facade.api.responses import SEARCH_S

@@ -13,13 +13,14 @@ from msgspec import UNSET, UnsetType
 from common import ids
 from common.errors import QueryError
 from common.formats.wrappers import unwrapped
-from common.protocol.forms import FormCount
 from common.protocol.messages import Classified, Classify
-from common.query import forms, parser, templates
+from common.protocol.summaries import FormCount
+from common.query import masking, parser
 from common.query.levels import LEVELS
+from common.query.reducers import templates
+from common.query.reducers.templates import Seen
 from common.query.stages import StagedQuery
 from common.query.steps import trend_step_ms
-from common.query.templates import Seen
 from common.query.text import fields_of
 from common.query.tree import Or
 from common.telemetry.metrics import Timing
@@ -135,7 +136,7 @@ class PatternSearch:
                 trend.update(_coarser(tallies[form].trend, step_ms))
             listed.append(
                 ListedPattern(
-                    pattern=forms.shown(template, example.words),
+                    pattern=masking.shown(template, example.words),
                     query=self._query(template, search),
                     messages=total.messages,
                     level=LEVELS[total.level] if total.level >= 0 else None,
@@ -166,7 +167,7 @@ class PatternSearch:
         totals = self._totals(members, tallies)
         chosen = heapq.nlargest(max(top, TOP), totals, lambda key: (totals[key].messages, key))
         examples = dict(zip(chosen, self._examples([totals[key].last_id for key in chosen], NAMES_S), strict=True))
-        names = {key: forms.shown(key, examples.get(key, _Example()).words) for key in self._paced(members)}
+        names = {key: masking.shown(key, examples.get(key, _Example()).words) for key in self._paced(members)}
         return {form: names[template] for template, similar in self._paced(members.items()) for form in similar}
 
     def _totals(self, members: dict[str, list[str]], tallies: dict[str, _PatternTally]) -> dict[str, _PatternTally]:
@@ -255,7 +256,7 @@ class PatternSearch:
                 return _Example()
             stored, inner = message.msg[:EXAMPLE_CHARACTERS], unwrapped(message.msg)[0][:EXAMPLE_CHARACTERS]
             listed = PatternExample(message_id, ids.time_text(message_id), stored, UNSET if inner == stored else inner)
-            return _Example(listed, f"{inner} {forms.error_of(fields_of(message.fields))[:EXAMPLE_CHARACTERS]}")
+            return _Example(listed, f"{inner} {masking.error_of(fields_of(message.fields))[:EXAMPLE_CHARACTERS]}")
 
         calls, examples = [partial(example, message_id) for message_id in message_ids], []
         for start in range(0, len(calls), EXAMPLES_AT_ONCE):
@@ -264,7 +265,7 @@ class PatternSearch:
 
     def _query(self, template: str, search: str | None) -> str:
         """A result of `_as_one_query`, narrowed to a template."""
-        term = f"@pattern={_quoted(forms.spelled(template))}"
+        term = f"@pattern={_quoted(masking.spelled(template))}"
         if search is not None and len(search) + len(term) <= parser.QUERY_CHARACTERS:
             return search + term
         self._notes.append("The search is too long to be part of each query; give it as a second q.")

@@ -8,14 +8,16 @@ from pyarrow import parquet
 
 from common.ids import new_id
 from common.protocol.content import Message
+from common.protocol.messages import Read
 from common.protocol.packed import Packed
 from common.protocol.replication import PackedRecords, Record
+from nodes.query.scanner import Scanner
 from nodes.storage.db.files import segments_of
 from nodes.storage.journal import SHORT_S, SqliteJournal
 from nodes.storage.maintenance import backup
 from nodes.storage.maintenance.excess import ExcessSearch
 from nodes.storage.segments.catalog import is_intact
-from nodes.storage.values import Range
+from nodes.storage.values import Matches, Range
 from tests.support.nodes.entries import bare
 
 ORIGIN = 11  # the incarnation of the records that tests commit
@@ -96,3 +98,9 @@ def sealed_texts(path):
         return [text for file in files for text in parquet.ParquetFile(file).read(["msg"])["msg"].to_pylist()]
     except FileNotFoundError:
         return None
+
+
+async def search_page(journal, after, limit, **options):
+    """Like `journal.read`, with a `search`."""
+    page = await Scanner(journal).scan(Read(after=after, limit=limit, **options))
+    return Matches(list(page.entries), page.next)

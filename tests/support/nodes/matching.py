@@ -10,6 +10,7 @@ from common.protocol.messages import ReadSince
 from common.protocol.notifications import LINES
 from common.protocol.search import Search
 from common.query.parser import parse
+from nodes.query.scanner import Scanner
 
 
 def watch_of(query="", position="", **more):
@@ -21,7 +22,7 @@ async def follow(journal, vector, watches, live=()):
     """For each watch, all its results until none is behind."""
     results = [[] for _ in watches]
     for turn in range(1_000):
-        found = await journal.match(Match(watches=tuple(watches), ticket=turn), vector, live)
+        found = await Scanner(journal).match(Match(watches=tuple(watches), ticket=turn), vector, live)
         watches = [structs.replace(watch, position=result.next) for watch, result in zip(watches, found, strict=True)]
         for earlier, result in zip(results, found, strict=True):
             earlier.append(result)
@@ -43,7 +44,7 @@ async def read_since(journal, vector, watch, position=None):
     messages, position, more, truncated = [], watch.position if position is None else position, True, False
     while more:
         request = ReadSince(position=position, limit=1_000, search=watch.search, topics=watch.topics)
-        page = await journal.since(request, vector, [])
+        page = await Scanner(journal).since(request, vector, [])
         messages, position, more, truncated = messages + page.entries, page.next, page.more, truncated or page.truncated
     return messages, truncated
 

@@ -7,7 +7,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.summaries import SENT_VALUES
-from common.query.summaries import VALUE_CHARACTERS
+from common.query.reducers.summaries import VALUE_CHARACTERS
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.index import cubes, id_filter, layout, shapes
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN, BuiltPart, PartEntry, Values

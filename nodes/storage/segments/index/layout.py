@@ -59,7 +59,7 @@ class PartEntry(Struct, frozen=True, array_like=True):
 
 
 class Values(Struct, frozen=True, array_like=True):
-    """The most frequent values of a field in a part, truncated as in common.query.summaries.
+    """The most frequent values of a field in a part, truncated as in common.query.reducers.summaries.
 
     Attributes:
         messages: how many have the field.

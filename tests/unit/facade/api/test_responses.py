@@ -203,7 +203,7 @@ def test_a_long_search_without_a_match_sends_its_progress(system, subscriptions)
     """A client that reconnects goes on there; a stream of lines begins soon, and may be empty."""
     first, second = (system.store_message("cpu") for _ in range(2))
     for node in system.nodes.values():
-        node.journal.search = partial(ended_scan, second.id)  # type: ignore[method-assign]
+        node.scan = partial(ended_scan, second.id)
     for seconds, body in ((0.0, b""), (1.0, b"\n")):
         scan, presenter = scan_of(system, "disk"), responses.Presenter(system.scheduler, frozenset(), Search())
         nothing = responses.ndjson(scan, next(scan), presenter, clock=itertools.count(0, seconds).__next__)
@@ -223,7 +223,7 @@ def test_a_long_search_without_a_match_sends_its_progress(system, subscriptions)
 
 async def ended_scan(cursor, request):
     """A scan that ended at its deadline, at a cursor, without a match; the next one sees the end."""
-    return Page(entries=(), next=None if request.after == cursor else cursor, node="")
+    return Page(entries=(), next=None if request.after == cursor else cursor, node="a:1")
 
 
 def test_a_page_of_a_search_is_limited_in_bytes(system):

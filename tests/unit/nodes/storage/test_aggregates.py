@@ -7,8 +7,8 @@ from collections import defaultdict
 import pyarrow as pa
 import pytest
 
-from common.query.summaries import EXACT_NUMBERS, REST, Summary
-from nodes.storage.read import aggregates
+from common.query.reducers.summaries import EXACT_NUMBERS, REST, Summary
+from nodes.query.reducers import aggregates
 
 
 def encoded(values):

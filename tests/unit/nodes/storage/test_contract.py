@@ -16,7 +16,7 @@ from common.protocol.search import Search
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import HOUR_MS, KEY_S, Claim, Opened, Range, checksum, digest, hour_of
 from tests.support.nodes.entries import bare
-from tests.support.nodes.journals import expire, messages_in, range_of
+from tests.support.nodes.journals import expire, messages_in, range_of, search_page
 
 ONE, TWO = 11, 12  # incarnations of two nodes
 IN_SYNC = InSyncSet(3, (Member("a:1", ONE, 1, True), Member("b:2", TWO, 2, False)))
@@ -317,13 +317,13 @@ async def test_a_search_finds_what_matches(journal):
     ]
     await journal.commit([range_of(entries, origin=ONE)], IN_SYNC)
     disk, level = Search("disk"), Search("disk", (("level", "1"),))
-    found = await journal.read("", 100, wanted=disk)
+    found = await search_page(journal, "", 100, search=disk)
     assert (entries[1::2], None) == (bare(found.entries), found.next)
     assert {"a:1"} == {entry.node for entry in found.entries}
-    assert [entries[1], entries[7]] == bare((await journal.read("", 100, wanted=level)).entries)
-    found = await journal.read(entries[1].id, 2, wanted=disk, before=entries[9].id, newest_first=True)
+    assert [entries[1], entries[7]] == bare((await search_page(journal, "", 100, search=level)).entries)
+    found = await search_page(journal, entries[1].id, 2, search=disk, before=entries[9].id, newest_first=True)
     assert ([entries[7], entries[5]], entries[5].id) == (bare(found.entries), found.next)
-    assert [] == (await journal.read("", 100, wanted=Search("tape"))).entries
+    assert [] == (await search_page(journal, "", 100, search=Search("tape"))).entries
 
 
 async def test_fields_are_stored_with_their_message(journal):
@@ -357,8 +357,8 @@ async def test_fields_of_a_broken_peer_do_no_harm(journal, fields):
     """A record is stored as it came; a search does not find its fields."""
     entry = Message(last_id(4_102_444_800_000), "text", fields)
     await journal.commit([range_of([entry], origin=ONE, key="key")], None)
-    assert [entry] == bare((await journal.read("", 10, wanted=Search("text"))).entries)
-    assert [] == (await journal.read("", 10, wanted=Search(fields=(("a", "1"),)))).entries
+    assert [entry] == bare((await search_page(journal, "", 10, search=Search("text"))).entries)
+    assert [] == (await search_page(journal, "", 10, search=Search(fields=(("a", "1"),)))).entries
     assert digest(entry) != digest(entry._replace(fields=f"{fields}x"))
 
 

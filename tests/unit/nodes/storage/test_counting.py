@@ -1,4 +1,4 @@
-"""Tests of nodes.storage.read.counts."""
+"""Tests of nodes.query.reducers.counts."""
 
 import asyncio
 from collections import Counter
@@ -9,6 +9,7 @@ from common import ids
 from common.protocol.content import Message
 from common.protocol.messages import Count
 from common.protocol.search import Search
+from nodes.query.scanner import Scanner
 from nodes.storage.values import HOUR_MS
 from tests.support.nodes.journals import opened, range_of
 
@@ -38,7 +39,9 @@ def test_each_message_is_counted_once_in_its_step(half_sealed, step_ms, first, l
     """Whether it comes from a scan or from the table of hours, in one reply or in many."""
     counted, cursor, before = Counter(), ENTRIES[first].id, ENTRIES[last].id if last else ""
     while cursor is not None:
-        reply = asyncio.run(half_sealed.count(Count(step_ms=step_ms, after=cursor, before=before, search=Search(text))))
+        reply = asyncio.run(
+            Scanner(half_sealed).scan(Count(step_ms=step_ms, after=cursor, before=before, search=Search(text)))
+        )
         counted.update({step.begin_ms: step.messages for step in reply.steps})
         cursor = reply.next
 

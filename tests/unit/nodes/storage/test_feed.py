@@ -12,6 +12,7 @@ from common.protocol.content import Message
 from common.protocol.messages import ReadSince
 from common.protocol.position import EPOCH_S, NOW, Position, birth, draw_incarnation
 from common.protocol.search import Search
+from nodes.query.scanner import Scanner
 from tests.support.nodes.journals import execute, expire, numbered_entries, opened, range_of
 
 
@@ -27,7 +28,9 @@ class Replica:
 
     async def page(self, position, limit=1_000, **more):
         live = sorted(self.vector, key=birth)[-3:]
-        return await self.journal.since(ReadSince(position=position, limit=limit, each=True, **more), self.vector, live)
+        return await Scanner(self.journal).since(
+            ReadSince(position=position, limit=limit, each=True, **more), self.vector, live
+        )
 
 
 @pytest.fixture

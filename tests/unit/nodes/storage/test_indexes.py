@@ -23,17 +23,18 @@ from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.query import stages, tree, words
 from common.query.message import DecodedMessage
 from common.query.parser import parse
+from common.query.reducers.summaries import Summary
 from common.query.steps import ALL_MS
-from common.query.summaries import Summary
 from common.query.text import as_text, composed, folded
 from common.query.value_shapes import shape_of
+from nodes.query import pruning
+from nodes.query.scanner import Scanner
 from nodes.storage.db import tables
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.read import pruning
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.index import building, id_filter, layout
 from nodes.storage.values import HOUR_MS, SegmentLimits
-from tests.support.nodes.journals import commit_own, execute, range_of
+from tests.support.nodes.journals import commit_own, execute, range_of, search_page
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 START_MS = 497_000 * HOUR_MS
@@ -200,8 +201,8 @@ async def check_stages(journal, search, stored, bounds):
     assert values == (await surveyed(journal, survey))[1].get(name, (0, {}))[1], search
     del values[""]
     assert values == (await counted(journal, count)).get(0, (0, {}))[1], search
-    page = await journal.search(Read(limit=1_000, search=search, **bounds))
-    for reply in (page, await journal.count(count), await journal.survey(survey)):
+    page = await Scanner(journal).scan(Read(limit=1_000, search=search, **bounds))
+    for reply in (page, await Scanner(journal).scan(count), await Scanner(journal).scan(survey)):
         assert sum(misses_a_stage(message, staged) for message in stored) == sum(n for _, n in reply.unmatched)
 
 
@@ -214,7 +215,7 @@ def regrouped(rng, count):
 
 async def searched(journal, search, after="", before="", *, newest_first=False):
     """The ids that a search finds."""
-    page = await journal.read(after, 1_000, before=before, newest_first=newest_first, wanted=search)
+    page = await search_page(journal, after, 1_000, before=before, newest_first=newest_first, search=search)
     return [message.id for message in page.entries]
 
 
@@ -228,7 +229,7 @@ async def counted(journal, request, describe=lambda step: (step.messages, step.v
     """The messages and the groups of each step, or another description of it."""
     steps = defaultdict(Summary)
     while True:
-        reply = await journal.count(request)
+        reply = await Scanner(journal).scan(request)
         for step, summary in zip(reply.steps, reply.summaries, strict=True):
             summary.add_to(steps[step.begin_ms])
         if reply.next is None:
@@ -238,7 +239,7 @@ async def counted(journal, request, describe=lambda step: (step.messages, step.v
 
 async def surveyed(journal, request):
     """The number of messages, and the messages and values of each field."""
-    reply = await journal.survey(request)
+    reply = await Scanner(journal).scan(request)
     return reply.messages, {name: (summary.messages, dict(summary.values)) for name, summary in reply.fields}
 
 

@@ -9,19 +9,21 @@ import pytest
 from common import ids
 from common.errors import InvalidMessageError
 from common.protocol.content import Message
+from common.protocol.messages import Read
 from common.protocol.search import Search
 from common.query.parser import parse
+from nodes.query.limits import BATCH_S
+from nodes.query.scanner import Scanner
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.read.limits import BATCH_S
 from tests.support.costly import COSTLY_QUERY, long_text
 from tests.support.nodes.journals import range_of
 
 
 @pytest.fixture
 def journal(tmp_path):
-    """A journal that may seal."""
+    """A journal that may seal, with its `scanner`."""
     with closing(SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1")) as opened:
-        opened.sealing = True
+        opened.sealing, opened.scanner = True, Scanner(opened)
         yield opened
 
 
@@ -34,7 +36,7 @@ async def store(journal, texts):
 
 def read(journal, query, after=""):
     """A page of a search."""
-    return journal.read(after, 100, wanted=Search.of(parse(query)))
+    return journal.scanner.scan(Read(after=after, limit=100, search=Search.of(parse(query))))
 
 
 @pytest.mark.slow

@@ -13,7 +13,8 @@ from common.protocol.content import Message, canonical
 from common.protocol.messages import REPLY_BYTES, ReadSince
 from common.protocol.position import EPOCH_S, NOW, draw_incarnation
 from common.protocol.search import Search, fields_of
-from nodes.storage.read import match_tallies, matching, shared_filters
+from nodes.query.scanner import Scanner
+from nodes.query.watches import match_tallies, matching, prefilter
 from nodes.storage.values import Range, SegmentLimits
 from tests.support.costly import COSTLY_QUERY, long_text
 from tests.support.nodes.journals import packed_range, range_of
@@ -62,10 +63,10 @@ class Node:
         await self.journal.commit([Range(ORIGINS[-1], after, after + len(records), records)], None)
 
     async def now(self, live=()):
-        return (await self.journal.since(ReadSince(position=NOW, limit=1), self.vector, live)).next
+        return (await Scanner(self.journal).since(ReadSince(position=NOW, limit=1), self.vector, live)).next
 
     async def match(self, *watches):
-        return await self.journal.match(Match(watches=watches), self.vector, [])
+        return await Scanner(self.journal).match(Match(watches=watches), self.vector, [])
 
 
 def message(text="text", topic="", ms=NOW_MS, **fields):
@@ -85,7 +86,7 @@ def drawn(rng, topic):
 async def test_match_agrees_with_reading_by_position(seed, monkeypatch):
     """With topics, many origins, repeats, retention, indexes and merges; in one request or in many."""
     rng, sent, positions = random.Random(seed), [], [""]
-    monkeypatch.setattr(shared_filters, "FEW_BYTES", rng.choice([0, 200]))
+    monkeypatch.setattr(prefilter, "FEW_BYTES", rng.choice([0, 200]))
     monkeypatch.setattr(match_tallies, "FEW_MATCHES", 5)
     monkeypatch.setattr(matching, "STRETCH_RECORDS", rng.choice([50, 1_000]))
     node = Node(segment_rows=60, group_rows=16, block_rows=5, indexed_rows=10, large_parts=3, unmerged=1)

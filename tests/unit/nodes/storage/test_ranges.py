@@ -9,9 +9,17 @@ from common.ids import last_id
 from common.protocol.content import Message
 from common.protocol.messages import ReadSince
 from common.protocol.replication import CUTOFF, ERASURE, Record
+from nodes.query.scanner import Scanner
 from nodes.storage.values import ABOVE_ALL, KEY_S, Range, SegmentLimits
 from nodes.storage.write import retention
-from tests.support.nodes.journals import ORIGIN, commit_own, expire, messages_in, numbered_entries, range_of
+from tests.support.nodes.journals import (
+    ORIGIN,
+    commit_own,
+    expire,
+    messages_in,
+    numbered_entries,
+    range_of,
+)
 from tests.support.nodes.memory import MemoryJournal, MemoryTables, SealingJournal
 from tests.support.nodes.replicas import new_journal
 
@@ -39,7 +47,7 @@ def keyed(origin, ms, text="secret", term=1):
 
 async def since(journal, position, limit=1_000):
     """A page of a reader by position."""
-    return await journal.since(ReadSince(position=position, limit=limit, each=True), journal.tables.vector, [])
+    return await Scanner(journal).since(ReadSince(position=position, limit=limit, each=True), journal.tables.vector, [])
 
 
 async def test_a_cutoff_removes_only_records_that_existed_when_it_was_made():

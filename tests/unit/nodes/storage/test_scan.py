@@ -1,4 +1,4 @@
-"""Tests of the shortcuts in nodes.storage.read; tests/unit/facade/api/read checks its results as clients see them."""
+"""Tests of the shortcuts in nodes.query; tests/unit/facade/api/read checks its results as clients see them."""
 
 import asyncio
 from contextlib import closing
@@ -10,12 +10,12 @@ from common.protocol.content import Message, canonical
 from common.protocol.search import Search
 from common.query.parser import parse
 from common.query.text import folded
+from nodes.query import filters
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.read import filters
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import MessageBatch
 from nodes.storage.values import SegmentLimits
-from tests.support.nodes.journals import range_of
+from tests.support.nodes.journals import range_of, search_page
 
 
 def test_arrow_folds_every_letter_as_python_does():
@@ -40,7 +40,7 @@ def test_every_value_of_an_indexed_field_is_found(tmp_path):
     messages = [Message(ids.new_id(), "text", canonical({"trace_id": value})) for value in values]
 
     async def found(query):
-        return [entry.id for entry in (await journal.read("", 100, wanted=Search.of(parse(query)))).entries]
+        return [entry.id for entry in (await search_page(journal, "", 100, search=Search.of(parse(query)))).entries]
 
     async def check():
         await journal.commit([range_of(messages)], None)

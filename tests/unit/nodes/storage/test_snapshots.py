@@ -8,6 +8,7 @@ import pytest
 from common.errors import StoreError
 from common.protocol.messages import ReadSince
 from common.protocol.position import BEGINNING
+from nodes.query.scanner import Scanner
 from nodes.storage.db.files import READERS
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, numbered_entries, opened, range_of
@@ -21,9 +22,9 @@ async def test_a_range_and_a_position_end_where_the_snapshot_does(path):
         assert range_of(entries[:3]) == await journal.load(ORIGIN, 0, 5)
         with pytest.raises(StoreError, match="no records"):
             await journal.load(ORIGIN, 3, 5)
-        first = await journal.since(ReadSince(position=BEGINNING, limit=10), {ORIGIN: 5}, [])
+        first = await Scanner(journal).since(ReadSince(position=BEGINNING, limit=10), {ORIGIN: 5}, [])
         await journal.commit([range_of(entries[3:], after=3)], None)
-        second = await journal.since(ReadSince(position=first.next, limit=10), {ORIGIN: 5}, [])
+        second = await Scanner(journal).since(ReadSince(position=first.next, limit=10), {ORIGIN: 5}, [])
 
     assert entries == bare(first.entries + second.entries)
 
@@ -40,7 +41,8 @@ async def test_a_key_is_looked_up_while_reads_of_history_take_all_their_connecti
     with opened(path) as journal:
         await journal.commit([range_of(entries := numbered_entries(1), key="k")], None)
         reads = [
-            asyncio.create_task(journal.since(ReadSince(position="", limit=1), Slow(), [])) for _ in range(READERS)
+            asyncio.create_task(Scanner(journal).since(ReadSince(position="", limit=1), Slow(), []))
+            for _ in range(READERS)
         ]
         await asyncio.sleep(0)
         try:

@@ -19,6 +19,7 @@ from common.query.dimensions import values_of
 from common.query.parser import parse
 from common.query.steps import ALL_MS
 from common.topics import includes, shown_name
+from nodes.query.scanner import Scanner
 from nodes.storage.db.files import segments_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log import windows
@@ -78,7 +79,7 @@ async def fill(journal, rng, *, origins=(11, 12), rounds=3):
 
 async def since(journal, request):
     """One page by position."""
-    return await journal.since(request, await journal.in_background(lambda log: log.vector), [])
+    return await Scanner(journal).since(request, await journal.in_background(lambda log: log.vector), [])
 
 
 async def replies(ask, request):
@@ -97,23 +98,28 @@ def with_topics(messages):
 async def check_scans(journal, rng, expected, selection):
     """Compare pages, counts, fields and forms with some messages; returns the cursors in the replies."""
     newest_first = rng.random() < 0.5
-    pages = await replies(journal.search, Read(after="", limit=30, newest_first=newest_first, **selection))
+    pages = await replies(Scanner(journal).scan, Read(after="", limit=30, newest_first=newest_first, **selection))
     assert with_topics(sorted(expected, reverse=newest_first)) == with_topics(m for p in pages for m in p.entries)
 
-    steps = [step for r in await replies(journal.count, Count(step_ms=HOUR_MS, **selection)) for step in r.steps]
+    steps = [
+        step for r in await replies(Scanner(journal).scan, Count(step_ms=HOUR_MS, **selection)) for step in r.steps
+    ]
     hours = Counter(ids.time_ms(message.id) // HOUR_MS * HOUR_MS for message in expected)
     assert hours == sum((Counter({step.begin_ms: step.messages}) for step in steps), Counter())
 
-    counts, groups = await replies(journal.count, Count(step_ms=ALL_MS, group=("@topic",), **selection)), Counter()
+    counts, groups = (
+        await replies(Scanner(journal).scan, Count(step_ms=ALL_MS, group=("@topic",), **selection)),
+        Counter(),
+    )
     for summary in (summary for reply in counts for summary in reply.summaries):
         groups.update({values_of(key)[0]: number for key, number in summary.values})
     assert Counter(shown_name(message.topic) for message in expected) == groups
 
-    surveys = await replies(journal.survey, Survey(**selection))
+    surveys = await replies(Scanner(journal).scan, Survey(**selection))
     names = {name for reply in surveys for name, _ in reply.fields} - {"@topic", "word"}
     assert {f"in_{message.topic}" for message in expected} == names
 
-    forms = await replies(journal.classify, Classify(**selection))
+    forms = await replies(Scanner(journal).scan, Classify(**selection))
     assert len(expected) == sum(form.messages for reply in forms for form in reply.forms)
     return {reply.next for reply in (*pages, *surveys, *forms)} - {None}
 

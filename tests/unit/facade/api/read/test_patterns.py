@@ -13,11 +13,12 @@ from common import ids
 from common.protocol.content import Message
 from common.protocol.messages import Classify
 from common.protocol.search import Matcher
-from common.query import forms
+from common.query import masking
 from common.telemetry.metrics import Timing
 from facade.api import query
 from facade.api.read import patterns
-from nodes.storage.read import forms as column_forms
+from nodes.query import masking as column_forms
+from nodes.query.scanner import Scanner
 from nodes.storage.values import SegmentLimits
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 
@@ -76,7 +77,7 @@ def test_each_query_finds_exactly_the_messages_of_its_pattern(system, store, get
     rng, journal = random.Random(seed), system.tables.journal
     records = [{"_msg": text, "host": rng.choice("ab")} for text in odd_texts(rng, 200)]
     for record in records[::2]:
-        record[rng.choice(forms.ERROR_FIELDS)] = rng.choice(["Disk 7 full", "", 7, 1.5, True, *NAMES[:5], "é" * 500])
+        record[rng.choice(masking.ERROR_FIELDS)] = rng.choice(["Disk 7 full", "", 7, 1.5, True, *NAMES[:5], "é" * 500])
     store(records[:140], every_ms=700)
     journal.sealing, journal.sizes = True, SegmentLimits(segment_rows=70, group_rows=32, indexed_rows=0)
     asyncio.run(journal.sealer.seal_all())
@@ -105,8 +106,8 @@ def test_nodes_and_facades_compute_the_same_forms():
     texts = [text for seed in range(20) for text in odd_texts(random.Random(seed), 30)]
     found = column_forms.of_texts(pa.array(texts)).to_pylist()
 
-    assert found == list(map(forms.form_of, texts))
-    assert found == [forms.parsed(forms.spelled(form)) for form in found]
+    assert found == list(map(masking.form_of, texts))
+    assert found == [masking.parsed(masking.spelled(form)) for form in found]
 
 
 @pytest.mark.parametrize(
@@ -196,8 +197,8 @@ def test_a_node_ends_a_reply_before_it_drops_a_form(system, store):
     """Random text has as many forms as messages."""
     rng, journal = random.Random(1), next(iter(system.nodes.values())).journal
     store(lines("".join(rng.choices("😀😁😂😃", k=400)) for _ in range(2_200)))
-    first = asyncio.run(journal.classify(Classify()))
-    second = asyncio.run(journal.classify(Classify(before=first.next)))
+    first = asyncio.run(Scanner(journal).scan(Classify()))
+    second = asyncio.run(Scanner(journal).scan(Classify(before=first.next)))
 
     assert (2_200, None) == (len(first.forms) + len(second.forms), second.next)
 

@@ -15,6 +15,7 @@ from common import ids
 from common.errors import StoreError
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Count
+from nodes.query.scanner import Scanner
 from nodes.storage.archive import copies, manifest
 from nodes.storage.archive.archiver import BEHIND_S
 from nodes.storage.archive.bucket import PAGE_NAMES, Bucket
@@ -130,9 +131,9 @@ async def test_a_count_fetches_only_its_columns(node, tmp_path):
     first.journal.scan_s = 600
     request = Count(after="", step_ms=86_400_000, by=("a",))
 
-    assert [200] == [step.messages for step in (await first.journal.count(request)).steps]
+    assert [200] == [step.messages for step in (await Scanner(first.journal).scan(request)).steps]
     assert 0 < (fetched := first.bucket.received_bytes) < objects(tmp_path)[0].stat().st_size / 4
-    await first.journal.count(request)
+    await Scanner(first.journal).scan(request)
     assert fetched == first.bucket.received_bytes
 
 

@@ -12,13 +12,14 @@ from common.protocol.content import Message
 from common.protocol.messages import ReadSince
 from common.protocol.search import Search
 from common.query.parser import parse
+from nodes.query.scanner import Scanner
 from nodes.storage.archive import manifest
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db.files import segments_of
 from nodes.storage.log import snapshot
 from nodes.storage.log.read_ahead import MOST_SEGMENTS
 from nodes.storage.maintenance.compaction import settling
-from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, range_of
+from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, range_of, search_page
 from tests.unit.nodes.storage.archive.nodes import objects
 from tests.unit.nodes.storage.archive.test_archiver import ENTRIES, IDS, archived
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages
@@ -92,7 +93,7 @@ async def test_a_search_fetches_objects_in_parallel(node):
     first.journal.scan_s, together, get_ranges = 60, threading.Barrier(MOST_SEGMENTS), first.bucket.get_ranges
     first.bucket.get_ranges = lambda *arguments: (together.wait(30), get_ranges(*arguments))[1]
 
-    found = await first.journal.read("", 10, newest_first=True, wanted=Search.of(parse('"<3>"')))
+    found = await search_page(first.journal, "", 10, newest_first=True, search=Search.of(parse('"<3>"')))
 
     assert [IDS[3]] == [message.id for message in found.entries]
 
@@ -165,9 +166,11 @@ async def test_a_page_in_the_order_of_records_ends_when_it_has_fetched_enough(no
     first.open()
     assert 0 < len((await first.journal.load(ORIGIN, 0, 320)).records) < 20
     first.open()
-    pages = [await first.journal.since(ReadSince(position="", limit=1_000), first.vector, [])]
+    pages = [await Scanner(first.journal).since(ReadSince(position="", limit=1_000), first.vector, [])]
     while pages[-1].more:
-        pages.append(await first.journal.since(ReadSince(position=pages[-1].next, limit=1_000), first.vector, []))
+        pages.append(
+            await Scanner(first.journal).since(ReadSince(position=pages[-1].next, limit=1_000), first.vector, [])
+        )
 
     assert len(pages) > 1
     assert [message.id for message in backfill] == [message.id for page in pages for message in page.entries]

@@ -8,11 +8,12 @@ from common.protocol.messages import Count
 from common.protocol.search import Search
 from common.query.parser import parse
 from common.query.steps import ALL_MS
+from nodes.query.scanner import Scanner
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.entries import bare
-from tests.support.nodes.journals import ORIGIN, execute, range_of
+from tests.support.nodes.journals import ORIGIN, execute, range_of, search_page
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects
 from tests.unit.nodes.storage.segments.journals import LARGE, erase, everything, files, messages
 
@@ -59,7 +60,7 @@ async def test_short_reads_fetch_little_of_a_large_object(node, tmp_path):
 
     def search(text):
         first.journal.scan_s = 600
-        return first.journal.read("", 1, newest_first=True, wanted=Search.of(parse(f'"{text}"')))
+        return search_page(first.journal, "", 1, newest_first=True, search=Search.of(parse(f'"{text}"')))
 
     for read, expected in (
         (lambda: first.journal.get([entries[45].id]), entries[45].msg),
@@ -92,8 +93,8 @@ async def test_objects_gain_indexes_that_spare_the_bucket(node, tmp_path):
 
     first.open()
     first.journal.scan_s, first.bucket.requests_left = 600, 3
-    assert [] == (await first.journal.read("", 10, wanted=Search("nothing"))).entries
-    counted = await first.journal.count(Count(step_ms=ALL_MS, by_level=True))
+    assert [] == (await search_page(first.journal, "", 10, search=Search("nothing"))).entries
+    counted = await Scanner(first.journal).scan(Count(step_ms=ALL_MS, by_level=True))
     assert [(12_000, (("error", 1),))] == [(step.messages, step.values) for step in counted.steps]
     first.bucket.requests_left = 1
-    assert [entries[5_000]] == bare((await first.journal.read("", 10, wanted=Search("needle"))).entries)
+    assert [entries[5_000]] == bare((await search_page(first.journal, "", 10, search=Search("needle"))).entries)

@@ -17,6 +17,7 @@ from common.protocol.messages import Classify, Count, Read, ReadSince, Survey
 from common.protocol.position import BEGINNING
 from common.protocol.search import Search
 from common.query.parser import parse
+from nodes.query.scanner import Scanner
 from nodes.storage.segments import writer
 from nodes.storage.segments.index.layout import MAGIC
 from nodes.storage.segments.store import Cache
@@ -81,14 +82,14 @@ async def answers(journal, caches):
         journal.lacking(messages(21)),
         journal.load(ORIGIN, 0, len(ALL)),
         journal.arrivals(0, len(ALL)),
-        journal.since(ReadSince(position=BEGINNING, limit=100), vector, []),
-        journal.match(Match(watches=(Watch(position=BEGINNING, search=word),)), vector, []),
-        journal.search(Read(after="", limit=100, search=word)),
-        journal.search(Read(after="", limit=100, search=field)),
-        journal.count(Count(step_ms=7_000, by_level=True)),
-        journal.count(Count(step_ms=60_000, by=("a",))),
-        journal.survey(Survey()),
-        journal.classify(Classify()),
+        Scanner(journal).since(ReadSince(position=BEGINNING, limit=100), vector, []),
+        Scanner(journal).match(Match(watches=(Watch(position=BEGINNING, search=word),)), vector, []),
+        Scanner(journal).scan(Read(after="", limit=100, search=word)),
+        Scanner(journal).scan(Read(after="", limit=100, search=field)),
+        Scanner(journal).scan(Count(step_ms=7_000, by_level=True)),
+        Scanner(journal).scan(Count(step_ms=60_000, by=("a",))),
+        Scanner(journal).scan(Survey()),
+        Scanner(journal).scan(Classify()),
         journal.hours(0, ALL[9].id),
         journal.plan_erasure(ALL[3].id),
     ):

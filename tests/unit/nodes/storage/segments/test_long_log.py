@@ -19,7 +19,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Span, Tier
 from nodes.storage.values import ABOVE_ALL, HOUR_MS
 from tests.support.nodes import long_log
-from tests.support.nodes.journals import commit_own, expire, range_of
+from tests.support.nodes.journals import commit_own, expire, range_of, search_page
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, messages
@@ -77,7 +77,7 @@ async def costs(count):
         "newest page": lambda: journal.read("", 10, newest_first=True),
         "one id": lambda: journal.get([REAL[5].id]),
         "ids far apart": lambda: journal.known_ids([ids.first_id(1), REAL[5].id]),
-        "search": lambda: journal.read(ids.first_id(BEGIN_MS - HOUR_MS), 10, wanted=Search(contains="<7>")),
+        "search": lambda: search_page(journal, ids.first_id(BEGIN_MS - HOUR_MS), 10, search=Search(contains="<7>")),
         "old hours": lambda: journal.hours(middle_ms // HOUR_MS - 5, ids.last_id(middle_ms // HOUR_MS * HOUR_MS - 1)),
         "position": lambda: journal.in_background(
             lambda log: list(itertools.islice(catalog.of_origin(log.sql, middle), 3))

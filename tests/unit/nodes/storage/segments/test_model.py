@@ -14,6 +14,7 @@ from common.protocol.position import BEGINNING
 from common.protocol.replication import Record
 from common.query.levels import level_of
 from common.query.text import as_text
+from nodes.query.scanner import Scanner
 from nodes.storage.log.windows import windows
 from nodes.storage.values import ABOVE_ALL, HOUR_MS, Range, SegmentLimits, checksum, hour_of
 from tests.support.nodes import matching
@@ -144,7 +145,7 @@ class Model:
         journal, unknown = self.journal, Message(ids.first_id(NOW_MS), "x")
         assert messages == await journal.get([*self.gone, *(message.id for message in messages)])
         assert [unknown] == await journal.lacking([*messages, unknown])
-        counted = await journal.count(Count(step_ms=HOUR_MS))
+        counted = await Scanner(journal).scan(Count(step_ms=HOUR_MS))
         assert Counter(hour_of(message.id) for message in messages) == {
             step.begin_ms // HOUR_MS: step.messages for step in counted.steps
         }
@@ -172,7 +173,7 @@ class Model:
             assert expected == [record for record in loaded.records if record.term >= 0]
         read, position, more, positions = [], BEGINNING, True, [BEGINNING]
         while more:
-            page = await journal.since(ReadSince(position=position, limit=self.rng.randint(1, 60)), vector, [])
+            page = await Scanner(journal).since(ReadSince(position=position, limit=self.rng.randint(1, 60)), vector, [])
             read, position, more = read + page.entries, page.next, page.more
             positions.append(position)
         assert self.comparable(arrived) == self.comparable(read)

@@ -7,6 +7,7 @@ import pytest
 from common.errors import FatalError, StoreError
 from common.protocol.messages import ReadSince
 from common.protocol.position import BEGINNING
+from nodes.query.scanner import Scanner
 from nodes.storage.log.windows import windows
 from nodes.storage.segments.store import Cache
 from tests.support.nodes.journals import ORIGIN, execute, expire, range_of
@@ -35,7 +36,7 @@ async def test_a_missing_segment_fails_only_what_needs_it(path):
             journal.load(ORIGIN, 0, 50),
             journal.arrivals(0, 50),
             journal.lacking(ALL),
-            journal.since(ReadSince(position=BEGINNING, limit=9), {ORIGIN: 50}, []),
+            Scanner(journal).since(ReadSince(position=BEGINNING, limit=9), {ORIGIN: 50}, []),
             journal.plan_erasure(ALL[3].id),
         ):
             with pytest.raises(StoreError, match=lost.name):

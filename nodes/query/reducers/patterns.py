@@ -4,13 +4,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
-from common.protocol.forms import REPLY_FORMS, FormCount
 from common.protocol.messages import PAGE_BYTES, Classified, Classify
+from common.protocol.summaries import REPLY_FORMS, FormCount
 from common.query.levels import LEVELS
 from common.query.steps import trend_step_ms
+from nodes.query import filters, masking, unmatched
+from nodes.query.limits import ScanLimits
 from nodes.storage.log.snapshot import Log
-from nodes.storage.read import filters, forms, unmatched
-from nodes.storage.read.limits import ScanLimits
 from nodes.storage.segments.arrow.batch import Batch
 
 MOST_BYTES = 3 * PAGE_BYTES  # of the forms in a reply
@@ -55,7 +55,7 @@ class _FormTable:
 
     def plus(self, batch: Batch, mask: pa.Array, *, is_dated: bool) -> "_FormTable":
         """These counts, and those of the selected messages of a batch."""
-        found, levels, step_ms = forms.of_batch(batch, mask), batch.levels().filter(mask), self._step_ms
+        found, levels, step_ms = masking.of_batch(batch, mask), batch.levels().filter(mask), self._step_ms
         if not isinstance(levels, pa.DictionaryArray):
             levels = levels.dictionary_encode()
         times = batch.times().filter(mask) if is_dated else pa.repeat(0, len(found))

@@ -12,7 +12,7 @@ from common import ids
 from common.protocol.messages import Count, Page, Read, Unmatched
 from common.query.steps import step_at
 from common.times import zone_of
-from nodes.storage.read.limits import ScanLimits
+from nodes.query.limits import ScanLimits
 from nodes.storage.values import ABOVE_ALL
 
 

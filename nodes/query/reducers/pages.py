@@ -7,9 +7,9 @@ import pyarrow.compute as pc
 
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, Read
+from nodes.query import filters
+from nodes.query.limits import ScanLimits
 from nodes.storage.log.snapshot import Log
-from nodes.storage.read import filters
-from nodes.storage.read.limits import ScanLimits
 from nodes.storage.segments.arrow.batch import Batch
 from nodes.storage.values import Matches
 

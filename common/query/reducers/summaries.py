@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
 
-from common.query.histograms import Histogram
+from common.query.reducers.histograms import Histogram
 
 VALUE_CHARACTERS = 100  # values are counted by this many of their first characters
 KEPT_VALUES = 10_000  # distinct values that are counted exactly

@@ -6,12 +6,13 @@ import pyarrow as pa
 
 from common.protocol.messages import Survey, Surveyed
 from common.protocol.summaries import SENT_VALUES, SentSummary
-from common.query.summaries import FIELD_NAMES, KEPT_VALUES, Summary, Tally, most_common
+from common.query.reducers.summaries import FIELD_NAMES, KEPT_VALUES, Summary, Tally, most_common
 from common.query.text import composed
+from nodes.query import filters, unmatched
+from nodes.query.extraction import ExtractedBatch
+from nodes.query.limits import ScanLimits
+from nodes.query.reducers import aggregates
 from nodes.storage.log.snapshot import Log
-from nodes.storage.read import aggregates, filters, unmatched
-from nodes.storage.read.extraction import ExtractedBatch
-from nodes.storage.read.limits import ScanLimits
 from nodes.storage.segments.arrow.batch import Batch, columns_named
 from nodes.storage.segments.index.layout import Values
 from nodes.storage.segments.index.parts import PartIndex

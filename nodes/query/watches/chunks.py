@@ -13,9 +13,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.content import Message, content_bytes
+from nodes.query import feed
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.streams import READ_AHEAD
-from nodes.storage.read import feed
 from nodes.storage.segments import catalog
 from nodes.storage.segments.arrow.batch import Batch, JsonBatch
 from nodes.storage.segments.arrow.file_batch import FileBatch

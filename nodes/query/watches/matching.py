@@ -19,11 +19,12 @@ from common.protocol.messages import REASON_CHARACTERS
 from common.protocol.position import BEGINNING, GAPS, NOW, Position, birth
 from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search, search_cost
 from common.topics import Topics
+from nodes.query import dimensions, feed, views
+from nodes.query.limits import BATCH_S, UNLIMITED_COST, ScanLimits
+from nodes.query.watches import chunks
+from nodes.query.watches.match_tallies import MatchTallies, Selector
+from nodes.query.watches.prefilter import SharedFilter, sieve_of
 from nodes.storage.log.snapshot import Log
-from nodes.storage.read import dimensions, feed, stretches, views
-from nodes.storage.read.limits import BATCH_S, UNLIMITED_COST, ScanLimits
-from nodes.storage.read.match_tallies import MatchTallies, Selector
-from nodes.storage.read.shared_filters import SharedFilter, sieve_of
 
 STRETCH_RECORDS = 32_768
 NARROWING = 32  # by which the stretches of a watch shrink whenever it is set aside
@@ -185,7 +186,7 @@ class _Scan:
         wanted = {watcher.view for watcher in watchers}
         log = self._log.narrowed(lambda topic: any(view.shows(topic) for view in wanted))
         lacking = {origin: cursor.end[origin] for origin in self._lacking(cursor)}
-        stretch = stretches.read(log, cursor.got, lacking, cursor.records, is_exact=cursor.is_aside)
+        stretch = chunks.read(log, cursor.got, lacking, cursor.records, is_exact=cursor.is_aside)
         found = _evaluate(stretch, watchers, limits, is_single=cursor.records == 1)
         for watcher in watchers:
             watcher.is_too_costly |= watcher not in found
@@ -226,7 +227,7 @@ class _Scan:
 
 
 def _evaluate(
-    stretch: stretches.Stretch, watchers: Sequence[_Watcher], limits: ScanLimits, *, is_single: bool
+    stretch: chunks.Stretch, watchers: Sequence[_Watcher], limits: ScanLimits, *, is_single: bool
 ) -> dict[_Watcher, MatchTallies]:
     """The matches of each watcher that can afford a stretch. A single message that is too costly counts as a match."""
     found = {watcher: watcher.tallies.addition() for watcher in watchers}

@@ -1,4 +1,4 @@
-"""Adds Arrow columns to the summaries of `common.query.summaries`."""
+"""Adds Arrow columns to the summaries of `common.query.reducers.summaries`."""
 
 import math
 from collections.abc import Collection
@@ -6,8 +6,8 @@ from collections.abc import Collection
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query.histograms import Histogram
-from common.query.summaries import BUCKET_RATIO, EXACT_NUMBERS, REST, VALUE_CHARACTERS, Summary, Tally
+from common.query.reducers.histograms import Histogram
+from common.query.reducers.summaries import BUCKET_RATIO, EXACT_NUMBERS, REST, VALUE_CHARACTERS, Summary, Tally
 from nodes.storage.segments.arrow import strings
 
 WAITING_NUMBERS = 100_000  # that are collected before the equal ones of each group are counted as points

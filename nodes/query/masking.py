@@ -1,10 +1,10 @@
-"""The forms of `common.query.forms`, for whole batches."""
+"""The forms of `common.query.masking`, for whole batches."""
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import forms
-from nodes.storage.read.extraction import ExtractedBatch
+from common.query import masking
+from nodes.query.extraction import ExtractedBatch
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch
 from nodes.storage.segments.index.shapes import shapes_of
@@ -17,7 +17,7 @@ def of_batch(batch: Batch, mask: pa.Array | None = None) -> pa.Array:
     mask = mask if mask is not None and mask.false_count else None
     stored = batch.stored if isinstance(batch, ExtractedBatch) else batch  # as the term `@pattern` sees it
     found = _of_stored_texts(stored, mask)
-    if not (columns := [column for column in map(stored.field, forms.ERROR_FIELDS) if column is not None]):
+    if not (columns := [column for column in map(stored.field, masking.ERROR_FIELDS) if column is not None]):
         return found
     errors = pc.coalesce(
         *((column if mask is None else column.filter(mask)).cast(pa.string()) for column in columns), ""
@@ -26,12 +26,12 @@ def of_batch(batch: Batch, mask: pa.Array | None = None) -> pa.Array:
 
 
 def _with_errors(found: pa.Array, errors: pa.Array) -> pa.Array:
-    """`forms.with_error` for each form and error in two dictionary arrays."""
+    """`masking.with_error` for each form and error in two dictionary arrays."""
     of_errors = of_texts(errors.dictionary).take(errors.indices)
     size = len(of_errors.dictionary)
     pairs = pc.add(pc.multiply(found.indices, pa.scalar(size, pa.int64())), of_errors.indices).dictionary_encode()
     starts, ends = found.dictionary.to_pylist(), of_errors.dictionary.to_pylist()
-    joined = [forms.with_error(starts[pair // size], ends[pair % size]) for pair in pairs.dictionary.to_pylist()]
+    joined = [masking.with_error(starts[pair // size], ends[pair % size]) for pair in pairs.dictionary.to_pylist()]
     return pa.array(joined, pa.string()).dictionary_encode().take(pairs.indices)
 
 
@@ -50,20 +50,20 @@ def of_texts(texts: pa.Array) -> pa.Array:
 
 def fitting(distinct: pa.Array, template: str) -> pa.Array:
     """Whether each of some forms fits a template."""
-    if forms.ANY_WORD in template:
-        return pc.match_substring_regex(distinct, forms.expression_of(template))
+    if masking.ANY_WORD in template:
+        return pc.match_substring_regex(distinct, masking.expression_of(template))
     return pc.equal(distinct, template)
 
 
 def _of_shapes(shapes: pa.Array) -> pa.Array:
-    for expression, steps in forms.WRAPPERS:
+    for expression, steps in masking.WRAPPERS:
         if (is_wrapped := pc.match_substring_regex(shapes, expression)).true_count:
             shapes = pc.replace_with_mask(shapes, is_wrapped, _applied(steps, shapes.filter(is_wrapped)))
-    starts = pc.utf8_slice_codeunits(_applied(forms.CLEANING, shapes), 0, forms.READ_CHARACTERS)
-    return pc.utf8_slice_codeunits(_applied(forms.STEPS, starts), 0, forms.FORM_CHARACTERS).dictionary_encode()
+    starts = pc.utf8_slice_codeunits(_applied(masking.CLEANING, shapes), 0, masking.READ_CHARACTERS)
+    return pc.utf8_slice_codeunits(_applied(masking.STEPS, starts), 0, masking.FORM_CHARACTERS).dictionary_encode()
 
 
-def _applied(steps: tuple[forms.Step, ...], texts: pa.Array) -> pa.Array:
+def _applied(steps: tuple[masking.Step, ...], texts: pa.Array) -> pa.Array:
     for expression, replacement in steps:
         texts = pc.replace_substring_regex(texts, expression, replacement)
     return texts

@@ -17,7 +17,8 @@ from common.query.dimensions import (
     is_field,
     shaped_field,
 )
-from nodes.storage.read import aggregates, forms
+from nodes.query import masking
+from nodes.query.reducers import aggregates
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch, columns_named
 
@@ -51,7 +52,7 @@ def _column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
     """The values of the selected messages as a dictionary array, whose dictionary may have duplicates."""
     shaped = shaped_field(dimension)
     if dimension == PATTERN:
-        return forms.of_batch(batch, mask)
+        return masking.of_batch(batch, mask)
     if dimension == LEVEL:
         columns = [batch.levels()]
     elif dimension == TOPIC:

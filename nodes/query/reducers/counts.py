@@ -13,13 +13,14 @@ from common import ids
 from common.errors import InvalidMessageError
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, Count
 from common.protocol.summaries import SENT_VALUES, SentHistogram, SentSummary
+from common.query.reducers.summaries import Summary
 from common.query.steps import step_at
-from common.query.summaries import Summary
 from common.times import zone_of
+from nodes.query import dimensions, filters
+from nodes.query.limits import ScanLimits
+from nodes.query.reducers import aggregates
+from nodes.query.reducers.cube_counts import CubeCounter, StepPart
 from nodes.storage.log.snapshot import Log
-from nodes.storage.read import aggregates, dimensions, filters
-from nodes.storage.read.cube_counts import CubeCounter, StepPart
-from nodes.storage.read.limits import ScanLimits
 from nodes.storage.segments.arrow.batch import Batch, columns_named
 
 POINT_BYTES = 12  # of one point of a distribution in a reply

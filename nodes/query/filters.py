@@ -17,11 +17,11 @@ from common.protocol.search import Search, condition_of, search_cost, staged_of,
 from common.query import tree
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
 from common.query.tree import Builtin
+from nodes.query import masking, pruning
+from nodes.query.extraction import ExtractedBatch
+from nodes.query.limits import UNLIMITED_COST, ScanLimits
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.windows import ScanWindow, Shortcuts, windows
-from nodes.storage.read import forms, pruning
-from nodes.storage.read.extraction import ExtractedBatch
-from nodes.storage.read.limits import UNLIMITED_COST, ScanLimits
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch, columns_named
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN
@@ -167,7 +167,7 @@ class Evaluator:
     def _test_texts(self, term: tree.Term) -> pa.Array:
         if isinstance(term, tree.Pattern):
             with self._budget:
-                return by_row(forms.fitting(self._forms.dictionary, term.template), self._forms.indices)
+                return by_row(masking.fitting(self._forms.dictionary, term.template), self._forms.indices)
         shapes = self._shapes
         if not self._index or shapes is None or len(shapes.dictionary) > len(shapes):
             return self._test_column(term, self._batch.texts())
@@ -181,7 +181,7 @@ class Evaluator:
 
     @cached_property
     def _forms(self) -> pa.Array:
-        return forms.of_batch(self._batch)
+        return masking.of_batch(self._batch)
 
     @cached_property
     def _levels(self) -> pa.Array:

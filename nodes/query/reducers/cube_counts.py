@@ -15,11 +15,11 @@ from common.protocol.messages import Count
 from common.protocol.search import condition_of
 from common.query import tree
 from common.query.dimensions import LEVEL, TEXT, TOPIC, characters_of, is_field, key_of, shaped_field
-from common.query.summaries import VALUE_CHARACTERS
+from common.query.reducers.summaries import VALUE_CHARACTERS
 from common.query.tree import Builtin
 from common.query.value_shapes import shape_of
 from common.topics import shown_name
-from nodes.storage.read import pruning
+from nodes.query import pruning
 from nodes.storage.segments.index.layout import Cube
 from nodes.storage.segments.index.parts import PartIndex
 

@@ -27,10 +27,10 @@ from common.protocol.position import BEGINNING, GAPS, NOW, Position, birth
 from common.protocol.replication import Record
 from common.protocol.search import Search, search_cost
 from common.query.cost import STEP_WORK
+from nodes.query.limits import ScanLimits
 from nodes.storage.log import pending
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.streams import READ_AHEAD, decoded
-from nodes.storage.read.limits import ScanLimits
 from nodes.storage.segments.catalog import SEALED
 from nodes.storage.values import Stored
 from nodes.storage.write import aliases
@@ -170,7 +170,7 @@ def _tested(
     """Each record, whether it is found, and whether it misses a stage; the records and bytes that a page may test."""
     if not search:
         return ((record, True, False) for record in records), SCANNED, PAGE_BYTES
-    from nodes.storage.read import filters  # noqa: PLC0415
+    from nodes.query import filters  # noqa: PLC0415
     from nodes.storage.segments.arrow.batch import MessageBatch  # noqa: PLC0415 (imports pyarrow)
 
     def test(part: Sequence[_Arrival]) -> Iterator[tuple[_Arrival, bool, bool]]:

@@ -9,8 +9,8 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
-from common.query.forms import ANY_WORD, VALUE, split
 from common.query.levels import LEVELS, WARN
+from common.query.masking import ANY_WORD, VALUE, split
 
 FEWEST_VALUES = 4  # different words at one place from which it counts as variable
 FIXED_SHARE = 0.6  # of the words of a template, besides its values, do not vary

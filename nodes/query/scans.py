@@ -21,16 +21,16 @@ from common.protocol.messages import (
     Surveyed,
 )
 from common.protocol.summaries import SentSummary
+from nodes.query import cuts, unmatched
+from nodes.query.limits import ScanLimits
 from nodes.storage.log import totals
 from nodes.storage.log.snapshot import Log
-from nodes.storage.read import cuts, unmatched
-from nodes.storage.read.limits import ScanLimits
 from nodes.storage.values import ABOVE_ALL, HOUR_MS
 
 
 def search(log: Log, request: Read, limits: ScanLimits) -> Page:
     """The first messages that match a search; the service fills in `node`."""
-    from nodes.storage.read import pages  # noqa: PLC0415 (imports pyarrow)
+    from nodes.query.reducers import pages  # noqa: PLC0415 (imports pyarrow)
 
     began_s = time.perf_counter()
     entries, cursor = pages.scan(log, request, limits)
@@ -40,7 +40,7 @@ def search(log: Log, request: Read, limits: ScanLimits) -> Page:
 
 def survey(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
     """The fields of the newest messages that match a search."""
-    from nodes.storage.read import fields  # noqa: PLC0415 (imports pyarrow)
+    from nodes.query.reducers import fields  # noqa: PLC0415 (imports pyarrow)
 
     began_s = time.perf_counter()
     reply = fields.scan(log, request, limits)
@@ -49,17 +49,17 @@ def survey(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
 
 def classify(log: Log, request: Classify, limits: ScanLimits) -> Classified:
     """The forms of the newest messages that match a search."""
-    from nodes.storage.read import form_counts  # noqa: PLC0415 (imports pyarrow)
+    from nodes.query.reducers import patterns  # noqa: PLC0415 (imports pyarrow)
 
     began_s = time.perf_counter()
-    reply = form_counts.scan(log, request, limits)
+    reply = patterns.scan(log, request, limits)
     return replace(reply, cuts=_cuts(log, request, limits, reply.next, began_s))
 
 
 def count(log: Log, request: Count, limits: ScanLimits) -> Counted:
     """The steps that have messages, as far as they are counted in time; the service fills in `node`."""
     if request.needs_scan:
-        from nodes.storage.read import counts  # noqa: PLC0415 (imports pyarrow)
+        from nodes.query.reducers import counts  # noqa: PLC0415 (imports pyarrow)
 
         began_s = time.perf_counter()
         summaries, histograms, cursor = counts.scan(log, request, limits)

@@ -17,7 +17,7 @@ from common.query import tree, words
 from common.query.cost import TimeBudget
 from common.query.tree import Builtin
 from common.query.words import Words
-from nodes.storage.read import filters, pruning
+from nodes.query import filters, pruning
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch
 

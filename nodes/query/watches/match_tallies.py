@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 from common.protocol.alerts import MatchTally, Watch
 from common.protocol.notifications import LINES
 from common.query.dimensions import values_of
-from nodes.storage.read import dimensions
+from nodes.query import dimensions
 from nodes.storage.segments.arrow.batch import Batch
 
 GROUPS = 1_000  # limit on the groups of one watch in one reply

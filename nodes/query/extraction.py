@@ -9,7 +9,7 @@ from common.protocol.content import Message
 from common.query.cost import STEP_WORK, TimeBudget, stage_cost
 from common.query.stages import Stage
 from common.query.text import composed
-from nodes.storage.read.unwrapping import inner_texts
+from nodes.query.unwrapping import inner_texts
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch, columns_named
 from nodes.storage.segments.arrow.fields import FieldArrays

@@ -1,0 +1,1 @@
+"""What scans compute from their matches, in Arrow: pages, counts, field lists and patterns."""
