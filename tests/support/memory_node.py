@@ -89,10 +89,8 @@ class MemoryNode:
             case Append():
                 ahead = service.ahead(request.messages, self._now_ms(), self.address)
                 return ahead or await self.append(request)
-            case messages.Erase() | Read() | ReadSince() | Tail():
-                return await getattr(self, type(request).__name__.lower())(request)
-            case _ if isinstance(request, messages.ScanRequest):
-                return await self.scan(request)
+            case _ if isinstance(request, messages.Erase | ReadSince | Tail | messages.ScanRequest):
+                return await getattr(self, type(request).__name__.lower(), self.scan)(request)
         raise InvalidMessageError(f"a node in memory does not answer {type(request).__name__}")
 
     async def erase(self, request):
