@@ -14,10 +14,6 @@ from common.telemetry import request_context
 
 try:
     from opentelemetry import propagate, trace
-    from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
-    from opentelemetry.sdk.resources import Resource
-    from opentelemetry.sdk.trace import TracerProvider
-    from opentelemetry.sdk.trace.export import BatchSpanProcessor
 except ImportError:  # pragma: no cover (installed for tests)
     _INSTALLED = False
 else:
@@ -36,8 +32,16 @@ def configure(service: str, environ: Mapping[str, str] = os.environ, *, installe
     """
     if ENDPOINT not in environ:
         return
+    not_installed = FatalError(f"{ENDPOINT} is set, and OpenTelemetry is not installed: pip install 'threefold[otel]'")
     if not installed:
-        raise FatalError(f"{ENDPOINT} is set, and OpenTelemetry is not installed: pip install 'threefold[otel]'")
+        raise not_installed
+    try:  # imported here, because the SDK would take a tenth of the start of every process
+        from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter  # noqa: PLC0415
+        from opentelemetry.sdk.resources import Resource  # noqa: PLC0415
+        from opentelemetry.sdk.trace import TracerProvider  # noqa: PLC0415
+        from opentelemetry.sdk.trace.export import BatchSpanProcessor  # noqa: PLC0415
+    except ImportError as error:
+        raise not_installed from error
     provider = TracerProvider(resource=Resource.create({"service.name": f"threefold-{service}"}))
     provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
     trace.set_tracer_provider(provider)
