@@ -157,8 +157,8 @@ class Sealer:
 
     async def load_pyarrow(self) -> None:
         """Import the modules that need pyarrow, outside the event loop."""
-        for module in ("maintenance.sealing", "log.read_ahead", "read.pages", "read.counts", "read.fields"):
-            await self._journal.in_thread(partial(importlib.import_module, f"nodes.storage.{module}"))
+        for module in ("storage.maintenance.seal.sealing", "storage.log.read_ahead", "query.reducers.counts"):
+            await self._journal.in_thread(partial(importlib.import_module, f"nodes.{module}"))
         await self._journal.in_thread(partial(importlib.import_module, "pyarrow.acero"))  # or the first count would
 
     async def _seal(self, read: "Callable[[Log], list[SealInput]]") -> bool:
