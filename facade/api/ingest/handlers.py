@@ -11,7 +11,7 @@ import msgspec
 from common import ids
 from common.errors import RequestError, ServiceError
 from facade.api import middleware, query, schema
-from facade.api.ingest import native, otlp, upgrade
+from facade.api.ingest import native, otlp, retries
 from facade.api.ingest.destination import other_parameters
 from facade.api.ingest.pipeline import BatchOutcome
 from facade.api.ingest.records import ExactRecord, LogRecord
@@ -29,7 +29,7 @@ def post_facade(services: Services, request: falcon.Request, response: falcon.Re
     with services.pipeline.open(request, response, limit_bytes=limits.body_bytes) as upload:
         record = native.parse_legacy(request.content_type, upload.body, limits)
         record.key = native.key_of(request.get_header("Idempotency-Key"), record.key, limits)
-        stored = upload.store_one(record, upgrade.same_text)
+        stored = upload.store_one(record, retries.same_text)
     response.data = msgspec.json.encode(schema.StoredReply("success", stored.id))
 
 
@@ -45,7 +45,7 @@ def post_messages(services: Services, request: falcon.Request, response: falcon.
         parsed = native.parse(request.content_type, upload.body, limits, shape)
         if isinstance(parsed, (LogRecord, ExactRecord)):
             parsed.key = native.key_of(header, parsed.key, limits)
-            stored = upload.store_one(parsed, upgrade.same_line if shape else None)
+            stored = upload.store_one(parsed, retries.same_line if shape else None)
             response.status = falcon.HTTP_201
             response.location = f"/v1/messages/{stored.id}"
             response.data = msgspec.json.encode(schema.StoredMessage(stored.id, ids.time_text(stored.id)))

@@ -40,13 +40,12 @@ _shared = attrgetter("shared")
 
 
 class MessageRun(NamedTuple):
-    """Consecutive messages of a batch in one topic, as columns; `is_exact` if they must not be truncated."""
+    """Consecutive messages of a batch in one topic, as columns."""
 
     ids: list[str]
     texts: list[str]
     fields: list[str]
     keys: list[str]
-    is_exact: bool = False
     topic: str = ""
 
     def messages(self, start: int = 0, stop: int | None = None) -> list[Message]:
@@ -123,7 +122,7 @@ class MessageMaker:
             elif isinstance(group, ExactRun):
                 made = [*islice(new_ids, len(group.texts))]
                 keys = _keys(group.keys, client, topic)
-                yield MessageRun(made, group.texts, group.fields, keys, is_exact=True, topic=topic)
+                yield MessageRun(made, group.texts, group.fields, keys, topic=topic)
                 checkpoint()
             else:
                 yield from group

@@ -17,13 +17,13 @@ import falcon
 
 from common.errors import RequestError, ServiceError, ThreefoldError, TooLargeError
 from common.lines.timestamps import Timestamps
-from common.protocol.content import OLD_FIELDS_BYTES, Message, has_large_fields, text_bytes
+from common.protocol.content import Message, text_bytes
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.packed import WORTH_PACKING, Packed
 from common.telemetry import request_context
 from facade.api import coding as codings
 from facade.api import query
-from facade.api.ingest import upgrade
+from facade.api.ingest import retries
 from facade.api.ingest.destination import Destination
 from facade.api.ingest.lines import LineReader
 from facade.api.ingest.maker import MessageMaker, MessageRun
@@ -36,7 +36,6 @@ from facade.client.posts import (
     Acknowledgement,
     Acknowledgements,
     KeyTakenError,
-    OldLimitError,
     Outcome,
     acknowledged,
 )
@@ -120,15 +119,15 @@ class PreparedBatch:
 
     def as_small(self) -> Packed | None:
         """All messages, if they fit a list, and each has a key or none."""
-        message_ids, texts, fields, keys, _, topic = self.columns
+        message_ids, texts, fields, keys, topic = self.columns
         if 0 < len(keys) <= PAGE_MESSAGES and self.size_bytes <= BATCH_BYTES and all(keys) == any(keys):
             return Packed.of(message_ids, texts, fields, keys if keys[0] else (), topic=topic)
         return None
 
-    def part(self, start: int, share: float, *, may_pack: bool) -> Sequence[Message]:
+    def part(self, start: int, share: float) -> Sequence[Message]:
         """The messages from index `start` on that fill this share of a request to a node; at least one."""
-        message_ids, texts, fields, keys, _, topic = self.columns
-        if may_pack and not keys[start]:
+        message_ids, texts, fields, keys, topic = self.columns
+        if not keys[start]:
             rows = slice(start, self._end(start, int(PACKED_PART_MESSAGES * share), int(PACKED_PART_BYTES * share)))
             if rows.stop - start >= WORTH_PACKING and not any(keys[rows]):
                 return Packed.of(message_ids[rows], texts[rows], fields[rows], topic=topic)
@@ -276,16 +275,13 @@ class Upload:
         self._response = response
         self._has_failed = False  # nothing more is sent then, because each attempt would take a whole deadline
         self._reads_lines = False
-        self._exact: set[str] = set()  # the ids of large messages that must not be truncated
 
-    def store_one(self, record: LogRecord | ExactRecord, reconcile: upgrade.Reconcile | None = None) -> Acknowledgement:
+    def store_one(self, record: LogRecord | ExactRecord, reconcile: retries.Reconcile | None = None) -> Acknowledgement:
         """Store a single message; `reconcile` is tried if its key is taken. Raises as `Posts.append`."""
         message = self._maker.message(record, self._context.client, self.destination.topic())
-        if isinstance(record, ExactRecord):
-            self._exact.add(message.id)
         outcome = self._client.posts.outcome_of(message, self._context.timing)
         if isinstance(outcome, RequestError):
-            outcome = self._amend(message, outcome, reconcile)
+            outcome = self._reconcile(message, outcome, reconcile)
         stored = acknowledged(outcome)
         self._response.set_header("X-Logging-Node", stored.node)
         if stored.replayed:
@@ -325,8 +321,6 @@ class Upload:
         batch, client = PreparedBatch(), self._context.client
         for run in (run for topic, items in stretches for run in self._maker.runs(items, client, defaults, topic)):
             batch.add(run)
-            if isinstance(run, MessageRun) and run.is_exact and max(map(len, run.fields)) > OLD_FIELDS_BYTES // 4:
-                self._exact.update(message.id for message in filter(has_large_fields, run.messages()))
             if batch.count > RECORDS:
                 raise TooLargeError(TOO_MANY_RECORDS)
             self._memory.grow_to(len(self.body) + batch.memory_bytes)
@@ -352,7 +346,7 @@ class Upload:
         """Send one topic's messages in parts. Beside single posts, a large batch sends one small part at a time."""
         posts, timing = self._client.posts, self._context.timing
         if not self._has_failed and (small := batch.as_small()):
-            return [self._amended(small, posts.outcomes_in_group(small, batch.size_bytes, timing))]
+            return [self._reconciled(small, posts.outcomes_in_group(small, batch.size_bytes, timing))]
         parts: list[Iterable[Outcome]] = []
         count, is_large = len(batch.columns.ids), batch.memory_bytes > MEDIUM_BYTES
         context, end = request_context.current(), 0
@@ -362,10 +356,10 @@ class Upload:
             share = POLITE_SHARE if is_polite else 1
             with request_context.use(context):
                 while end < count and not self._has_failed and is_polite == must_be_polite():
-                    index, part = len(parts), batch.part(end, share, may_pack=posts.may_pack())
+                    index, part = len(parts), batch.part(end, share)
                     end += len(part)
                     parts.append(())  # keeps its place while others are sent
-                    parts[index] = self._amended(part, posts.outcomes_of(part, timing, fresh=True))
+                    parts[index] = self._reconciled(part, posts.outcomes_of(part, timing, fresh=True))
 
         def must_be_polite() -> bool:
             return is_large and posts.has_single_posts()
@@ -377,29 +371,26 @@ class Upload:
                 self._client.scheduler.all([partial(send_parts, is_polite=False)] * PARTS_AT_ONCE)
         return [*parts, [NOT_SENT] * (count - end)]
 
-    def _amended(self, part: Sequence[Message], outcomes: Iterable[Outcome]) -> Iterable[Outcome]:
+    def _reconciled(self, part: Sequence[Message], outcomes: Iterable[Outcome]) -> Iterable[Outcome]:
         if isinstance(outcomes, Acknowledgements):
             return outcomes
         self._has_failed |= all(isinstance(outcome, ServiceError) for outcome in outcomes)
         return [
-            self._amend(message, outcome) if isinstance(outcome, RequestError) else outcome
+            self._reconcile(message, outcome) if isinstance(outcome, RequestError) else outcome
             for message, outcome in zip(part, outcomes, strict=True)
         ]
 
-    def _amend(self, message: Message, outcome: Outcome, reconcile: upgrade.Reconcile | None = None) -> Outcome:
-        """The final outcome of a refused message, which is sent again if `upgrade` can amend it."""
+    def _reconcile(self, message: Message, outcome: Outcome, reconcile: retries.Reconcile | None = None) -> Outcome:
+        """The final outcome of a refused message, which is sent again if it is a retry in another form."""
         posts, timing = self._client.posts, self._context.timing
         if self._has_failed:
             return NOT_SENT
         try:
-            if isinstance(outcome, OldLimitError) and message.id not in self._exact:
-                message = upgrade.within_old_limit(message, self._maker.limits)
-                outcome = posts.outcome_of(message, timing)
             if self._reads_lines:
-                reconcile = partial(upgrade.same_document, limits=self._maker.limits)
-            if isinstance(outcome, KeyTakenError) and (reconcile or upgrade.may_have_been_truncated(message)):
+                reconcile = partial(retries.same_document, limits=self._maker.limits)
+            if isinstance(outcome, KeyTakenError) and (reconcile or retries.may_have_been_truncated(message)):
                 stored, _ = self._client.find(outcome.message_id, timing)  # the owner of a key is in its topic
-                if retry := (reconcile or upgrade.same_record)(message, stored):
+                if retry := (reconcile or retries.same_record)(message, stored):
                     outcome = posts.outcome_of(retry, timing)
         except ServiceError as error:
             outcome = error

@@ -8,9 +8,7 @@ from urllib.parse import urlencode
 import pytest
 
 from common.config import TopicSettings
-from common.protocol.messages import Code, failure
 from common.security.tokens import Scope, Token, Tokens, digest_of
-from common.topics import NOT_USABLE
 from facade.api.ingest.maker import MessageMaker
 from facade.auth.access import Access
 from scripts import tokens
@@ -54,19 +52,13 @@ def bulk(http, indexes, path="/elastic/_bulk", **more):
 
 
 class RecordingNode(MemoryNode):
-    """Keeps the messages that it was asked to store, and refuses topics if it has a `refusal`."""
-
-    refusal = ""
+    """Keeps the messages that it was asked to store."""
 
     def __init__(self, address, tables):
         super().__init__(address, tables)
-        self.messages, self.refused = [], []
+        self.messages = []
 
     async def append(self, request):
-        """Refuse or store."""
-        if self.refusal and request.has_topic:
-            self.refused.append(request)
-            return failure(Code.INVALID, self.refusal)
         self.messages += request.messages
         return await super().append(request)
 
@@ -193,21 +185,8 @@ def test_a_record_may_be_as_old_as_the_retention_of_its_topic(system):
         assert statuses == [item["index"]["status"] for item in items]
 
 
-@pytest.mark.parametrize(
-    "refusal", [f"{NOT_USABLE}: one is old", "Append: Expected `array` of length 2 to 5, got 6 - at `$.entries[0]`"]
-)
-def test_a_topic_is_refused_at_once_until_every_process_is_upgraded(system, refusal):
-    """Nothing of such a request is stored, not even the `default` documents of a bulk request."""
-    http, system.node.refusal = system.http(topics=TOPICS), refusal
-    responses = [write(http, kind, "topic=audit") for kind in WRITES]
-    responses.append(bulk(http, ["logs", "audit", "debug"], headers={"User-Agent": "Fluent-Bit"}))
-
-    assert {(503, True)} == {(response.status_code, NOT_USABLE in response.text) for response in responses}
-    assert (set(), 0.0) == (topics_of(system), system.now_s)
-
-
-def test_concurrent_writes_keep_their_topics_and_fail_alone(system):
-    """Posts share a group commit and small batches are gathered, also while nodes refuse topics."""
+def test_concurrent_writes_keep_their_topics(system):
+    """Posts share a group commit and small batches are gathered across topics."""
     http = system.http(topics=TOPICS)
     names = ["audit", "default", "debug"] * 2
 
@@ -218,8 +197,3 @@ def test_concurrent_writes_keep_their_topics_and_fail_alone(system):
     posts = [partial(post, name, is_batch) for is_batch in (False, True) for name in names]
     assert all(system.scheduler.all(posts))
     assert {("audit", "audit"), ("default", ""), ("debug", "debug")} == {(m.msg, m.topic) for m in system.node.messages}
-    topics_of(system)
-    system.node.refusal = NOT_USABLE
-    assert [name == "default" for name in names] * 2 == system.scheduler.all(posts)
-    assert any({"", "audit"} <= {entry.topic for entry in request.entries} for request in system.node.refused)
-    assert ["default"] * 202 == [message.msg for message in system.node.messages]

@@ -5,10 +5,8 @@ import time
 
 import pytest
 
-from common.protocol.messages import Append, Code, Failure
 from facade.api import coding
-from tests.support.facade import NODES, MemorySystem
-from tests.support.memory_node import MemoryNode
+from tests.support.facade import NODES
 
 
 @pytest.mark.parametrize("content_type", [coding.JSON, coding.NDJSON])
@@ -59,25 +57,6 @@ def test_a_batch_that_no_node_confirmed_has_an_unknown_outcome(system, http):
     assert "it may still be stored" in results[0]["message"]
     assert "it was not sent, because an earlier one failed" == results[-1]["message"]
     assert 36 == len(results[0]["id"])
-
-
-def test_nodes_that_refuse_a_packed_batch_get_lists():
-    """Later batches are not packed, so they are sent only once."""
-
-    class OlderNode(MemoryNode):
-        async def append(self, request):
-            if request.packed:
-                return Failure(code=Code.INVALID, reason="Append: Object contains unknown field `packed`")
-            return await super().append(request)
-
-    system, texts = MemorySystem(OlderNode), list(map(str, range(2_300)))
-    http = system.http()
-    statuses = [http.simulate_post("/v1/messages", json=[{"msg": text} for text in texts]).status_code for _ in "ab"]
-    sizes = [len(request.messages) for _, request in system.transport.called if isinstance(request, Append)]
-
-    assert ([200, 200], [2_300, *[1_000, 1_000, 300] * 2]) == (statuses, sizes)
-    assert texts * 2 == http.simulate_get("/facade").json["logs"]
-    system.scheduler.close()
 
 
 def test_a_batch_with_keys_can_be_sent_again(http):

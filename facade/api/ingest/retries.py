@@ -1,18 +1,16 @@
-"""Amends messages that nodes have refused because of an earlier release, so that they can be sent again.
+"""Recognises the retry of a record that is stored in another form, which nodes take for a conflict of keys.
 
-Earlier releases have lower limits. While one of them runs, nodes refuse large fields. They also truncate more and parse
-less, so a record that they stored can differ from its retry, although both have the same idempotency key.
+Nodes compare bytes. But `/facade` compares only the text, and a record may have been stored under other limits, or by
+an earlier release that parsed less. Such a retry is sent again with the stored content, so that the node replays it.
 """
 
 import json
 import re
 from collections.abc import Callable
 
-from msgspec import structs
-
 from common.config import Limits
 from common.formats.wrappers import TIME_NAMES, unwrapped
-from common.protocol.content import MESSAGE_BYTES, OLD_FIELDS_BYTES, Message, text_bytes
+from common.protocol.content import MESSAGE_BYTES, Message, text_bytes
 from common.times import SINCE_S
 from facade.api.ingest.dating import CLOCK_NAMES
 from facade.api.ingest.fields import CUT, DROPPED, GAP, FieldEncoder
@@ -25,12 +23,6 @@ _SUFFIX = re.compile(r"(?:_extracted)++(?=\.|\Z)")
 # Takes a retry and the message that owns its key, None if that cannot be read. If both stem from the same record,
 # returns the retry with the content that was stored.
 Reconcile = Callable[[Message, Message | None], Message | None]
-
-
-def within_old_limit(message: Message, limits: Limits) -> Message:
-    """The message with fields that earlier releases accept."""
-    encoder = FieldEncoder(structs.replace(limits, fields_bytes=OLD_FIELDS_BYTES))
-    return message._replace(fields=encoder.encode_one("", json.loads(message.fields))[1])
 
 
 def may_have_been_truncated(message: Message) -> bool:

@@ -1,14 +1,11 @@
-"""Tests of facade.api.ingest.upgrade: retries of what an earlier release has stored, and posts while one runs."""
+"""Tests of facade.api.ingest.retries: retries of a record that is stored in another form."""
 
 import pytest
 
 from common import ids
-from common.protocol.content import Message, canonical, has_large_fields
-from common.protocol.messages import Append, Code, failure
-from common.protocol.versions import OLD_FIELDS_LIMIT
+from common.protocol.content import Message, canonical
 from facade.api.ingest.fields import CUT, DROPPED
 from tests.support.facade import MemorySystem
-from tests.support.memory_node import MemoryNode
 
 RECORDS = "/v1/messages?msg_field=msg&key_field=key"
 LABELS = {f"label-{number}": number for number in range(40)}
@@ -50,25 +47,3 @@ def test_a_retry_is_replayed_when_the_first_message_is_gone(system, http, path, 
     posted = http.simulate_post(path, json={"msg": "paid", **more}, headers={"Idempotency-Key": "k"})
 
     assert "true" == posted.headers["idempotent-replayed"]
-
-
-def test_large_fields_are_truncated_or_refused_until_the_upgrade_ends():
-    """A shipper's record is truncated, and its retry after the upgrade is replayed. Other messages are not affected."""
-    is_upgrading = True
-
-    class UpgradingNode(MemoryNode):
-        async def handle(self, request):
-            if is_upgrading and isinstance(request, Append) and any(map(has_large_fields, request.messages)):
-                return failure(Code.INVALID, OLD_FIELDS_LIMIT)
-            return await super().handle(request)
-
-    http = MemorySystem(UpgradingNode).http()
-    record, exact = {"msg": "a", "key": "k", "trace": TRACE}, {"msg": "c", "fields": {"trace": TRACE}}
-    results = http.simulate_post("/v1/messages", json=[record, {"msg": "b"}, exact]).json["results"]
-
-    assert [None, None, OLD_FIELDS_LIMIT] == [result.get("message") for result in results]
-    assert 413 == http.simulate_post("/v1/messages", json=exact).status_code
-    assert "trace" == http.simulate_get(f"/v1/messages/{results[0]['id']}").json["fields"][CUT]
-    is_upgrading = False
-    assert [results[0] | {"replayed": True}] == http.simulate_post(RECORDS, json=[record]).json["results"]
-    assert 201 == http.simulate_post("/v1/messages", json=exact).status_code
