@@ -4,7 +4,8 @@ import asyncio
 import threading
 import time
 from contextlib import suppress
-from functools import partial
+
+PAUSE_S = (0.02, 0.3)  # the shortest and the longest pause between two probes
 
 
 def eventually(probe, *, timeout_s=60.0, pause=None):
@@ -13,14 +14,17 @@ def eventually(probe, *, timeout_s=60.0, pause=None):
     Args:
         probe: returns None or something false while the condition does not hold.
         timeout_s: seconds after which AssertionError is raised.
-        pause: called between two probes, for example to turn an event loop; by default it waits for 20 ms.
+        pause: called between two probes, for example to turn an event loop; by default it sleeps for a tenth of the
+            time so far, within PAUSE_S, so that a long wait takes little CPU time from what it waits for.
     """
-    ends = time.monotonic() + timeout_s
-    pause = pause or partial(threading.Event().wait, 0.02)
-    while time.monotonic() < ends:
+    began_s = time.monotonic()
+    while (waited_s := time.monotonic() - began_s) < timeout_s:
         if found := probe():
             return found
-        pause()
+        if pause:
+            pause()
+        else:
+            threading.Event().wait(min(max(waited_s / 10, PAUSE_S[0]), PAUSE_S[1]))
     raise AssertionError(f"the condition did not hold within {timeout_s} s")
 
 
