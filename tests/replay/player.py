@@ -9,6 +9,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import time
 from urllib.parse import quote
 
 import urllib3
@@ -17,13 +18,16 @@ from click.testing import CliRunner
 from common import config
 from common.errors import FatalError
 from scripts import cli
+from scripts.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
 from tests.replay.answers import masked, parsed
 from tests.replay.scenario import FOLDER, UNRELEASED, read_cases
+from tests.support.clusters import up_until_killed
 from tests.support.waiting import eventually
 
 TIMEOUT_S = 180  # of a request or a command; above the launcher's own limit
+POLL_S = 0.2  # each request for the status queries every process
 HEADERS = ("Content-Type", "Content-Encoding", "Idempotent-Replayed", "Link", "Location", "WWW-Authenticate")
 ADMIN = {"Authorization": "Bearer admin"}  # a facade without tokens ignores it
 _SETTINGS = ("THREEFOLD_", "FACADE_", "OTEL_")  # variables of the caller that would change the answers
@@ -62,13 +66,19 @@ class Player:
     @contextlib.contextmanager
     def running(self):
         """Run the cluster during the block."""
+        is_today = self._checkout == ROOT  # its launcher runs in this process
+        path = self._folder / "config.toml"
+        with up_until_killed(Cluster(path, environ=self._environ)) if is_today else self._launched(), self._pool:
+            eventually(self._has_full_status, timeout_s=TIMEOUT_S, pause=lambda: time.sleep(POLL_S))
+            yield
+
+    @contextlib.contextmanager
+    def _launched(self):
         try:
             code, output, errors = self._run_python(["-m", "scripts.cluster", "up"])
             assert code == 0, output + errors
-            eventually(self._has_full_status, timeout_s=TIMEOUT_S)
             yield
         finally:
-            self._pool.clear()
             self._run_python(["-m", "scripts.cluster", "down"])
 
     def answer(self, case):
@@ -132,6 +142,7 @@ class Player:
     def _run_python(self, arguments, stdin=""):
         options = {"cwd": self._folder, "env": self._environ, "capture_output": True, "timeout": TIMEOUT_S}
         ended = subprocess.run([sys.executable, *arguments], input=stdin.encode(), check=False, **options)
+        sys.stderr.write(ended.stderr.decode())  # pytest shows it with a failure
         return ended.returncode, ended.stdout.decode(), ended.stderr.decode()
 
     def _changes(self):
