@@ -221,7 +221,7 @@ def exit_on_signal(name: str) -> None:
         signal.signal(number, lambda *_: sys.exit(f"{name}: stopped by a signal"))
 
 
-def dying_with_this() -> Callable[[], None] | None:
+def die_with_parent() -> Callable[[], None] | None:
     """A `preexec_fn` that has Linux kill the child whenever this process dies; None on other systems."""
     if sys.platform != "linux":
         return None

@@ -1,4 +1,4 @@
-"""Times as people, programs and shippers write them. Pure."""
+"""Times and time zones as people, programs and shippers write them."""
 
 import re
 from contextlib import suppress

@@ -64,7 +64,7 @@ def run(count: int, work: Callable[[], None], *, on_stop: Callable[[], object] =
 
 def _start(work: Callable[[], None]) -> int:
     """Fork a process that runs `work` and exits; returns its process id."""
-    die = process.dying_with_this()
+    die = process.die_with_parent()
     if worker := os.fork():
         return worker
     code = 1

@@ -7,11 +7,12 @@ import functools
 import struct
 import sys
 import termios
+import threading
 import time
 from collections import deque
 from collections.abc import Callable
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, Protocol, cast
 
 import structlog
 from waitress.channel import ClientDisconnected
@@ -22,11 +23,8 @@ from common.config import Limits
 from common.telemetry import request_context
 from facade import problem
 from facade.api.routes import error_response
-from facade.scheduler import CONNECTION_CLOSED
+from facade.scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.parser import Parser, Rejection
-
-if TYPE_CHECKING:
-    from facade.server.server import HttpServer
 
 log = structlog.get_logger()
 
@@ -34,8 +32,8 @@ IDLE_S = 120.0  # before a connection without a request is closed; load balancer
 SPARE_S = 1.0  # time to receive a request on a spare connection, so that the next client gets one
 # Complete requests that may wait behind the one that is answered: reading on notices a client that leaves. With more
 # than one, a half-closed connection could stay open after a request that is refused.
-READ_BYTES = 16_384  # bounds the requests in one read
 AHEAD = 1
+READ_BYTES = 16_384  # bounds the requests in one read
 
 _ENVIRONMENT = {
     "SCRIPT_NAME": "",
@@ -156,6 +154,22 @@ class ProblemTask(ResponseTask):
         self.write(b"" if self.request.command == "HEAD" else body)
 
 
+class ConnectionOwner(Protocol):
+    """What a connection needs of the server that accepted it; `HttpServer` describes the members."""
+
+    scheduler: Scheduler
+    application: Callable[..., Any]  # waitress' task calls it
+    accepting: bool
+    crowded: bool
+    received: memoryview
+    body_slots: threading.Semaphore
+
+    def opened(self, connection: "Connection") -> bool: ...
+    def closed(self, connection: "Connection") -> None: ...
+    def start(self, connection: "Connection") -> None: ...
+    def unread_is_large(self) -> bool: ...
+
+
 class Connection(asyncio.BufferedProtocol):
     """The connection of a client; its tasks use it as waitress' tasks use their channel.
 
@@ -173,7 +187,7 @@ class Connection(asyncio.BufferedProtocol):
 
     scheme = "http"
 
-    def __init__(self, server: "HttpServer", limits: Limits, *, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, server: ConnectionOwner, limits: Limits, *, clock: Callable[[], float] = time.monotonic) -> None:
         self.limits = limits
         self.clock = clock
         self.client = ("", 0)

@@ -119,7 +119,7 @@ class HttpServer:
 
     def _new_connection(self) -> Connection:
         if self._tls:
-            return TlsConnection(self._tls(), self, self._limits, clock=self.scheduler.time)
+            return TlsConnection(self._tls(), self.handshakes, self, self._limits, clock=self.scheduler.time)
         return Connection(self, self._limits, clock=self.scheduler.time)
 
     def opened(self, connection: Connection) -> bool:

@@ -12,17 +12,13 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from http import HTTPStatus
-from typing import TYPE_CHECKING
 
 import structlog
 
 from common.config import Limits
 from facade.scheduler import PACE_S
-from facade.server.connection import Connection
+from facade.server.connection import Connection, ConnectionOwner
 from facade.server.parser import Parser, Rejection
-
-if TYPE_CHECKING:
-    from facade.server.server import HttpServer
 
 log = structlog.get_logger()
 
@@ -70,15 +66,23 @@ class TlsConnection(Connection):
 
     Args:
         context: has the certificate, which this connection keeps when the files change.
+        handshakes: the queue that all connections share.
         server, limits, clock: see Connection.
     """
 
     scheme = "https"
 
     def __init__(
-        self, context: ssl.SSLContext, server: "HttpServer", limits: Limits, *, clock: Callable[[], float]
+        self,
+        context: ssl.SSLContext,
+        handshakes: HandshakeQueue,
+        server: ConnectionOwner,
+        limits: Limits,
+        *,
+        clock: Callable[[], float],
     ) -> None:
         super().__init__(server, limits, clock=clock)
+        self._handshakes = handshakes
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._first_byte: int | None = None
@@ -98,7 +102,7 @@ class TlsConnection(Connection):
         elif self._first_byte == HANDSHAKE:
             self._incoming.write(data)
             self._transport.pause_reading()
-            self.server.handshakes.add(self._continue_handshake)
+            self._handshakes.add(self._continue_handshake)
         else:
             super().buffer_updated(size)
 

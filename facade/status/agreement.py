@@ -1,4 +1,4 @@
-"""Judges whether the processes of a cluster agree: on its id, on their settings, and on the archive."""
+"""Judges whether the processes of a cluster agree: on its id, their settings, the tokens and the archive."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping

@@ -16,7 +16,7 @@ from common.cluster.registry_client import ANSWER_S
 from common.cluster.roster import Roster, ports_of
 from common.errors import FatalError, PeerError
 from common.hostport import split
-from common.process import dying_with_this
+from common.process import die_with_parent
 from common.protocol.messages import Lookup, LookupResult
 from common.rpc.client import Network, expected
 from nodes.hazelcast.java import JavaRuntime, environment, find
@@ -161,7 +161,7 @@ async def running_member(
                 stderr=output,
                 env=environment(),
                 start_new_session=True,  # Ctrl-C in a terminal signals only the node, which then stops the member
-                preexec_fn=dying_with_this(),
+                preexec_fn=die_with_parent(),
             )
     except OSError as error:
         raise FatalError(f"cannot start a Hazelcast member: {error}") from error

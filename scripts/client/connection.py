@@ -1,4 +1,4 @@
-"""HTTP requests with retries and failover between facades."""
+"""HTTP requests with retries and failover between facades, and the URLs, credentials and proxies of those."""
 
 import base64
 import contextlib

@@ -1,4 +1,8 @@
-"""Searches: their parameters, and reading their results page by page."""
+"""Searches: their parameters, their results page by page, and the messages around each match.
+
+Context is shown as by `grep -C`: each message is yielded once. Those that do not match get `"context": true`, and one
+that follows omitted messages gets `"gap": true`.
+"""
 
 import json
 import math

@@ -1,4 +1,4 @@
-"""Counts and field summaries of the messages that match a search."""
+"""Counts, field summaries and patterns of the messages that match a search."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence

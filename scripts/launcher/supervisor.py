@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import structlog
 
 from common.errors import FatalError
-from common.process import dying_with_this
+from common.process import die_with_parent
 from scripts.launcher.processes import END_S, ROOT
 
 log = structlog.get_logger()
@@ -88,7 +88,7 @@ class Supervisor:
                 env=self._environ,
                 stdin=subprocess.DEVNULL,
                 start_new_session=True,  # Ctrl-C signals only this process, which stops the others in order
-                preexec_fn=dying_with_this(),  # noqa: PLW1509 (it only makes system calls)
+                preexec_fn=die_with_parent(),  # noqa: PLW1509 (it only makes system calls)
             )
         except OSError as error:
             self._schedule(name, child, f"cannot start it: {error.strerror}")

@@ -13,7 +13,7 @@ COLUMNS = 120  # of a line of a document
 
 _HEAD = """# Configuration
 
-`make docs` generates this page from [common/config](../common/config); do not edit it.
+`make docs` generates this page from [common/config/schema.py](../common/config/schema.py); do not edit it.
 
 An unknown key, an invalid value or two contradicting keys prevent startup, with an error that names the key.
 [`threefold config check`](cli.md#the-configuration) validates a file without starting anything, and `threefold config

@@ -5,8 +5,10 @@ import re
 import shutil
 import subprocess
 import sys
-from collections import Counter, defaultdict
+from collections import Counter
 from functools import cache
+from graphlib import CycleError, TopologicalSorter
+from importlib.util import resolve_name
 
 from scripts.launcher.processes import ROOT
 
@@ -21,27 +23,39 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
 
 STORAGE = "nodes/storage/"
 EARLIER_NAMES = {ROOT / CLIENT / "api.py", ROOT / STORAGE / "sqlite.py"}  # for other programs; they import upwards
-STORAGE_LAYERS = ("values", "db", "segments", "log", "write", "read", "maintenance", "journal", "sqlite", "archive")
+STORAGE_LAYERS = ("values", "db", "segments", "log", "write", "read", "maintenance", "engine", "journal", "archive")
+
+
+@cache
+def statements():
+    """(file, statement) for each import and class of the product, also inside functions and under TYPE_CHECKING."""
+    paths = {path for package in PACKAGES for path in (ROOT / package).rglob("*.py")}
+    return [
+        (path.relative_to(ROOT).as_posix(), node)
+        for path in sorted(paths - EARLIER_NAMES)
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.Import | ast.ImportFrom | ast.ClassDef)
+    ]
 
 
 @cache
 def imports():
-    """(file, imported module) for the whole product."""
-    return list(_imports())
-
-
-def _imports():
-    for package in PACKAGES:
-        for path in {*(ROOT / package).rglob("*.py")} - EARLIER_NAMES:
-            for node in ast.walk(ast.parse(path.read_text())):
-                names = [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
-                if isinstance(node, ast.ImportFrom) and node.level:
-                    assert path.is_relative_to(ROOT / CLIENT), f"{path}: relative import"
-                elif isinstance(node, ast.ImportFrom):
-                    names = [str(node.module)]
-                    if node.module in PACKAGES:
-                        names = [f"{node.module}.{alias.name}" for alias in node.names]
-                yield from ((path.relative_to(ROOT).as_posix(), name) for name in names)
+    """(file, absolute name of the imported module) for the whole product."""
+    pairs = []
+    for file, node in statements():
+        if isinstance(node, ast.Import):
+            pairs += [(file, alias.name) for alias in node.names]
+        elif isinstance(node, ast.ImportFrom):
+            source = resolve_name("." * node.level + (node.module or ""), module_of(file.rpartition("/")[0]))
+            is_within_client = file.startswith(CLIENT) and source.startswith("scripts.client")
+            assert is_within_client == bool(node.level), (
+                f"{file}: imports are relative within the client, and only there"
+            )
+            for name in (f"{source}.{alias.name}" for alias in node.names):
+                path = ROOT / name.replace(".", "/")
+                is_module = name.islower() and (path.with_suffix(".py").exists() or (path / "__init__.py").exists())
+                pairs.append((file, name if is_module else source))
+    return pairs
 
 
 def test_each_library_is_imported_in_one_subpackage():
@@ -58,31 +72,22 @@ def part(module):
     return ".".join(module.split(".")[:2])
 
 
-def in_cycles(edges):
-    """What is left of some (importer, imported) pairs without those that lead into no cycle."""
-    below = defaultdict(set)
-    for above, found in edges:
-        if above != found:
-            below[above].add(found)
-    while leaves := [one for one in {*below} if not below[one] & {*below}]:
-        for leaf in leaves:
-            del below[leaf]
-    return below
+def find_cycle(edges):
+    """The names along a cycle among some (importer, imported) pairs; [] if there is none."""
+    graph = TopologicalSorter()
+    for importer, imported in edges:
+        if importer != imported:
+            graph.add(imported, importer)
+    try:
+        graph.prepare()
+    except CycleError as error:
+        return error.args[1]
+    return []
 
 
 def module_of(file):
     """The name by which a file is imported."""
-    return file.removesuffix(".py").replace("/", ".")
-
-
-def storage_imports():
-    """(module, imported module) within nodes.storage, also for modules that are imported from their package."""
-    for path in (ROOT / STORAGE).rglob("*.py"):
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.ImportFrom) and node.module.startswith("nodes.storage"):
-                is_package = (ROOT / node.module.replace(".", "/")).is_dir()
-                for name in [f"{node.module}.{alias.name}" for alias in node.names] if is_package else [node.module]:
-                    yield module_of(path.relative_to(ROOT).as_posix()), name
+    return file.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
 
 
 def files_with(pattern):
@@ -95,17 +100,25 @@ def test_imports_run_in_one_direction():
     """No two parts of a package import each other, not even through others: each can be read after those below it."""
     edges = [(part(module_of(file)), part(name)) for file, name in imports() if name.startswith(PACKAGES)]
 
-    assert {} == in_cycles((above, found) for above, found in edges if "." in found)
+    assert [] == find_cycle((above, below) for above, below in edges if "." in below)
+
+
+def test_no_modules_import_each_other():
+    """Not even for type annotations, or inside a function."""
+    assert [] == find_cycle((module_of(file), name) for file, name in imports())
 
 
 def test_storage_has_layers():
-    """Each module of nodes.storage imports only from its own layer and those below, and no modules form a cycle."""
+    """Each module of nodes.storage imports only from its own layer and those below."""
 
     def layer(module):
         return STORAGE_LAYERS.index(module.split(".")[2])
 
-    assert [] == [(above, found) for above, found in storage_imports() if layer(found) > layer(above)]
-    assert {} == in_cycles(storage_imports())
+    edges = [(module_of(file), name) for file, name in imports()]
+    within = [edge for edge in edges if all(module.startswith("nodes.storage.") for module in edge)]
+
+    assert within
+    assert [] == [(importer, imported) for importer, imported in within if layer(imported) > layer(importer)]
 
 
 def test_messages_are_read_through_the_log():
@@ -125,11 +138,7 @@ def test_one_class_owns_visibility_and_sums():
 def test_no_class_name_stands_twice():
     """One word is one thing: two classes of the product never share a name."""
     classes = Counter(
-        node.name
-        for package in PACKAGES
-        for path in (ROOT / package).rglob("*.py")
-        for node in ast.walk(ast.parse(path.read_text()))
-        if isinstance(node, ast.ClassDef) and not path.is_relative_to(ROOT / CLIENT)
+        node.name for file, node in statements() if isinstance(node, ast.ClassDef) and not file.startswith(CLIENT)
     )
 
     assert {} == {name: count for name, count in classes.items() if count > 1}
@@ -145,7 +154,9 @@ def test_facade_nodes_and_registry_know_only_common():
 
 def test_the_python_client_needs_urllib3_alone():
     """Programs that have nothing else of this project use it. msgspec is optional."""
-    found = {name.partition(".")[0] for file, name in imports() if file.startswith(CLIENT)}
+    found = {
+        name.partition(".")[0] for file, name in imports() if file.startswith(CLIENT) and part(name) != "scripts.client"
+    }
 
     assert {"urllib3", "msgspec"} == found - sys.stdlib_module_names
 

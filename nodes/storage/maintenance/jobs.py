@@ -1,4 +1,4 @@
-"""What background jobs need of the journal."""
+"""What background jobs need of the journal: its threads, and a signal that it has changed."""
 
 import asyncio
 import contextlib
@@ -14,7 +14,7 @@ from nodes.storage.segments.store import Segments
 from nodes.storage.values import SegmentLimits
 
 T = TypeVar("T")
-LONGEST_S = 600.0  # limit on one wait
+LONGEST_WAIT_S = 600.0
 
 
 class ChangeSignal:
@@ -32,11 +32,11 @@ class ChangeSignal:
         self.count += 1
         self._notifier.notify()
 
-    async def wait(self, seen: int, timeout_s: float = LONGEST_S) -> None:
+    async def wait(self, seen: int, timeout_s: float = LONGEST_WAIT_S) -> None:
         """Return when `count` differs from `seen`, or after a timeout."""
         if self.count == seen:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(min(timeout_s, LONGEST_S)):
+                async with asyncio.timeout(min(timeout_s, LONGEST_WAIT_S)):
                     await self._notifier.wait()
 
 

@@ -1,0 +1,120 @@
+"""Finds and reads config.toml, and applies the overrides of the environment."""
+
+import os
+import re
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+
+import click
+import tomli
+
+from common.config.environment import (
+    CONFIG_FILE,
+    NO_ENVIRONMENT,
+    overrides,
+)
+from common.config.schema import (
+    HIDDEN,
+    Config,
+)
+from common.config.validation import (
+    SHOWN_CHARACTERS,
+    check,
+    expanded,
+)
+from common.errors import ConfigError
+from common.files import read_text
+
+NAME = "config.toml"
+PACKAGED = Path(__file__).parents[1] / "default.toml"  # config.toml of the checkout, without the texts in logs
+CHECKOUT = Path(__file__).parents[2] / NAME
+
+
+def load(path: Path = PACKAGED, environ: Mapping[str, str] = NO_ENVIRONMENT) -> Config:
+    """Read and check the configuration: a file, and the variables of the environment that override it.
+
+    Raises:
+        ConfigError: the file is missing, unreadable or not TOML, or a key is unknown, mistyped or contradicts another.
+    """
+    found = overrides(environ)
+    tables = tables_in(file := readable(path, environ))
+    for one in found:
+        table = tables.get(one.table, {})
+        if isinstance(table, dict):  # else the check of the whole names it
+            tables[one.table] = {**table, one.key: one.value}
+    try:
+        return check(tables)
+    except ConfigError as error:
+        raise ConfigError(f"{', '.join([str(file), *(one.variable for one in found)])}: {error}") from error
+
+
+def is_set(path: Path, environ: Mapping[str, str], table: str, key: str) -> bool:
+    """True if the file or the environment sets a key, even to its default; raises ConfigError as `load` does."""
+    in_file = tables_in(readable(path, environ)).get(table)
+    in_environ = any((one.table, one.key) == (table, key) for one in overrides(environ))
+    return in_environ or (isinstance(in_file, dict) and key in in_file)
+
+
+def default_path(environ: Mapping[str, str], *, checkout: Path = CHECKOUT, folder: Path = Path()) -> Path:
+    """The configuration file of a program that was given none.
+
+    That is the file of the checkout from which it runs; else the one in the current folder; else the one in the state
+    folder, which need not exist (`readable`).
+
+    Args:
+        environ: the environment variables.
+        checkout: the file in a checkout of the project; an installed package has none.
+        folder: the current folder.
+    """
+    existing = (path for path in (checkout, folder / NAME) if path.is_file())
+    return next(existing, state_folder(environ) / NAME)
+
+
+def state_folder(environ: Mapping[str, str]) -> Path:
+    """The folder for the data of a cluster that was installed and never configured.
+
+    An account without a home directory, as in some containers, uses one below the folder for temporary files.
+    """
+    if (configured := Path(environ.get("XDG_STATE_HOME", ""))).is_absolute():  # others are ignored (XDG base folders)
+        return configured / "threefold"
+    try:
+        return Path.home() / ".local" / "state" / "threefold"
+    except RuntimeError:
+        return Path(tempfile.gettempdir()) / f"threefold-state-{os.getuid()}"
+
+
+def readable(path: Path, environ: Mapping[str, str]) -> Path:
+    """The file to read for a configuration at `path`: PACKAGED if `path` is in the state folder and does not exist."""
+    missing = path.resolve() == (state_folder(environ) / NAME).resolve() and not path.exists()
+    return PACKAGED if missing else path
+
+
+def tables_in(path: Path) -> dict[str, object]:
+    """The tables in a file.
+
+    Raises:
+        ConfigError: the file is missing, unreadable or not TOML.
+    """
+    try:
+        text = read_text(path)
+    except (OSError, ValueError) as error:
+        raise ConfigError(f"cannot read the configuration {path}: {getattr(error, 'strerror', error)}") from error
+    if not text.strip():
+        raise ConfigError(f"{path} is empty, as after a failed write; for the defaults, write a comment into it")
+    try:
+        return tomli.loads(text)
+    except tomli.TOMLDecodeError as error:
+        line = re.sub(r"(://|(?:token|password)\s*=).*", rf"\1{HIDDEN}", error.doc.split("\n")[error.lineno - 1])
+        raise ConfigError(f"{path} is not valid TOML: {error}: {line[:SHOWN_CHARACTERS]!r}") from error
+
+
+config_option = click.option(
+    "--config",
+    "path",
+    type=click.Path(path_type=Path),
+    callback=lambda _context, _option, path: expanded(path),
+    default=lambda: default_path(os.environ),
+    envvar=CONFIG_FILE,
+    help=f"Configuration file; default from the environment variable {CONFIG_FILE}.",
+)

@@ -1,0 +1,391 @@
+"""The tables and keys of config.toml, with their types and defaults. docs/configuration.md is generated from it."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Annotated, Any, Literal
+
+from msgspec import Meta, Struct, field
+from msgspec.structs import fields
+
+from common.hostport import Address, Addresses, HostNames, Origins, local_url, split
+from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES
+
+PREFIX = "THREEFOLD_"  # of the environment variables that override keys
+MAP_SHARE = 0.4  # of a member's heap; the rest is for Hazelcast itself, migrations and garbage
+
+Seconds = Annotated[float, Meta(gt=0, le=600)]
+Location = Annotated[str, Meta(extra={"path": True})]  # `~` is the home folder
+Secret = Annotated[str, Meta(extra={"hidden": True})]  # no error and no command shows its value
+SecretFile = Annotated[str, Meta(extra={"path": True, "hidden": True})]  # errors hide it: it may be the secret itself
+Mailbox = Annotated[
+    str,
+    Meta(
+        pattern=r"^([A-Za-z0-9._%+=-]{1,64}@[A-Za-z0-9.-]{1,180})?\Z",
+        title="an e-mail address",
+        examples=["ops@example.org"],
+    ),
+]
+HIDDEN = "(hidden)"  # is shown in place of a secret
+
+
+class ServiceIps(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename="kebab"):
+    """The addresses at which each service listens; the registry starts with these."""
+
+    messages_service: Annotated[Addresses, Meta(description="host:port of each messages node")] = ("127.0.0.1:5001",)
+    logging_service: Annotated[Addresses, Meta(description="host:port of each logging node")] = (
+        "127.0.0.1:5002",
+        "127.0.0.1:5003",
+        "127.0.0.1:5004",
+    )
+
+
+class Hazelcast(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The Hazelcast cluster, whose map holds the messages in memory."""
+
+    cluster_name: Annotated[
+        str,
+        Meta(min_length=1, max_length=64, description="name of the cluster, the same for all its members and clients"),
+    ] = field(name="hazelcast-cluster-name", default="microservice")
+    clients: Annotated[Addresses, Meta(description="host:port of each member; logging node N starts member N")] = field(
+        name="hazelcast-clients", default=("127.0.0.1:5701", "127.0.0.1:5702", "127.0.0.1:5703")
+    )
+    launch: Annotated[
+        bool, Meta(description="true: each logging node starts its member; false: the members must already run")
+    ] = True
+    heap_mb: Annotated[
+        int,
+        Meta(
+            ge=64,
+            le=1_048_576,
+            description="Java heap of each member in MiB",
+        ),
+    ] = 256
+    map_mb: Annotated[
+        int,
+        Meta(
+            ge=0,
+            le=1_048_576,
+            description="MiB for one copy of the map; a message takes its text and 240 bytes; 0: 40 % of `heap_mb`",
+        ),
+    ] = 0
+
+    @property
+    def map_bytes(self) -> int:
+        """The memory budget of the map."""
+        return int((self.map_mb or self.heap_mb * MAP_SHARE) * 1_048_576)
+
+
+class Registry(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The registries, which list the addresses of each service."""
+
+    addresses: Annotated[
+        Addresses,
+        Meta(description="host:port of each registry; they share nothing, clients ask the next if one is unavailable"),
+    ] = ("127.0.0.1:5005",)
+
+
+class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The facade, which serves HTTP."""
+
+    address: Annotated[Address, Meta(description="host:port at which the facade listens")] = "127.0.0.1:5000"
+    tls_cert: Annotated[
+        Location, Meta(description="PEM certificate, then its chain: turns on HTTPS; relative to config.toml's folder")
+    ] = ""
+    tls_key: Annotated[Location, Meta(description="PEM key of `tls_cert`, without a passphrase; relative likewise")] = (
+        ""
+    )
+    threads: Annotated[
+        int, Meta(ge=1, le=1_000, description="requests handled at once; open `streams` do not count")
+    ] = 128
+    workers: Annotated[
+        int,
+        Meta(
+            ge=1,
+            le=64,
+            description="processes at this address, each with its own threads, streams, failure detector and metrics",
+        ),
+    ] = 1
+    streams: Annotated[
+        int,
+        Meta(
+            ge=1,
+            le=2_000,
+            description="open streams (lines, events, long reads), in addition to `threads`; one more gets 503",
+        ),
+    ] = 32
+    hosts: Annotated[
+        HostNames, Meta(description="more names of this facade, `*`: any; without tokens, browsers get 421 for others")
+    ] = ()
+    cors_origins: Annotated[Origins, Meta(description="other sites whose pages may use this facade in a browser")] = ()
+    attempt_timeout_s: Annotated[
+        Seconds, Meta(description="seconds for one attempt at one node, except with a batch; then the next is tried")
+    ] = 1.0
+    deadline_s: Annotated[Seconds, Meta(description="seconds for all attempts of one request; then 503")] = 10.0
+
+    @property
+    def has_tls(self) -> bool:
+        """True if the facade serves HTTPS instead of HTTP."""
+        return bool(self.tls_cert)
+
+    @property
+    def local_url(self) -> str:
+        """The URL at which a program on this machine reaches the facade."""
+        return local_url(self.address, tls=self.has_tls)
+
+
+class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The storage engine, and its files."""
+
+    engine: Annotated[
+        Literal["hazelcast", "embedded"],
+        Meta(description="hazelcast: journals and a Hazelcast map; embedded: the same without the map, needs no Java"),
+    ] = "hazelcast"
+    directory: Annotated[
+        Location,
+        Meta(description="folder of journals and logs; relative to the folder of config.toml"),
+    ] = "data"
+    retention_days: Annotated[
+        float, Meta(ge=0, le=36_500, description="days after which a message of `default` is deleted; 0: never")
+    ] = 0.0
+    retention_gb: Annotated[
+        float,
+        Meta(
+            ge=0,
+            le=1_000_000,
+            description="GB of `default`, archive included, above which its oldest messages are deleted; 0: off",
+        ),
+    ] = 0.0
+    seal: Annotated[
+        bool | Literal["auto"],
+        Meta(description="move history into compressed segments; auto: unless an earlier version made the log"),
+    ] = "auto"
+    allow_rollback: Annotated[
+        bool,
+        Meta(description="keep a journal of 0.2.0 readable for that version; its segments take a tenth more space"),
+    ] = True
+    segment_records: Annotated[
+        int, Meta(ge=10, le=1_000_000, description="records that are sealed into one segment; small ones are for tests")
+    ] = 65_536
+    hot_minutes: Annotated[
+        float,
+        Meta(ge=0, le=525_600, description="age in minutes at which a message leaves the Hazelcast map; 0: never"),
+    ] = 0.0
+    hot_messages: Annotated[
+        int, Meta(ge=1_000, description="accepted for older files and ignored: the whole map is refilled")
+    ] = 50_000
+    min_in_sync: Annotated[
+        int, Meta(ge=1, le=100, description="replicas that must be in sync; with fewer, writes get 503")
+    ] = 1
+    assemble_s: Annotated[
+        Seconds, Meta(description="seconds that a starting node waits for the other members of its last in-sync set")
+    ] = 10.0
+
+
+class TopicSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A topic: a part of the log with its own limits, files and readers. `default` has the limits of `[storage]`."""
+
+    retention_days: Annotated[
+        float, Meta(ge=0, le=36_500, description="days after which a message of the topic is deleted; 0: never")
+    ] = 0.0
+    retention_gb: Annotated[
+        float,
+        Meta(
+            ge=0,
+            le=1_000_000,
+            description="GB of the topic, archive included, above which its oldest messages are deleted; 0: off",
+        ),
+    ] = 0.0
+    erasable: Annotated[bool, Meta(description="false: no message of the topic can be erased, by id or by query")] = (
+        True
+    )
+
+
+class NotifySettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A [destination](destinations.md) of alerts. Its files are relative to the folder of config.toml."""
+
+    kind: Annotated[
+        Literal["webhook", "slack", "ntfy", "alertmanager", "email"], Meta(description="the service that is notified")
+    ]
+    url: Annotated[Secret, Meta(description="its address; for email `smtp://HOST:PORT` or `smtps://HOST:PORT`")] = ""
+    url_file: Annotated[SecretFile, Meta(description="file with the URL, instead of `url`")] = ""
+    url_env: Annotated[str, Meta(description="environment variable with the URL, instead of `url`")] = ""
+    token_file: Annotated[SecretFile, Meta(description="file with a bearer token; not for slack and email")] = ""
+    token_env: Annotated[str, Meta(description="environment variable with that token")] = ""
+    user: Annotated[str, Meta(description="name for HTTP basic authentication or the SMTP login; not for slack")] = ""
+    password_file: Annotated[SecretFile, Meta(description="file with the password of `user`")] = ""
+    password_env: Annotated[str, Meta(description="environment variable with that password")] = ""
+    ca_file: Annotated[Location, Meta(description="PEM certificates to trust instead of those of the system")] = ""
+    timeout_s: Annotated[float, Meta(gt=0, le=60, description="seconds for the whole of one attempt")] = 10.0
+    sender: Annotated[Mailbox, Meta(description="email: the address of the sender")] = field(name="from", default="")
+    to: Annotated[tuple[Mailbox, ...], Meta(max_length=50, description="email: the addresses of the recipients")] = ()
+    starttls: Annotated[bool, Meta(description="email: false lets `smtp://` send without encryption")] = True
+
+
+class AlertSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The links in notifications, and the [heartbeat](destinations.md#the-heartbeat)."""
+
+    public_url: Annotated[
+        str, Meta(description="URL at which people open the web page, for links; empty: this host's facade")
+    ] = ""
+    heartbeat_url: Annotated[Secret, Meta(description="URL that is requested while alerts work; empty: none")] = ""
+    heartbeat_url_file: Annotated[
+        SecretFile, Meta(description="file with that URL instead; relative to the folder of config.toml")
+    ] = ""
+    heartbeat_url_env: Annotated[str, Meta(description="environment variable with that URL instead")] = ""
+    heartbeat_s: Annotated[float, Meta(gt=0, le=86_400, description="seconds between two heartbeats")] = 60.0
+
+    @property
+    def has_heartbeat(self) -> bool:
+        """True if a heartbeat URL is configured in any way."""
+        return bool(self.heartbeat_url or self.heartbeat_url_file or self.heartbeat_url_env)
+
+
+class Archive(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """History in object storage, for a log that is larger than a disk."""
+
+    url: Annotated[
+        str,
+        Meta(
+            pattern="^(s3://[A-Za-z0-9._-]+(/[^?#]*)?|file:///.+)?$",
+            title="a bucket with a prefix, or a shared folder",
+            examples=["s3://logs/production or file:///mnt/archive"],
+            description="`s3://BUCKET/PREFIX`, with the usual AWS_* variables, or `file:///FOLDER`; empty: no archive",
+        ),
+    ] = ""
+    local_gb: Annotated[
+        float, Meta(ge=0, le=1_000_000, description="GB of segments that each node keeps on its disk, the newest ones")
+    ] = 20.0
+    interval_minutes: Annotated[
+        float, Meta(gt=0, le=10_080, description="minutes between uploads while too few messages arrive for a segment")
+    ] = 60.0
+
+
+class Metrics(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename="kebab"):
+    """The addresses at which logging nodes serve metrics for Prometheus; a facade serves its own at `/metrics`."""
+
+    logging_service: Annotated[
+        tuple[Address, ...],
+        Meta(max_length=100, description="host:port of each logging node's metrics, in the same order; none: off"),
+    ] = ()
+
+
+class Logs(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """What processes write into their own logs."""
+
+    texts: Annotated[bool, Meta(description="true: nodes log the start of each text, where no erasure reaches it")] = (
+        False
+    )
+
+
+class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Limits on what a facade accepts from clients, which can read them at `/v1/limits`."""
+
+    message_bytes: Annotated[int, Meta(ge=1, le=MESSAGE_BYTES, description="one message in UTF-8")] = MESSAGE_BYTES
+    body_bytes: Annotated[
+        int, Meta(ge=1_024, le=1_048_576, description="body with one message; JSON escapes can be 6 times as long")
+    ] = 1_048_576
+    fields: Annotated[int, Meta(ge=1, le=256, description="fields of one message")] = 128
+    fields_bytes: Annotated[int, Meta(ge=2, le=FIELDS_BYTES, description="fields of one message as JSON")] = (
+        FIELDS_BYTES
+    )
+    batch_messages: Annotated[int, Meta(ge=1, le=100_000, description="messages in one request")] = 10_000
+    batch_bytes: Annotated[int, Meta(ge=1_024, le=104_857_600, description="body with a batch")] = 20_971_520
+    key_characters: Annotated[int, Meta(ge=1, le=255, description="length of an Idempotency-Key")] = 255
+    url_bytes: Annotated[int, Meta(ge=256, le=65_536, description="first line of a request")] = 8_192
+    header_bytes: Annotated[int, Meta(ge=1_024, le=65_536, description="all headers of a request")] = 16_384
+    receive_s: Annotated[Seconds, Meta(description="seconds to receive the head of a request; then 408")] = 5.0
+    body_bytes_per_s: Annotated[int, Meta(ge=1, le=1_048_576, description="slowest rate of a body; then 408")] = 1_024
+    stalled_s: Annotated[
+        Seconds, Meta(description="seconds in which a client reads nothing of its answer, before it is disconnected")
+    ] = 15.0
+    queued: Annotated[int, Meta(ge=1, le=10_000, description="requests that wait; one more gets 503 at once")] = 256
+    connections: Annotated[
+        int, Meta(ge=8, le=100_000, description="open connections; a few more for health and status only")
+    ] = 2_048
+    client_rate: Annotated[
+        str,
+        Meta(
+            pattern="^([1-9][0-9]{0,8}/(second|minute|hour|day))?$",
+            title="a number and a unit",
+            examples=["100/second"],
+            description="requests of one client (by token, else by IP address), such as `100/second`; more get 429",
+        ),
+    ] = ""
+
+
+class Security(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Authentication; without a setting, anyone who can reach the port has access."""
+
+    keys: Annotated[
+        Location,
+        Meta(
+            description="folder of the CURVE keys of all processes, made by `threefold keys`; relative to the "
+            "folder of config.toml"
+        ),
+    ] = ""
+    tokens: Annotated[
+        Location,
+        Meta(description="file of the clients' tokens, made by `threefold tokens`; relative to the same folder"),
+    ] = ""
+
+
+class Serve(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """`threefold serve` writes this table for the processes that it starts; leave it out of your own file."""
+
+    host: Annotated[
+        str,
+        Meta(description="host:port of this host; the addresses of the others are in hosts.json of its data folder"),
+    ] = ""
+
+
+class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The content of config.toml; what a file lacks has its default."""
+
+    service_ips: ServiceIps = ServiceIps()
+    hazelcast: Hazelcast = Hazelcast()
+    registry: Registry = Registry()
+    serve: Serve = Serve()
+    facade: Facade = Facade()
+    storage: Storage = Storage()
+    archive: Archive = Archive()
+    metrics: Metrics = Metrics()
+    logs: Logs = Logs()
+    limits: Limits = Limits()
+    security: Security = Security()
+    alerts: AlertSettings = AlertSettings()
+    topics: dict[str, TopicSettings] = {}
+    notify: dict[str, NotifySettings] = {}
+
+    @property
+    def all_topics(self) -> dict[str, TopicSettings]:
+        """The settings of `default` and of each declared topic, by the name in records."""
+        default = TopicSettings(retention_days=self.storage.retention_days, retention_gb=self.storage.retention_gb)
+        return {"": default, **self.topics}
+
+
+# Such as [topics.audit]: each of their keys names a table of this type.
+NAMED_TABLES: dict[str, type[Struct]] = {"topics": TopicSettings, "notify": NotifySettings}
+SECRET_KEYS = ("url", "heartbeat_url")  # of [notify.NAME] and [alerts]
+TABLES = {table.encode_name: table.type for table in fields(Config) if table.name not in NAMED_TABLES}
+ALL_TABLES = TABLES | {f"{table}.NAME": kind for table, kind in NAMED_TABLES.items()}  # as the manual lists them
+
+
+def by_heading(tables: Mapping[str, Any]) -> dict[str, Any]:
+    """Checked tables by their headings in a file, such as `storage` and `topics.audit`."""
+    named = {f"{table}.{name}": keys for table in NAMED_TABLES for name, keys in tables.get(table, {}).items()}
+    return {table: keys for table, keys in tables.items() if table not in NAMED_TABLES} | named
+
+
+def is_secret(heading: str, key: str) -> bool:
+    """True if the value of a key must not be shown."""
+    return heading.partition(".")[0] in ("notify", "alerts") and key in SECRET_KEYS
+
+
+def metrics_of(config: Config, node: str) -> str | None:
+    """The address (host:port) at which a logging node serves metrics; None if none is configured."""
+    return dict(zip(config.service_ips.logging_service, config.metrics.logging_service, strict=False)).get(node)
+
+
+def certificate_copy(config: Config, folder: Path, facade: str) -> Path:
+    """The file in which the facade at host:port keeps the certificates in use; `folder` is that of config.toml."""
+    return folder / config.storage.directory / f"facade-{split(facade)[1]}.crt"

@@ -1,0 +1,267 @@
+"""Validates TOML tables against the schema, and keys against each other. Errors say what would be right."""
+
+import contextlib
+import math
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import tomli
+from msgspec import Struct, inspect
+from msgspec.structs import FieldInfo, fields
+
+from common.config.schema import (
+    HIDDEN,
+    MAP_SHARE,
+    NAMED_TABLES,
+    PREFIX,
+    TABLES,
+    AlertSettings,
+    Config,
+    Facade,
+    Hazelcast,
+    NotifySettings,
+)
+from common.config.urls import SCHEMES, WEB, why_no_url
+from common.errors import ConfigError, suggestion
+from common.hostport import HIGHEST_PORT, split
+from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE
+from common.topics import NAME as TOPIC_NAME
+
+SHOWN_CHARACTERS = 80  # of a wrong value
+PUBLIC_URL_CHARACTERS = 500  # leaves room for the search in a link
+
+
+def check(tables: Mapping[str, object]) -> Config:
+    """The configuration in TOML tables as tomli returns them.
+
+    Raises:
+        ConfigError: a key is unknown, has a wrong value or contradicts another one.
+    """
+    checked: dict[str, dict[str, object]] = {}
+    for table, keys in tables.items():
+        if table in NAMED_TABLES:
+            checked[table] = _checked_names(table, keys)
+        elif table in TABLES:
+            checked[table] = _checked_table(table, keys, TABLES[table])
+        else:
+            raise ConfigError(f"unknown table {table!r}; {suggestion(table, [*TABLES, *NAMED_TABLES])}")
+    config = msgspec.convert(checked, Config)
+    _refuse_inconsistent(config)
+    for name, destination in config.notify.items():
+        _refuse_wrong_destination(f"notify.{name}", destination)
+    _refuse_wrong_alerts(config.alerts)
+    return config
+
+
+def _checked_table(table: str, keys: object, kind: type[Struct]) -> dict[str, object]:
+    if not isinstance(keys, dict):
+        raise ConfigError(f"{table} is {keys!r}: it must be a table, which begins with [{table}]")
+    known = {key.encode_name: key for key in fields(kind)}
+    checked = {}
+    for key, value in keys.items():
+        if key not in known:
+            raise ConfigError(f"unknown key in [{table}] {key!r}; {suggestion(key, [*known])}")
+        checked[key] = checked_value(f"[{table}] {key}", value, known[key])
+    for key, info in known.items():
+        if info.required and key not in checked:
+            raise ConfigError(f"[{table}] has no {key}: it must be {allowed(inspect.type_info(info.type))}")
+    return checked
+
+
+def _checked_names(table: str, named: object) -> dict[str, object]:
+    """The tables [TABLE.NAME] of one of the NAMED_TABLES."""
+    if not isinstance(named, dict) or not all(isinstance(keys, dict) for keys in named.values()):
+        raise ConfigError(f"[{table}] may hold only tables, each of which begins with [{table}.NAME]")
+    if table == "topics" and DEFAULT in named:
+        raise ConfigError(f"[topics.{DEFAULT}] cannot be declared: that topic has the limits of [storage]")
+    if len(named) > MOST_TOPICS:
+        raise ConfigError(f"[{table}] has {len(named)} tables, over the limit of {MOST_TOPICS}")
+    for name in named:
+        if not re.fullmatch(TOPIC_NAME, name):
+            raise ConfigError(f"[{table}.{name[:SHOWN_CHARACTERS]}]: a name has {NAME_RULE}, such as audit-2")
+    return {name: _checked_table(f"{table}.{name}", keys, NAMED_TABLES[table]) for name, keys in named.items()}
+
+
+def checked_value(name: str, value: object, key: FieldInfo) -> object:
+    """The value of a key. A text may stand for a number, a boolean or, with commas, a list, as in the environment.
+
+    Raises:
+        ConfigError: it is not valid; the text has `name`, the value, and what is right.
+    """
+    extra: dict[Any, Any] = {}
+    kind = whole = inspect.type_info(key.type)
+    while isinstance(kind, inspect.Metadata):
+        extra, kind = kind.extra or extra, kind.type
+    shown = f"{name} is {HIDDEN if extra.get('hidden') else repr(value)[:SHOWN_CHARACTERS]}"
+    if isinstance(value, str) and not (isinstance(kind, inspect.StrType) and kind.pattern is None):
+        value = value.strip()
+        if isinstance(kind, inspect.BoolType | inspect.LiteralType | inspect.UnionType):
+            value = value.lower()  # such as True
+        if isinstance(kind, inspect.VarTupleType) and not value.startswith("["):
+            value = [part.strip() for part in value.split(",") if part.strip()]
+        elif not isinstance(kind, inspect.StrType | inspect.LiteralType):
+            with contextlib.suppress(ValueError, RecursionError):  # a text with lines may have more keys
+                (value,) = tomli.loads(f"value = {value}").values()
+    if extra.get("path") and isinstance(value, str):
+        if value.startswith("$"):
+            raise ConfigError(f"{shown}: variables are not expanded; write ~ for the home folder")
+        value = str(expanded(value)) if value else value
+    try:
+        msgspec.convert(value, key.type)
+    except msgspec.ValidationError as error:
+        if isinstance(kind, inspect.VarTupleType) and (place := re.search(r"at `\$\[(\d+)", str(error))):
+            shown, whole = f"{name} has {value[int(place[1])]!r}", kind.item_type  # type: ignore[index]
+        raise ConfigError(f"{shown}: it must be {allowed(whole)}") from error
+    return value
+
+
+def allowed(kind: inspect.Type) -> str:
+    """What a value of a type may be, in words and with an example."""
+    schema: dict[str, Any] = {}
+    while isinstance(kind, inspect.Metadata):
+        schema, kind = schema | (kind.extra_json_schema or {}), kind.type
+    match kind:
+        case inspect.BoolType():
+            return "true or false"
+        case inspect.LiteralType():
+            return " or ".join(map(str, kind.values))
+        case inspect.UnionType():
+            return " or ".join(map(allowed, kind.types))
+        case inspect.IntType() | inspect.FloatType():
+            limits = (("over", kind.gt), ("at least", kind.ge), ("at most", kind.le))
+            number = "a whole number" if isinstance(kind, inspect.IntType) else "a number"
+            return ", ".join([number, *(f"{word} {limit:,}" for word, limit in limits if limit is not None)])
+        case inspect.VarTupleType():
+            return f"a list of {kind.min_length or 0} to {kind.max_length} values, each {allowed(kind.item_type)}"
+        case inspect.StrType():
+            text = f"a text of {kind.min_length} to {kind.max_length} characters" if kind.max_length else "a text"
+            return f"{schema['title']}, such as {schema['examples'][0]}" if "examples" in schema else text
+    raise AssertionError(kind)
+
+
+def with_service_ips(config: Config, services: dict[str, list[str]]) -> Config:
+    """A copy of the configuration with other addresses for the named services, checked like the file.
+
+    Raises:
+        ConfigError: an address is not host:port, or contradicts another key.
+    """
+    tables = msgspec.to_builtins(config)
+    tables["service_ips"].update(services)
+    return check(tables)
+
+
+def expanded(path: str | Path) -> Path:
+    """The path, with the home folder for `~`, which shells replace only at the begin of a word."""
+    try:
+        return Path(path).expanduser()
+    except RuntimeError as error:
+        raise ConfigError(f"{path}: there is no such home folder") from error
+
+
+def _refuse_half_of_tls(facade: Facade) -> None:
+    if bool(facade.tls_cert) != bool(facade.tls_key):
+        given, missing = ("cert", "key") if facade.tls_cert else ("key", "cert")
+        raise ConfigError(
+            f"[facade] tls_{given} is set without tls_{missing}: HTTPS needs both, "
+            f'so add tls_{missing} = "{missing}.pem", or `--tls-{missing} {missing}.pem` to `threefold serve`'
+        )
+
+
+def _refuse_oversized_map(hazelcast: Hazelcast) -> None:
+    if hazelcast.launch and hazelcast.map_mb > hazelcast.heap_mb * MAP_SHARE:
+        raise ConfigError(
+            f"[hazelcast] map_mb is {hazelcast.map_mb}, over {MAP_SHARE:.0%} of heap_mb: "
+            f"set heap_mb = {math.ceil(hazelcast.map_mb / MAP_SHARE)} or more"
+        )
+
+
+def _secret_key(table: str, keys: Mapping[str, Any], secret: str) -> str:
+    """The one of SECRET, SECRET_file and SECRET_env that a table sets; "" if none."""
+    given = [key for key in (secret, f"{secret}_file", f"{secret}_env") if keys.get(key)]
+    if len(given) > 1:
+        raise ConfigError(f"[{table}] has both {given[0]} and {given[1]}: remove one of them")
+    if re.match(r"\w+:/", keys[f"{secret}_file"]):
+        raise ConfigError(f"[{table}] {secret}_file must be the path of a file, such as secrets/{secret}")
+    variable = keys[f"{secret}_env"]
+    if variable and (not re.fullmatch("[A-Za-z_][A-Za-z0-9_]*", variable) or variable.upper().startswith(PREFIX)):
+        raise ConfigError(
+            f"[{table}] {secret}_env must be the name of a variable that does not begin with {PREFIX}, "
+            f"such as OPS_{secret.upper()}"
+        )
+    return given[0] if given else ""
+
+
+def _refuse_wrong_destination(table: str, destination: NotifySettings) -> None:
+    keys, kind = msgspec.to_builtins(destination), destination.kind
+    url, token, password = (_secret_key(table, keys, secret) for secret in ("url", "token", "password"))
+    if not url:
+        raise ConfigError(f"[{table}] needs url, url_file or url_env")
+    if destination.url and (reason := why_no_url(destination.url, SCHEMES[kind])):
+        raise ConfigError(f"[{table}] url {reason}")
+    of_email = [key for key in ("from", "to") if keys[key]] + ["starttls"] * (not destination.starttls)
+    unused = {"email": [token], "slack": [token, password, *of_email]}.get(kind, of_email)
+    if any(unused):
+        raise ConfigError(f"[{table}] has {next(filter(None, unused))}, which the kind {kind} does not use: remove it")
+    if bool(destination.user) != bool(password):
+        raise ConfigError(f"[{table}] needs both user and password_file or password_env, or none of them")
+    if token and password:
+        raise ConfigError(f"[{table}] has both {token} and {password}: remove one of them")
+    if kind == "email" and not (destination.sender and destination.to and all(destination.to)):
+        raise ConfigError(f'[{table}] needs from and to, such as from = "logs@example.org", to = ["ops@example.org"]')
+
+
+def _refuse_wrong_alerts(alerts: AlertSettings) -> None:
+    _secret_key("alerts", msgspec.to_builtins(alerts), "heartbeat_url")
+    for key in ("public_url", "heartbeat_url"):
+        if (url := getattr(alerts, key)) and (reason := why_no_url(url, WEB)):
+            raise ConfigError(f"[alerts] {key} {reason}")
+    if len(alerts.public_url) > PUBLIC_URL_CHARACTERS or re.search("[?#<>|]", alerts.public_url):
+        raise ConfigError(
+            f"[alerts] public_url must have at most {PUBLIC_URL_CHARACTERS} characters and no query, "
+            "such as https://logs.example.org/"
+        )
+
+
+def _refuse_inconsistent(config: Config) -> None:
+    nodes, members = config.service_ips.logging_service, config.hazelcast.clients
+    name = config.hazelcast.cluster_name
+    if name != name.strip() or not name.isprintable():
+        raise ConfigError(f"[hazelcast] hazelcast-cluster-name is {name!r}: remove outer spaces and control characters")
+    if config.hazelcast.launch and len(nodes) > len(members):
+        raise ConfigError(
+            f"[service_ips] logging-service has {len(nodes)} addresses and [hazelcast] hazelcast-clients has "
+            f"{len(members)}: each logging node starts the member of the same number, so none may be missing"
+        )
+    _refuse_oversized_map(config.hazelcast)
+    _refuse_half_of_tls(config.facade)
+    if 0 < len(config.metrics.logging_service) < len(nodes):
+        raise ConfigError(
+            f"[service_ips] logging-service has {len(nodes)} addresses and [metrics] logging-service has "
+            f"{len(config.metrics.logging_service)}: give each node one, or leave it out"
+        )
+    if config.facade.attempt_timeout_s > config.facade.deadline_s:
+        raise ConfigError(
+            f"[facade] attempt_timeout_s is {config.facade.attempt_timeout_s}, over deadline_s, which is "
+            f"{config.facade.deadline_s}"
+        )
+    for less, more in (("message_bytes", "body_bytes"), ("body_bytes", "batch_bytes")):
+        if (small := getattr(config.limits, less)) > (large := getattr(config.limits, more)):
+            raise ConfigError(f"[limits] {less} is {small}, over {more}, which is {large}")
+    listeners = [
+        *((address, "[service_ips] messages-service") for address in config.service_ips.messages_service),
+        *((address, "[service_ips] logging-service") for address in nodes),
+        *((address, "[hazelcast] hazelcast-clients") for address in members),
+        *((address, "[registry] addresses") for address in config.registry.addresses),
+        (config.facade.address, "[facade] address"),
+        *((address, "[metrics] logging-service") for address in config.metrics.logging_service),
+    ]
+    keys: dict[str, str] = {}
+    for address, key in listeners:
+        if split(address)[1] > HIGHEST_PORT:
+            raise ConfigError(f"{key}: {address} has a port over {HIGHEST_PORT}")
+        if address in keys:
+            raise ConfigError(f"{keys[address]} and {key} both have {address}; each listener needs its own address")
+        keys[address] = key
