@@ -1,284 +1,62 @@
-"""The journal of a logging node: an SQLite file and its segments, used by one process at a time."""
+"""The journal of a logging node: stores and reads records. One process uses it at a time."""
 
-import asyncio
-import contextlib
-import errno
-import math
 import sqlite3
-import sys
-import time
 from collections import Counter
-from collections.abc import Callable, Collection, Hashable, Mapping, Sequence, Set
-from dataclasses import replace
+from collections.abc import Collection, Sequence, Set
 from functools import partial
-from pathlib import Path
-from typing import TypeVar
 
 import structlog
 
-from common import ids
 from common.cluster.ids import ClusterId
-from common.errors import FatalError, StoreError
+from common.errors import StoreError
 from common.protocol.content import Message
-from common.protocol.position import Position, draw_incarnation
+from common.protocol.position import Position
 from common.protocol.replication import HourDigest, InSyncSet, PackedRecords, Record
 from common.topics import ERASURES_TOPIC, Topics, is_internal
-from nodes.storage.db import checksums, schema, tables
-from nodes.storage.db.cache import Change
+from nodes.storage.db import schema, tables
 from nodes.storage.db.connections import (
-    ConnectionPool,
-    Database,
     UnusableError,
-    free_pages,
-    in_transaction,
-    is_damage,
-    is_final,
     is_full,
-    reason_of,
-    snapshot,
-    suspecting_damage,
 )
-from nodes.storage.db.files import Files, FilesInMemory
-from nodes.storage.db.reserve import Reserve, reserve_of
+from nodes.storage.engine import StorageEngine
 from nodes.storage.log import tombstones, totals
 from nodes.storage.log.snapshot import Log
-from nodes.storage.log.verification import MessageCheck
-from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance import excess
 from nodes.storage.maintenance.compaction import settling
-from nodes.storage.maintenance.compaction.compactor import Compactor
-from nodes.storage.maintenance.damage import integrity
-from nodes.storage.maintenance.damage.repair import Repairs
-from nodes.storage.maintenance.jobs import ChangeSignal
-from nodes.storage.maintenance.migrations import EMBEDDED, left_by_embedded
-from nodes.storage.maintenance.opening import ADVICE, INHERITED, open_tables, remember_damage
-from nodes.storage.maintenance.seal.sealer import Sealer
+from nodes.storage.maintenance.opening import INHERITED
 from nodes.storage.read import lookups, ranges
 from nodes.storage.segments import catalog, claims
 from nodes.storage.segments.catalog import Tier
-from nodes.storage.segments.remote import Downloads, Fetched, NotFetchedError, Remote
 from nodes.storage.values import (
     ABOVE_ALL,
     ALL_IDS,
-    DEFAULT_LIMITS,
     EVERY_TOPIC,
-    KEEP_ALL,
-    SCAN_S,
     Claim,
     DiskUsage,
     IdRange,
     Matches,
     Range,
-    Retention,
-    SegmentLimits,
     TopicSize,
 )
 from nodes.storage.write import commit, erasures, keys, retention, screening
 
 logger = structlog.get_logger()
 
-START_MESSAGES = 10_000  # newest messages that the opening reads, because a crash most likely damaged those,
-START_S = 0.05  # and its time for them in seconds
-START_BYTES = 2_000_000  # size up to which the opening also checks the structure of the file
-START_SEGMENTS = 1_000  # number up to which it checks the catalog, in 5 ms; see checksums.CATALOG
 PLANS = 3  # attempts to find a moment without a pending cut-off; other nodes decide, too
-SHORT_S = 0.002  # duration of the last transaction up to which the event loop's thread commits: it saves a hand-over
 MESSAGES_SHARE = 0.5  # of the reserve that messages may take; the rest is for removing them
-ROOM_S = 0.5  # pause between two looks for room while the journal is only a copy in memory,
-REOPEN_S = 60.0  # and before the next attempt if the disk has room, but too little for the upgrade
-DISK_FULL = "disk full"
-
-T = TypeVar("T")
 
 
-def _only_removals(new: Sequence[Range]) -> bool:
-    """True if all records are erasures, the messages that record them, or cut-offs."""
-    return all(
-        type(part.records) is not PackedRecords
-        and all(record.term < 0 or record.topic == ERASURES_TOPIC for record in part.records)
-        for part in new
-    )
+class SqliteJournal(StorageEngine):
+    """A store of records by origin and sequence, and of messages by id.
 
-
-class SqliteJournal:
-    """A store of records by origin and sequence, and of messages by id, in an SQLite file and its segments.
-
-    Each method raises StoreError when it fails. It may be called again unless `broken` is set: a transaction that fails
-    for lack of room, or because of a lock, is rolled back. After any other error of the disk nothing more is read or
-    written, because the content of the file cannot be trusted. A damaged segment fails only the calls that need it.
-
-    Args:
-        path: the file; it and its folder are created if they are missing.
-        cluster_name: the cluster that the messages belong to.
-        address: host:port of this node.
-        on_commit: called in the writing thread with the duration of each transaction, including its flush, in seconds.
-        draw: takes the known incarnations, and draws another one, which is never 0.
-        clock: returns the time in seconds since 1970.
-        short_s: the longest transaction, in seconds, after which `commit_now` commits in the thread of the event loop.
-        retention: what the journal keeps.
-        sizes: of its segments.
-        remote: the bucket of the archive, if there is one.
-        files: opens the files.
-        keeps_reserve: hold back disk space, with which the journal opens and removes messages on a full disk. If that
-            is missing or too small, the journal opens as a copy in memory, and refuses all writes.
-
-    Attributes:
-        opened: the content when the journal was opened, and the new incarnation.
-        name: a UUID of this journal; a copy that another node opens gets a new one.
-        cluster_id, holder: the stored id of its cluster, and the address of the node that stored it.
-        peer_topics, sealing_peers: what `store_peer_topics` and `store_sealing_peers` have last stored.
-        is_in_memory: it is a read-only copy in memory, because the disk is full; open it again after `wait_for_room`.
-        inherited: a version without segments has written to the journal.
-        is_young: it was made after 0.2.0, so there is nothing to roll it back to.
-        changes: counts the transactions, and the changes of `sealing` and of the damage in `segments`.
-        segments, sealer, compactor, repairs: the segment files, and the jobs that write them.
-        cache: what the writer keeps of the tables in memory.
-        broken: set when the content cannot be trusted any more.
-        why: the reason for `broken`, "" before.
-        scan_s: seconds for which a `long_read` should keep its connection; a scan then returns a cursor.
-        key_bytes: the size of the idempotency keys at the last `measure_keys`.
-        local_bytes: the size to which an archiver limits the segment files.
-        needs_scrub: the files may still hold removed messages, or the space that they took.
-        on_removed: called after a commit, in the thread that committed, with the ids of the messages that left the log
-            by erasure, retention, or the loss of their key. It may name ids that were never stored here.
-        on_expired: called likewise with the highest id that new cut-offs cover in the topic `default`; `on_removed`
-            omits sealed messages.
-
-    Raises:
-        FatalError: the file cannot be opened, is not a journal, is damaged, belongs to another cluster or has another
-            format, or another logging node uses it.
+    Each method picks a thread of the engine, and runs a function of `write`, `read` or `log` there. `StorageEngine`
+    describes the arguments, and when a call that raised StoreError may be repeated.
     """
 
-    def __init__(
-        self,
-        path: Path,
-        cluster_name: str,
-        address: str,
-        *,
-        on_commit: Callable[[float], object] = lambda _seconds: None,
-        draw: Callable[[Collection[int]], int] = lambda known: draw_incarnation(known, time.time()),
-        clock: Callable[[], float] = time.time,
-        short_s: float = SHORT_S,
-        retention: Retention = KEEP_ALL,
-        sizes: SegmentLimits = DEFAULT_LIMITS,
-        remote: Remote | None = None,
-        files: Callable[[Path, contextlib.ExitStack], Files] = Files,
-        keeps_reserve: bool = False,
-    ) -> None:
-        self._path = path
-        self._address = address
-        self._on_commit = on_commit
-        self._draw = draw
-        self._clock, self._short_s = clock, short_s
-        self.cluster_name, self.retention, self.sizes = cluster_name, retention, sizes
-        self.changes, self._is_sealing = ChangeSignal(), False
-        self._damaged: Mapping[str, str] = {}  # as `changes` has last counted it
-        self._is_catalog_checked, self._checking_catalog = False, asyncio.Lock()
-        self.scan_s = SCAN_S
-        self.key_bytes = 0
-        self._erasure_size = (0, 0, 0), 0  # the counts of erasures when their size was last measured, and that size
-        self.local_bytes = math.inf
-        self._flushed_ms = 0
-        self._checks_structure = False
-        self._commit_s = float("inf")  # duration of the last transaction; infinite if it failed
-        self._checkpoint: asyncio.Future[None] | None = None
-        self.broken = asyncio.Event()
-        self.why = ""
-        self.on_removed: Callable[[Collection[str]], object] = lambda _ids: None
-        self.on_expired: Callable[[str], object] = lambda _bound: None
-        self._fetches: dict[Hashable, asyncio.Future[Fetched]] = {}
-        self._has_deferred = False
-        self._reserve = Reserve(reserve_of(path) if keeps_reserve else None)
-        self.is_in_memory = False
+    key_bytes = 0  # the size of the idempotency keys at the last `measure_keys`
+    _erasure_size = (0, 0, 0), 0  # the counts of erasures when their size was last measured, and that size
 
-        def open_with(opener: Callable[[Path, contextlib.ExitStack], Files]) -> None:
-            with contextlib.ExitStack() as stack, suspecting_damage():
-                self._open(opener(path, stack), cluster_name)
-                self.segments.remote = remote
-                self._stack = stack.pop_all()
-
-        try:
-            try:
-                self._reserve.cover(partial(open_with, files))
-            except (OSError, sqlite3.Error) as error:
-                # A copy must not adopt the file of the embedded engine, because that puts the file aside.
-                if not (is_full(error) and keeps_reserve and path.exists()) or path.with_name(EMBEDDED).exists():
-                    raise
-                logger.warning(f"{DISK_FULL}: serving reads from a copy in memory until there is room", path=str(path))
-                self.is_in_memory = True
-                open_with(FilesInMemory)
-            else:
-                self.segments.reserve = self._reserve
-            self._reserve.refill()
-        except (OSError, sqlite3.Error, UnusableError) as error:
-            advice = f"; {ADVICE}" if is_damage(error) else f"; {DISK_FULL}: free some space" if is_full(error) else ""
-            raise FatalError(f"cannot use {path} as a journal: {reason_of(error)}{advice}") from error
-        self.sealer = Sealer(self)
-        self.compactor = Compactor(self, self.sealer)
-        self.repairs = Repairs(self, self.compactor)
-
-    def _open(self, files: Files, cluster_name: str) -> None:
-        self._files, self._path, self._wal = files, files.path, files.log
-        self._writer, self._readers, self._scanners = files.writer, files.readers, files.scanners
-        writer = self._writer.connection
-        with left_by_embedded(self._path.parent, cluster_name) as left:
-            self.name, self.segments, self.cache, self.opened = in_transaction(
-                writer, lambda one: open_tables(one, files, cluster_name, self._address, self._draw, left=left)
-            )
-        # Triggers need statement journals, which are slow as files. This is set only now, because an upgrade may sort a
-        # large index, and it drops the temporary triggers.
-        writer.execute("PRAGMA temp_store = MEMORY")
-        checksums.maintain(writer)
-        meta = tables.meta(writer)
-        self.inherited, self._had_sealed = INHERITED in meta, meta["format"] >= schema.SEGMENT_FORMAT
-        self.is_young = schema.IS_YOUNG in meta
-        if schema.NO_ROLLBACK in meta:
-            self.sizes = self.sizes._replace(has_id_hashes=False)
-        self.cluster_id, self.holder = tables.cluster_id(meta), meta.get(tables.HOLDER, self._address)
-        self.peer_topics = meta.get(tables.PEER_TOPICS, "")
-        self.sealing_peers = frozenset(meta.get(tables.SEALING_PEERS, "").split())
-        if files.is_outdated():
-            last = self.opened.in_sync or InSyncSet(1, ())
-            self.opened = replace(self.opened, in_sync=last._replace(members=()))
-        self.needs_scrub = bool(self.cache.erased or self.cache.expired)
-        if not self.is_in_memory:
-            self._wal.checkpoint(writer)
-        if catalog.count(writer) <= START_SEGMENTS:
-            integrity.check_catalog(writer)
-            self._is_catalog_checked = True
-        check, ends_s = MessageCheck(), time.perf_counter() + START_S
-        while check.step(self._scanners.connection):
-            if check.messages > START_MESSAGES or time.perf_counter() > ends_s:
-                return
-        if files.size_bytes() <= START_BYTES:
-            integrity.check_structure(self._scanners.connection)
-
-    @property
-    def sealing(self) -> bool:
-        """Set it to allow segments, after which earlier versions cannot open the journal."""
-        return self._is_sealing
-
-    @sealing.setter
-    def sealing(self, is_allowed: bool) -> None:
-        if is_allowed != self._is_sealing:
-            self._is_sealing = is_allowed
-            self.changes.note()
-
-    def why_full(self) -> str:
-        """Why clients should not add messages; "" if there is room. Removals and peers may still use the reserve."""
-        is_short = self.is_in_memory or self._reserve.is_disk_full()
-        return f"{DISK_FULL}: free space in {self._path.parent}" if is_short else ""
-
-    async def wait_for_room(self) -> None:
-        """Return when this journal is a copy in memory, and the disk may have room to open the real one."""
-        if not self.is_in_memory:
-            await asyncio.Future()
-        if not self._reserve.is_disk_full():
-            await asyncio.sleep(REOPEN_S)
-        while self._reserve.is_disk_full():
-            await asyncio.sleep(ROOM_S)
-
-    # Writes
+    # Commits
 
     async def commit(self, new: Sequence[Range], in_sync: InSyncSet | None, listed: Collection[int] = ()) -> None:
         """Store ranges, the version vector that results, and the in-sync set, in one flushed transaction.
@@ -352,33 +130,75 @@ class SqliteJournal:
         work = partial(tables.new_incarnation, address=self._address, draw=self._draw)
         return await self._write(partial(self._transact, work=work))
 
-    async def store_cluster_id(self, held: ClusterId) -> None:
-        """Store the id of the cluster, as held by this node."""
-        store = partial(tables.set_cluster_id, held=held, holder=self._address)
-        await self._write(partial(self._transact, work=store))
-        self.cluster_id, self.holder = held, self._address
+    # Reads
 
-    async def store_peer_topics(self, text: str) -> None:
-        """Store the settings of topics that the other nodes have reported."""
-        await self._write(partial(self._transact, work=partial(tables.set_meta, values={tables.PEER_TOPICS: text})))
-        self.peer_topics = text
+    async def read(
+        self,
+        after: str,
+        limit: int,
+        *,
+        before: str = "",
+        newest_first: bool = False,
+        topics: Topics = EVERY_TOPIC,
+    ) -> Matches:
+        """The first messages with an id above `after` and below `before` ("": no bound), in id order.
 
-    async def store_sealing_peers(self, peers: frozenset[str]) -> None:
-        """Store which other nodes seal."""
-        values = {tables.SEALING_PEERS: " ".join(sorted(peers))}
-        await self._write(partial(self._transact, work=partial(tables.set_meta, values=values)))
-        self.sealing_peers = peers
+        At most `limit`, and about PAGE_BYTES. With `newest_first`: the last ones, in descending order. The node that
+        accepted a message is known if it was in an in-sync set that was committed here.
+        """
+        bounds = (after, before or ABOVE_ALL, limit)
+        return await self.short_read(lambda log: lookups.page(log, *bounds, newest_first=newest_first), topics)
 
-    async def mark_inherited(self) -> None:
-        """Set `inherited` for good, because an earlier version has written to the journal of a peer."""
-        await self.in_transaction(lambda log: tables.set_meta(log.sql, {INHERITED: "1"}))
-        self.inherited = True
+    async def get(self, message_ids: Collection[str], topics: Topics = EVERY_TOPIC) -> list[Message]:
+        """The messages in the log that have one of up to PAGE_MESSAGES ids, in id order."""
+        wanted = [message_id for message_id in message_ids if message_id not in self.erased]  # those need no bucket
+        return await self.short_read(partial(lookups.get, message_ids=wanted), topics)
 
-    async def end_rollback(self) -> None:
-        """Write smaller segments from now on. With the first of them, 0.2.0 can no longer open the journal."""
-        if self.sizes.has_id_hashes:
-            await self.in_transaction(lambda log: tables.set_meta(log.sql, {schema.NO_ROLLBACK: "1"}))
-            self.sizes = self.sizes._replace(has_id_hashes=False)
+    async def newest_bound(self, count: int, topics: Topics = EVERY_TOPIC) -> str:
+        """The id of the message just below the newest `count` ones; "" if the log has no more than those."""
+        return await self.short_read(lambda log: log.newest_bound(count), topics)
+
+    async def arrivals(self, after: int, upto: int, topics: Topics = EVERY_TOPIC) -> tuple[list[Message], int]:
+        """The first messages with an arrival number in (after, upto], and the number up to which these are all.
+
+        About PAGE_BYTES, at most PAGE_MESSAGES. Numbers may be missing, and are never reused.
+        """
+        return await self.short_read(lambda log: lookups.arrivals(log, after, upto), topics)
+
+    async def load(
+        self, origin: int, after: int, upto: int, needed: IdRange = ALL_IDS, topics: Collection[str] | None = None
+    ) -> Range:
+        """The records of an origin in (after, upto]: at most PAGE_MESSAGES, about LOAD_BYTES, and at least one.
+
+        The range ends at its last record if it was cut short, else at `upto`. A missing sequence was removed by
+        retention or by an erasure, or its message is outside of the `needed` ids or of the `topics`, if given.
+        """
+
+        def read(log: Log) -> Range:
+            return ranges.load(log if topics is None else log.within(topics), origin, after, upto, needed)
+
+        await self.require_checked_catalog()
+        return await self.short_read(read)
+
+    async def known_ids(self, message_ids: Collection[str]) -> set[str]:
+        """Those of some ids whose messages are stored, merged into others, or erased."""
+        wanted = [message_id for message_id in message_ids if message_id not in self.erased]
+        return set(message_ids) - await self.short_read(lambda log: log.unknown(wanted))
+
+    @property
+    def erased(self) -> Set[str]:
+        """The ids of all erased messages."""
+        return self.cache.erased
+
+    # Idempotency keys
+
+    async def find_keys(self, wanted: Sequence[str]) -> dict[str, Claim]:
+        """The last claim of each known idempotency key; it may have expired."""
+        return await self._read(self._files.key_readers, lambda log: keys.find(log, wanted))
+
+    async def find_key(self, key: str) -> Claim | None:
+        """The last claim of an idempotency key, which may have expired; None if there is none."""
+        return (await self.find_keys([key])).get(key)
 
     async def forget_keys(self, now_s: float) -> None:
         """Remove the idempotency keys that have expired at a time in seconds since 1970, and measure the others."""
@@ -395,30 +215,6 @@ class SqliteJournal:
         while numbers := await self.in_background(partial(keys.surplus_pages, topic=topic, above_bytes=above_bytes)):
             await self._write(partial(self._transact, work=partial(claims.delete, numbers=numbers)))
             self.needs_scrub = True
-
-    async def scrub(self) -> bool:
-        """Remove what the files still have of removed messages: free pages, and the write-ahead log.
-
-        Returns: False if a long read, such as a backup, keeps the log from being emptied.
-        """
-        self.needs_scrub = done = False
-        try:
-            await self._shrink()
-            # Commits would wait in vain for the snapshot of the check to end.
-            done = not self._checks_structure and await self._run(self._writer, self._empty_log)
-        finally:
-            if not done:
-                self.needs_scrub = True
-        return done
-
-    def _empty_log(self, connection: sqlite3.Connection) -> bool:
-        return self._reserve.cover(partial(self._wal.empty, connection))
-
-    async def _shrink(self) -> None:
-        """Return free pages, a few at a time so that commits get in between; a foreign file may free none."""
-        free = sys.maxsize
-        while 0 < (left := await self._write(partial(self._with_room, work=free_pages))) < free:
-            free = left
 
     # Records that remove messages; they take effect when they are numbered and committed
 
@@ -468,7 +264,7 @@ class SqliteJournal:
         """Cut-offs for the records of a topic that a position covers; raises InvalidMessageError if that is none."""
         plan = partial(retention.plan_forgetting, topic=topic, position=Position.parse(position))
         await self.require_checked_catalog()
-        return await self._read(self._readers, plan)
+        return await self.short_read(plan)
 
     async def plan_erasure(self, *message_ids: str, topics: Collection[str] | None = None) -> list[Record]:
         """Erasures for all ids of some stored or erased messages; none for an id that is unknown in these Topics."""
@@ -480,99 +276,7 @@ class SqliteJournal:
         """The ids that were erased here by their key, and that other replicas may not know."""
         return self.cache.unannounced
 
-    # Reads
-
-    async def load(
-        self, origin: int, after: int, upto: int, needed: IdRange = ALL_IDS, topics: Collection[str] | None = None
-    ) -> Range:
-        """The records of an origin in (after, upto]: at most PAGE_MESSAGES, about LOAD_BYTES, and at least one.
-
-        The range ends at its last record if it was cut short, else at `upto`. A missing sequence was removed by
-        retention or by an erasure, or its message is outside of the `needed` ids or of the `topics`, if given.
-        """
-
-        def read(log: Log) -> Range:
-            return ranges.load(log if topics is None else log.within(topics), origin, after, upto, needed)
-
-        await self.require_checked_catalog()
-        return await self._read(self._readers, read)
-
-    async def find_keys(self, wanted: Sequence[str]) -> dict[str, Claim]:
-        """The last claim of each known idempotency key; it may have expired."""
-        return await self._read(self._files.key_readers, lambda log: keys.find(log, wanted))
-
-    async def find_key(self, key: str) -> Claim | None:
-        """The last claim of an idempotency key, which may have expired; None if there is none."""
-        return (await self.find_keys([key])).get(key)
-
-    async def read(
-        self,
-        after: str,
-        limit: int,
-        *,
-        before: str = "",
-        newest_first: bool = False,
-        topics: Topics = EVERY_TOPIC,
-    ) -> Matches:
-        """The first messages with an id above `after` and below `before` ("": no bound), in id order.
-
-        At most `limit`, and about PAGE_BYTES. With `newest_first`: the last ones, in descending order. The node that
-        accepted a message is known if it was in an in-sync set that was committed here.
-        """
-        bounds = (after, before or ABOVE_ALL, limit)
-        return await self.short_read(lambda log: lookups.page(log, *bounds, newest_first=newest_first), topics)
-
-    async def get(self, message_ids: Collection[str], topics: Topics = EVERY_TOPIC) -> list[Message]:
-        """The messages in the log that have one of up to PAGE_MESSAGES ids, in id order."""
-        wanted = [message_id for message_id in message_ids if message_id not in self.erased]  # those need no bucket
-        return await self.short_read(partial(lookups.get, message_ids=wanted), topics)
-
-    async def newest_bound(self, count: int, topics: Topics = EVERY_TOPIC) -> str:
-        """The id of the message just below the newest `count` ones; "" if the log has no more than those."""
-        return await self.short_read(lambda log: log.newest_bound(count), topics)
-
-    async def short_read(self, work: Callable[[Log], T], topics: Topics = EVERY_TOPIC) -> T:
-        """Run `work` on a snapshot of some topics, in a thread that no scan occupies."""
-        return await self._read(
-            self._readers, work, view=None if topics == EVERY_TOPIC else lambda log: log.within(topics)
-        )
-
-    async def long_read(self, work: Callable[[Log], T], view: Callable[[Log], Log] | None = None) -> T:
-        """Run a scan on a snapshot, which `view` may narrow. It should return after about `scan_s`."""
-        return await self._read(self._scanners, work, view=view)
-
-    async def lacking(self, entries: Sequence[Message]) -> list[Message]:
-        """Those of some messages that are neither stored, merged nor erased here."""
-        # What an earlier version expired only here will soon expire everywhere, unless retention was switched off.
-        floor = self.cache.old_floor if any(self.retention) else ""
-        kept = [entry for entry in entries if entry.topic or entry.id > floor]
-        known = await self.known_ids([entry.id for entry in kept])
-        return [entry for entry in kept if entry.id not in known]
-
-    async def known_ids(self, message_ids: Collection[str]) -> set[str]:
-        """Those of some ids whose messages are stored, merged into others, or erased."""
-        wanted = [message_id for message_id in message_ids if message_id not in self.erased]
-        return set(message_ids) - await self._read(self._readers, lambda log: log.unknown(wanted))
-
-    async def removals(self, after: str) -> list[Record]:
-        """Unnumbered erasures for the first PAGE_MESSAGES erased ids above `after`, in id order."""
-        return await self._read(self._scanners, lambda log: erasures.page(log, after))
-
-    async def arrivals(self, after: int, upto: int, topics: Topics = EVERY_TOPIC) -> tuple[list[Message], int]:
-        """The first messages with an arrival number in (after, upto], and the number up to which these are all.
-
-        About PAGE_BYTES, at most PAGE_MESSAGES. Numbers may be missing, and are never reused.
-        """
-        return await self.short_read(lambda log: lookups.arrivals(log, after, upto), topics)
-
-    def last_arrival(self) -> int:
-        """The arrival number of the last message that was committed."""
-        return self.cache.last_arrival
-
-    @property
-    def erased(self) -> Set[str]:
-        """The ids of all erased messages."""
-        return self.cache.erased
+    # Comparison with other replicas
 
     async def hours(self, from_hour: int, until: str) -> dict[int, HourDigest]:
         """The digest of each hour from `from_hour` to the id `until`."""
@@ -587,6 +291,20 @@ class SqliteJournal:
     async def hour_after(self, from_hour: int, count: int) -> int | None:
         """The hour that follows the first `count` hours with messages from `from_hour` on; None if there is none."""
         return await self.in_background(lambda log: totals.hour_after(log, from_hour, count))
+
+    async def lacking(self, entries: Sequence[Message]) -> list[Message]:
+        """Those of some messages that are neither stored, merged nor erased here."""
+        # What an earlier version expired only here will soon expire everywhere, unless retention was switched off.
+        floor = self.cache.old_floor if any(self.retention) else ""
+        kept = [entry for entry in entries if entry.topic or entry.id > floor]
+        known = await self.known_ids([entry.id for entry in kept])
+        return [entry for entry in kept if entry.id not in known]
+
+    async def removals(self, after: str) -> list[Record]:
+        """Unnumbered erasures for the first PAGE_MESSAGES erased ids above `after`, in id order."""
+        return await self.long_read(lambda log: erasures.page(log, after))
+
+    # Sizes
 
     async def size(self) -> DiskUsage:
         """The size of the journal. Sealed messages count until their removal is applied, internal ones never."""
@@ -614,233 +332,55 @@ class SqliteJournal:
                 erasure_bytes=self._erasure_size[1],
             )
 
-        return await self._read(self._readers, measure)
+        return await self.short_read(measure)
 
     async def topic_totals(self) -> dict[str, dict[str, catalog.Totals]]:
         """`catalog.topic_totals`, which reads one small table."""
-        return await self._read(self._readers, lambda log: catalog.topic_totals(log.sql))
+        return await self.short_read(lambda log: catalog.topic_totals(log.sql))
 
     async def usages(self, topics: Collection[str]) -> dict[str, totals.Usage]:
         """The rough sizes of some topics."""
-        return await self._read(self._readers, partial(totals.usages, topics=topics, limits=self.sizes))
+        return await self.short_read(partial(totals.usages, topics=topics, limits=self.sizes))
 
     async def topic_sizes(self) -> dict[str, TopicSize]:
         """The size of `default`, and of each other topic that has messages, internal ones included."""
-        return await self._read(self._readers, totals.topic_sizes)
+        return await self.short_read(totals.topic_sizes)
 
-    async def check(self, *, share: float = 1.0) -> None:
-        """Check for damage: first the segments and rows, in a `share` of the time, then everything else.
+    # What the node remembers about its cluster
 
-        Raises:
-            StoreError: the SQLite file is damaged, or cannot be read. Segments are noted in `segments.damaged`.
-        """
-        await self.repairs.verify(share=share)
-        await self.check_database(share=share)
+    async def store_cluster_id(self, held: ClusterId) -> None:
+        """Store the id of the cluster, as held by this node."""
+        store = partial(tables.set_cluster_id, held=held, holder=self._address)
+        await self._write(partial(self._transact, work=store))
+        self.cluster_id, self.holder = held, self._address
 
-    async def check_database(self, *, share: float = 1.0) -> None:
-        """The part of `check` that reads the SQLite file."""
-        check, began_s = MessageCheck(), time.perf_counter()
-        try:
-            with self._files.checker() as checker, suspecting_damage():
-                while await checker.start(check.step):
-                    took_s = time.perf_counter() - began_s
-                    await asyncio.sleep(took_s / share - took_s)
-                    began_s = time.perf_counter()
-                self._checks_structure = True
-                await checker.start(integrity.check_structure)
-        except (UnusableError, OSError, sqlite3.Error) as error:
-            raise self._failure(error) from error
-        finally:
-            self._checks_structure = False
+    async def store_peer_topics(self, text: str) -> None:
+        """Store the settings of topics that the other nodes have reported."""
+        await self._write(partial(self._transact, work=partial(tables.set_meta, values={tables.PEER_TOPICS: text})))
+        self.peer_topics = text
 
-    def close(self) -> None:
-        """Finish the work that was started, and close the file."""
-        self._stack.close()
-        self._reserve.refill()  # with the space of the write-ahead log, which the next start needs again
+    async def store_sealing_peers(self, peers: frozenset[str]) -> None:
+        """Store which other nodes seal."""
+        values = {tables.SEALING_PEERS: " ".join(sorted(peers))}
+        await self._write(partial(self._transact, work=partial(tables.set_meta, values=values)))
+        self.sealing_peers = peers
 
-    # For background jobs
+    async def mark_inherited(self) -> None:
+        """Set `inherited` for good, because an earlier version has written to the journal of a peer."""
+        await self.in_transaction(lambda log: tables.set_meta(log.sql, {INHERITED: "1"}))
+        self.inherited = True
 
-    @property
-    def has_sealed(self) -> bool:
-        """True if the journal has, or once had, segments."""
-        return self._had_sealed or bool(self.segments.last_id)
+    async def end_rollback(self) -> None:
+        """Write smaller segments from now on. With the first of them, 0.2.0 can no longer open the journal."""
+        if self.sizes.has_id_hashes:
+            await self.in_transaction(lambda log: tables.set_meta(log.sql, {schema.NO_ROLLBACK: "1"}))
+            self.sizes = self.sizes._replace(has_id_hashes=False)
 
-    def sleep(self, seconds: float) -> None:
-        """Block the calling thread."""
-        self._files.sleep(seconds)
 
-    async def in_background(self, work: Callable[[Log], T], fetched: Fetched | None = None) -> T:
-        """Run `work` on a snapshot, in a thread for which no request waits; `fetched` has objects that it needs."""
-        return await self._read(self._files.jobs, work, fetched)
-
-    async def in_thread(self, work: Callable[[], T]) -> T:
-        """Run `work` in such a thread, without a snapshot."""
-        return await self._run(self._files.jobs, lambda _: work())
-
-    async def unpinned(self, work: Callable[[sqlite3.Connection], T]) -> T:
-        """Run `work` in such a thread with a read-only connection, without keeping any file from being deleted."""
-        return await self._run(self._files.jobs, work)
-
-    async def in_writer(self, work: Callable[[Log], T]) -> T:
-        """Run `work` on a snapshot, after all transactions that were started."""
-        return await self._read(self._writer, work)
-
-    async def in_transaction(self, work: Callable[[LogWriter], T]) -> T:
-        """Run `work` in a transaction. If that changes what `cache` has, it must return its Change."""
-        return await self._write(partial(self._change, work=work))
-
-    def request(self, call: Callable[[], T]) -> "asyncio.Future[T]":
-        """Run a call to the bucket in a thread that has no connection."""
-        return self._files.request(call)
-
-    async def require_checked_catalog(self) -> None:
-        """Check a catalog that was too long for the opening, once, before its damage could spread."""
-
-        def check(log: Log) -> None:
-            with suspecting_damage():
-                integrity.check_catalog(log.sql)
-
-        if not self._is_catalog_checked:
-            async with self._checking_catalog:
-                if not self._is_catalog_checked:
-                    await self.in_background(check)
-                    self._is_catalog_checked = True
-
-    # Internals
-
-    async def _read(
-        self,
-        pool: Database | ConnectionPool,
-        work: Callable[[Log], T],
-        fetched: Fetched | None = None,
-        *,
-        view: Callable[[Log], Log] | None = None,
-    ) -> T:
-        """Run `work` in a thread, on one snapshot. If it needs the bucket, fetch without a connection and repeat.
-
-        `view` narrows the snapshot, both for `work` and for the fetches ahead of it.
-        """
-        downloads = Downloads(self.request, self._fetches)
-        downloads.fetched.update(fetched or {})
-
-        def attempt(whole: Log) -> T:
-            log = view(whole) if view else whole
-            try:
-                return work(log)
-            except NotFetchedError as miss:
-                from nodes.storage.log import read_ahead  # noqa: PLC0415 (imports pyarrow)
-
-                miss.ahead = read_ahead.plan(log, miss, downloads.missed)
-                raise
-
-        while True:
-            try:
-                return await self._run(
-                    pool, lambda connection: self._on_snapshot(connection, attempt, downloads.fetched)
-                )
-            except NotFetchedError as miss:
-                await downloads.complete(miss.with_traceback(None))  # its frames hold what the attempt has decoded
-
-    def _on_snapshot(
-        self, connection: sqlite3.Connection, work: Callable[[Log], T], fetched: Fetched | None = None
-    ) -> T:
-        with self.segments.pinned(), snapshot(connection) as sql:
-            return work(Log(sql, self.segments, fetched))
-
-    async def _write(self, work: Callable[[sqlite3.Connection], T]) -> T:
-        """Run `work` in the writer's thread, then start the jobs that it has made due."""
-        try:
-            result = await self._run(self._writer, work)
-        finally:
-            self.changes.note()
-        self._checkpoint_if_due()
-        self.compactor.packer.wake()
-        if self._has_deferred:
-            self._has_deferred = False
-            self.compactor.wake()
-        return result
-
-    def _checkpoint_if_due(self) -> None:
-        """Start a checkpoint in the writer's thread if one is due; do not wait for it."""
-        if self._wal.is_due() and (self._checkpoint is None or self._checkpoint.done()):
-            self._checkpoint = self._writer.start(self._wal.checkpoint)
-            self._checkpoint.add_done_callback(self._checkpointed)
-
-    def _checkpointed(self, checkpoint: "asyncio.Future[None]") -> None:
-        """Log a failed checkpoint. Earlier commits are safe; the next write repeats it, and fails if it fails again."""
-        if not checkpoint.cancelled() and (error := checkpoint.exception()):
-            logger.warning("the journal's log could not be copied into its file", reason=str(error))
-            self._failure(error)
-
-    def _change(self, connection: sqlite3.Connection, work: Callable[[LogWriter], T], share: float = 1.0) -> T:
-        """Run a transaction, then update the cache if it has returned a Change."""
-        result = self._transact(connection, lambda _: work(LogWriter(connection, self.segments)), share)
-        if isinstance(change := result, Change):
-            if change.packed:
-                self.segments.erasures.load(connection)
-                self.needs_scrub = True
-            self.cache.apply(change)
-            self._has_deferred |= change.is_deferred
-            if change.removed:
-                self.needs_scrub = True
-                self.on_removed(change.removed)
-            if change.expired_until:
-                self.on_expired(change.expired_until)
-        return result
-
-    def _transact(
-        self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], T], share: float = 1.0
-    ) -> T:
-        """Run `work` in a transaction, unless the last checkpoint failed and fails again."""
-        if not self._writer.in_place():
-            raise UnusableError("the file is gone or was replaced")
-        self._reserve.cover(partial(self._wal.require, connection))
-        began_s, self._commit_s = time.perf_counter(), float("inf")
-        result = self._with_room(connection, partial(in_transaction, work=work), share)
-        self._commit_s = time.perf_counter() - began_s
-        self._on_commit(self._commit_s)
-        self._flushed_ms = ids.now_ms()
-        return result
-
-    def _with_room(
-        self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], T], share: float = 1.0
-    ) -> T:
-        """Write to the database. On a full disk, empty the write-ahead log, and repeat with a share of the reserve."""
-        if self.is_in_memory:
-            raise OSError(errno.ENOSPC, "it is open for reads only")
-        try:
-            return work(connection)
-        except sqlite3.Error as error:
-            if not (is_full(error) and self._reserve.is_kept):
-                raise
-        self._empty_log(connection)
-        with self._reserve.lent(share):
-            return work(connection)
-
-    async def _run(self, database: Database | ConnectionPool, work: Callable[[sqlite3.Connection], T]) -> T:
-        self._require_usable()
-        try:
-            return await database.start(work)
-        except (UnusableError, OSError, sqlite3.Error) as error:
-            raise self._failure(error) from error
-        finally:
-            if self._damaged != self.segments.damaged:
-                self._damaged = self.segments.damaged
-                self.changes.note()
-
-    def _require_usable(self) -> None:
-        if self.broken.is_set():
-            raise StoreError(f"the journal is broken: {self.why}")
-
-    def _failure(self, error: BaseException) -> StoreError:
-        """Convert an error to a StoreError, and mark the journal as broken if the error is final."""
-        if not is_final(error):
-            cause = f"{DISK_FULL}, so " if is_full(error) and self.why_full() else ""
-            return StoreError(f"{cause}the journal failed: {error}")
-        if not self.why:
-            self.why = f"{self._path}: {reason_of(error)}"
-            if is_damage(error) and self._writer.in_place():
-                self.why += f"; {ADVICE}"
-                self._writer.start(partial(remember_damage, reason=reason_of(error)))
-        self.broken.set()
-        return StoreError(f"the journal is broken: {self.why}")
+def _only_removals(new: Sequence[Range]) -> bool:
+    """True if all records are erasures, the messages that record them, or cut-offs."""
+    return all(
+        type(part.records) is not PackedRecords
+        and all(record.term < 0 or record.topic == ERASURES_TOPIC for record in part.records)
+        for part in new
+    )

@@ -41,7 +41,7 @@ class ChangeSignal:
 
 
 class JobHost(Protocol):
-    """The part of nodes.storage.journal.SqliteJournal that jobs use. Its methods raise StoreError."""
+    """The part of nodes.storage.engine.StorageEngine that jobs use. Its methods raise StoreError."""
 
     sealing: bool
     needs_scrub: bool

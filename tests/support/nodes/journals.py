@@ -13,7 +13,8 @@ from common.protocol.packed import Packed
 from common.protocol.replication import PackedRecords, Record
 from nodes.query.scanner import Scanner
 from nodes.storage.db.files import segments_of
-from nodes.storage.journal import SHORT_S, SqliteJournal
+from nodes.storage.engine import SHORT_S
+from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
 from nodes.storage.maintenance.excess import ExcessSearch
 from nodes.storage.segments.catalog import is_intact

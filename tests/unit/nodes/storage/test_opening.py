@@ -15,7 +15,8 @@ from common.ids import previous
 from common.protocol import codec
 from common.protocol.content import Message, canonical
 from common.protocol.replication import ERASURE, Replicate
-from nodes.storage.journal import START_MESSAGES, SqliteJournal
+from nodes.storage.engine import START_MESSAGES
+from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import Retention, digest
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT

@@ -12,7 +12,7 @@ import pytest
 from common.errors import FatalError, StoreError
 from common.ids import new_id
 from common.protocol.replication import ERASURE, Record
-from nodes.storage import journal as journal_module
+from nodes.storage import engine
 from nodes.storage.db.connections import BUSY_MS, Database
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log import verification
@@ -26,7 +26,7 @@ QUICK_S = 60.0  # a limit for quick transactions that the disk of every machine 
 @pytest.fixture
 def short_start(monkeypatch):
     """Each step of a check reads one message, and the opening takes one step."""
-    monkeypatch.setattr(journal_module, "START_S", 0.0)
+    monkeypatch.setattr(engine, "START_S", 0.0)
     monkeypatch.setattr(verification, "STEP_S", 0.0)
 
 

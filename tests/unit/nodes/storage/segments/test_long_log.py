@@ -12,7 +12,7 @@ from common.errors import StoreError
 from common.protocol.replication import ERASURE, Record
 from common.protocol.search import Search
 from nodes import forecast, upkeep
-from nodes.storage import journal as journal_module
+from nodes.storage import engine
 from nodes.storage.maintenance.compaction import compactor
 from nodes.storage.maintenance.damage import patrol
 from nodes.storage.segments import catalog
@@ -135,7 +135,7 @@ async def test_damage_anywhere_in_a_long_log_is_found():
 @pytest.mark.parametrize("damage", ["DELETE FROM spans WHERE after = 0", "UPDATE totals SET visible_bytes = 1e12"])
 async def test_a_damaged_long_catalog_reaches_no_peer(damage):
     """The opening does not read it, but the node neither sends records nor removes any."""
-    tables = await history(journal_module.START_SEGMENTS + 1)
+    tables = await history(engine.START_SEGMENTS + 1)
     for use in (
         lambda one: one.load(long_log.ORIGIN, 0, 9),
         lambda one: one.find_excess("", 10**9, seals=True),

@@ -1,0 +1,507 @@
+"""Runs the reads and transactions of a journal: its threads, its snapshots, and what a full or failing disk does."""
+
+import asyncio
+import contextlib
+import errno
+import math
+import sqlite3
+import sys
+import time
+from collections.abc import Callable, Collection, Hashable, Mapping
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+import structlog
+
+from common import ids
+from common.errors import FatalError, StoreError
+from common.protocol.position import draw_incarnation
+from common.protocol.replication import InSyncSet
+from common.topics import Topics
+from nodes.storage.db import checksums, schema, tables
+from nodes.storage.db.cache import Change
+from nodes.storage.db.connections import (
+    ConnectionPool,
+    Database,
+    UnusableError,
+    free_pages,
+    in_transaction,
+    is_damage,
+    is_final,
+    is_full,
+    reason_of,
+    snapshot,
+    suspecting_damage,
+)
+from nodes.storage.db.files import Files, FilesInMemory
+from nodes.storage.db.reserve import Reserve, reserve_of
+from nodes.storage.log.snapshot import Log
+from nodes.storage.log.verification import MessageCheck
+from nodes.storage.log.writer import LogWriter
+from nodes.storage.maintenance.compaction.compactor import Compactor
+from nodes.storage.maintenance.damage import integrity
+from nodes.storage.maintenance.damage.repair import Repairs
+from nodes.storage.maintenance.jobs import ChangeSignal
+from nodes.storage.maintenance.migrations import EMBEDDED, left_by_embedded
+from nodes.storage.maintenance.opening import ADVICE, INHERITED, open_tables, remember_damage
+from nodes.storage.maintenance.seal.sealer import Sealer
+from nodes.storage.segments import catalog
+from nodes.storage.segments.remote import Downloads, Fetched, NotFetchedError, Remote
+from nodes.storage.values import (
+    DEFAULT_LIMITS,
+    EVERY_TOPIC,
+    KEEP_ALL,
+    SCAN_S,
+    Retention,
+    SegmentLimits,
+)
+
+logger = structlog.get_logger()
+
+START_MESSAGES = 10_000  # newest messages that the opening reads, because a crash most likely damaged those,
+START_S = 0.05  # and its time for them in seconds
+START_BYTES = 2_000_000  # size up to which the opening also checks the structure of the file
+START_SEGMENTS = 1_000  # number up to which it checks the catalog, in 5 ms; see checksums.CATALOG
+SHORT_S = 0.002  # duration of the last transaction up to which the event loop's thread commits: it saves a hand-over
+ROOM_S = 0.5  # pause between two looks for room while the journal is only a copy in memory,
+REOPEN_S = 60.0  # and before the next attempt if the disk has room, but too little for the upgrade
+DISK_FULL = "disk full"
+
+T = TypeVar("T")
+
+
+class StorageEngine:
+    """An open SQLite file with its segments and their background jobs. `SqliteJournal` stores records in it.
+
+    Each method raises StoreError when it fails. It may be called again unless `broken` is set: a transaction that fails
+    for lack of room, or because of a lock, is rolled back. After any other error of the disk nothing more is read or
+    written, because the content of the file cannot be trusted. A damaged segment fails only the calls that need it.
+
+    Args:
+        path: the file; it and its folder are created if they are missing.
+        cluster_name: the cluster that the messages belong to.
+        address: host:port of this node.
+        on_commit: called in the writing thread with the duration of each transaction, including its flush, in seconds.
+        draw: takes the known incarnations, and draws another one, which is never 0.
+        clock: returns the time in seconds since 1970.
+        short_s: the longest transaction, in seconds, after which `commit_now` commits in the thread of the event loop.
+        retention: what the journal keeps.
+        sizes: of its segments.
+        remote: the bucket of the archive, if there is one.
+        files: opens the files.
+        keeps_reserve: hold back disk space, with which the journal opens and removes messages on a full disk. If that
+            is missing or too small, the journal opens as a copy in memory, and refuses all writes.
+
+    Attributes:
+        opened: the content when the journal was opened, and the new incarnation.
+        name: a UUID of this journal; a copy that another node opens gets a new one.
+        cluster_id, holder: the stored id of its cluster, and the address of the node that stored it.
+        peer_topics, sealing_peers: what `store_peer_topics` and `store_sealing_peers` have last stored.
+        is_in_memory: it is a read-only copy in memory, because the disk is full; open it again after `wait_for_room`.
+        inherited: a version without segments has written to the journal.
+        is_young: it was made after 0.2.0, so there is nothing to roll it back to.
+        changes: counts the transactions, and the changes of `sealing` and of the damage in `segments`.
+        segments, sealer, compactor, repairs: the segment files, and the jobs that write them.
+        cache: what the writer keeps of the tables in memory.
+        broken: set when the content cannot be trusted any more.
+        why: the reason for `broken`, "" before.
+        scan_s: seconds for which a `long_read` should keep its connection; a scan then returns a cursor.
+        local_bytes: the size to which an archiver limits the segment files.
+        needs_scrub: the files may still hold removed messages, or the space that they took.
+        on_removed: called after a commit, in the thread that committed, with the ids of the messages that left the log
+            by erasure, retention, or the loss of their key. It may name ids that were never stored here.
+        on_expired: called likewise with the highest id that new cut-offs cover in the topic `default`; `on_removed`
+            omits sealed messages.
+
+    Raises:
+        FatalError: the file cannot be opened, is not a journal, is damaged, belongs to another cluster or has another
+            format, or another logging node uses it.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        cluster_name: str,
+        address: str,
+        *,
+        on_commit: Callable[[float], object] = lambda _seconds: None,
+        draw: Callable[[Collection[int]], int] = lambda known: draw_incarnation(known, time.time()),
+        clock: Callable[[], float] = time.time,
+        short_s: float = SHORT_S,
+        retention: Retention = KEEP_ALL,
+        sizes: SegmentLimits = DEFAULT_LIMITS,
+        remote: Remote | None = None,
+        files: Callable[[Path, contextlib.ExitStack], Files] = Files,
+        keeps_reserve: bool = False,
+    ) -> None:
+        self._path = path
+        self._address = address
+        self._on_commit = on_commit
+        self._draw = draw
+        self._clock, self._short_s = clock, short_s
+        self.cluster_name, self.retention, self.sizes = cluster_name, retention, sizes
+        self.changes, self._is_sealing = ChangeSignal(), False
+        self._damaged: Mapping[str, str] = {}  # as `changes` has last counted it
+        self._is_catalog_checked, self._checking_catalog = False, asyncio.Lock()
+        self.scan_s = SCAN_S
+        self.local_bytes = math.inf
+        self._flushed_ms = 0
+        self._checks_structure = False
+        self._commit_s = float("inf")  # duration of the last transaction; infinite if it failed
+        self._checkpoint: asyncio.Future[None] | None = None
+        self.broken = asyncio.Event()
+        self.why = ""
+        self.on_removed: Callable[[Collection[str]], object] = lambda _ids: None
+        self.on_expired: Callable[[str], object] = lambda _bound: None
+        self._fetches: dict[Hashable, asyncio.Future[Fetched]] = {}
+        self._has_deferred = False
+        self._reserve = Reserve(reserve_of(path) if keeps_reserve else None)
+        self.is_in_memory = False
+
+        def open_with(opener: Callable[[Path, contextlib.ExitStack], Files]) -> None:
+            with contextlib.ExitStack() as stack, suspecting_damage():
+                self._open(opener(path, stack), cluster_name)
+                self.segments.remote = remote
+                self._stack = stack.pop_all()
+
+        try:
+            try:
+                self._reserve.cover(partial(open_with, files))
+            except (OSError, sqlite3.Error) as error:
+                # A copy must not adopt the file of the embedded engine, because that puts the file aside.
+                if not (is_full(error) and keeps_reserve and path.exists()) or path.with_name(EMBEDDED).exists():
+                    raise
+                logger.warning(f"{DISK_FULL}: serving reads from a copy in memory until there is room", path=str(path))
+                self.is_in_memory = True
+                open_with(FilesInMemory)
+            else:
+                self.segments.reserve = self._reserve
+            self._reserve.refill()
+        except (OSError, sqlite3.Error, UnusableError) as error:
+            advice = f"; {ADVICE}" if is_damage(error) else f"; {DISK_FULL}: free some space" if is_full(error) else ""
+            raise FatalError(f"cannot use {path} as a journal: {reason_of(error)}{advice}") from error
+        self.sealer = Sealer(self)
+        self.compactor = Compactor(self, self.sealer)
+        self.repairs = Repairs(self, self.compactor)
+
+    def _open(self, files: Files, cluster_name: str) -> None:
+        self._files, self._path, self._wal = files, files.path, files.log
+        self._writer, self._readers, self._scanners = files.writer, files.readers, files.scanners
+        writer = self._writer.connection
+        with left_by_embedded(self._path.parent, cluster_name) as left:
+            self.name, self.segments, self.cache, self.opened = in_transaction(
+                writer, lambda sql: open_tables(sql, files, cluster_name, self._address, self._draw, left=left)
+            )
+        # Triggers need statement journals, which are slow as files. This is set only now, because an upgrade may sort a
+        # large index, and it drops the temporary triggers.
+        writer.execute("PRAGMA temp_store = MEMORY")
+        checksums.maintain(writer)
+        meta = tables.meta(writer)
+        self.inherited, self._had_sealed = INHERITED in meta, meta["format"] >= schema.SEGMENT_FORMAT
+        self.is_young = schema.IS_YOUNG in meta
+        if schema.NO_ROLLBACK in meta:
+            self.sizes = self.sizes._replace(has_id_hashes=False)
+        self.cluster_id, self.holder = tables.cluster_id(meta), meta.get(tables.HOLDER, self._address)
+        self.peer_topics = meta.get(tables.PEER_TOPICS, "")
+        self.sealing_peers = frozenset(meta.get(tables.SEALING_PEERS, "").split())
+        if files.is_outdated():
+            last = self.opened.in_sync or InSyncSet(1, ())
+            self.opened = replace(self.opened, in_sync=last._replace(members=()))
+        self.needs_scrub = bool(self.cache.erased or self.cache.expired)
+        if not self.is_in_memory:
+            self._wal.checkpoint(writer)
+        if catalog.count(writer) <= START_SEGMENTS:
+            integrity.check_catalog(writer)
+            self._is_catalog_checked = True
+        check, ends_s = MessageCheck(), time.perf_counter() + START_S
+        while check.step(self._scanners.connection):
+            if check.messages > START_MESSAGES or time.perf_counter() > ends_s:
+                return
+        if files.size_bytes() <= START_BYTES:
+            integrity.check_structure(self._scanners.connection)
+
+    def close(self) -> None:
+        """Finish the work that was started, and close the file."""
+        self._stack.close()
+        self._reserve.refill()  # with the space of the write-ahead log, which the next start needs again
+
+    @property
+    def sealing(self) -> bool:
+        """Set it to allow segments, after which earlier versions cannot open the journal."""
+        return self._is_sealing
+
+    @sealing.setter
+    def sealing(self, is_allowed: bool) -> None:
+        if is_allowed != self._is_sealing:
+            self._is_sealing = is_allowed
+            self.changes.note()
+
+    @property
+    def has_sealed(self) -> bool:
+        """True if the journal has, or once had, segments."""
+        return self._had_sealed or bool(self.segments.last_id)
+
+    def last_arrival(self) -> int:
+        """The arrival number of the last message that was committed."""
+        return self.cache.last_arrival
+
+    # Snapshots and threads
+
+    async def short_read(self, work: Callable[[Log], T], topics: Topics = EVERY_TOPIC) -> T:
+        """Run `work` on a snapshot of some topics, in a thread that no scan occupies."""
+        return await self._read(
+            self._readers, work, view=None if topics == EVERY_TOPIC else lambda log: log.within(topics)
+        )
+
+    async def long_read(self, work: Callable[[Log], T], view: Callable[[Log], Log] | None = None) -> T:
+        """Run a scan on a snapshot, which `view` may narrow. It should return after about `scan_s`."""
+        return await self._read(self._scanners, work, view=view)
+
+    async def in_background(self, work: Callable[[Log], T], fetched: Fetched | None = None) -> T:
+        """Run `work` on a snapshot, in a thread for which no request waits; `fetched` has objects that it needs."""
+        return await self._read(self._files.jobs, work, fetched)
+
+    async def in_writer(self, work: Callable[[Log], T]) -> T:
+        """Run `work` on a snapshot, after all transactions that were started."""
+        return await self._read(self._writer, work)
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        """Run `work` in a thread for jobs, without a snapshot."""
+        return await self._run(self._files.jobs, lambda _: work())
+
+    async def unpinned(self, work: Callable[[sqlite3.Connection], T]) -> T:
+        """Run `work` in a thread for jobs with a read-only connection, without keeping any file from being deleted."""
+        return await self._run(self._files.jobs, work)
+
+    def request(self, call: Callable[[], T]) -> "asyncio.Future[T]":
+        """Run a call to the bucket in a thread that has no connection."""
+        return self._files.request(call)
+
+    def sleep(self, seconds: float) -> None:
+        """Block the calling thread."""
+        self._files.sleep(seconds)
+
+    async def _read(
+        self,
+        pool: Database | ConnectionPool,
+        work: Callable[[Log], T],
+        fetched: Fetched | None = None,
+        *,
+        view: Callable[[Log], Log] | None = None,
+    ) -> T:
+        """Run `work` in a thread, on one snapshot. If it needs the bucket, fetch without a connection and repeat.
+
+        `view` narrows the snapshot, both for `work` and for the fetches ahead of it.
+        """
+        downloads = Downloads(self.request, self._fetches)
+        downloads.fetched.update(fetched or {})
+
+        def attempt(whole: Log) -> T:
+            log = view(whole) if view else whole
+            try:
+                return work(log)
+            except NotFetchedError as miss:
+                from nodes.storage.log import read_ahead  # noqa: PLC0415 (imports pyarrow)
+
+                miss.ahead = read_ahead.plan(log, miss, downloads.missed)
+                raise
+
+        while True:
+            try:
+                return await self._run(
+                    pool, lambda connection: self._on_snapshot(connection, attempt, downloads.fetched)
+                )
+            except NotFetchedError as miss:
+                await downloads.complete(miss.with_traceback(None))  # its frames hold what the attempt has decoded
+
+    def _on_snapshot(
+        self, connection: sqlite3.Connection, work: Callable[[Log], T], fetched: Fetched | None = None
+    ) -> T:
+        with self.segments.pinned(), snapshot(connection) as sql:
+            return work(Log(sql, self.segments, fetched))
+
+    async def _run(self, database: Database | ConnectionPool, work: Callable[[sqlite3.Connection], T]) -> T:
+        self._require_usable()
+        try:
+            return await database.start(work)
+        except (UnusableError, OSError, sqlite3.Error) as error:
+            raise self._failure(error) from error
+        finally:
+            if self._damaged != self.segments.damaged:
+                self._damaged = self.segments.damaged
+                self.changes.note()
+
+    # Transactions
+
+    async def in_transaction(self, work: Callable[[LogWriter], T]) -> T:
+        """Run `work` in a transaction. If that changes what `cache` has, it must return its Change."""
+        return await self._write(partial(self._change, work=work))
+
+    async def _write(self, work: Callable[[sqlite3.Connection], T]) -> T:
+        """Run `work` in the writer's thread, then start the jobs that it has made due."""
+        try:
+            result = await self._run(self._writer, work)
+        finally:
+            self.changes.note()
+        self._checkpoint_if_due()
+        self.compactor.packer.wake()
+        if self._has_deferred:
+            self._has_deferred = False
+            self.compactor.wake()
+        return result
+
+    def _change(self, connection: sqlite3.Connection, work: Callable[[LogWriter], T], share: float = 1.0) -> T:
+        """Run a transaction, then update the cache if it has returned a Change."""
+        result = self._transact(connection, lambda _: work(LogWriter(connection, self.segments)), share)
+        if isinstance(change := result, Change):
+            if change.packed:
+                self.segments.erasures.load(connection)
+                self.needs_scrub = True
+            self.cache.apply(change)
+            self._has_deferred |= change.is_deferred
+            if change.removed:
+                self.needs_scrub = True
+                self.on_removed(change.removed)
+            if change.expired_until:
+                self.on_expired(change.expired_until)
+        return result
+
+    def _transact(
+        self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], T], share: float = 1.0
+    ) -> T:
+        """Run `work` in a transaction, unless the last checkpoint failed and fails again."""
+        if not self._writer.in_place():
+            raise UnusableError("the file is gone or was replaced")
+        self._reserve.cover(partial(self._wal.require, connection))
+        began_s, self._commit_s = time.perf_counter(), float("inf")
+        result = self._with_room(connection, partial(in_transaction, work=work), share)
+        self._commit_s = time.perf_counter() - began_s
+        self._on_commit(self._commit_s)
+        self._flushed_ms = ids.now_ms()
+        return result
+
+    def _checkpoint_if_due(self) -> None:
+        """Start a checkpoint in the writer's thread if one is due; do not wait for it."""
+        if self._wal.is_due() and (self._checkpoint is None or self._checkpoint.done()):
+            self._checkpoint = self._writer.start(self._wal.checkpoint)
+            self._checkpoint.add_done_callback(self._checkpointed)
+
+    def _checkpointed(self, checkpoint: "asyncio.Future[None]") -> None:
+        """Log a failed checkpoint. Earlier commits are safe; the next write repeats it, and fails if it fails again."""
+        if not checkpoint.cancelled() and (error := checkpoint.exception()):
+            logger.warning("the journal's log could not be copied into its file", reason=str(error))
+            self._failure(error)
+
+    # Disk space
+
+    def why_full(self) -> str:
+        """Why clients should not add messages; "" if there is room. Removals and peers may still use the reserve."""
+        is_short = self.is_in_memory or self._reserve.is_disk_full()
+        return f"{DISK_FULL}: free space in {self._path.parent}" if is_short else ""
+
+    async def wait_for_room(self) -> None:
+        """Return when this journal is a copy in memory, and the disk may have room to open the real one."""
+        if not self.is_in_memory:
+            await asyncio.Future()
+        if not self._reserve.is_disk_full():
+            await asyncio.sleep(REOPEN_S)
+        while self._reserve.is_disk_full():
+            await asyncio.sleep(ROOM_S)
+
+    async def scrub(self) -> bool:
+        """Remove what the files still have of removed messages: free pages, and the write-ahead log.
+
+        Returns: False if a long read, such as a backup, keeps the log from being emptied.
+        """
+        self.needs_scrub = done = False
+        try:
+            await self._shrink()
+            # Commits would wait in vain for the snapshot of the check to end.
+            done = not self._checks_structure and await self._run(self._writer, self._empty_log)
+        finally:
+            if not done:
+                self.needs_scrub = True
+        return done
+
+    def _empty_log(self, connection: sqlite3.Connection) -> bool:
+        return self._reserve.cover(partial(self._wal.empty, connection))
+
+    async def _shrink(self) -> None:
+        """Return free pages, a few at a time so that commits get in between; a foreign file may free none."""
+        free = sys.maxsize
+        while 0 < (left := await self._write(partial(self._with_room, work=free_pages))) < free:
+            free = left
+
+    def _with_room(
+        self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], T], share: float = 1.0
+    ) -> T:
+        """Write to the database. On a full disk, empty the write-ahead log, and repeat with a share of the reserve."""
+        if self.is_in_memory:
+            raise OSError(errno.ENOSPC, "it is open for reads only")
+        try:
+            return work(connection)
+        except sqlite3.Error as error:
+            if not (is_full(error) and self._reserve.is_kept):
+                raise
+        self._empty_log(connection)
+        with self._reserve.lent(share):
+            return work(connection)
+
+    # Damage
+
+    async def check(self, *, share: float = 1.0) -> None:
+        """Check for damage: first the segments and rows, in a `share` of the time, then everything else.
+
+        Raises:
+            StoreError: the SQLite file is damaged, or cannot be read. Segments are noted in `segments.damaged`.
+        """
+        await self.repairs.verify(share=share)
+        await self.check_database(share=share)
+
+    async def check_database(self, *, share: float = 1.0) -> None:
+        """The part of `check` that reads the SQLite file."""
+        check, began_s = MessageCheck(), time.perf_counter()
+        try:
+            with self._files.checker() as checker, suspecting_damage():
+                while await checker.start(check.step):
+                    took_s = time.perf_counter() - began_s
+                    await asyncio.sleep(took_s / share - took_s)
+                    began_s = time.perf_counter()
+                self._checks_structure = True
+                await checker.start(integrity.check_structure)
+        except (UnusableError, OSError, sqlite3.Error) as error:
+            raise self._failure(error) from error
+        finally:
+            self._checks_structure = False
+
+    async def require_checked_catalog(self) -> None:
+        """Check a catalog that was too long for the opening, once, before its damage could spread."""
+
+        def check(log: Log) -> None:
+            with suspecting_damage():
+                integrity.check_catalog(log.sql)
+
+        if not self._is_catalog_checked:
+            async with self._checking_catalog:
+                if not self._is_catalog_checked:
+                    await self.in_background(check)
+                    self._is_catalog_checked = True
+
+    def _require_usable(self) -> None:
+        if self.broken.is_set():
+            raise StoreError(f"the journal is broken: {self.why}")
+
+    def _failure(self, error: BaseException) -> StoreError:
+        """Convert an error to a StoreError, and mark the journal as broken if the error is final."""
+        if not is_final(error):
+            cause = f"{DISK_FULL}, so " if is_full(error) and self.why_full() else ""
+            return StoreError(f"{cause}the journal failed: {error}")
+        if not self.why:
+            self.why = f"{self._path}: {reason_of(error)}"
+            if is_damage(error) and self._writer.in_place():
+                self.why += f"; {ADVICE}"
+                self._writer.start(partial(remember_damage, reason=reason_of(error)))
+        self.broken.set()
+        return StoreError(f"the journal is broken: {self.why}")
