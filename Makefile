@@ -9,7 +9,7 @@ INSTALL = $$(command -v uv || echo $(BIN)/uv) pip install --quiet --python $(BIN
 # Some images set this variable. Python then caches no bytecode, and each process of a cluster compiles the project.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: install demo test test-all test-rest check static simulate audit sbom torture soak fuzz overload bench docs screenshots lock clean
+.PHONY: install demo test test-all test-rest check static javascript simulate audit sbom torture soak fuzz overload bench docs screenshots lock clean
 
 install: $(INSTALLED)
 
@@ -51,7 +51,7 @@ test-all:
 
 # What `make test COVERAGE=1` has left out, and the coverage of both.
 test-rest: COVERAGE = 1
-test-rest: $(TESTABLE) audit
+test-rest: $(TESTABLE) audit javascript
 	$(BIN)/python -m pytest --suite alone
 	$(PYTEST) --suite rest
 	$(BIN)/coverage combine --quiet
@@ -68,6 +68,10 @@ static: $(CHECKABLE)
 	@$(BIN)/ruff format --check $(call tracked,$(SOURCES) tests docs)
 	@$(BIN)/ruff check $(call tracked,$(SOURCES) tests docs)
 	@$(BIN)/mypy $(call tracked,$(SOURCES))
+
+# The format and the lint of the page's JavaScript; needs npm. `.ci/javascript/check --write` formats it.
+javascript:
+	.ci/javascript/check
 
 # Replication under simulated faults, so many seeds; a seed that fails is printed, and replays with FIRST=seed SEEDS=1.
 SEEDS ?= 300

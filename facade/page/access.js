@@ -43,7 +43,10 @@ export function decoded(text) {
 /** Send a request and return its successful response; throws Refused with the message of the problem document. */
 export async function ask(url, { headers, ...options } = {}) {
   const token = sessionStorage.getItem(TOKEN_KEY);
-  const answer = await fetch(url, { ...options, headers: { ...headers, ...(token && { Authorization: `Bearer ${token}` }) } });
+  const answer = await fetch(url, {
+    ...options,
+    headers: { ...headers, ...(token && { Authorization: `Bearer ${token}` }) },
+  });
   if (answer.ok) return answer;
   const problem = await answer.json().catch(() => ({}));
   throw new Refused(answer.status, problem.message || `${answer.status}`, problem.position);
@@ -59,7 +62,7 @@ export async function follow(url, signal, { onOpen, onPage }) {
   const answer = await ask(url, { headers: { Accept: "text/event-stream" }, signal, cache: "no-store" });
   onOpen();
   const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
-  for (let rest = ""; ;) {
+  for (let rest = ""; ; ) {
     const { value, done } = await reader.read();
     if (done) return;
     const events = (rest + value).split("\n\n");
@@ -68,7 +71,11 @@ export async function follow(url, signal, { onOpen, onPage }) {
       if (at) await new Promise((resume) => setTimeout(resume)); // so that the page answers its user meanwhile
       const lines = events.slice(at, at + PART).flatMap((event) => event.split("\n"));
       const values = (name) => lines.filter((line) => line.startsWith(name)).map((line) => line.slice(name.length));
-      onPage({ messages: values("data: ").map(decoded), next: values("id: ").at(-1), truncated: values("event: ").includes("truncated") });
+      onPage({
+        messages: values("data: ").map(decoded),
+        next: values("id: ").at(-1),
+        truncated: values("event: ").includes("truncated"),
+      });
     }
   }
 }

@@ -8,6 +8,11 @@ function Log() {
   return html`<${Explorer} state=${html`<${State} ...${useCluster()} />`} />`;
 }
 
-const View = location.pathname.endsWith("/cluster") ? (await import("./cluster.js")).ClusterView
-  : location.pathname.endsWith("/alerts") ? (await import("./alerts.js")).AlertsView : Log;
+async function loadView(path) {
+  if (path.endsWith("/cluster")) return (await import("./cluster.js")).ClusterView;
+  if (path.endsWith("/alerts")) return (await import("./alerts.js")).AlertsView;
+  return Log;
+}
+
+const View = await loadView(location.pathname);
 render(html`<${View} />`, document.getElementById("app"));

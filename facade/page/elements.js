@@ -35,10 +35,12 @@ export function Table({ caption, columns, rows }) {
   return html`<table>
     <caption>${caption}</caption>
     <thead><tr>${columns.map((column) => html`<th scope="col" key=${column}>${column}</th>`)}</tr></thead>
-    <tbody>${rows.map(({ key, cells }) => html`<tr key=${key}>
-      ${cells.map((cell, at) => at === 0
-        ? html`<th scope="row">${cell}</th>`
-        : html`<td data-label=${columns[at]}>${cell}</td>`)}
-    </tr>`)}</tbody>
+    <tbody>${rows.map(
+      ({ key, cells }) => html`<tr key=${key}>
+      ${cells.map((cell, at) =>
+        at === 0 ? html`<th scope="row">${cell}</th>` : html`<td data-label=${columns[at]}>${cell}</td>`,
+      )}
+    </tr>`,
+    )}</tbody>
   </table>`;
 }

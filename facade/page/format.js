@@ -1,7 +1,14 @@
 // Formats numbers, times, texts and commands for display.
 
 const HIDDEN = /[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]/g; // not joiners and marks, which many scripts need
-const DATE = { year: "numeric", month: "2-digit", day: "2-digit", hour: "2-digit", minute: "2-digit", second: "2-digit" };
+const DATE = {
+  year: "numeric",
+  month: "2-digit",
+  day: "2-digit",
+  hour: "2-digit",
+  minute: "2-digit",
+  second: "2-digit",
+};
 
 export function number(value) {
   return value.toLocaleString("en");
@@ -9,7 +16,8 @@ export function number(value) {
 
 /** A measured number with about three significant digits; whole digits stay, unless it needs an exponent. */
 export function amount(value, digits = 3) {
-  if (value && (Math.abs(value) >= 1e21 || Math.abs(value) < 1e-6)) return value.toLocaleString("en", { notation: "scientific", maximumSignificantDigits: digits });
+  if (value && (Math.abs(value) >= 1e21 || Math.abs(value) < 1e-6))
+    return value.toLocaleString("en", { notation: "scientific", maximumSignificantDigits: digits });
   return value.toLocaleString("en", { maximumSignificantDigits: Math.max(digits, Math.abs(value).toFixed().length) });
 }
 
@@ -32,7 +40,10 @@ export function clock(time) {
 /** The time of day with milliseconds. */
 export function stamp(time) {
   const at = new Date(time);
-  return [at.getHours(), at.getMinutes(), at.getSeconds()].map((part) => String(part).padStart(2, "0")).join(":") + time.slice(-5, -1);
+  return (
+    [at.getHours(), at.getMinutes(), at.getSeconds()].map((part) => String(part).padStart(2, "0")).join(":") +
+    time.slice(-5, -1)
+  );
 }
 
 const known = { begin: "", end: "", day: "" }; // the last day that was asked for: making one takes longer than a comparison
@@ -52,7 +63,14 @@ export function dayOf(time) {
 /** Date and time without seconds, such as "22 Dec, 06:45"; with the year and the seconds if they matter. */
 export function moment(time, seconds = new Date(time).getSeconds() > 0) {
   const year = new Date(time).getFullYear() === new Date().getFullYear() ? undefined : "numeric";
-  return new Date(time).toLocaleString("en-GB", { year, day: "numeric", month: "short", hour: "2-digit", minute: "2-digit", ...(seconds && { second: "2-digit" }) });
+  return new Date(time).toLocaleString("en-GB", {
+    year,
+    day: "numeric",
+    month: "short",
+    hour: "2-digit",
+    minute: "2-digit",
+    ...(seconds && { second: "2-digit" }),
+  });
 }
 
 /** A range in words; the day stands once if both ends have the same. */

@@ -20,7 +20,11 @@ export function useCluster() {
           setCluster({ view: null, error: error.message, locked: true });
           return;
         }
-        setCluster((last) => ({ view: last.view, error: `this facade does not answer: ${error.message}`, locked: false }));
+        setCluster((last) => ({
+          view: last.view,
+          error: `this facade does not answer: ${error.message}`,
+          locked: false,
+        }));
       }
       timer = setTimeout(poll, POLL_MS);
     }

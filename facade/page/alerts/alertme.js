@@ -29,10 +29,17 @@ function Preview({ rule }) {
   const [text, setText] = useState("");
   useEffect(() => {
     const abort = new AbortController();
-    const timer = setTimeout(() => change("POST", "preview/preview", rule, abort.signal).then(
-      ({ notifications, matches, approximate }) => setText(`In the last day it would have fired ${approximate ? "about " : ""}${number(notifications)} ${notifications === 1 ? "time" : "times"}; ${number(matches)} ${matches === 1 ? "message" : "messages"} matched.`),
-      (error) => abort.signal.aborted || setText(`No preview: ${visible(error.message)}`),
-    ), PREVIEW_MS);
+    const timer = setTimeout(
+      () =>
+        change("POST", "preview/preview", rule, abort.signal).then(
+          ({ notifications, matches, approximate }) =>
+            setText(
+              `In the last day it would have fired ${approximate ? "about " : ""}${number(notifications)} ${notifications === 1 ? "time" : "times"}; ${number(matches)} ${matches === 1 ? "message" : "messages"} matched.`,
+            ),
+          (error) => abort.signal.aborted || setText(`No preview: ${visible(error.message)}`),
+        ),
+      PREVIEW_MS,
+    );
     setText("Trying it on the last day …");
     return () => {
       clearTimeout(timer);
@@ -48,8 +55,14 @@ function Form({ view, destinations }) {
   const [{ isSaved, error }, setResult] = useState({});
   const first = useRef(null);
   useLayoutEffect(() => first.current.focus(), [isSaved]);
-  const bound = (name) => ({ name, value: values[name], autocomplete: "off", onInput: ({ target }) => setValues((last) => ({ ...last, [name]: target.value })) });
-  const toggle = (name) => setNotify((last) => (last.includes(name) ? last.filter((other) => other !== name) : [...last, name]));
+  const bound = (name) => ({
+    name,
+    value: values[name],
+    autocomplete: "off",
+    onInput: ({ target }) => setValues((last) => ({ ...last, [name]: target.value })),
+  });
+  const toggle = (name) =>
+    setNotify((last) => (last.includes(name) ? last.filter((other) => other !== name) : [...last, name]));
   const rule = ruleOf(view, values, notify);
   async function save(event) {
     event.preventDefault();
@@ -63,18 +76,24 @@ function Form({ view, destinations }) {
       setResult({ error: `Not saved: ${visible(failure.message)}` });
     }
   }
-  if (isSaved) return html`<p role="status">The alert ${values.name} is on. <a ref=${first} href=${`alerts?name=${values.name}`}>Show it</a></p>`;
+  if (isSaved)
+    return html`<p role="status">The alert ${values.name} is on. <a ref=${first} href=${`alerts?name=${values.name}`}>Show it</a></p>`;
   return html`<form class="rule" onSubmit=${save}>
     <pre><bdi>${visible(rule.query) || "all messages"}</bdi>${view.topic && ` in the topic ${visible(view.topic)}`}</pre>
     <label>Name <input ref=${first} required maxlength="64" pattern="[A-Za-z0-9][A-Za-z0-9._\\-]*" title="Letters, digits, dots, hyphens and underscores, such as many-5xx" ...${bound("name")} /></label>
     <label>Notify when <select ...${bound("kind")}>${Object.entries(KINDS).map(([kind, text]) => html`<option key=${kind} value=${kind}>${text}</option>`)}</select></label>
     ${values.kind === "any" && html`<label>At most once in <input placeholder="no cooldown" ...${bound("cooldown")} /></label>`}
-    ${values.kind === "above" && html`
+    ${
+      values.kind === "above" &&
+      html`
       <label>More than <input type="number" min="0" required ...${bound("above")} /></label>
-      <label>In a window of <input required placeholder="5m" ...${bound("window")} /></label>`}
-    ${values.kind === "absent"
-      ? html`<label>For <input required placeholder="26h" ...${bound("absent")} /></label>`
-      : html`<label>Separately by <input placeholder="optional, such as host" ...${bound("by")} /></label>`}
+      <label>In a window of <input required placeholder="5m" ...${bound("window")} /></label>`
+    }
+    ${
+      values.kind === "absent"
+        ? html`<label>For <input required placeholder="26h" ...${bound("absent")} /></label>`
+        : html`<label>Separately by <input placeholder="optional, such as host" ...${bound("by")} /></label>`
+    }
     <fieldset>
       <legend>Send to</legend>
       ${destinations.map(({ name, kind }) => html`<label key=${name}><input type="checkbox" checked=${notify.includes(name)} onChange=${() => toggle(name)} /> ${name} (${kind})</label>`)}
@@ -88,7 +107,8 @@ function Form({ view, destinations }) {
 /** The destinations. A trial of an empty rule tells whether the token may make one, before the user fills in the form. */
 async function prepare() {
   const { destinations } = await jsonOf("v1/alerts", { cache: "no-store" });
-  if (hasToken() && destinations.length) await change("PUT", "alert-me?dry_run=true", { query: "", notify: [destinations[0].name] });
+  if (hasToken() && destinations.length)
+    await change("PUT", "alert-me?dry_run=true", { query: "", notify: [destinations[0].name] });
   return { destinations };
 }
 
@@ -100,5 +120,7 @@ export function AlertMe({ view }) {
   if (error && isLocked(error)) return html`<${SignIn} error=${`You cannot make an alert: ${error.message}`} />`;
   if (error) return html`<p class="wrong" role="alert">${error.message}</p>`;
   if (!destinations) return html`<p>Loading …</p>`;
-  return destinations.length ? html`<${Form} view=${view} destinations=${destinations} />` : html`<${NoDestinations} />`;
+  return destinations.length
+    ? html`<${Form} view=${view} destinations=${destinations} />`
+    : html`<${NoDestinations} />`;
 }

@@ -20,7 +20,10 @@ function usePolled(url) {
   useEffect(() => {
     let [timer, isStopped] = [0, false];
     async function poll() {
-      const next = await jsonOf(url, { cache: "no-store", signal: AbortSignal.timeout(ANSWER_MS) }).then((answer) => ({ answer }), (error) => ({ error }));
+      const next = await jsonOf(url, { cache: "no-store", signal: AbortSignal.timeout(ANSWER_MS) }).then(
+        (answer) => ({ answer }),
+        (error) => ({ error }),
+      );
       if (isStopped) return;
       setState(({ answer }) => ({ answer, ...next }));
       if (!next.error || !isFinal(next.error)) timer = setTimeout(poll, POLL_MS);
@@ -36,35 +39,48 @@ function usePolled(url) {
 
 /** The URL of the search of a rule, or of the group and the time range of one of its notifications. */
 function searchOf({ query, topic }, { group = {}, from, to } = {}) {
-  const terms = Object.entries(group).filter(([name, value]) => name !== "@pattern" && (value !== null || !name.startsWith("@")))
+  const terms = Object.entries(group)
+    .filter(([name, value]) => name !== "@pattern" && (value !== null || !name.startsWith("@")))
     .map(([name, value]) => (value === null ? `-${nameTerm(name)}=*` : dimensionTerm(name, { value })));
   const q = terms.reduce((search, term) => withTerm(search, term), query);
   return `./?${new URLSearchParams(Object.entries({ q, topic, from, to }).filter(([, value]) => value?.length))}`;
 }
 
 function conditionOf({ kind, above, window, absent, cooldown, by, topic, notify }) {
-  const when = { any: "Any match", above: `More than ${above} matches in ${window}`, absent: `No match for ${absent}` }[kind];
-  const parts = [when, topic?.length && `in the topic ${topic}`, by?.length && `by ${by}`, cooldown && `at most once in ${cooldown}`];
+  const when = { any: "Any match", above: `More than ${above} matches in ${window}`, absent: `No match for ${absent}` }[
+    kind
+  ];
+  const parts = [
+    when,
+    topic?.length && `in the topic ${topic}`,
+    by?.length && `by ${by}`,
+    cooldown && `at most once in ${cooldown}`,
+  ];
   return visible(`${parts.filter(Boolean).join(", ")}; to ${notify.join(", ")}`);
 }
 
 function Deliveries({ deliveries }) {
-  return deliveries.map(({ destination, state, attempts, error }) => html`<span class="delivery" key=${destination}>
+  return deliveries.map(
+    ({ destination, state, attempts, error }) => html`<span class="delivery" key=${destination}>
     ${destination} <${Badge} status=${BADGES[state]} text=${state} />
     ${state !== "delivered" && error && html` <bdi>${visible(error)}</bdi>`}${attempts > 1 && ` (${number(attempts)} attempts)`}
-  </span>`);
+  </span>`,
+  );
 }
 
 function History({ rule }) {
   const [answer, error] = usePolled(`v1/alerts/${rule.name}`);
   if (!answer) return html`<p>${error ? visible(error.message) : "Loading …"}</p>`;
-  if (!answer.history?.length) return html`<p>${answer.state === "unknown" ? "Unknown while no node evaluates it." : "No notification yet."}</p>`;
-  return html`<ol class="events">${answer.history.map((entry) => html`<li key=${entry.id}>
+  if (!answer.history?.length)
+    return html`<p>${answer.state === "unknown" ? "Unknown while no node evaluates it." : "No notification yet."}</p>`;
+  return html`<ol class="events">${answer.history.map(
+    (entry) => html`<li key=${entry.id}>
     <time datetime=${entry.time}>${moment(entry.time, true)}</time> <span class="kind">${entry.occasion}</span>${" "}
     ${entry.count > 0 && html`<a href=${searchOf(rule, entry)}>${number(entry.count)} ${entry.count === 1 ? "match" : "matches"}</a>`}
     ${Object.entries(entry.group).map(([name, value]) => html` <bdi key=${name}>${visible(`${name}=${value ?? "(none)"}`)}</bdi>`)}
     <${Deliveries} deliveries=${entry.deliveries} />
-  </li>`)}</ol>`;
+  </li>`,
+  )}</ol>`;
 }
 
 function Rule({ rule, isEvaluated, onChange, onRemoved }) {
@@ -82,14 +98,23 @@ function Rule({ rule, isEvaluated, onChange, onRemoved }) {
     }
   }
   const isMuted = state === "muted";
-  const mute = () => act(() => change("POST", `${name}/mute`, { for: isMuted ? "0s" : length.current.value }).then(() => ""));
+  const mute = () =>
+    act(() => change("POST", `${name}/mute`, { for: isMuted ? "0s" : length.current.value }).then(() => ""));
   const test = () => act(async () => html`Test: <${Deliveries} ...${await change("POST", `${name}/test`)} />`);
-  const remove = () => confirm(`Remove the alert ${name} and its history?`) && act(() => change("DELETE", name).then(onRemoved));
-  const facts = !isEvaluated || state === "unknown" ? [] : [
-    ["last fired", rule.last_fired ? moment(rule.last_fired, true) : "never"],
-    ["lag", rule.lag_s >= 1 ? `${number(Math.round(rule.lag_s))} s, ${number(rule.behind)} records` : "none"],
-    ["deliveries", `${number(rule.pending)} being retried, ${number(rule.failed)} failed`, rule.pending + rule.failed > 0],
-  ];
+  const remove = () =>
+    confirm(`Remove the alert ${name} and its history?`) && act(() => change("DELETE", name).then(onRemoved));
+  const facts =
+    !isEvaluated || state === "unknown"
+      ? []
+      : [
+          ["last fired", rule.last_fired ? moment(rule.last_fired, true) : "never"],
+          ["lag", rule.lag_s >= 1 ? `${number(Math.round(rule.lag_s))} s, ${number(rule.behind)} records` : "none"],
+          [
+            "deliveries",
+            `${number(rule.pending)} being retried, ${number(rule.failed)} failed`,
+            rule.pending + rule.failed > 0,
+          ],
+        ];
   return html`<section class="alert" aria-label=${name}>
     <h2>${name} <${Badge} status=${BADGES[state] ?? ""} text=${isMuted ? `muted until ${moment(rule.muted_until, false)}` : state} /></h2>
     <p><a href=${searchOf(rule)}><code><bdi>${visible(rule.query) || "all messages"}</bdi></code></a></p>
@@ -121,11 +146,14 @@ export function AlertsView() {
     <main class="cluster alerts">
       <h1 ref=${heading} tabindex="-1">Alerts</h1>
       ${error && !isLocked(error) && html`<p class="notice" role="alert">The alerts cannot be read${answer && ", so this list is out of date"}: ${visible(error.message)}</p>`}
-      ${answer && html`
+      ${
+        answer &&
+        html`
         ${answer.alerts.length > 0 && !answer.evaluator && html`<p class="notice" role="alert">No messages node evaluates the rules. Notifications wait until one does.</p>`}
         ${!answer.destinations.length && html`<${NoDestinations} />`}
         ${!answer.alerts.length && html`<p>No alerts yet. <a href="./">Search the messages</a>, and choose Alert me.</p>`}
-        ${answer.alerts.map((rule) => html`<${Rule} key=${rule.name} rule=${rule} isEvaluated=${Boolean(answer.evaluator)} onChange=${refresh} onRemoved=${() => heading.current.focus()} />`)}`}
+        ${answer.alerts.map((rule) => html`<${Rule} key=${rule.name} rule=${rule} isEvaluated=${Boolean(answer.evaluator)} onChange=${refresh} onRemoved=${() => heading.current.focus()} />`)}`
+      }
       ${locked && html`<${SignIn} error=${locked} />`}
     </main>`;
 }

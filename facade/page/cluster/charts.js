@@ -11,16 +11,20 @@ function useSamples(sample) {
   const [samples, setSamples] = useState([]);
   const add = (found) =>
     setSamples((current) => {
-      const times = new Set(current.map((one) => one.time));
-      const all = [...current, ...found.filter((one) => !times.has(one.time))].sort((a, b) => (a.time < b.time ? -1 : 1));
+      const times = new Set(current.map((point) => point.time));
+      const all = [...current, ...found.filter((point) => !times.has(point.time))].sort((a, b) =>
+        a.time < b.time ? -1 : 1,
+      );
       return all.slice(-KEPT_S);
     });
   useEffect(() => {
-    jsonOf("v1/history").then((found) => add(found.samples)).catch(() => {});
+    jsonOf("v1/history")
+      .then((found) => add(found.samples))
+      .catch(() => {});
   }, []);
   useEffect(() => {
     if (sample) add([sample]);
-  }, [sample && sample.time]);
+  }, [sample?.time]);
   return samples;
 }
 
@@ -28,7 +32,13 @@ function useSamples(sample) {
 function Chart({ title, series, samples }) {
   const highest = Math.max(1, ...samples.flatMap((sample) => series.map(([name]) => sample[name] ?? 0)));
   const path = (name) =>
-    samples.map((sample, at) => (sample[name] == null ? "" : `${at && samples[at - 1][name] != null ? "L" : "M"}${at} ${(1 - sample[name] / highest / 1.05).toFixed(4)}`)).join("");
+    samples
+      .map((sample, at) =>
+        sample[name] == null
+          ? ""
+          : `${at && samples[at - 1][name] != null ? "L" : "M"}${at} ${(1 - sample[name] / highest / 1.05).toFixed(4)}`,
+      )
+      .join("");
   const latest = series.map(([name, label]) => `${label} ${samples.at(-1)?.[name] ?? "unknown"}`).join(", ");
   return html`<figure>
     <figcaption>${title}: ${series.map(([name, label, kind]) => html`<span key=${name} class="key ${kind}">${label} ${samples.at(-1)?.[name] ?? ""}</span> `)}</figcaption>

@@ -29,14 +29,17 @@ export function ClusterView() {
     <main class="cluster">
       <h1>Cluster</h1>
       ${locked && html`<${SignIn} error=${error} />`}
-      ${view && html`
+      ${
+        view &&
+        html`
         ${view.warnings.map((warning) => html`<p class="notice" role="note" key=${warning}>${warning}</p>`)}
         <${Nodes} view=${view} />
         ${view.topics && html`<${Topics} view=${view} />`}
         <${Members} view=${view} />
         <${Charts} sample=${view.traffic} />
         <${Timeline} view=${view} />
-        <${Others} view=${view} />`}
+        <${Others} view=${view} />`
+      }
       <footer><a href="api">HTTP interface</a> <a href="v1/cluster">JSON</a> <a href="metrics">metrics</a></footer>
     </main>`;
 }

@@ -13,19 +13,40 @@ function reported(node, text) {
   return node.version ? text : "unknown";
 }
 
+function memberStatus(member, nodeCount) {
+  if (member.seen_by.length === nodeCount) return "up";
+  return member.seen_by.length ? "suspect" : "down";
+}
+
 function State({ node }) {
-  const status = node.state === "ready" ? node.status : node.status === "down" ? "down" : "suspect";
+  const status = node.state === "ready" || node.status === "down" ? node.status : "suspect";
   return html`<${Badge} status=${status} text=${node.status === "suspect" ? "suspect" : node.state} />
     ${node.reason && html`<span class="reason" title=${node.reason}>${node.reason}</span>`}`;
 }
 
 /** The size of a node's in-sync set and its term; a node that is still joining is in no set. */
 function InSync({ node, count }) {
-  return node.in_sync.includes(node.address) ? html`<span title=${node.in_sync.join(", ")}>${node.in_sync.length} of ${count}, term ${node.term}</span>` : "no";
+  return node.in_sync.includes(node.address)
+    ? html`<span title=${node.in_sync.join(", ")}>${node.in_sync.length} of ${count}, term ${node.term}</span>`
+    : "no";
 }
 
 export function Nodes({ view }) {
-  const columns = ["address", "state", "in sync", "since", "requests", "errors", "p50 / p99", "round trip", "lease", "messages", "journal", "flushed", "version"];
+  const columns = [
+    "address",
+    "state",
+    "in sync",
+    "since",
+    "requests",
+    "errors",
+    "p50 / p99",
+    "round trip",
+    "lease",
+    "messages",
+    "journal",
+    "flushed",
+    "version",
+  ];
   const rows = view.logging_nodes.map((node) => ({
     key: node.address,
     cells: [
@@ -71,7 +92,8 @@ export function Topics({ view }) {
 
 export function Members({ view }) {
   const { summary, members } = view.hazelcast;
-  if (!members.length) return html`<section class="minor"><h2>Hazelcast members</h2><p>None: the engine is ${view.engine || "unknown"}.</p></section>`;
+  if (!members.length)
+    return html`<section class="minor"><h2>Hazelcast members</h2><p>None: the engine is ${view.engine || "unknown"}.</p></section>`;
   const nodes = view.logging_nodes.filter((node) => node.status !== "down").length;
   return html`<section class="minor">
     <h2>Hazelcast members</h2>
@@ -81,7 +103,7 @@ export function Members({ view }) {
         key: member.address,
         cells: [
           member.address,
-          html`<${Badge} status=${member.seen_by.length === nodes ? "up" : member.seen_by.length ? "suspect" : "down"} />`,
+          html`<${Badge} status=${memberStatus(member, nodes)} />`,
           member.entries === null ? "unknown" : number(member.entries),
           `${member.seen_by.length} of ${nodes} nodes`,
           member.node || "unknown",
@@ -91,11 +113,22 @@ export function Members({ view }) {
 }
 
 export function Others({ view }) {
-  const rows = [["registry", view.registries], ["facade", view.facades], ["messages node", view.messages_nodes]].flatMap(([what, servers]) =>
+  const rows = [
+    ["registry", view.registries],
+    ["facade", view.facades],
+    ["messages node", view.messages_nodes],
+  ].flatMap(([what, servers]) =>
     servers.map((server) => ({
       key: what + server.address,
-      cells: [server.address, what, html`<${Badge} status=${server.status} />`, ago(server.since, view.time), milliseconds(server.round_trip_ms)],
-    })));
+      cells: [
+        server.address,
+        what,
+        html`<${Badge} status=${server.status} />`,
+        ago(server.since, view.time),
+        milliseconds(server.round_trip_ms),
+      ],
+    })),
+  );
   return html`<section><h2>Other processes</h2><${Table} caption="Registries, facades, messages nodes" columns=${["address", "what", "state", "since", "round trip"]} rows=${rows} /></section>`;
 }
 
@@ -103,9 +136,11 @@ export function Timeline({ view }) {
   return html`<section>
     <h2>What happened</h2>
     <ol class="events" tabindex="0" aria-label="The newest first">
-      ${view.events.map((event, index) => html`<li key=${view.events.length - index}>
+      ${view.events.map(
+        (event, index) => html`<li key=${view.events.length - index}>
         <time datetime=${event.time}>${clock(event.time)}</time> <span class="kind ${event.kind}">${event.kind}</span> <span class="text">${event.text}</span>
-      </li>`)}
+      </li>`,
+      )}
     </ol>
     ${!view.events.length && html`<p>Nothing since this facade started.</p>`}
   </section>`;

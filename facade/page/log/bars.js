@@ -7,7 +7,10 @@ import { Value } from "./text.js";
 const LEAST = 0.04; // of the height, for a bar that has a message: a single error has to be seen
 const GAP = 0.15; // of the width of a bar
 const TICK_PX = 110; // between two times below the bars
-const TICKS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400, 172800, 604800, 1209600, 2592000, 7776000]; // s
+const TICKS = [
+  1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400, 172800, 604800, 1209600,
+  2592000, 7776000,
+]; // s
 
 /** One path for each series; a bar is 1 wide, and the highest one is 1 high. */
 function stacked(times, series) {
@@ -32,24 +35,34 @@ function stacked(times, series) {
 function lined(times, series) {
   const values = series.flatMap(({ points }) => [...points.values()]);
   const [lowest, highest] = [Math.min(...values, 0), Math.max(...values, 0)];
-  const paths = series.map(({ points }) => times.map((time, at) => {
-    if (!points.has(time)) return "";
-    const y = (1 - (points.get(time) - lowest) / (highest - lowest || 1)).toFixed(4);
-    return points.has(times[at - 1]) ? `L${at + 0.5} ${y}` : `M${at + 0.3} ${y}h.2`;
-  }).join(""));
+  const paths = series.map(({ points }) =>
+    times
+      .map((time, at) => {
+        if (!points.has(time)) return "";
+        const y = (1 - (points.get(time) - lowest) / (highest - lowest || 1)).toFixed(4);
+        return points.has(times[at - 1]) ? `L${at + 0.5} ${y}` : `M${at + 0.3} ${y}h.2`;
+      })
+      .join(""),
+  );
   return { paths, highest, lowest };
 }
 
 /** Round times between two others, in the time zone of the user, each with its place from 0 to 1. */
 function ticksOf(begin, end, width) {
   const most = Math.max(Math.floor(width / TICK_PX), 2);
-  const length = 1000 * (TICKS.find((seconds) => (end - begin) / 1000 / seconds <= most) || Math.ceil((end - begin) / 1000 / most / TICKS.at(-1)) * TICKS.at(-1));
+  const length =
+    1000 *
+    (TICKS.find((seconds) => (end - begin) / 1000 / seconds <= most) ||
+      Math.ceil((end - begin) / 1000 / most / TICKS.at(-1)) * TICKS.at(-1));
   const offset = new Date(begin).getTimezoneOffset() * 60000;
   const found = [];
   for (let time = Math.ceil((begin - offset) / length) * length + offset; time < end; time += length) {
     const at = new Date(time);
     const midnight = at.getHours() + at.getMinutes() + at.getSeconds() === 0;
-    const text = midnight || length >= 864e5 ? moment(time, false).split(",")[0] : at.toLocaleTimeString("en-GB").slice(0, length < 60000 ? 8 : 5);
+    const text =
+      midnight || length >= 864e5
+        ? moment(time, false).split(",")[0]
+        : at.toLocaleTimeString("en-GB").slice(0, length < 60000 ? 8 : 5);
     found.push({ time, text, place: (time - begin) / (end - begin) });
   }
   return found.filter(({ place }) => place > 0.02 && place < 0.97);
@@ -84,7 +97,7 @@ export function Plot({ counts, times, series, of, isBusy, onRange }) {
     setPointer({ at: barAt(event), from: barAt(event) });
   }
   function choose(...ends) {
-    const chosen = ends.sort((one, other) => one - other);
+    const chosen = ends.sort((a, b) => a - b);
     setPointer(null);
     const [from, to] = [chosen[0], chosen[1] + 1].map((at) => new Date(begin + at * scale.length).toISOString());
     onRange({ from: from < view.from ? view.from : from, to: view.to && to > view.to ? view.to : to }); // the outer bars may be partial
@@ -94,14 +107,19 @@ export function Plot({ counts, times, series, of, isBusy, onRange }) {
     const last = times.length - 1;
     const at = pointer?.at ?? last;
     const next = { ArrowLeft: pointer ? at - 1 : at, ArrowRight: at + 1, Home: 0, End: last }[event.key];
-    if (next !== undefined) setPointer({ at: within(next), from: event.shiftKey ? pointer?.from ?? at : undefined });
+    if (next !== undefined) setPointer({ at: within(next), from: event.shiftKey ? (pointer?.from ?? at) : undefined });
     else if (event.key === "Enter" && pointer) choose(pointer.from ?? at, at);
     else if (event.key === "Escape") setPointer(null);
     else return;
     event.preventDefault();
   }
-  const chosen = pointer && [Math.min(pointer.at, pointer.from ?? pointer.at), Math.max(pointer.at, pointer.from ?? pointer.at)];
-  const top = of ? `${lowest < 0 ? `${amount(lowest)} to ` : ""}${amount(highest)}` : `${number(highest)} per ${scale.step}`;
+  const chosen = pointer && [
+    Math.min(pointer.at, pointer.from ?? pointer.at),
+    Math.max(pointer.at, pointer.from ?? pointer.at),
+  ];
+  const top = of
+    ? `${lowest < 0 ? `${amount(lowest)} to ` : ""}${amount(highest)}`
+    : `${number(highest)} per ${scale.step}`;
   const label = `${number(counts.total())} messages; the chart is from ${moment(begin)} to ${moment(end)}, and reaches ${top}`;
   return html`<figure class="bars" aria-busy=${isBusy} aria-label=${label}>
     <div class="plot" ref=${place} tabindex="0" role="group" aria-label="Steps: arrow keys move, Shift extends, Enter zooms in" onKeyDown=${type} onBlur=${() => setPointer(null)}

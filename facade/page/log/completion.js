@@ -20,7 +20,7 @@ export function rememberNames({ fields }) {
 function namesWith(start) {
   const words = (text) => ` ${text.toLowerCase().replace(/[._/-]/g, " ")}`;
   const place = (name) => words(name).indexOf(words(start));
-  return [...knownNames].filter((name) => place(name) >= 0).sort((one, other) => place(one) - place(other));
+  return [...knownNames].filter((name) => place(name) >= 0).sort((a, b) => place(a) - place(b));
 }
 
 /** Completes queries for a topic and a time range; `topics` are the names of all. A suggestion has a `text` to replace what was `typed`. */
@@ -36,9 +36,14 @@ export class Completer {
     const term = query.endsWith(last) ? last.replace(/^-/, "") : "";
     if (!term || /\|\s*(extract|regexp)\s+$/.test(query.slice(0, -last.length))) return [];
     const [, name, operator, value] = term.match(COMPARISON) ?? [];
-    const suggestions = await (name ? this.values(name, operator, unquoted(value), stagesOf(query), signal) : this.names(unquoted(term)));
+    const suggestions = await (name
+      ? this.values(name, operator, unquoted(value), stagesOf(query), signal)
+      : this.names(unquoted(term)));
     const typed = value ?? term;
-    return suggestions.filter((text) => text !== `${typed} `).slice(0, SUGGESTIONS).map((text) => ({ text, typed }));
+    return suggestions
+      .filter((text) => text !== `${typed} `)
+      .slice(0, SUGGESTIONS)
+      .map((text) => ({ text, typed }));
   }
 
   async names(start) {
@@ -52,14 +57,19 @@ export class Completer {
 
   async values(name, operator, start, stages, signal) {
     if (name === "level") {
-      return LEVELS.filter((level) => level !== NO_LEVEL && level.startsWith(start.toLowerCase())).map((level) => `${level} `);
+      return LEVELS.filter((level) => level !== NO_LEVEL && level.startsWith(start.toLowerCase())).map(
+        (level) => `${level} `,
+      );
     }
     if (name === "@topic" && this.topics.length) {
       return this.topics.filter((topic) => topic.startsWith(start.toLowerCase())).map((topic) => `${topic} `);
     }
     if (name === "msg" || /[<>]/.test(operator)) return [];
     const search = start ? withTerm(stages, `${quoted(unquoted(name))}=${quoted(start)}*`) : stages;
-    const { fields } = await jsonOf(urlOf("fields", { ...this.range, search }, { name: unquoted(name), top: SUGGESTIONS }), { signal });
+    const { fields } = await jsonOf(
+      urlOf("fields", { ...this.range, search }, { name: unquoted(name), top: SUGGESTIONS }),
+      { signal },
+    );
     return (fields[0]?.values ?? []).map((top) => `${valueTerm(top)} `);
   }
 }

@@ -11,7 +11,9 @@ const RECOUNT_MS = 500; // shortest pause between two counts
 const REST = 5; // the pause is at least so many times as long as the last count took
 const REMEMBERED = 50000; // ids of new messages, which a stream may repeat after a failover
 const UNITS = { s: 1e3, m: 6e4, h: 36e5, d: 864e5 };
-const STEPS = "1s 2s 5s 10s 15s 30s 1m 2m 5m 10m 15m 30m 1h 2h 3h 6h 12h 1d 2d 7d 14d 30d 90d 365d 3650d 36500d".split(" ");
+const STEPS = "1s 2s 5s 10s 15s 30s 1m 2m 5m 10m 15m 30m 1h 2h 3h 6h 12h 1d 2d 7d 14d 30d 90d 365d 3650d 36500d".split(
+  " ",
+);
 
 const lengthOf = (step) => parseInt(step, 10) * UNITS[step.at(-1)];
 
@@ -95,7 +97,10 @@ export class Counts {
   /** The number of messages of a level, or of all. */
   total(level) {
     if (!level) return LEVELS.reduce((sum, name) => sum + this.total(name), 0);
-    return [...this.before.values(), ...this.stored.values(), ...this.streamed.values()].reduce((sum, step) => sum + step[level], 0);
+    return [...this.before.values(), ...this.stored.values(), ...this.streamed.values()].reduce(
+      (sum, step) => sum + step[level],
+      0,
+    );
   }
 
   /** The number of messages that are too old for the chart. */
@@ -109,7 +114,10 @@ export class Counts {
     const last = Math.max(scale.to - 1, ...streamed.keys());
     const bars = [];
     for (let time = scale.beginOf(scale.from); time <= last; time += scale.length) {
-      const numbers = LEVELS.map((level) => [level, (stored.get(time)?.[level] ?? 0) + (streamed.get(time)?.[level] ?? 0)]);
+      const numbers = LEVELS.map((level) => [
+        level,
+        (stored.get(time)?.[level] ?? 0) + (streamed.get(time)?.[level] ?? 0),
+      ]);
       bars.push({ time, ...Object.fromEntries(numbers) });
     }
     return bars;
@@ -146,7 +154,10 @@ export class Counts {
     const newest = await firstTime(get, { topic, to }, "desc"); // by the server's clock: the browser's may be wrong
     this.oldest = from ? Date.parse(from) : await firstTime(get, this.view, "asc");
     this.until = (newest ?? 0) + 1;
-    const span = from || chartsAll || this.oldest === null ? { first: this.oldest } : await recentSpan(get, this.view, this.oldest, this.until - 1);
+    const span =
+      from || chartsAll || this.oldest === null
+        ? { first: this.oldest }
+        : await recentSpan(get, this.view, this.oldest, this.until - 1);
     const isNearEnd = to && (from || chartsAll || !newest || isNear(this.until, Date.parse(to)));
     const end = span.end ?? (isNearEnd ? Date.parse(to) : Math.max(this.until, from || !newest ? Date.now() : 0));
     const begin = Math.max(from ? span.first : Math.min(span.first ?? end, end - SHORTEST_MS), 0);
@@ -169,20 +180,29 @@ export class Counts {
     if (from >= until) return;
     const steps = new Map([...this.stored].filter(([begin]) => begin < scale.beginOf(from)));
     const asked = { step: scale.step, tz: scale.tz, from: from && iso(from), to: iso(until) };
-    await this.read(asked, (level, number, time) => add(steps, scale.beginOf(time), level, number), (next) => {
-      if (!this.done || !next) this.stored = steps;
-      this.progress = next ? Math.max(Date.parse(timeOf(next)) - from, 0) / (until - from) : 1;
-      this.changed();
-    });
+    await this.read(
+      asked,
+      (level, number, time) => add(steps, scale.beginOf(time), level, number),
+      (next) => {
+        if (!this.done || !next) this.stored = steps;
+        this.progress = next ? Math.max(Date.parse(timeOf(next)) - from, 0) / (until - from) : 1;
+        this.changed();
+      },
+    );
   }
 
   /** Request counts by level; `onCount` gets each level, number and time, and `onResponse` the cursor after them. */
   async read(asked, onCount, onResponse) {
-    for (let after = ""; after !== null;) {
-      const { counts, next, unmatched = 0 } = await this.get(urlOf("counts", this.view, { ...asked, by: "@level", after }));
+    for (let after = ""; after !== null; ) {
+      const {
+        counts,
+        next,
+        unmatched = 0,
+      } = await this.get(urlOf("counts", this.view, { ...asked, by: "@level", after }));
       for (const { time, messages, by = {} } of counts) {
         const rest = Object.values(by).reduce((left, number) => left - number, messages);
-        for (const [level, number] of [...Object.entries(by), [NO_LEVEL, rest]]) onCount(level, number, Date.parse(time));
+        for (const [level, number] of [...Object.entries(by), [NO_LEVEL, rest]])
+          onCount(level, number, Date.parse(time));
       }
       if (!this.done) this.unmatched += unmatched;
       onResponse?.(next);

@@ -44,7 +44,7 @@ class Collected {
 
 async function* linesOf(stream) {
   const reader = stream.pipeThrough(new TextDecoderStream()).getReader();
-  for (let rest = ""; ;) {
+  for (let rest = ""; ; ) {
     const { value, done } = await reader.read();
     if (done) return;
     const lines = (rest + value).split("\n");
@@ -82,7 +82,10 @@ async function asTable(blob, names, hasTopics) {
       const values = new Map(Object.entries(fields)); // an object would also have `constructor`
       const cells = columns.map((name) => values.get(name));
       for (const name of columns) values.delete(name);
-      addRow([time, msg, ...cells, ...last.map((name) => message[name])], values.size ? JSON.stringify(Object.fromEntries(values)) : "");
+      addRow(
+        [time, msg, ...cells, ...last.map((name) => message[name])],
+        values.size ? JSON.stringify(Object.fromEntries(values)) : "",
+      );
     }
   }
   return table.blob("text/csv");
@@ -128,8 +131,13 @@ export function Downloads({ view }) {
   }
   return html`<div class="downloads" role="group" aria-label="Download the results">
     <span role="status">${status}</span>
-    ${running
-      ? html`<button type="button" onClick=${() => running.abort()}>Cancel</button>`
-      : ["ndjson", "csv"].map((kind) => html`<button key=${kind} type="button" aria-label=${`Download ${kind.toUpperCase()}`} onClick=${() => save(kind)}>↓ ${kind.toUpperCase()}</button>`)}
+    ${
+      running
+        ? html`<button type="button" onClick=${() => running.abort()}>Cancel</button>`
+        : ["ndjson", "csv"].map(
+            (kind) =>
+              html`<button key=${kind} type="button" aria-label=${`Download ${kind.toUpperCase()}`} onClick=${() => save(kind)}>↓ ${kind.toUpperCase()}</button>`,
+          )
+    }
   </div>`;
 }

@@ -39,7 +39,8 @@ function useMessages(view) {
 function Total({ counts }) {
   const total = counts.total();
   if (counts.error) return html`<p class="total">Not counted</p>`;
-  if (!counts.done) return html`<p class="total">Counting … ${counts.progress > 0 && `${Math.floor(100 * counts.progress)} %`}</p>`;
+  if (!counts.done)
+    return html`<p class="total">Counting … ${counts.progress > 0 && `${Math.floor(100 * counts.progress)} %`}</p>`;
   return html`<p class="total"><b>${number(total)}</b> ${total === 1 ? "message" : "messages"}</p>`;
 }
 
@@ -49,9 +50,12 @@ function Switch({ view, display: { patterns, onlyNew }, go }) {
       <button type="button" aria-pressed=${!patterns} onClick=${() => go({ patterns: false })}>List</button>
       <button type="button" aria-pressed=${patterns} onClick=${() => go({ patterns: true })}>Patterns</button>
     </div>
-    ${patterns
-      ? html`<label class="option"><input type="checkbox" checked=${onlyNew} onChange=${() => go({ onlyNew: !onlyNew })} /> New in this range</label>`
-      : !view.id && html`<label class="option"><input type="checkbox" checked=${view.oldestFirst} onChange=${() => go({ oldestFirst: !view.oldestFirst })} /> Oldest first</label>`}`;
+    ${
+      patterns
+        ? html`<label class="option"><input type="checkbox" checked=${onlyNew} onChange=${() => go({ onlyNew: !onlyNew })} /> New in this range</label>`
+        : !view.id &&
+          html`<label class="option"><input type="checkbox" checked=${view.oldestFirst} onChange=${() => go({ oldestFirst: !view.oldestFirst })} /> Oldest first</label>`
+    }`;
 }
 
 /** The chart, legend, fields and list of one view; `go` changes the view and its display. */
@@ -76,10 +80,21 @@ function Results({ topics, feed, counts, display, top, go }) {
     latest.current.go(changes);
   }
   const onTerm = (term, exclude) => leave({ search: withTerm(latest.current.view.search, term, exclude) });
-  const onEverywhere = async (field) => leave({ search: await everywhere(field, latest.current.view.topic), levels: [], range: "", oldestFirst: true, patterns: false, by: "", of: "" });
+  const onEverywhere = async (field) =>
+    leave({
+      search: await everywhere(field, latest.current.view.topic),
+      levels: [],
+      range: "",
+      oldestFirst: true,
+      patterns: false,
+      by: "",
+      of: "",
+    });
   function onColumn(name) {
     const { columns } = latest.current.display;
-    latest.current.go({ columns: columns.includes(name) ? columns.filter((other) => other !== name) : [...columns, name] });
+    latest.current.go({
+      columns: columns.includes(name) ? columns.filter((other) => other !== name) : [...columns, name],
+    });
   }
   const actions = { onTerm, onEverywhere, onColumn, onContext: setContext, onAnyTime: () => go({ range: "" }) };
   if (hasFailed) return html`<section class="empty"><p class="wrong" role="alert">${feed.error}</p></section>`;
@@ -93,24 +108,36 @@ function Results({ topics, feed, counts, display, top, go }) {
       <${Total} counts=${counts} />
       <${Legend} counts=${counts} levels=${view.levels} onLevels=${(levels) => go({ levels })} />
     </div>
-    ${counts.done && counts.unmatched > 0 && html`<p class="notice unmatched">
+    ${
+      counts.done &&
+      counts.unmatched > 0 &&
+      html`<p class="notice unmatched">
       ${number(counts.unmatched)} ${counts.unmatched === 1 ? "line does" : "lines do"} not fit the pattern of extract or regexp.
-    </p>`}
+    </p>`
+    }
     <div class="panes">
       ${hasFields && html`<${FieldList} summary=${summary} counts=${counts} display=${display} go=${leave} actions=${actions} />`}
-      ${display.patterns
-        ? html`<${Patterns} counts=${counts} onlyNew=${display.onlyNew} hint=${feed.hint} onChoose=${(search) => go({ search, patterns: false })} />`
-        : html`<${List} feed=${feed} top=${top} columns=${display.columns} isCovered=${Boolean(context)} actions=${actions} />`}
+      ${
+        display.patterns
+          ? html`<${Patterns} counts=${counts} onlyNew=${display.onlyNew} hint=${feed.hint} onChoose=${(search) => go({ search, patterns: false })} />`
+          : html`<${List} feed=${feed} top=${top} columns=${display.columns} isCovered=${Boolean(context)} actions=${actions} />`
+      }
     </div>
     ${context && html`<${Context} message=${context} found=${view.search} topic=${view.topic} actions=${{ onTerm, onEverywhere }} onClose=${() => setContext(null)} />`}`;
+}
+
+/** The class and the text of the Live button. */
+function liveLabel(feed) {
+  if (!feed.live) return ["", "Go live"];
+  if (!feed.connected) return ["warn", feed.reconnecting || feed.error ? "Not connected" : "Connecting"];
+  if (feed.paused || feed.held) return ["warn", feed.waiting ? `${number(feed.waiting)} new` : "Paused"];
+  return ["good", "Live"];
 }
 
 /** Says whether new messages are shown, and changes it. */
 function Live({ feed, onTurn }) {
   const waits = feed.paused || feed.held;
-  const [kind, text] = !feed.live ? ["", "Go live"]
-    : !feed.connected ? ["warn", feed.reconnecting || feed.error ? "Not connected" : "Connecting"]
-    : waits ? ["warn", feed.waiting ? `${number(feed.waiting)} new` : "Paused"] : ["good", "Live"];
+  const [kind, text] = liveLabel(feed);
   const title = !feed.live || waits ? "Show new messages as they arrive" : "Pause: new messages are only counted";
   return html`<button type="button" class="live ${kind}" title=${title} aria-keyshortcuts="p" onClick=${onTurn}>${text}</button>`;
 }
@@ -121,7 +148,12 @@ function AlertButton({ view }) {
   const [form, setForm] = useState(null);
   async function open() {
     dialog.current.showModal();
-    setForm(await import("./alertme.js").then(({ AlertMe }) => html`<${AlertMe} key=${{}} view=${view} />`, () => html`<p class="wrong">The form cannot be loaded. Reload the page.</p>`));
+    setForm(
+      await import("./alertme.js").then(
+        ({ AlertMe }) => html`<${AlertMe} key=${{}} view=${view} />`,
+        () => html`<p class="wrong">The form cannot be loaded. Reload the page.</p>`,
+      ),
+    );
   }
   return html`<button type="button" class="alert-me" onClick=${open}>Alert me</button>
     <${Dialog} dialog=${dialog} title="Alert me">${form}<//>`;
@@ -146,6 +178,16 @@ export function Explorer({ state }) {
   });
   const isPlain = !view.search && !view.levels.length && !view.from && !view.to && !view.id;
   const isEmpty = feed.loaded && isPlain && !feed.pages.count && !feed.below;
+  function content() {
+    if (isEmpty) {
+      return html`<section class="empty"><h1>No messages yet</h1><p>Send the first one. It appears here at once.</p><${Send} topic=${view.topic} /></section>`;
+    }
+    if (feed.locked) return html`<${SignIn} error=${feed.error} />`;
+    if (feed.errorPosition !== undefined) {
+      return html`<${QueryError} search=${view.search} message=${feed.error} position=${feed.errorPosition} />`;
+    }
+    return html`<${Results} topics=${topics} feed=${feed} counts=${counts} display=${display} top=${top} go=${go} />`;
+  }
   return html`
     <header>
       <a class="name" href="./">Threefold</a>
@@ -165,11 +207,7 @@ export function Explorer({ state }) {
     </header>
     <main class="log">
       ${feed.truncated && html`<p class="notice" role="alert">Retention removed some messages before this page could show them.</p>`}
-      ${isEmpty
-        ? html`<section class="empty"><h1>No messages yet</h1><p>Send the first one. It appears here at once.</p><${Send} topic=${view.topic} /></section>`
-        : feed.locked ? html`<${SignIn} error=${feed.error} />`
-        : feed.errorPosition !== undefined ? html`<${QueryError} search=${view.search} message=${feed.error} position=${feed.errorPosition} />`
-        : html`<${Results} topics=${topics} feed=${feed} counts=${counts} display=${display} top=${top} go=${go} />`}
+      ${content()}
     </main>
     <${Dialog} dialog=${sending} title="Send a message"><${Send} topic=${view.topic} /><//>
     <${Dialog} dialog=${syntax} title="Query syntax"><${Syntax} /><//>

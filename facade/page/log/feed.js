@@ -8,7 +8,7 @@ import { urlOf } from "./search.js";
 const FIRST = 100; // messages of the first request, which are shown soonest
 const PAGE = 1000; // of all others
 const NEIGHBOURS = 20; // newer messages above a linked one
-const TIRED_MS = 30000; // of a search that finds nothing; then the user has to ask for more
+const AUTO_SEARCH_MS = 30000; // of a search that finds nothing; then the user has to ask for more
 const RETRY_MS = 2000; // after the stream ended, or messages could not be read
 const FLUSH_MS = 200; // from a new message until it is shown, so that a burst is drawn at once
 const WAITING = 6000; // new messages that are kept until they are shown; after more, the newest ones are read again
@@ -32,9 +32,11 @@ function annotated(url, request) {
 export function useFeed(view, onArrived) {
   const changed = useRedraw();
   const latest = useRef(null);
-  if (latest.current?.view !== view) latest.current = new Feed(view, { changed, onArrived, pages: latest.current?.pages });
+  if (latest.current?.view !== view)
+    latest.current = new Feed(view, { changed, onArrived, pages: latest.current?.pages });
   const feed = latest.current;
-  useLayoutEffect(() => { // at once: the first message is what the user waits for
+  useLayoutEffect(() => {
+    // at once: the first message is what the user waits for
     feed.start();
     return () => feed.stop();
   }, [feed]);
@@ -90,7 +92,10 @@ class Feed {
 
   /** Take the current end of the log as the position. If that fails, the list is still shown, and `connect` retries. */
   async locate() {
-    this.position = await jsonOf(this.urlAt("now"), { signal: this.stopped.signal }).then(({ next }) => next, () => "");
+    this.position = await jsonOf(this.urlAt("now"), { signal: this.stopped.signal }).then(
+      ({ next }) => next,
+      () => "",
+    );
   }
 
   urlAt(position) {
@@ -143,7 +148,11 @@ class Feed {
   }
 
   async around(id) {
-    const message = await jsonOf(urlOf(`messages/${encodeURIComponent(id)}`, { topic: this.view.topic }), { signal: this.stopped.signal }, decoded);
+    const message = await jsonOf(
+      urlOf(`messages/${encodeURIComponent(id)}`, { topic: this.view.topic }),
+      { signal: this.stopped.signal },
+      decoded,
+    );
     const [older, newer] = await Promise.all([
       this.page({ order: "desc", after: successor(message.id), limit: FIRST }), // includes the message, with its level
       this.page({ order: "asc", after: message.id, limit: NEIGHBOURS }),
@@ -156,7 +165,7 @@ class Feed {
 
   /** Load the next messages in a direction, "below" or "above"; `asked` is true if the user asked for them. */
   async more(direction, asked) {
-    if (!this[direction] || this.loading || ((this.isTired || this.error) && !asked)) return;
+    if (!this[direction] || this.loading || ((this.needsConfirmation || this.error) && !asked)) return;
     if (asked) this.idle = 0;
     const [next, pages] = [this[direction], this.pages];
     await this.load(async () => {
@@ -170,8 +179,9 @@ class Feed {
     this.flush(); // what arrived meanwhile had to wait for the new cursor
   }
 
-  get isTired() {
-    return this.idle > 0 && Date.now() - this.idle > TIRED_MS;
+  /** True if a search has found nothing for so long that it continues only when the user asks. */
+  get needsConfirmation() {
+    return this.idle > 0 && Date.now() - this.idle > AUTO_SEARCH_MS;
   }
 
   /** Read the messages near a row again if they were forgotten. */
@@ -195,7 +205,7 @@ class Feed {
     const [oldest, newest] = this.view.oldestFirst ? [page.first, page.last] : [page.last, page.first];
     const bounds = { order: this.order, from: oldest.time, to: new Date(Date.parse(newest.time) + 1).toISOString() };
     const found = [];
-    for (let next; next !== null;) {
+    for (let next; next !== null; ) {
       const part = await this.page({ ...bounds, after: next });
       found.push(...part.messages.filter(({ id }) => id <= newest.id && id >= oldest.id));
       next = part.next;
@@ -277,7 +287,8 @@ class Feed {
     const before = this.pages;
     await this.load(() => this.first());
     this.missed ||= this.pages === before;
-    if (!this.stopped.signal.aborted) this.flushing ??= setTimeout(() => this.flush(), this.error ? RETRY_MS : FLUSH_MS);
+    if (!this.stopped.signal.aborted)
+      this.flushing ??= setTimeout(() => this.flush(), this.error ? RETRY_MS : FLUSH_MS);
   }
 
   /** Keep new messages back while the user reads. */

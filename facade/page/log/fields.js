@@ -37,13 +37,15 @@ function TopValues({ field, onTerm }) {
   const { name, messages, values, approximate } = field;
   const count = (value) => `${approximate ? "≈" : ""}${number(value)}`;
   return html`<ul>
-    ${values.map((top) => html`<li key=${top.value}>
+    ${values.map(
+      (top) => html`<li key=${top.value}>
       <button type="button" class="top" title=${visible(top.value)} style=${{ "--share": `${(100 * top.messages) / messages}%` }}
         onClick=${(event) => onTerm(fieldTerm({ name, ...top }), event.shiftKey)}>
         <${Value} ...${top} /> <span>${count(top.messages)}</span>
       </button>
       <button type="button" aria-label=${`Exclude ${name}=${top.value}`} title="Exclude messages with this value" onClick=${() => onTerm(fieldTerm({ name, ...top }), true)}>≠</button>
-    </li>`)}
+    </li>`,
+    )}
     ${restOf(field) > 0 && html`<li class="rest">${count(restOf(field))} with other values</li>`}
   </ul>`;
 }
@@ -55,7 +57,8 @@ function Expanded({ field, counts, display, go, actions }) {
   const hasRanges = isNumeric(field) && restOf(field) > 0;
   const isCode = restOf(field) < (1 - CODES) * messages && values.every(({ value }) => !value.includes("."));
   const showsRanges = hasRanges && isCode === isSwitched;
-  const toggle = (text, label, isPressed, onClick) => html`<button type="button" aria-label=${label} aria-pressed=${isPressed} onClick=${onClick}>${text}</button>`;
+  const toggle = (text, label, isPressed, onClick) =>
+    html`<button type="button" aria-label=${label} aria-pressed=${isPressed} onClick=${onClick}>${text}</button>`;
   return html`
     ${showsRanges ? html`<${Distribution} counts=${counts} name=${name} onTerm=${actions.onTerm} />` : html`<${TopValues} field=${field} onTerm=${actions.onTerm} />`}
     <p class="uses">
@@ -71,7 +74,9 @@ export function FieldList({ summary: { answer, error, stale }, counts, display, 
   const { fields = [], messages, approximate } = answer ?? {};
   const [filter, setFilter] = useState("");
   const shown = fields.filter(({ name }) => name.toLowerCase().includes(filter.toLowerCase()));
-  const suggested = shown.filter((field) => filter || (field.name !== "level" && field.values.length > 1 && !restOf(field))).slice(0, OPEN);
+  const suggested = shown
+    .filter((field) => filter || (field.name !== "level" && field.values.length > 1 && !restOf(field)))
+    .slice(0, OPEN);
   const [isChosen, setChosen] = useState(true); // false from a change of the filter until the next click
   const expanded = ((isChosen || !filter) && display.expanded) || suggested.map(({ name }) => name);
   function toggle(name) {
@@ -86,11 +91,13 @@ export function FieldList({ summary: { answer, error, stale }, counts, display, 
     <input aria-label="Filter fields" placeholder="Filter fields" value=${filter} onInput=${type} />
     ${approximate && html`<p>Approximate: the most frequent fields of the newest ${number(messages)} messages.</p>`}
     ${!shown.length && html`<p>${error || (answer ? "No fields." : "Loading …")}</p>`}
-    ${shown.map((field) => html`<div key=${field.name} role="group" aria-label=${`Field ${field.name}`}>
+    ${shown.map(
+      (field) => html`<div key=${field.name} role="group" aria-label=${`Field ${field.name}`}>
       <button type="button" title=${field.name} aria-expanded=${expanded.includes(field.name)} onClick=${() => toggle(field.name)}>
         <bdi>${visible(field.name)}</bdi> <span>${number(field.messages)}</span>
       </button>
       ${expanded.includes(field.name) && html`<${Expanded} field=${field} counts=${counts} display=${display} go=${go} actions=${actions} />`}
-    </div>`)}
+    </div>`,
+    )}
   </aside>`;
 }

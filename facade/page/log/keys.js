@@ -25,7 +25,8 @@ function isTaken({ key, target, ctrlKey, metaKey, altKey }) {
 export function useKeys(actions, owner) {
   const latest = useRef(actions);
   latest.current = actions;
-  useLayoutEffect(() => { // at once, so that no key is lost after the first drawing
+  useLayoutEffect(() => {
+    // at once, so that no key is lost after the first drawing
     function press(event) {
       const action = latest.current[event.key];
       if (document.querySelector("dialog[open]") !== (owner?.current.closest("dialog") ?? null)) return;

@@ -10,9 +10,11 @@ export function Legend({ counts, levels, onLevels }) {
   const toggled = (level) => (levels.includes(level) ? levels.filter((other) => other !== level) : [...levels, level]);
   const isCounted = (level) => counts.done && (!levels.length || levels.includes(level));
   return html`<div class="levels" role="group" aria-label="Levels">
-    ${LEVELS.map((level) => html`<button key=${level} type="button" class="${level} ${counts.total(level) ? "" : "none"}"
+    ${LEVELS.map(
+      (level) => html`<button key=${level} type="button" class="${level} ${counts.total(level) ? "" : "none"}"
       aria-pressed=${levels.includes(level)} onClick=${() => onLevels(toggled(level))}>
       ${level} ${isCounted(level) && html`<b>${number(counts.total(level))}</b>`}
-    </button>`)}
+    </button>`,
+    )}
   </div>`;
 }

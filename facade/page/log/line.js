@@ -14,7 +14,11 @@ const CHARACTER_PX = 20; // of the window, for each character of a closed line's
 /** The fields of a message, each with `name`, `value` and the positions of its `matches`. */
 export function fieldsOf(message) {
   const matches = new Map(Object.entries(message.matches?.fields ?? {}));
-  return Object.entries(message.fields ?? {}).map(([name, value]) => ({ name, value: String(value), matches: matches.get(name) }));
+  return Object.entries(message.fields ?? {}).map(([name, value]) => ({
+    name,
+    value: String(value),
+    matches: matches.get(name),
+  }));
 }
 
 function Field({ field, isColumn, actions: { onTerm, onEverywhere, onColumn } }) {
@@ -38,7 +42,13 @@ function Details({ message, columns, actions }) {
   const { onContext, onEverywhere } = actions;
   const fields = fieldsOf(message);
   const ids = idsIn(message.text ?? message.msg).filter((id) => !fields.some(({ value }) => value === id));
-  const facts = { id: message.id, time: message.time, "local time": full(message.time), node: message.node || "unknown", ...(message.topic && { topic: message.topic }) };
+  const facts = {
+    id: message.id,
+    time: message.time,
+    "local time": full(message.time),
+    node: message.node || "unknown",
+    ...(message.topic && { topic: message.topic }),
+  };
   return html`<div class="details">
     <p class="actions">
       ${onContext && html`<button type="button" aria-keyshortcuts="c" onClick=${() => onContext(message)}>Show context</button>`}
@@ -46,9 +56,12 @@ function Details({ message, columns, actions }) {
       <a href=${`?id=${message.id}`}>Link to this message</a>
     </p>
     ${message.text !== undefined && html`<dl class="stored"><div><dt>stored text</dt><dd><bdi><${Text} lines=${linesOf(message.msg, message.matches?.msg)} /></bdi></dd></div></dl>`}
-    ${fields.length > 0 && html`<dl class="fields">
+    ${
+      fields.length > 0 &&
+      html`<dl class="fields">
       ${fields.map((field) => html`<${Field} key=${field.name} field=${field} isColumn=${columns.includes(field.name)} actions=${actions} />`)}
-    </dl>`}
+    </dl>`
+    }
     <dl class="facts">${Object.entries(facts).map(([name, value]) => html`<div key=${name}><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>
   </div>`;
 }
@@ -68,15 +81,22 @@ function Cells({ message, columns, onTerm }) {
 function Values({ message, columns, onTerm }) {
   const isLevel = ({ name, value }) => /level|severity/i.test(name) && value.toLowerCase() === message.level;
   const rank = ({ name, matches }) => (columns.includes(name) ? columns.indexOf(name) : columns.length + !matches);
-  const fields = fieldsOf(message).filter((field) => !isLevel(field)).sort((one, other) => rank(one) - rank(other));
+  const fields = fieldsOf(message)
+    .filter((field) => !isLevel(field))
+    .sort((a, b) => rank(a) - rank(b));
   const hasTopic = (message.topic ?? DEFAULT_TOPIC) !== DEFAULT_TOPIC;
-  return (hasTopic || fields.length > 0) && html`<span class="values" title="Click: only this value. Shift and click: exclude it">
+  return (
+    (hasTopic || fields.length > 0) &&
+    html`<span class="values" title="Click: only this value. Shift and click: exclude it">
     ${hasTopic && html`<span class="value" onClick=${(event) => onTerm(`@topic=${message.topic}`, event.shiftKey)}><i>@topic=</i><${Value} value=${message.topic} /></span>`}
-    ${fields.slice(0, LINE_FIELDS + columns.length).map((field) => html`<span key=${field.name} class=${columns.includes(field.name) ? "value in-column" : "value"}
+    ${fields.slice(0, LINE_FIELDS + columns.length).map(
+      (field) => html`<span key=${field.name} class=${columns.includes(field.name) ? "value in-column" : "value"}
       onClick=${(event) => onTerm(fieldTerm(field), event.shiftKey)}>
       <i><bdi>${visible(field.name)}</bdi>=</i><${Value} ...${field} />
-    </span>`)}
-  </span>`;
+    </span>`,
+    )}
+  </span>`
+  );
 }
 
 /** The text inside a wrapper, unless a closed line would then show no reason why it matches. */

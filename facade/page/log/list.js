@@ -39,10 +39,18 @@ function useWidths(columns, rows) {
 }
 
 function Headings({ columns, onColumn }) {
-  return columns.length > 0 && html`<div class="headings" role="group" aria-label="Columns">
-    ${columns.map((name, at) => html`<button key=${name} type="button" style=${{ width: `var(--column-${at})` }} aria-label=${`Remove the column ${name}`}
-      title="Remove this column" onClick=${() => onColumn(name)}><bdi>${visible(name)}</bdi> ×</button>`)}
-  </div>`;
+  return (
+    columns.length > 0 &&
+    html`<div class="headings" role="group" aria-label="Columns">
+    ${columns.map(
+      (
+        name,
+        at,
+      ) => html`<button key=${name} type="button" style=${{ width: `var(--column-${at})` }} aria-label=${`Remove the column ${name}`}
+      title="Remove this column" onClick=${() => onColumn(name)}><bdi>${visible(name)}</bdi> ×</button>`,
+    )}
+  </div>`
+  );
 }
 
 /** What stands below the last message. */
@@ -50,16 +58,19 @@ function End({ feed, onAnyTime }) {
   const { search, levels, from, oldestFirst } = feed.view;
   const [further, towards] = oldestFirst ? ["newer", "up to"] : ["older", "back to"];
   const isSearch = search || levels.length > 0;
-  if (feed.error) return html`<p class="wrong">${feed.error} ${feed.below && html`<button type="button" onClick=${() => feed.more("below", true)}>Try again</button>`}</p>`;
-  if (feed.below && feed.isTired) {
+  if (feed.error)
+    return html`<p class="wrong">${feed.error} ${feed.below && html`<button type="button" onClick=${() => feed.more("below", true)}>Try again</button>`}</p>`;
+  if (feed.below && feed.needsConfirmation) {
     return html`<p>Nothing found ${towards} ${moment(timeOf(feed.below.after))}. <button type="button" onClick=${() => feed.more("below", true)}>Search ${further} messages</button></p>`;
   }
   if (feed.below || !feed.loaded) {
     return html`<p>${isSearch ? "Searching" : "Loading"} …${isSearch && feed.below ? ` ${towards} ${moment(timeOf(feed.below.after))}` : ""}</p>`;
   }
-  if (oldestFirst && feed.pages.count) return html`<p>No newer message ${isSearch ? "found" : "was stored"}${from || feed.view.to ? " in this range" : ""}.</p>`;
+  if (oldestFirst && feed.pages.count)
+    return html`<p>No newer message ${isSearch ? "found" : "was stored"}${from || feed.view.to ? " in this range" : ""}.</p>`;
   const what = feed.pages.count ? "No older message" : "No message";
-  if (from) return html`<p>${what} ${isSearch ? "found " : ""}since ${moment(from)}. <button type="button" onClick=${onAnyTime}>${isSearch ? "Search" : "Show"} any time</button></p>`;
+  if (from)
+    return html`<p>${what} ${isSearch ? "found " : ""}since ${moment(from)}. <button type="button" onClick=${onAnyTime}>${isSearch ? "Search" : "Show"} any time</button></p>`;
   return html`<p>${isSearch ? `${what} found.` : "This is the start of the log."}</p>`;
 }
 
@@ -97,7 +108,8 @@ export function List({ feed, top = {}, columns = NO_COLUMNS, isCovered, actions 
   }, []);
   useLayoutEffect(() => {
     const opened = box.current.querySelector(".row.open");
-    const higher = opened ? opened.offsetHeight - seen.row : layout.open < 0 ? 0 : extra.current;
+    const remembered = layout.open < 0 ? 0 : extra.current; // an open row that is out of view keeps its height
+    const higher = opened ? opened.offsetHeight - seen.row : remembered;
     if (higher !== extra.current) {
       extra.current = higher;
       draw({});
@@ -111,7 +123,7 @@ export function List({ feed, top = {}, columns = NO_COLUMNS, isCovered, actions 
   useLayoutEffect(() => {
     const at = anchor.current?.pages === pages ? pages.indexOf(anchor.current.id) : -1;
     if (at >= 0 && (feed.held || !feed.live)) box.current.scrollTop += (at - anchor.current.at) * seen.row;
-    const row = pages.between(first, first + 2).find((one) => one?.time);
+    const row = pages.between(first, first + 2).find((message) => message?.time);
     anchor.current = row ? { pages, id: row.id, at: pages.indexOf(row.id) } : null;
   });
   useLayoutEffect(() => feed.hold(isCovered || Boolean(open) || seen.top > READING * seen.row)); // at once: the next key depends on it
@@ -119,7 +131,8 @@ export function List({ feed, top = {}, columns = NO_COLUMNS, isCovered, actions 
     if (end + NEAR >= pages.size) feed.more("below");
     feed.see(first);
   });
-  useLayoutEffect(() => { // a new list begins at its top, or with the linked message open
+  useLayoutEffect(() => {
+    // a new list begins at its top, or with the linked message open
     if (!feed.loaded) return;
     setOpen("");
     extra.current = 0;
@@ -140,7 +153,8 @@ export function List({ feed, top = {}, columns = NO_COLUMNS, isCovered, actions 
   function show(row) {
     const [above, below] = [layout.top(row), layout.top(row + 1)];
     if (above < box.current.scrollTop) box.current.scrollTop = above;
-    else if (below > box.current.scrollTop + seen.height - 2 * seen.row) box.current.scrollTop = below - seen.height + 2 * seen.row;
+    else if (below > box.current.scrollTop + seen.height - 2 * seen.row)
+      box.current.scrollTop = below - seen.height + 2 * seen.row;
   }
   function move(step) {
     const at = pages.indexOf(current);
@@ -158,23 +172,26 @@ export function List({ feed, top = {}, columns = NO_COLUMNS, isCovered, actions 
   }
   const inList = ({ target }) => box.current.contains(target);
   const onLine = ({ target }) => target.matches(".what") && toggle(target.dataset.id);
-  useKeys({
-    j: () => move(1),
-    k: () => move(-1),
-    c: () => {
-      const message = rows.find((row) => row?.id === current);
-      if (message) onContext?.(message);
+  useKeys(
+    {
+      j: () => move(1),
+      k: () => move(-1),
+      c: () => {
+        const message = rows.find((row) => row?.id === current);
+        if (message) onContext?.(message);
+      },
+      ArrowDown: (event) => inList(event) && move(1),
+      ArrowUp: (event) => inList(event) && move(-1),
+      Enter: (event) => (event.target.matches(".what") ? onLine(event) : false),
+      " ": (event) => (event.target.matches(".what") ? onLine(event) : false),
+      Escape: () => {
+        if (!open) return false;
+        focus.current = true;
+        setOpen("");
+      },
     },
-    ArrowDown: (event) => inList(event) && move(1),
-    ArrowUp: (event) => inList(event) && move(-1),
-    Enter: (event) => (event.target.matches(".what") ? onLine(event) : false),
-    " ": (event) => (event.target.matches(".what") ? onLine(event) : false),
-    Escape: () => {
-      if (!open) return false;
-      focus.current = true;
-      setOpen("");
-    },
-  }, box);
+    box,
+  );
 
   const tabbed = rows.some((row) => row?.id === current) ? current : rows.find((row) => row?.time)?.id; // Tab goes there
   const day = pages.between(first, first + 1)[0];
@@ -183,9 +200,12 @@ export function List({ feed, top = {}, columns = NO_COLUMNS, isCovered, actions 
     <${Headings} columns=${columns} onColumn=${onColumn} />
     <div class="list ${feed.loaded ? "" : "stale"}" ref=${box} onScroll=${measure} aria-busy=${feed.loading}>
       <p class="day">${day ? day.day || dayOf(day.time) : " "}</p>
-      ${feed.view.id && html`<p class="newer">
+      ${
+        feed.view.id &&
+        html`<p class="newer">
         ${feed.above ? html`<button type="button" onClick=${() => feed.more("above", true)}>Newer messages</button>` : feed.loaded && "No newer message."}
-      </p>`}
+      </p>`
+      }
       <ol aria-label="Messages, the ${feed.view.oldestFirst ? "oldest" : "newest"} first" style=${{ paddingTop: `${layout.top(begin)}px`, paddingBottom: `${layout.top(pages.size) - layout.top(end)}px` }}>
         ${rows.map((row, at) => {
           if (!row) return html`<li key=${begin + at} class="row">…</li>`;

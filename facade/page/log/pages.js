@@ -10,7 +10,9 @@ function merged(messages, added) {
   const [known, first] = [new Set(), messages[0]?.id ?? ""];
   const isNewer = added.every(({ id }, at) => id > (at ? added[at - 1].id : first));
   if (isNewer) return [...added].reverse().concat(messages);
-  return [...added, ...messages].sort((one, other) => (one.id < other.id ? 1 : -1)).filter(({ id }) => !known.has(id) && known.add(id));
+  return [...added, ...messages]
+    .sort((a, b) => (a.id < b.id ? 1 : -1))
+    .filter(({ id }) => !known.has(id) && known.add(id));
 }
 
 export class Pages {
@@ -41,7 +43,16 @@ export class Pages {
   }
 
   page(messages) {
-    return { messages, first: messages[0], last: messages.at(-1), count: messages.length, rows: null, before: null, top: 0, size: 0 };
+    return {
+      messages,
+      first: messages[0],
+      last: messages.at(-1),
+      count: messages.length,
+      rows: null,
+      before: null,
+      top: 0,
+      size: 0,
+    };
   }
 
   /** Add messages, most of them new, wherever they belong; one that is known already changes nothing. */
@@ -54,10 +65,14 @@ export class Pages {
       if (!places.has(place)) places.set(place, []);
       places.get(place).push(message);
     }
-    for (const [place, added] of [...places].sort(([one], [other]) => other - one)) { // from the end: places stay valid
+    for (const [place, added] of [...places].sort(([a], [b]) => b - a)) {
+      // from the end: places stay valid
       const page = this.list[place];
       const isForgotten = page && !page.messages; // it is read again anyway, but only up to its first message
-      const all = merged((!isForgotten && page?.messages) || [], isForgotten ? added.filter(({ id }) => id > page.first.id) : added);
+      const all = merged(
+        (!isForgotten && page?.messages) || [],
+        isForgotten ? added.filter(({ id }) => id > page.first.id) : added,
+      );
       if (!all.length) continue;
       const parts = [];
       while (all.length > 2 * SIZE) parts.unshift(this.page(all.splice(-SIZE)));
@@ -69,9 +84,12 @@ export class Pages {
   /** Forget the oldest pages beyond so many messages. */
   shorten(most) {
     let count = 0;
-    const kept = this.list.findIndex((page) => (count += page.count) >= most) + 1;
-    if (!kept || kept === this.list.length) return false;
-    this.list.length = kept;
+    const lastKept = this.list.findIndex((page) => {
+      count += page.count;
+      return count >= most;
+    });
+    if (lastKept < 0 || lastKept === this.list.length - 1) return false;
+    this.list.length = lastKept + 1;
     this.lay();
     return true;
   }
@@ -112,7 +130,9 @@ export class Pages {
 
   /** The place of a message, -1 if it is not here. */
   indexOf(id) {
-    const page = this.list.find(({ first, last }) => (this.oldestFirst ? id >= first.id && id <= last.id : id <= first.id && id >= last.id));
+    const page = this.list.find(({ first, last }) =>
+      this.oldestFirst ? id >= first.id && id <= last.id : id <= first.id && id >= last.id,
+    );
     const place = page?.rows?.findIndex((row) => row.id === id) ?? -1;
     return place < 0 ? -1 : page.top + place;
   }

@@ -12,7 +12,9 @@ const VARIABLE = "<*>";
 /** The numbers of messages over time, as small bars. */
 function Trend({ trend }) {
   const highest = Math.max(...trend, 1);
-  const path = trend.map((count, at) => (count ? `M${at} 1h.8v-${Math.max(count / highest, 0.12).toFixed(3)}h-.8z` : "")).join("");
+  const path = trend
+    .map((count, at) => (count ? `M${at} 1h.8v-${Math.max(count / highest, 0.12).toFixed(3)}h-.8z` : ""))
+    .join("");
   return html`<svg class="trend" viewBox=${`0 0 ${trend.length} 1`} preserveAspectRatio="none" aria-hidden="true"><path d=${path} /></svg>`;
 }
 
@@ -33,16 +35,28 @@ function Pattern({ pattern: { pattern, messages, level, trend, first, example },
 export function Patterns({ counts, onlyNew, hint, onChoose }) {
   const { view } = counts;
   const lacksRange = onlyNew && !view.from;
-  const url = urlOf("patterns", view, { top: TOP, new_since: onlyNew && view.from, ...(counts.scale && counts.omitted() && { from: iso(counts.scale.from) }) });
+  const url = urlOf("patterns", view, {
+    top: TOP,
+    new_since: onlyNew && view.from,
+    ...(counts.scale && counts.omitted() && { from: iso(counts.scale.from) }),
+  });
   const loaded = useAnswer(counts, lacksRange ? "" : url, (get) => get(url));
   const { answer, error } = loaded.stale ? {} : loaded;
-  const status = lacksRange ? "Choose a range, or drag across the chart, to see the kinds of messages that did not occur before it."
-    : !answer ? !error && "Grouping …"
-    : answer.more_patterns ? `There are more than these ${number(answer.patterns.length)} patterns. Narrow the search to see the others.`
-    : answer.approximate ? ""
-    : onlyNew && !counts.total() ? "No message found."
-    : onlyNew ? `${answer.patterns.length ? "These kinds did not occur" : "Every kind of message in this range also occurred"} before ${moment(view.from)}.`
-    : !answer.patterns.length && "No message found.";
+  function status() {
+    if (lacksRange) {
+      return "Choose a range, or drag across the chart, to see the kinds of messages that did not occur before it.";
+    }
+    if (!answer) return error ? "" : "Grouping …";
+    const count = answer.patterns.length;
+    if (answer.more_patterns) {
+      return `There are more than these ${number(count)} patterns. Narrow the search to see the others.`;
+    }
+    if (answer.approximate) return "";
+    if (!onlyNew) return count ? "" : "No message found.";
+    if (!counts.total()) return "No message found.";
+    if (count) return `These kinds did not occur before ${moment(view.from)}.`;
+    return `Every kind of message in this range also occurred before ${moment(view.from)}.`;
+  }
   return html`<div class="patterns" aria-busy=${!lacksRange && loaded.stale}>
     ${hint && html`<p class="notice hint">${hint}</p>`}
     ${answer?.approximate && html`<p class="notice">Approximate: ${answer.note ?? "patterns may be missing, and counts too low."}</p>`}
@@ -50,6 +64,6 @@ export function Patterns({ counts, onlyNew, hint, onChoose }) {
       ${answer?.patterns.map((pattern) => html`<${Pattern} key=${pattern.query} pattern=${pattern} onChoose=${() => onChoose(pattern.query)} />`)}
     </ol>
     ${error && html`<p class="end wrong" role="alert">${error}</p>`}
-    <p class="end" role="status">${status}</p>
+    <p class="end" role="status">${status()}</p>
   </div>`;
 }

@@ -35,11 +35,14 @@ export function Range({ view, onRange }) {
       ${Object.entries(RANGES).map(([key, [text]]) => html`<option key=${key} value=${key}>${text}</option>`)}
       <option value="edit">From … to …</option>
     </select>
-    ${editing && html`<form class="own" aria-label="Range" onSubmit=${submit}>
+    ${
+      editing &&
+      html`<form class="own" aria-label="Range" onSubmit=${submit}>
       <label>From <input type="datetime-local" step="1" name="from" defaultValue=${localValue(view.from)} ref=${first} /></label>
       <label>To <input type="datetime-local" step="1" name="to" defaultValue=${localValue(view.to)} /></label>
       <span>${zone()}</span>
       <button>Show</button>
       <button type="button" onClick=${() => setEditing(false)}>Cancel</button>
-    </form>`}`;
+    </form>`
+    }`;
 }

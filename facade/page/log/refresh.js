@@ -22,10 +22,13 @@ export function useAnswer(counts, key, load) {
       const began = performance.now();
       if (total !== counts.total()) {
         total = counts.total();
-        const result = await load((url) => jsonOf(url, { signal: stopped.signal })).then((answer) => ({ answer }), (error) => {
-          if (error.status !== 400) total = null; // an invalid or too costly request stays so
-          return { error: error.message };
-        });
+        const result = await load((url) => jsonOf(url, { signal: stopped.signal })).then(
+          (answer) => ({ answer }),
+          (error) => {
+            if (error.status !== 400) total = null; // an invalid or too costly request stays so
+            return { error: error.message };
+          },
+        );
         if (stopped.signal.aborted) return;
         setLast({ ...result, counts, key });
       }

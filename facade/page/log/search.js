@@ -19,8 +19,8 @@ export function urlOf(resource, { topic, search, levels = [], from, to }, more =
 }
 
 export function quoted(text) {
-  const escape = (character) => ESCAPES[character] ?? `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
-  return `"${text.replace(/["\\\p{Cc}\u202a-\u202e]/gu, escape)}"`;
+  const escaped = (character) => ESCAPES[character] ?? `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  return `"${text.replace(/["\\\p{Cc}\u202a-\u202e]/gu, escaped)}"`;
 }
 
 /** The name of a stored field in a query. Without quotes, `level` is the normalised level and `msg` the text. */
@@ -51,7 +51,9 @@ export function dimensionTerm(dimension, group) {
   if (dimension.includes(",")) return "";
   if (dimension === "@level") return `level=${group.value}`;
   if (dimension === "@topic") return `@topic=${valueTerm(group)}`;
-  return dimension.startsWith("@shape(") ? `${dimension}=${quoted(group.value)}` : fieldTerm({ ...group, name: dimension });
+  return dimension.startsWith("@shape(")
+    ? `${dimension}=${quoted(group.value)}`
+    : fieldTerm({ ...group, name: dimension });
 }
 
 /** The filters and stages of a query. Before the first stage, a bar is an ordinary word. */
@@ -68,14 +70,20 @@ function partsOf(search) {
 
 /** The stages of a query without its filters: they make the same fields for other messages. */
 export function stagesOf(search) {
-  return partsOf(search).slice(1).filter((part) => STAGE.test(part)).map((part) => `| ${part.match(STAGE)[0]}`).join(" ");
+  return partsOf(search)
+    .slice(1)
+    .filter((part) => STAGE.test(part))
+    .map((part) => `| ${part.match(STAGE)[0]}`)
+    .join(" ");
 }
 
 /** The query that also requires, or excludes, a term. It goes after all stages, which may make its field. */
 export function withTerm(search, term, exclude) {
   const parts = partsOf(search);
   const filter = parts.length > 1 && STAGE.test(parts.at(-1)) ? "" : parts.pop();
-  return [...parts, narrowed(parts.length ? filter.replace(/^(filter|where)\s+/, "") : filter, term, exclude)].join(" | ").trim();
+  return [...parts, narrowed(parts.length ? filter.replace(/^(filter|where)\s+/, "") : filter, term, exclude)]
+    .join(" | ")
+    .trim();
 }
 
 /** The same for one filter. The opposite term is dropped where that is safe. */

@@ -25,10 +25,11 @@ function useSuggestions(view, topics, before) {
   const [answer, setAnswer] = useState({});
   useEffect(() => {
     const stopped = new AbortController();
-    const request = () => completer.suggest(before, stopped.signal).then(
-      (suggestions) => !stopped.signal.aborted && setAnswer({ before, suggestions }),
-      () => {}, // the search itself reports what is wrong
-    );
+    const request = () =>
+      completer.suggest(before, stopped.signal).then(
+        (suggestions) => !stopped.signal.aborted && setAnswer({ before, suggestions }),
+        () => {}, // the search itself reports what is wrong
+      );
     const timer = setTimeout(request, TYPING_MS);
     return () => {
       clearTimeout(timer);
@@ -71,7 +72,8 @@ export function SearchBox({ view, topics, position, input, onSearch, onHelp }) {
     else if (key === "Escape") close();
     else if (key === "ArrowDown") setChosen((chosen + 1) % count);
     else if (key === "ArrowUp") setChosen((chosen > 0 ? chosen : count) - 1);
-    else if ((key === "Tab" && !event.shiftKey) || (key === "Enter" && chosen >= 0)) accept(suggestions[Math.max(chosen, 0)]);
+    else if ((key === "Tab" && !event.shiftKey) || (key === "Enter" && chosen >= 0))
+      accept(suggestions[Math.max(chosen, 0)]);
     else return;
     event.preventDefault();
   }
@@ -87,9 +89,14 @@ export function SearchBox({ view, topics, position, input, onSearch, onHelp }) {
     <button type="button" aria-label="Query syntax" title="Query syntax" onClick=${onHelp}>?</button>
     <button class="primary">Search</button>
     <ul id="suggestions" role="listbox" aria-label="Suggestions" hidden=${!suggestions.length} onMouseDown=${(event) => event.preventDefault()}>
-      ${suggestions.map((suggestion, at) => html`<li key=${suggestion.text} id="suggestion-${at}" role="option" aria-selected=${at === chosen} onClick=${() => accept(suggestion)}>
+      ${suggestions.map(
+        (
+          suggestion,
+          at,
+        ) => html`<li key=${suggestion.text} id="suggestion-${at}" role="option" aria-selected=${at === chosen} onClick=${() => accept(suggestion)}>
         <bdi>${suggestion.text}</bdi>
-      </li>`)}
+      </li>`,
+      )}
     </ul>
   </form>`;
 }

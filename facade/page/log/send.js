@@ -12,7 +12,11 @@ export function Send({ topic }) {
   async function send(event) {
     event.preventDefault();
     try {
-      const stored = await jsonOf(path, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify({ msg: text }) });
+      const stored = await jsonOf(path, {
+        method: "POST",
+        headers: { "Content-Type": "application/json" },
+        body: JSON.stringify({ msg: text }),
+      });
       setResult(`stored as ${stored.id}`);
       setText("");
     } catch (error) {

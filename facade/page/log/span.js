@@ -11,7 +11,7 @@ export const isNear = (earlier, later) => later - earlier < GAP_MS;
 
 /** The time of a view's first message in an order; null if it has none. `get` requests a URL. */
 export async function firstTime(get, view, order) {
-  for (let after = ""; after !== null;) {
+  for (let after = ""; after !== null; ) {
     const { messages, next } = await get(urlOf("messages", view, { order, after, limit: 1 }));
     if (messages.length) return Date.parse(messages[0].time);
     after = next;
@@ -29,12 +29,15 @@ export async function recentSpan(get, view, oldest, newest) {
   const first = await firstTime(get, { ...view, from: iso(begin) }, "asc");
   if (first !== null) return { first };
   const last = (await firstTime(get, { ...view, to: iso(begin) }, "desc")) ?? oldest;
-  return { first: (await firstTime(get, { ...view, from: iso(await afterGap(get, view, oldest, last)) }, "asc")) ?? last, end: last + 1 };
+  return {
+    first: (await firstTime(get, { ...view, from: iso(await afterGap(get, view, oldest, last)) }, "asc")) ?? last,
+    end: last + 1,
+  };
 }
 
 /** The start of a topic's messages that lead up to `last` without a long gap. It needs few requests, as its reach grows. */
 async function afterGap(get, { topic }, oldest, last) {
-  for (let begin = last; ;) {
+  for (let begin = last; ; ) {
     const reach = begin - Math.max(GAP_MS, GAP_RATIO * (last - begin));
     if (reach <= oldest) return oldest;
     const earlier = await firstTime(get, { topic, from: iso(reach), to: iso(begin) }, "asc");

@@ -2,14 +2,19 @@
 import { html } from "./elements.js";
 import { visible } from "./format.js";
 
-const COMMAND = new RegExp([
-  /(?:\x1b\[|\x9b)(?<style>[\d;:]*)m/, // colour and weight
-  /(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]/, // cursor movement, erasing
-  /\x1b\][^\x07\x1b\n]*(?:\x07|\x1b\\)/, // window title, hyperlink
-  /\x1b(?:[()][\dA-Z]|[78=>DEMc])|\x07/, // character set, saved cursor, bell
-  /[^\n\x08]\x08(?!\x08)/, // overstrike, as in manual pages
-  /(?<end>\r{0,2}\n|\r|\x08+)/, // each state of a progress bar gets a line, so that nothing is hidden
-].map(({ source }) => source).join("|"), "gu");
+const COMMAND = new RegExp(
+  [
+    /(?:\x1b\[|\x9b)(?<style>[\d;:]*)m/, // colour and weight
+    /(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]/, // cursor movement, erasing
+    /\x1b\][^\x07\x1b\n]*(?:\x07|\x1b\\)/, // window title, hyperlink
+    /\x1b(?:[()][\dA-Z]|[78=>DEMc])|\x07/, // character set, saved cursor, bell
+    /[^\n\x08]\x08(?!\x08)/, // overstrike, as in manual pages
+    /(?<end>\r{0,2}\n|\r|\x08+)/, // each state of a progress bar gets a line, so that nothing is hidden
+  ]
+    .map(({ source }) => source)
+    .join("|"),
+  "gu",
+);
 const COLOURS = ["", "red", "green", "yellow", "blue", "magenta", "cyan", ""]; // black and white follow the theme
 const TRACE = "Traceback (most recent call last)"; // Python names the error in the last line
 const SUMMARY_CHARACTERS = 1000;
@@ -26,7 +31,7 @@ function extendedColour(codes) {
 
 /** The style after a command such as ESC[1;31m. Backgrounds are ignored, so that the text stays readable. */
 function restyled({ colour, weight }, parameters) {
-  for (const codes = parameters.split(/;|:+/).map(Number); codes.length;) {
+  for (const codes = parameters.split(/;|:+/).map(Number); codes.length; ) {
     const code = codes.shift();
     if (code === 0 || code === 39) colour = "";
     if (code === 0 || code === 22) weight = "";
@@ -78,9 +83,13 @@ export function summaryOf(lines, width) {
   const first = lines.find(({ parts, overwritten }) => !overwritten && parts.some(({ text }) => text.trim()));
   const usual = first && !first.parts[0].text.startsWith(TRACE) ? first : lines.at(-1);
   let { parts } = [usual, ...lines].find((line) => line.parts.some(({ isMatch }) => isMatch)) ?? usual;
-  const match = Math.max(parts.findIndex(({ isMatch }) => isMatch), 0);
+  const match = Math.max(
+    parts.findIndex(({ isMatch }) => isMatch),
+    0,
+  );
   const lead = parts.slice(0, match).flatMap(({ text }) => [...text]);
-  if (lead.length > Math.max(width, LEAD_CHARACTERS)) parts = [{ text: `…${lead.slice(-LEAD_CHARACTERS).join("")}` }, ...parts.slice(match)];
+  if (lead.length > Math.max(width, LEAD_CHARACTERS))
+    parts = [{ text: `…${lead.slice(-LEAD_CHARACTERS).join("")}` }, ...parts.slice(match)];
   let room = SUMMARY_CHARACTERS;
   const shortened = parts.map((part) => {
     const text = part.text.slice(0, room);
@@ -91,10 +100,13 @@ export function summaryOf(lines, width) {
 }
 
 export function Text({ lines }) {
-  return lines.map(({ parts }, at) => [at > 0 && "\n", parts.map(({ text, isMatch, colour, weight }) => {
-    if (isMatch) return html`<mark>${visible(text)}</mark>`;
-    return colour || weight ? html`<span class="${colour} ${weight}">${visible(text)}</span>` : visible(text);
-  })]);
+  return lines.map(({ parts }, at) => [
+    at > 0 && "\n",
+    parts.map(({ text, isMatch, colour, weight }) => {
+      if (isMatch) return html`<mark>${visible(text)}</mark>`;
+      return colour || weight ? html`<span class="${colour} ${weight}">${visible(text)}</span>` : visible(text);
+    }),
+  ]);
 }
 
 /** A field's value on one line. */

@@ -11,12 +11,13 @@ export function useTopics() {
   const [names, setNames] = useState([]);
   useEffect(() => {
     let timer;
-    const load = () => jsonOf("v1/topics").then(
-      ({ topics }) => topics.some(({ name }) => name !== DEFAULT_TOPIC) && setNames(topics.map(({ name }) => name)),
-      (error) => {
-        if (!isFinal(error)) timer = setTimeout(load, RETRY_MS);
-      },
-    );
+    const load = () =>
+      jsonOf("v1/topics").then(
+        ({ topics }) => topics.some(({ name }) => name !== DEFAULT_TOPIC) && setNames(topics.map(({ name }) => name)),
+        (error) => {
+          if (!isFinal(error)) timer = setTimeout(load, RETRY_MS);
+        },
+      );
     load();
     return () => clearTimeout(timer);
   }, []);
@@ -26,8 +27,11 @@ export function useTopics() {
 /** The topic of a link is an option even if it is unknown, so that the user sees it and can leave it. */
 export function TopicSelector({ topics, topic, onTopic }) {
   const names = [...new Set([...topics, topic].filter(Boolean))];
-  return names.length > 0 && html`<select class="topics" aria-label="Topic" value=${topic} onChange=${({ target }) => onTopic(target.value)}>
+  return (
+    names.length > 0 &&
+    html`<select class="topics" aria-label="Topic" value=${topic} onChange=${({ target }) => onTopic(target.value)}>
     <option value="">All topics</option>
     ${names.map((name) => html`<option key=${name} value=${name}>${name}</option>`)}
-  </select>`;
+  </select>`
+  );
 }

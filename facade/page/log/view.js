@@ -2,7 +2,12 @@
 import { useEffect, useState } from "preact/hooks";
 import { LEVELS } from "./levels.js";
 
-export const RANGES = { "15m": ["Last 15 minutes", 9e5], "1h": ["Last hour", 36e5], "1d": ["Last day", 864e5], "7d": ["Last 7 days", 6048e5] };
+export const RANGES = {
+  "15m": ["Last 15 minutes", 9e5],
+  "1h": ["Last hour", 36e5],
+  "1d": ["Last day", 864e5],
+  "7d": ["Last 7 days", 6048e5],
+};
 export const STATISTICS = ["p50", "p90", "p95", "p99", "mean", "max", "sum"];
 const USUAL_STATISTIC = "p95";
 const INCLUDED = { error: "fatal", debug: "trace" }; // by `level`, the parameter in links of earlier releases
@@ -22,7 +27,12 @@ function read() {
   const list = (name) => [...new Set(given.getAll(name).filter(Boolean))];
   const time = (name) => (Number.isNaN(Date.parse(text(name))) ? "" : new Date(text(name)).toISOString());
   const range = Object.hasOwn(RANGES, text("range")) ? text("range") : "";
-  const levels = [...text("levels").split(","), ...text("level").split(",").flatMap((level) => [level, INCLUDED[level]])];
+  const levels = [
+    ...text("levels").split(","),
+    ...text("level")
+      .split(",")
+      .flatMap((level) => [level, INCLUDED[level]]),
+  ];
   const view = {
     topic: list("topic").join(),
     search: text("q"),
@@ -63,7 +73,7 @@ function write(next) {
   };
   const query = new URLSearchParams(Object.entries(single).filter(([, value]) => value));
   for (const name of next.columns) query.append("column", name);
-  for (const name of next.expanded?.length === 0 ? [""] : next.expanded ?? []) query.append("field", name);
+  for (const name of next.expanded?.length === 0 ? [""] : (next.expanded ?? [])) query.append("field", name);
   return query.size ? `?${query}` : location.pathname;
 }
 
@@ -80,7 +90,10 @@ export function useView() {
   }, []);
   function go(changes) {
     const keepsView = Object.keys(changes).every((name) => name in display);
-    const noTime = changes.from || changes.to || changes.range !== undefined ? { range: "", from: "", to: "", chartsAll: false } : {};
+    const noTime =
+      changes.from || changes.to || changes.range !== undefined
+        ? { range: "", from: "", to: "", chartsAll: false }
+        : {};
     const url = write({ ...view, ...display, ...(!keepsView && { id: "" }), ...noTime, ...changes });
     history["expanded" in changes ? "replaceState" : "pushState"](null, "", url);
     setState({ ...read(), ...(keepsView && { view }) });
