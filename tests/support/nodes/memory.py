@@ -13,6 +13,7 @@ from types import SimpleNamespace
 from common.protocol.content import Message
 from common.protocol.replication import Record
 from nodes.storage.db.cache import Change
+from nodes.storage.db.connections import STATEMENTS
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.writer import LogWriter
@@ -84,7 +85,9 @@ class MemoryTables:
     log = SimpleNamespace(error=None, is_due=bool, checkpoint=bool, require=bool, empty=bool)  # there is none
 
     def __init__(self):
-        self.connection = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False, factory=Connection)
+        self.connection = sqlite3.connect(
+            ":memory:", isolation_level=None, check_same_thread=False, factory=Connection, cached_statements=STATEMENTS
+        )
         self.connection.execute("PRAGMA temp_store = MEMORY")
         weakref.finalize(self, self.connection.close)
         self.writer = self.readers = self.scanners = self.jobs = self.key_readers = self
