@@ -25,7 +25,8 @@ def prepare():
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
 
 
-def _run(seed, *, light, topics):
+def run_seed(seed, *, light=False, topics=False):
+    """One run; two of five seeds have topics in any case."""
     return run(seed, light=light, has_topics=topics or seed % 5 >= 3)
 
 
@@ -40,7 +41,7 @@ def main(seeds, first, light, hosts, topics, retention):
     """Run the simulator; exit with 1 if a promise was broken."""
     began_s = time.monotonic()
     with ProcessPoolExecutor(os.cpu_count(), initializer=prepare) as processes:
-        one_run = partial(host_runs.run, light=light) if hosts else partial(_run, light=light, topics=topics)
+        one_run = partial(host_runs.run, light=light) if hosts else partial(run_seed, light=light, topics=topics)
         one_run = limits.run if retention else one_run
         results = list(processes.map(one_run, range(first, first + seeds), chunksize=AT_ONCE))
     broken = [result for result in results if result.problems]

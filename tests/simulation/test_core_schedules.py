@@ -67,6 +67,15 @@ def test_a_process_that_stood_still_serves_nothing_before_a_registry_has_answere
     assert driven.core.may_show({})
 
 
+def test_a_joiner_serves_nothing_when_it_is_admitted():
+    """It is a member, but lacks the earlier records."""
+    driven = admitted()
+    driven.append()
+
+    assert Phase.JOINING is driven.core.phase
+    assert [AppendOutcome.REFUSED] == driven.outcomes()
+
+
 def test_a_joiner_is_listed_when_it_has_what_each_listed_replica_had():
     """Records that a replica which is not its source had, or was about to commit, count as well."""
     driven = admitted()

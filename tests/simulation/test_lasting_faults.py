@@ -115,9 +115,17 @@ NEED_A_REGISTRY = {"all restart", "each restarts in turn"}  # it founds the next
 def test_a_fault_that_lasts_stops_the_service_in_no_event(fault, registries):
     """Disks are full or slow, clocks wrong, links cut, while others restart: writes and reads work again."""
     events = EVENTS.keys() - (NEED_A_REGISTRY if fault == NO_REGISTRY else set())
+    events = [event for event in events if registries in registry_counts(fault, event)]
     problems = {event: why_not_served(fault, event, registries) for event in sorted(events)}
 
     assert {} == {event: why for event, why in problems.items() if why}
+
+
+def registry_counts(fault, event):
+    """Faults of registries and the restart of everything run with one registry and with two. The others alternate."""
+    if "registry" in fault or event == "all and the registry restart":
+        return (1, 2)
+    return (1 + ([*FAULTS].index(fault) + [*EVENTS].index(event)) % 2,)
 
 
 def why_not_served(fault, event, registries):

@@ -1,7 +1,7 @@
-"""Breaks one rule of replication at a time: the simulator, or a scripted schedule, must show each of them.
+"""Breaks one rule of replication at a time: a scripted schedule must show each of them.
 
-A mutant is a wrong method of the core, of the registry or of the simulated disk. Random runs find some of them at once.
-A schedule guards a rule whose order of events they make too rarely, or that a second rule covers as well.
+A mutant is a wrong method of the core, of the registry or of the simulated disk. Each names a schedule that forces
+the order of events in which the rule matters, so that no mutant needs a lucky seed.
 """
 
 from functools import partial
@@ -36,20 +36,16 @@ from tests.simulation import test_limits as limit_tests
 from tests.simulation import test_schedules as schedules
 from tests.simulation import test_storage_schedules as storage_schedules
 from tests.simulation.cluster import SimulatedJournal, Simulation
-from tests.simulation.faults import run
-from tests.simulation.test_simulation import problems_of_a_flood
+from tests.simulation.test_judged_schedules import flood, late_arrivals, problems_of, slow_member
 
-SEEDS = 75  # within which random runs break a promise
-WITH_ARCHIVE = tuple(range(1, SEEDS, 3))
-WITHOUT_ARCHIVE = tuple(seed for seed in range(SEEDS) if seed not in WITH_ARCHIVE)
 LONG_AGO_S = float("-inf")
 MUTANTS = []
 
 
-def mutant(rule, kind, method, shown_by=WITHOUT_ARCHIVE):
+def mutant(rule, kind, method, shown_by):
     """Register a wrong method of a class, which gets the right one and its arguments.
 
-    `shown_by` is the schedule that fails with it, or the seeds among which a random run does.
+    `shown_by` is a test that fails with it, or a judged schedule and the problem that its verdict must name.
     """
 
     def register(wrong):
@@ -62,7 +58,7 @@ def mutant(rule, kind, method, shown_by=WITHOUT_ARCHIVE):
 # What an acknowledgement means
 
 
-@mutant("a member need not confirm", Records, "advance")
+@mutant("a member need not confirm", Records, "advance", (slow_member, "stale"))
 def _without_a_peer(advance, records):
     members, records.replica.members = records.replica.members, records.replica.members[1:]
     advance(records)
@@ -80,13 +76,13 @@ def _before_the_disk(advance, records):
     replica.vector[own] = have
 
 
-@mutant("records and vector are not one transaction", SimulatedJournal, "_store")
+@mutant("records and vector are not one transaction", SimulatedJournal, "_store", (slow_member, "lost"))
 def _records_after_the_vector(store, journal, connection, ranges, *rest):
     kept = [Range(one.origin, one.after, one.upto, () if one.upto % 17 == 0 else one.records) for one in ranges]
     store(journal, connection, kept, *rest)
 
 
-@mutant("reads show what is not confirmed", Records, "is_stable")
+@mutant("reads show what is not confirmed", Records, "is_stable", (slow_member, "missing at another"))
 def _always_stable(*_arguments):
     return True
 
@@ -196,7 +192,12 @@ def _registries_alone(consider, membership, in_sync, teller):
         consider(membership, in_sync, teller)
 
 
-@mutant("a joiner serves before it has everything", Membership, "adopted")
+@mutant(
+    "a joiner serves before it has everything",
+    Membership,
+    "adopted",
+    core_schedules.test_a_joiner_serves_nothing_when_it_is_admitted,
+)
 def _serve_when_admitted(adopted, membership, in_sync):
     adopted(membership, in_sync)
     replica = membership.replica
@@ -329,12 +330,12 @@ async def _show_at_once(*_arguments):
     pass
 
 
-@mutant("a cut-off also removes later records", retention, "record_of")
+@mutant("a cut-off also removes later records", retention, "record_of", (late_arrivals, "is lost"))
 def _permanent_floor(record_of, sequence, origin, _upto, *extent):
     return record_of(sequence, origin, 10**9, *extent)
 
 
-@mutant("an overtaken reader is not told", feed, "read")
+@mutant("an overtaken reader is not told", feed, "read", (late_arrivals, "was not told"))
 def _never_truncated(read, *arguments, **options):
     return read(*arguments, **options)._replace(truncated=False)
 
@@ -412,31 +413,20 @@ def _own_limit(_of_topic, agreement, topic):
     return agreement.topics[topic]
 
 
-def _breaks_a_promise(seed):
-    """True if the checker finds a broken promise. An exception is no find: the mutant may simply not fit the code."""
-    problems = run(seed).problems
-    assert [] == [problem for problem in problems if problem.startswith("defect")]
-    return bool(problems)
-
-
 # Topics
 
 
-def _flood_has_no(problem):
-    assert not any(problem in found for found in problems_of_a_flood())
-
-
-@mutant("a packed batch loses its topic", Replicator, "append", partial(_flood_has_no, "in another topic"))
+@mutant("a packed batch loses its topic", Replicator, "append", (flood, "in another topic"))
 def _without_the_topic(append, replicator, entries):
     return append(replicator, entries.in_topic("") if type(entries) is Packed and not entries.keys else entries)
 
 
-@mutant("a cut-off hits another topic", retention, "record_of", partial(_flood_has_no, "lost"))
+@mutant("a cut-off hits another topic", retention, "record_of", (flood, "lost"))
 def _in_the_default(record_of, *arguments):
     return record_of(*arguments)._replace(topic="")
 
 
-@mutant("a reader is told about other topics", feed, "gaps_ahead", partial(_flood_has_no, "but had none"))
+@mutant("a reader is told about other topics", feed, "gaps_ahead", (flood, "but had none"))
 def _in_all_topics(gaps, log, *arguments):
     return gaps(SimpleNamespace(sql=log.sql, shows=lambda _topic: True), *arguments)
 
@@ -485,4 +475,5 @@ def test_a_broken_rule_is_found(monkeypatch, kind, method, wrong, shown_by):
         assert "the first in-sync set did not form" not in str(failure.value)
         assert [] == [defect for simulation in Simulation.running for defect in simulation.world.defects]
     else:
-        assert any(map(_breaks_a_promise, shown_by))
+        schedule, problem = shown_by
+        assert problem in "; ".join(problems_of(schedule))

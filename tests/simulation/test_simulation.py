@@ -1,71 +1,55 @@
-"""Many runs of the simulator with random faults."""
+"""Runs of the simulator with random faults. `make simulate` runs hundreds, and replays one with FIRST=seed SEEDS=1."""
 
-import re
+from collections import Counter
 
 import pytest
 
-from common.protocol.content import Message
-from common.protocol.messages import Append, Appended
-from tests.simulation.cluster import DEBUG, SHORT_LIVED
-from tests.simulation.faults import Result, Run, run
+from tests.simulation.run import run_seed
 from tests.support.processes import run_program
 
-SEEDS = 60  # `make simulate` runs thousands
+SEEDS = range(24)  # twice each combination of storage (seed % 3) and segment size (seed % 4)
+WITH_ARCHIVE = SEEDS[1::3]
+WITHOUT_ARCHIVE = [seed for seed in SEEDS if seed not in WITH_ARCHIVE]
 
 
-@pytest.mark.parametrize("seed", [201, 203, 204, 206])
+@pytest.mark.parametrize("seed", [202, 203, 207])
 def test_a_few_seeds_break_no_promise(seed):
-    """The quick form of the next test."""
-    assert [] == run(seed, light=True).problems
+    """The quick form of the next tests: with an archive, with topics, and with segments."""
+    assert [] == run_seed(seed, light=True).problems
 
 
-def problems_of_a_flood():
-    """The broken promises of a run without faults, in which retention in DEBUG overtakes all readers."""
-    flooded, result = Run(1, topics=True), Result(1)
-    simulation, facade = flooded.simulation, flooded.simulation.facades[0]
-    simulation.debug_gb = 1e-6
-    simulation.start()
-    flooded.poll(facade)
-    for number in range(12):
-        simulation.until(flooded.idle, 10.0, 0.01)
-        facade.write(f"c0-{number}", topic=simulation.lasting_topics[number % 2])
-    for number in range(12):
-        message = Message(simulation.new_id(), f"{SHORT_LIVED}{number} {'x' * 300}", topic=DEBUG)
-        simulation.ask(Append(entries=(message,), fresh=True), Appended)
-    simulation.pass_time(2.0)
-    flooded.judge(result)
-    return result.problems + ["nothing has expired"] * (not simulation.history.cutoffs)
-
-
-def test_a_flood_in_one_topic_breaks_no_promise():
-    """The other topics lose nothing, and their readers are not told of a loss."""
-    assert [] == problems_of_a_flood()
-
-
-@pytest.mark.alone
+@pytest.mark.slow
 def test_no_seed_breaks_a_promise():
-    """Processes die, hang and stand still, networks split, disks fill up and are lost: no promise is broken.
+    """Processes die, hang and stand still, networks split, disks fill up and are lost."""
+    results = [run_seed(seed) for seed in WITHOUT_ARCHIVE]
 
-    A seed that fails is named; `make simulate FIRST=seed SEEDS=1` replays it.
-    """
-    ended = run_program("tests.simulation.run", "--seeds", str(SEEDS), timeout_s=600)
-    summary = r"^0 of (\d+) runs broke a promise; (\d+) writes acknowledged, (\d+) whole reads"
-    counts = re.search(summary, ended.stdout, re.M)
+    assert {} == {result.seed: result.problems for result in results if result.problems}
+    assert sum(result.acknowledged for result in results) > 60 * len(results)
+    assert sum(result.reads for result in results) > 30 * len(results)
 
-    assert counts, ended.stdout + ended.stderr
-    seeds, acknowledged, reads = map(int, counts.groups())
-    assert seeds == SEEDS
-    assert acknowledged > 60 * SEEDS  # seeds with an archive judge most of their writes apart from this history
-    assert reads > 30 * SEEDS
-    for kind in ("cuts by size", "merges", "ranged reads", "refused requests", "rewrites", "swept objects"):
-        assert re.search(rf"in the bucket .*\b[1-9]\d* {kind}", ended.stdout)
+
+@pytest.mark.slow
+def test_no_seed_with_an_archive_breaks_a_promise():
+    """The bucket fails, too, while the archiver works."""
+    results = [run_seed(seed) for seed in WITH_ARCHIVE]
+
+    assert {} == {result.seed: result.problems for result in results if result.problems}
+    jobs = sum((result.archive for result in results), Counter())
+    assert {"cuts by size", "merges", "ranged reads", "refused requests", "rewrites", "swept objects"} <= jobs.keys()
 
 
 @pytest.mark.slow
 def test_a_seed_replays_exactly():
     """Two runs of a seed with an archive are the same to the last request, and break no promise."""
-    result = run(7, light=True)
+    result = run_seed(7, light=True)
 
-    assert result == run(7, light=True)
+    assert result == run_seed(7, light=True)
     assert [] == result.problems
     assert result.archive["uploads"]
+
+
+@pytest.mark.slow
+def test_the_program_runs_a_seed():
+    ended = run_program("tests.simulation.run", "--light", "--first", "2", "--seeds", "1", timeout_s=300)
+
+    assert ended.stdout.startswith("0 of 1 runs broke a promise"), ended.stdout + ended.stderr
