@@ -127,7 +127,7 @@ lock: $(TESTABLE)
 docs: $(INSTALLED)
 	$(BIN)/python -m tests.tools.reference
 
-# Pictures of the page for README.md, of a running cluster; needs chromium.
+# Pictures of the page for README.md, of a running cluster; needs chromium-headless-shell.
 screenshots: $(TESTABLE)
 	$(BIN)/python -m tests.tools.screenshots
 

@@ -52,16 +52,16 @@ def test_a_cluster_survives_fuzzing(embedded_cluster):
 
 def test_the_decoders_survive_a_coverage_guided_run():
     """Inputs that reach new branches of the decoders raise nothing but InvalidMessageError."""
-    outcome = coverage_guided.run(seconds=3, seed=SEED)
+    outcome = coverage_guided.run(seconds=300, inputs=20_000, seed=SEED)
 
     assert [] == outcome.findings
-    assert outcome.counts["sent"] > 1_000
+    assert outcome.counts["sent"] >= 20_000
     assert outcome.counts["edges"] > 20
 
 
 def test_a_coverage_guided_run_reports_a_broken_decoder():
     """A finding has the exception and the input."""
-    (found,) = coverage_guided.run(seconds=5, seed=SEED, harness="tests.fuzz.broken").findings
+    (found,) = coverage_guided.run(seconds=300, inputs=1_000, seed=SEED, harness="tests.fuzz.broken").findings
 
     assert "ValueError: this decoder is broken" == found.problem
     assert found.sent
@@ -120,8 +120,9 @@ def answering(answer):
 )
 def test_a_wrong_answer_is_found(answer, problem):
     """A 5xx, a traceback, a hang, and invalid HTTP are findings, each with its input."""
+    hang_s = HANG_S if problem.startswith("hang") else http_phase.HANG_S
     with answering(answer) as address:
-        outcome = http_phase.run(address, [REQUEST], count=1, seed=SEED, hang_s=HANG_S, change=lambda *_: REQUEST)
+        outcome = http_phase.run(address, [REQUEST], count=1, seed=SEED, hang_s=hang_s, change=lambda *_: REQUEST)
 
     assert [True] == [problem in found.problem for found in outcome.findings], outcome.findings
     assert all(found.sent for found in outcome.findings)
@@ -130,7 +131,7 @@ def test_a_wrong_answer_is_found(answer, problem):
 def test_a_correct_answer_is_no_finding():
     """A correct answer is counted."""
     with answering(FINE) as address:
-        outcome = http_phase.run(address, [REQUEST], count=1, seed=SEED, hang_s=HANG_S, change=lambda *_: REQUEST)
+        outcome = http_phase.run(address, [REQUEST], count=1, seed=SEED, change=lambda *_: REQUEST)
 
     assert ([], {"sent": 1, "200": 1}) == (outcome.findings, dict(outcome.counts))
 
@@ -168,8 +169,9 @@ def replying(replies):
 )
 def test_a_wrong_reply_is_found(replies, problems):
     """No reply, two replies, a reply in a wrong envelope, and an invalid reply are findings."""
+    hang_s = HANG_S if problems == ["hang: no reply in time"] else frame_phase.HANG_S
     with replying(replies) as address:
-        outcome = frame_phase.run([address], [PING], count=1, seed=SEED, hang_s=HANG_S)
+        outcome = frame_phase.run([address], [PING], count=1, seed=SEED, hang_s=hang_s)
 
     assert len(problems) == len(outcome.findings)
     assert all(found.problem.startswith(begin) for found, begin in zip(outcome.findings, problems, strict=True))

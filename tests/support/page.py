@@ -6,10 +6,11 @@ import shutil
 import urllib.request
 from urllib.parse import urlencode
 
-from axe_playwright_python.sync_playwright import Axe
+from axe_playwright_python.base import AXE_SCRIPT
 from playwright.sync_api import expect, sync_playwright
 
-CHROMIUM = "chromium"  # that of Debian
+CHROMIUM = "chromium-headless-shell"  # that of Debian; a tab costs half the CPU time of one in the full browser
+WIDTHS = (390, 1_000, 1_280)  # in pixels, one for each layout
 OPTIONS = ["--no-sandbox", "--disable-gpu", "--disable-background-networking", "--disable-dev-shm-usage"]
 
 expect.set_options(timeout=60_000)  # on a busy machine, a fenced node may be kept out for 16 s before it joins
@@ -65,10 +66,33 @@ def live(page):
     return page.locator(".live")
 
 
-def violations(page):
-    """What is serious or worse among that which axe finds."""
-    found = Axe().run(page).response["violations"]
-    return [one["id"] for one in found if one["impact"] in ("serious", "critical")]
+def errors_of(page):
+    """A list that collects failed scripts and requests, and violations of the content security policy."""
+    errors = []
+    page.on("console", lambda line: errors.append(line.text) if line.type == "error" else None)
+    page.on("pageerror", lambda error: errors.append(str(error)))
+    return errors
+
+
+def violations(page, *, only=None):
+    """The accessibility rules of axe that the page violates seriously; `only` selects rules."""
+    if not page.evaluate("'axe' in window"):
+        page.evaluate(AXE_SCRIPT + ";undefined")
+    # Only the ids leave the browser: Playwright takes longer to copy the whole report than axe to make it.
+    return page.evaluate(
+        """async options => (await axe.run(options)).violations
+            .filter(rule => ["serious", "critical"].includes(rule.impact)).map(rule => rule.id)""",
+        {"resultTypes": ["violations"]} | ({"runOnly": only} if only else {}),
+    )
+
+
+def assert_accessible_and_fits(page):
+    """Check a view in both colour schemes. It may not be larger than the window."""
+    size = "({width: document.documentElement.scrollWidth, height: document.documentElement.scrollHeight})"
+    assert ([], page.viewport_size) == (violations(page), page.evaluate(size))
+    page.emulate_media(color_scheme="dark")
+    assert [] == violations(page, only=["color-contrast", "link-in-text-block"])
+    page.emulate_media(color_scheme="light")
 
 
 def search(page, query):

@@ -1,1 +1,1 @@
-"""Tests of the user interfaces: command line, shell scripts, page, and the walk-through of README.md."""
+"""Interfaces that need three nodes: failover, status, keys, metrics, the wire, the scripts and the README."""

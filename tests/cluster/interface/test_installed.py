@@ -64,7 +64,7 @@ def threefold(wheel, tmp_path_factory):
     folder = tmp_path_factory.mktemp("installed")
     venv.create(folder, symlinks=True)
     pip = [sys.executable, "-m", "pip", "--python", str(folder), "install", "--quiet", "--no-deps", "--no-index"]
-    run([*pip, str(wheel)], folder, {})
+    run([*pip, "--no-compile", str(wheel)], folder, {})
     (packages,) = folder.glob("lib/python*/site-packages")
     (packages / "libraries.pth").write_text(sysconfig.get_path("purelib"))
     return str(folder / "bin" / "threefold")

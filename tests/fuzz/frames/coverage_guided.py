@@ -34,8 +34,8 @@ def main(seconds, seed):
     sys.exit(bool(outcome.findings))
 
 
-def run(*, seconds, seed, harness=HARNESS):
-    """Run atheris for some seconds on a temporary corpus, which begins with valid frames."""
+def run(*, seconds, seed, inputs=-1, harness=HARNESS):
+    """Run atheris on a corpus of valid frames, until `seconds` are over or it has tried `inputs` (-1: no limit)."""
     outcome = Outcome("coverage-guided", 0)
     with tempfile.TemporaryDirectory() as folder:
         initial = Path(folder, "corpus")
@@ -44,7 +44,7 @@ def run(*, seconds, seed, harness=HARNESS):
             (initial / str(number)).write_bytes(frame)
         flags = (
             *(f"-max_total_time={seconds}", f"-seed={seed}", f"-max_len={LONGEST_BYTES}", f"-timeout={UNIT_S}"),
-            *(f"-artifact_prefix={folder}/found-", "-print_final_stats=1", str(initial)),
+            *(f"-runs={inputs}", f"-artifact_prefix={folder}/found-", "-print_final_stats=1", str(initial)),
         )
         ended = _atheris(harness, flags, seconds)
         _read(ended, sorted(Path(folder).glob("found-*")), outcome)

@@ -1,4 +1,4 @@
-"""Tests of facade.wsgi without a cluster; tests/cluster/interface/test_servers.py has the HTTP contract."""
+"""Tests of facade.wsgi without a cluster; tests/interface/http/test_servers.py has the HTTP contract."""
 
 import pytest
 import urllib3

@@ -1,4 +1,4 @@
-"""Tests of the options of scripts.cli; tests/cluster/interface/test_cli.py runs it on a cluster."""
+"""Tests of the options of scripts.cli; tests/interface/commands/test_cli.py runs it on a cluster."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""Tests of the logging handler in this process; tests/cluster/interface/test_applications.py runs whole programs."""
+"""Tests of the logging handler in this process; tests/interface/python/test_applications.py runs whole programs."""
 
 import enum
 import functools

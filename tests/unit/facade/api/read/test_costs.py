@@ -1,4 +1,4 @@
-"""Tests of costly queries over HTTP; tests/cluster/interface/test_costly_queries.py has them with real processes."""
+"""Tests of costly queries over HTTP; tests/interface/http/test_costly_queries.py has them with real processes."""
 
 import itertools
 

@@ -1,1 +1,0 @@
-"""Tests of keys and tokens on real clusters."""

@@ -1,1 +1,0 @@
-"""Tests of metrics and logs on real clusters."""

@@ -1,0 +1,1 @@
+"""Tests that need only the HTTP interface. They run against a real host with one logging node."""

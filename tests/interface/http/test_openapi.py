@@ -1,0 +1,68 @@
+"""Tests of the OpenAPI document against a running facade."""
+
+import contextlib
+import subprocess
+import sys
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from facade.api.openapi import OPERATIONS
+from scripts.cluster import Cluster
+from scripts.launcher.processes import ROOT
+from tests.support.host import running_host
+from tests.support.receiver import Receiver
+from tests.support.servers import facade_on
+
+EXAMPLES = 15  # of each operation, and the cases at the borders of its schema
+HOOKS = ROOT / "tests" / "fuzz" / "schemathesis"
+
+
+@pytest.fixture(scope="module")
+def module_host(tmp_path_factory):
+    """A host with the destination that the hooks give to alert rules, and a topic, so that `topic` counts."""
+    with Receiver() as receiver:
+        more = f'[topics.audit]\n[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n'
+        with running_host(tmp_path_factory.mktemp("module"), more) as running:
+            yield running
+
+
+def test_a_running_facade_answers_as_the_document_says(module_host, tmp_path):
+    """All responses to the requests that schemathesis generates, valid and invalid ones, are as documented."""
+    found = schemathesis_report(module_host, tmp_path / "report.json", EXAMPLES)
+
+    assert found["complete"]
+    operations = sum(map(len, OPERATIONS.values())) - 1  # it leaves out the description itself
+    assert {operations} == {found["operations"][name] for name in ("total", "selected", "tested")}
+    assert found["test_cases"]["generated"] > 100
+    assert [] == found["failures"]
+
+
+def test_waitress_answers_as_the_openapi_document_says(module_host, tmp_path):
+    """Random requests at the other server. The borders of schemas do not depend on the server."""
+    with (
+        facade_on("waitress", module_host.path) as (address, _),
+        contextlib.closing(Cluster(module_host.path, environ={"THREEFOLD_FACADE__ADDRESS": address})) as cluster,
+    ):
+        report = schemathesis_report(cluster, tmp_path / "report.json", EXAMPLES, "--phases=fuzzing,stateful")
+    assert report["test_cases"]["generated"] > 100
+    assert [] == report["failures"]
+
+
+def schemathesis_report(cluster, report, examples, *options):
+    """What schemathesis reports about the facade of a cluster."""
+    command = [str(Path(sys.executable).with_name("schemathesis")), "--config-file", str(HOOKS / "schemathesis.toml")]
+    run = subprocess.run(
+        [
+            *(*command, "run", f"http://{cluster.settings.facade.address}/openapi.json", "--no-color"),
+            *("-n", str(examples), "--report", "json", "--report-json-path", str(report), *options),
+        ],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert report.exists(), run.stdout + run.stderr
+    assert 0 == run.returncode, "\n".join(line[:300] for line in run.stdout.splitlines())
+    return msgspec.json.decode(report.read_bytes())

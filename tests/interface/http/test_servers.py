@@ -1,0 +1,180 @@
+"""The HTTP contract on both servers of the facade: the built-in one, and `waitress-serve` with its default options."""
+
+import contextlib
+import gzip
+import http.client
+import json
+import socket
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import urllib3
+
+from common.hostport import split
+from common.security.tokens import Scope, Token, digest_of
+from facade.api.openapi import OPERATIONS
+from scripts import tokens
+from tests.support.clusters import fill
+from tests.support.servers import facade_on, metric_values
+from tests.support.waiting import eventually
+
+STREAMS = 12  # more than waitress has threads by default
+ADMIN, READER = (Token(scope.value, (scope,), digest_of(scope.value)) for scope in (Scope.ADMIN, Scope.READ))
+TEXT, LINES = {"Content-Type": "text/plain"}, {"Content-Type": "application/x-ndjson"}
+
+
+class Served:
+    """A client of a facade that checks tokens."""
+
+    def __init__(self, address, token_file):
+        self.address, self.token_file = address, token_file
+        self.pool = urllib3.HTTPConnectionPool(*split(address), maxsize=32, timeout=60.0, retries=False)
+
+    def __call__(self, method, path, headers=None, **options):
+        """The response to a request, by default with the token of an administrator."""
+        return self.pool.request(method, path, headers={"Authorization": "Bearer admin"} | (headers or {}), **options)
+
+    @contextlib.contextmanager
+    def events(self, query="", bearer="admin"):
+        """An event stream that has begun."""
+        headers = {"Accept": "text/event-stream", "Authorization": f"Bearer {bearer}"}
+        with contextlib.closing(http.client.HTTPConnection(self.address, timeout=60.0)) as connection:
+            connection.request("GET", f"/v1/messages{query}", headers=headers)
+            with connection.getresponse() as stream:
+                assert (200, b"retry: 1000\n") == (stream.status, stream.readline())
+                yield stream
+
+    def wait_for_streams(self, count):
+        """Wait until so many streams are open."""
+        eventually(lambda: count == metric_values(self("GET", "/metrics").data.decode())["threefold_streams_open"])
+
+
+@pytest.fixture(scope="module", params=["built-in", "waitress"])
+def call(request, module_host, tmp_path_factory):
+    """A facade on each server."""
+    file = tmp_path_factory.mktemp("tokens") / "tokens.toml"
+    tokens.write(file, [ADMIN, READER, Token("revoked", (Scope.READ,), digest_of("revoked"))])
+    settings = {
+        "THREEFOLD_SECURITY__TOKENS": str(file),
+        "THREEFOLD_FACADE__STREAMS": str(STREAMS),
+        "THREEFOLD_LIMITS__BATCH_BYTES": "2000000",
+        "THREEFOLD_LIMITS__STALLED_S": "3",
+    }
+    with facade_on(request.param, module_host.path, **settings) as (address, _):
+        served = Served(address, file)
+        with served.pool:
+            eventually(lambda: served("GET", "/readyz").status == 200)
+            yield served
+
+
+def test_every_route_answers_get_head_and_options(call):
+    """So do the pages."""
+    stored = call("POST", "/v1/messages", json={"msg": "routes"}).json()
+    routes = [path for path, methods in OPERATIONS.items() if "get" in map(str.lower, methods)]
+    routes.remove("/v1/alerts/{name}")  # this cluster has no destination, and so no rule
+    assert "/facade" in routes
+    for route in (*routes, "/", "/cluster", "/api"):
+        path = route.format(message_id=stored["id"])
+        get, head = call("GET", path), call("HEAD", path)
+        assert (200, 200, True) == (get.status, head.status, bool(get.data)), path
+        assert get.headers["Content-Type"] == head.headers["Content-Type"]
+        assert "GET" in call("OPTIONS", path).headers["Allow"]
+
+
+def test_messages_are_stored_in_every_form_searched_and_erased(call):
+    """One message, a keyed retry, a chunked and compressed batch, and an OTLP record."""
+    mark = uuid.uuid4().hex
+    first = call("POST", "/facade", json={"msg": f"{mark}é"}).json()["uuid"]
+    keyed = [call("POST", "/v1/messages", TEXT | {"Idempotency-Key": mark}, body=f"{mark} keyed") for _ in range(2)]
+    batch = gzip.compress(f'{{"msg":"{mark} batch"}}\n'.encode() * 1_500)
+    call("POST", "/v1/messages", LINES | {"Content-Encoding": "gzip"}, body=iter([batch[:9], batch[9:]]))
+    record = {"body": {"stringValue": f"{mark} otlp"}}
+    call("POST", "/v1/logs", json={"resourceLogs": [{"scopeLogs": [{"logRecords": [record]}]}]})
+
+    expected = sorted([f"{mark}é", f"{mark} keyed", f"{mark} otlp", *[f"{mark} batch"] * 1_500])
+    assert [None, "true"] == [response.headers.get("Idempotent-Replayed") for response in keyed]
+    assert expected == sorted(text for text in call("GET", "/facade").json()["logs"] if mark in text)
+    lines = call("GET", f"/v1/messages?contains={mark}", {"Accept": "application/x-ndjson", "Accept-Encoding": "gzip"})
+    assert "gzip" == lines.headers["Content-Encoding"]
+    assert expected == sorted(json.loads(line)["msg"] for line in lines.data.splitlines() if line)
+    for letter in ("%C3%A9", "%E9"):
+        assert [first] == [
+            found["id"] for found in call("GET", f"/v1/messages?contains={mark}{letter}").json()["messages"]
+        ]
+    assert [204, 404] == [call(method, f"/v1/messages/{first}").status for method in ("DELETE", "GET")]
+
+
+def test_errors_and_limits_are_problem_documents(call):
+    """Each has its status and the id of its request."""
+    for status, method, path, headers, body in (
+        (400, "POST", "/facade", {"Content-Type": "application/json"}, "{"),
+        (401, "GET", "/facade", {"Authorization": "Bearer wrong"}, None),
+        (403, "POST", "/v1/messages", TEXT | {"Authorization": "Bearer read"}, "x"),
+        (404, "GET", "/no%ffwhere", {}, None),
+        (405, "PATCH", "/facade", {}, None),
+        (413, "POST", "/v1/messages", TEXT, "x" * 70_000),
+        (413, "POST", "/v1/messages", LINES, "\n" * 2_000_001),
+        (414, "GET", "/livez?" + "x" * 9_000, {}, None),
+        (415, "POST", "/facade", {"Content-Type": "image/png"}, "x"),
+        (431, "GET", "/livez", {"X-Long": "x" * 17_000}, None),
+    ):
+        response = call(method, path, headers, body=body)
+        assert (status, "application/problem+json") == (response.status, response.headers["Content-Type"])
+        assert response.headers["X-Request-ID"] == response.json()["request_id"]
+
+
+def test_concurrent_requests_get_their_own_responses(call):
+    """Neither bodies nor request ids are mixed up."""
+
+    def round_trip(name):
+        stored = call("POST", "/v1/messages", TEXT | {"X-Request-ID": name}, body=name)
+        return stored.headers["X-Request-ID"], call("GET", stored.headers["Location"]).json()["msg"]
+
+    names = [f"request-{number}" for number in range(200)]
+    with ThreadPoolExecutor(32) as threads:
+        assert [(name, name) for name in names] == list(threads.map(round_trip, names))
+
+
+@pytest.mark.parametrize("query", ["", "?since=now"])
+def test_streams_up_to_the_limit_leave_room_for_posts(call, query):
+    """All followers get the message, one more is refused, and those that leave free their places."""
+    call.wait_for_streams(0)
+    with contextlib.ExitStack() as stack:
+        streams = [stack.enter_context(call.events(query)) for _ in range(STREAMS)]
+        assert 503 == call("GET", "/v1/messages", {"Accept": "text/event-stream"}).status
+        stored = call("POST", "/v1/messages", json={"msg": "followed"}).json()
+        for stream in streams:
+            assert any(line.startswith(b"data:") and stored["id"].encode() in line for line in stream)
+    call.wait_for_streams(0)
+
+
+def test_a_long_poll_returns_the_next_message(call):
+    """It waits without blocking the post."""
+    call.wait_for_streams(0)
+    with ThreadPoolExecutor(1) as thread:
+        waiting = thread.submit(call, "GET", "/v1/messages?since=now&wait=50")
+        call.wait_for_streams(1)
+        call("POST", "/v1/messages", json={"msg": "awaited"})
+        assert ["awaited"] == [found["msg"] for found in waiting.result().json()["messages"]]
+
+
+def test_a_stream_ends_when_its_token_is_revoked(call):
+    """The response ends normally, and a new request with the token is refused."""
+    with call.events(bearer="revoked") as stream:
+        tokens.write(call.token_file, [ADMIN, READER])
+        assert b"data:" not in stream.read()
+    assert 401 == call("GET", "/v1/messages", {"Authorization": "Bearer revoked"}).status
+
+
+def test_a_client_that_reads_nothing_loses_its_stream(call, module_host):
+    """The response is larger than all buffers: JSON takes six bytes for each control character."""
+    fill(module_host, ["\x01" * 65_000] * 80)
+    call.wait_for_streams(0)
+    with socket.create_connection(split(call.address), timeout=60.0) as silent:
+        silent.sendall(
+            b"GET /v1/messages?since= HTTP/1.1\r\nHost: x\r\n"
+            b"Authorization: Bearer admin\r\nAccept: text/event-stream\r\n\r\n"
+        )
+        assert b"HTTP/1.1 200" == silent.recv(12)
+        call.wait_for_streams(0)

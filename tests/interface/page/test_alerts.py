@@ -1,0 +1,159 @@
+"""Tests of alerts on the page, in a real Chromium."""
+
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from common.security.tokens import Scope, Token, digest_of
+from scripts import tokens
+from scripts.client import Client
+from tests.support.clusters import restore
+from tests.support.host import running_host
+from tests.support.page import CHROMIUM, texts, url, violations
+from tests.support.receiver import Receiver
+
+ADMIN, READER = "open sesame", "read sesame"
+HOST = "<img src=x onerror=alert(1)>\u202e"
+WIDTH = "document.documentElement.scrollWidth + document.querySelector('main').scrollWidth"
+
+pytestmark = pytest.mark.needs(CHROMIUM)
+
+
+@pytest.fixture(scope="module")
+def alerting(tmp_path_factory):
+    """A host with tokens, an admin's client, and the receivers of its destinations `ops` and `broken`."""
+    folder = tmp_path_factory.mktemp("alerting")
+    known = [Token("reader", (Scope.READ,), digest_of(READER)), Token("boss", (Scope.ADMIN,), digest_of(ADMIN))]
+    tokens.write(folder / "tokens.toml", known)
+    with Receiver() as ops, Receiver() as broken:
+        broken.status = 500
+        more = '[security]\ntokens = "tokens.toml"\n' + "".join(
+            f'[notify.{name}]\nkind = "webhook"\nurl = "{receiver.url}"\n'
+            for name, receiver in {"ops": ops, "broken": broken}.items()
+        )
+        with (
+            running_host(folder, more) as cluster,
+            Client(cluster.settings.facade.address, token=ADMIN, proxy_loopback=False) as client,
+        ):
+            yield cluster, client, ops
+
+
+def sign_in(page, token):
+    """Give every later document of a tab a token."""
+    page.add_init_script(
+        f"sessionStorage.getItem('threefold-token') || sessionStorage.setItem('threefold-token', {token!r})"
+    )
+
+
+def test_a_search_becomes_an_alert_that_is_watched_muted_tested_and_removed(page, alerting):
+    """On a phone, and with the keyboard in the form. Values of the log stay text, and a failing delivery shows."""
+    cluster, client, ops = alerting
+    errors = []
+    page.on("pageerror", lambda error: errors.append(str(error)))
+    client.send("payment failed", level="error", host="old")
+    sign_in(page, ADMIN)
+    page.set_viewport_size({"width": 390, "height": 800})
+    page.goto(url(cluster, q="payment OR refund", levels="error,warn"))
+    page.get_by_role("button", name="Alert me").press("Enter")
+    expect(page.get_by_label("Name", exact=True)).to_be_focused()
+    page.keyboard.type("payments")
+    page.get_by_label("Separately by").fill("host")
+    expect(page.locator(".preview")).to_contain_text(re.compile(r"fired (about )?1 time; 1 message"))
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("alert")).to_contain_text("at least one destination")
+    page.get_by_label("ops (webhook)").press("Space")
+    page.get_by_label("broken (webhook)").press("Space")
+    assert [] == violations(page)
+    page.get_by_role("button", name="Create alert").press("Enter")
+    expect(page.get_by_role("link", name="Show it")).to_be_focused()
+    page.keyboard.press("Enter")
+
+    client.send("payment made", level="info", host=HOST)
+    client.send("refund failed", level="error", host=HOST)
+    rule = page.get_by_role("region", name="payments")
+    entry = rule.get_by_role("listitem")
+    expect(entry).to_contain_text(re.compile(r"1 match host=<img src=x onerror=alert\(1\)>\\u202e"))
+    expect(entry).to_contain_text(re.compile(r"ops\s+delivered"))
+    expect(entry).to_contain_text(re.compile(r"broken\s+pending.*500"))
+    expect(rule).to_contain_text("1 being retried")
+    assert ([], 2 * 390, 0) == (violations(page), page.evaluate(WIDTH), page.locator("img").count())
+    entry.get_by_role("link").click()
+    expect(texts(page)).to_have_text(["refund failed"])
+    page.goto(url(cluster, "/cluster"))
+    expect(page.get_by_role("note").filter(has_text="the alert payments")).to_contain_text("retrying 1 delivery")
+    expect(page.locator(".banner")).not_to_contain_text("payments")
+
+    page.get_by_role("link", name="Alerts").click()
+    rule.get_by_role("button", name="Test").click()
+    expect(rule.get_by_role("status")).to_contain_text(re.compile(r"ops\s+delivered"))
+    assert 2 == len(ops.notifications)
+    rule.get_by_role("button", name="Mute").press("Enter")
+    expect(rule.get_by_role("heading")).to_contain_text("muted until")
+    page.keyboard.press("Enter")
+    expect(rule.get_by_role("heading")).not_to_contain_text("muted")
+    page.once("dialog", lambda question: question.accept())
+    rule.get_by_role("button", name="Remove").click()
+    expect(rule).to_have_count(0)
+    assert ([], False) == (errors, any(alert["name"] == "payments" for alert in client.alerts()))
+
+
+def test_the_form_explains_what_prevents_an_alert(page, alerting):
+    """A token that only reads, a wrong duration, and a name that is taken, whose rule stays as it is."""
+    cluster, client, _ = alerting
+    client.put_alert("taken", "backup", notify="ops", absent="26h")
+    sign_in(page, READER)
+    page.goto(url(cluster, "/alerts"))
+    page.get_by_role("region", name="taken").get_by_role("button", name="Mute").click()
+    expect(page.get_by_role("region", name="taken")).to_contain_text("needs the scope admin")
+    page.get_by_role("link", name="backup").click()
+    page.get_by_role("button", name="Alert me").click()
+    expect(page.get_by_role("dialog")).to_contain_text("needs the scope admin")
+    page.get_by_label("Token", exact=True).fill(ADMIN)
+    with page.expect_event("load"):
+        page.keyboard.press("Enter")
+
+    page.get_by_role("button", name="Alert me").click()
+    page.get_by_label("Name", exact=True).fill("taken")
+    page.get_by_label("ops (webhook)").check()
+    page.get_by_label("Notify when").select_option("above")
+    page.get_by_label("In a window of").fill("soon")
+    expect(page.locator(".preview")).to_contain_text("window must be a duration")
+    page.get_by_label("In a window of").fill("1m")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("alert")).to_contain_text("already an alert taken")
+    page.get_by_label("Name", exact=True).fill("many")
+    page.keyboard.press("Enter")
+    page.get_by_role("link", name="Show it").click()
+    expect(page.get_by_role("region", name="many")).to_contain_text("More than 100 matches in 1m")
+    assert "absent" == client.alert("taken")["kind"]
+
+
+def test_rules_without_an_evaluator_are_a_warning(page, alerting):
+    """The list does not show them as well, and the status warns about them."""
+    cluster, client, _ = alerting
+    client.put_alert("orphan", "never", notify="ops")
+    sign_in(page, ADMIN)
+    next(cluster.process(part) for part in cluster.parts if part.name.startswith("messages")).kill()
+    try:
+        page.goto(url(cluster, "/alerts"))
+        expect(page.get_by_role("alert")).to_contain_text("No messages node evaluates")
+        expect(page.get_by_role("heading", name="orphan")).to_contain_text("unknown")
+        expect(page.locator(".state.warn")).to_have_attribute("title", re.compile("no messages node evaluates"))
+    finally:
+        restore(cluster)
+
+
+def test_without_a_destination_the_page_shows_how_to_configure_one(strict_page, host):
+    """In the form and in the list. The log loads none of their files before they are needed."""
+    loaded = []
+    strict_page.on("request", lambda request: loaded.append(request.url))
+    strict_page.goto(url(host))
+    expect(strict_page.locator(".state.warn")).to_be_visible()
+    assert [] == [address for address in loaded if "alert" in address]
+    strict_page.get_by_role("button", name="Alert me").click()
+    expect(strict_page.get_by_role("dialog")).to_contain_text("[notify.ops]")
+    strict_page.keyboard.press("Escape")
+    strict_page.get_by_role("button", name="More").click()
+    strict_page.get_by_role("link", name="Alerts").click()
+    expect(strict_page.get_by_role("main")).to_contain_text(re.compile(r"\[notify\.ops].*No alerts yet", re.DOTALL))
