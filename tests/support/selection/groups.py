@@ -13,14 +13,14 @@ GROUPS = (
     ),
     ("tests/cluster/hazelcast/test_split.py", "networks"),
     ("tests/cluster/chaos/test_torture.py", "networks"),
-    ("tests/cluster/interface/test_page", "networks"),
-    ("tests/cluster/interface/test_https.py", "networks"),
+    ("tests/interface/page/", "networks"),
+    ("tests/interface/http/test_https.py", "networks"),
     *((f"tests/cluster/test_{name}.py", "interface") for name in ("demo", "launcher", "serve")),
     ("tests/cluster/chaos/", "interface"),
     *((f"tests/cluster/hazelcast/test_{name}.py", "nodes") for name in ("budget", "map")),
     ("tests/cluster/test_", "nodes"),
-    ("tests/cluster/interface/", "interface"),
-    ("tests/cluster/telemetry/", "interface"),
+    ("tests/cluster/interface/", "nodes"),
+    ("tests/interface/", "interface"),
     # The tests of history start clusters of their own, so they are spread to make the groups about equally long.
     ("tests/cluster/log/test_history_upgrade.py", "nodes"),
     ("tests/cluster/log/test_history_reads.py", "networks"),
@@ -41,9 +41,9 @@ def engines_of(item):
 def sort_key(item):
     """Sorts tests: groups in their order, then the rest; in a group, those of one cluster follow each other.
 
-    Tests that use a browser are the last of their group, because its greenlets stay until its process ends.
+    The tests of the page are the last of their group, so that they share one browser.
     """
-    group, browser = _group(item.nodeid), "browser" in getattr(item, "fixturenames", ())
+    group, browser = _group(item.nodeid), item.nodeid.startswith("tests/interface/page/")
     engines = ENGINES.index(engines_of(item))
     return ORDER.index(group) if group else len(ORDER), browser, -engines if browser else engines
 
