@@ -50,7 +50,7 @@ def why_no_text(line: bytes) -> str:
 
 
 def chunks_of(file: IO[Any]) -> Iterator[bytes]:
-    """What arrives at a file or a pipe, as soon as it does."""
+    """Yield the bytes of a file or a pipe as soon as they arrive."""
     while chunk := os.read(file.fileno(), CHUNK_BYTES):
         yield chunk
 

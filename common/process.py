@@ -94,7 +94,7 @@ def _with_early_config(arguments: list[str]) -> list[str]:
 def take_option(name: str, arguments: list[str]) -> tuple[str | None, list[str]]:
     """The value of an option in any position of a command line, None without one, and the other arguments."""
     ends = arguments.index("--") if "--" in arguments else len(arguments)
-    place = next((at for at, one in enumerate(arguments[:ends]) if one.partition("=")[0] == name), ends)
+    place = next((at for at, argument in enumerate(arguments[:ends]) if argument.partition("=")[0] == name), ends)
     if place == ends:
         return None, arguments
     _, equals, value = arguments[place].partition("=")

@@ -53,5 +53,5 @@ def intersection(first: Topics, second: Topics) -> Topics:
 
 
 def key_prefix(topic: str) -> str:
-    """What precedes the idempotency keys of a topic. A client's key has no space, so it never meets another topic's."""
+    """The prefix of a topic's idempotency keys. A client's key has no space, so keys of two topics never collide."""
     return f"{topic} " if topic else ""

@@ -96,7 +96,6 @@ def body(status: int, message: str, *, path: str = "", kind: str = ABOUT_BLANK, 
 
 
 def headers(status: int) -> list[tuple[str, str]]:
-    """The headers of a problem document of this status."""
     result = [("Content-Type", MEDIA_TYPE)]
     match status:
         case http.HTTPStatus.SERVICE_UNAVAILABLE | http.HTTPStatus.TOO_MANY_REQUESTS:

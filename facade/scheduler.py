@@ -43,7 +43,6 @@ class Event:
         self._set: asyncio.Future[None] = scheduler.create_future()
 
     def is_set(self) -> bool:
-        """True after `set`."""
         return self._set.done()
 
     def set(self) -> None:
@@ -114,7 +113,6 @@ class Semaphore:
         return turn.is_set()
 
     def release(self) -> None:
-        """End a turn."""
         if self._waiting:
             self._waiting.popleft().set()
         else:
@@ -229,7 +227,7 @@ class Scheduler:
             self.wait(self.create_future(), seconds)
 
     def paced(self, items: Iterable[T]) -> Iterator[T]:
-        """The same items; other greenlets run whenever the caller has worked on them for PACE_S."""
+        """Yield the items, and let other greenlets run whenever the caller has worked on them for PACE_S."""
         ends_s = time.perf_counter() + PACE_S
         for item in items:
             if time.perf_counter() > ends_s:

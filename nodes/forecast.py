@@ -57,7 +57,7 @@ async def _full_s(journal: SqliteJournal, size: DiskUsage, now_ms: int, topics: 
 
 
 def _declared_topics(log: Log, from_hour: int) -> dict[str, tuple[int, int]]:
-    """For each topic but `default`, the number of its messages from an hour on, and its size on the disk."""
+    """For each topic but `default`: its number of messages since `from_hour`, and its size on disk in bytes."""
     sealed = catalog.messages_by_topic(log.sql, from_hour)
     return {
         topic: (
@@ -70,7 +70,7 @@ def _declared_topics(log: Log, from_hour: int) -> dict[str, tuple[int, int]]:
 
 
 def _seconds_to_fill(free_bytes: float, growths: Sequence[tuple[float, float]]) -> int:
-    """When topics have used up some space, given each one's bytes a day and the bytes that its limits still allow."""
+    """Seconds until the topics fill `free_bytes`. Each growth has bytes a day, and the bytes that limits allow."""
     day_bytes = sum(rate for rate, _ in growths)
     for rate, allowed_bytes in sorted(growths, key=lambda growth: growth[1] / growth[0]):
         if allowed_bytes / rate > free_bytes / day_bytes:

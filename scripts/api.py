@@ -77,7 +77,9 @@ class Api:
         encoded = [line.encode(errors="surrogatepass") if isinstance(line, str) else line for line in lines or texts]
         with own_errors(), self._new_client(retry_s=retry_s) as client:
             results = stored(client, encoded, fields or {}, may_repeat=retry_s > 0)
-            return [one | {"index": first + at} if "message" in one else one for at, one in enumerate(results)]
+            return [
+                result | {"index": first + at} if "message" in result else result for at, result in enumerate(results)
+            ]
 
     def page(self, query: Mapping[str, str]) -> list[dict[str, Any]]:
         """The first messages of a query, at most its `limit`."""

@@ -25,11 +25,11 @@ def main(folder: Path, node: int | None, path: Path) -> None:
     with closing(Cluster(path)) as cluster:
         numbers = range(1, len(cluster.settings.service_ips.logging_service) + 1) if node is None else [node]
         ready = {cluster.journal(number).resolve() for number in numbers if cluster.is_ready(number)}
-        journals = [one for one in dict.fromkeys(cluster.journal(n).resolve() for n in numbers) if one.is_file()]
+        journals = [file for file in dict.fromkeys(cluster.journal(n).resolve() for n in numbers) if file.is_file()]
     if not journals:
         raise FatalError(f"there is no journal in {cluster.folder}: run this on the machine of a logging node")
     failures = []
-    for journal in [one for one in journals if one in ready] or sorted(journals, key=_records, reverse=True):
+    for journal in [file for file in journals if file in ready] or sorted(journals, key=_records, reverse=True):
         try:
             manifest, copied = backup.back_up(journal, expanded(folder))
         except FatalError as error:  # the lock of the folder

@@ -83,7 +83,6 @@ class PartStatus:
 
     @property
     def ready(self) -> bool:
-        """Whether the part can serve."""
         return self.state == State.READY
 
 
@@ -257,13 +256,12 @@ class Cluster:
         return gate, nodes
 
     def status(self) -> list[PartStatus]:
-        """The state of each part."""
         return [self._status(part) for part in self.parts]
 
     def end(self, parts: Iterable[Part] | None = None) -> None:
         """Kill the processes of some parts with SIGKILL; None: all."""
         found = self._find_all().values() if parts is None else filter(None, map(self.process, parts))
-        processes.end([one for process in found for one in processes.tree(process)], psutil.Process.kill)
+        processes.end([child for process in found for child in processes.tree(process)], psutil.Process.kill)
 
     def down(self) -> None:
         """Stop all processes with SIGTERM, the facade first and the registry last; kill those that hang.
@@ -395,8 +393,8 @@ class Cluster:
 
 
 def _identity(arguments: tuple[str, ...]) -> tuple[str, ...]:
-    """What tells a process from the others in its command line: the program, its address and its config.toml."""
-    program = next((at for at, one in enumerate(arguments) if one.startswith("-")), len(arguments))
+    """Identify a process by its command line: the program, its host, its port and its config.toml."""
+    program = next((at for at, argument in enumerate(arguments) if argument.startswith("-")), len(arguments))
     options = dict(pairwise(arguments))
     host, port = options.get("--host", "127.0.0.1"), options.get("--port", "")
     return " ".join(arguments[:program]), host, port, options.get("--config", "")
@@ -489,7 +487,7 @@ def status(cluster: Cluster) -> None:
 
 
 def _warnings(cluster: Cluster) -> list[str]:
-    """What needs attention though all processes may be ready; none if no registry answers."""
+    """The warnings of the cluster's status; empty if no registry answers."""
     with connected(cluster.settings, cluster.path.parent) as client:
         own = cluster.settings.facade.address  # it runs on this machine, and has its clock
         return StatusCollector(client, own=own, answer_s=ANSWER_S).collect().warnings

@@ -51,7 +51,7 @@ def show(context: click.Context, path: Path, form: output.Format | None, data: P
     served = selection.host_config(path, data)
     file = config.readable(path, os.environ)
     settings, in_file = config.load(path, os.environ), config.by_heading(config.tables_in(file))
-    variables = {(one.table, one.key): one.variable for one in config.overrides(os.environ)}
+    variables = {(override.table, override.key): override.variable for override in config.overrides(os.environ)}
     configured = config.by_heading(msgspec.to_builtins(settings))
     if served != path:
         settings = config.load(served, os.environ)
@@ -72,8 +72,12 @@ def show(context: click.Context, path: Path, form: output.Format | None, data: P
             click.echo("\n".join(map(json.dumps, found)))
         case _:
             cells = [
-                [f"[{one['table']}] {one['key']}", json.dumps(one["value"]), printable(str(one["source"]), sys.stdout)]
-                for one in found
+                [
+                    f"[{setting['table']}] {setting['key']}",
+                    json.dumps(setting["value"]),
+                    printable(str(setting["source"]), sys.stdout),
+                ]
+                for setting in found
             ]
             output.rows(("key", "value", "source"), cells)
 
@@ -98,7 +102,11 @@ def keys() -> None:
     for table, kind in config.ALL_TABLES.items():
         click.echo(f"[{table}]")
         for key in msgspec.structs.fields(kind):
-            (meta,) = (one for one in key.type.__metadata__ if isinstance(one, msgspec.Meta) and one.description)
+            (meta,) = (
+                annotation
+                for annotation in key.type.__metadata__
+                if isinstance(annotation, msgspec.Meta) and annotation.description
+            )
             default = "required" if key.default is msgspec.NODEFAULT else json.dumps(key.default)
             click.echo(f"  {key.encode_name} = {default}  # {meta.description}")
 

@@ -39,7 +39,7 @@ def main() -> None:
 @click.option(
     "--scope",
     "scopes",
-    type=click.Choice([str(one) for one in Scope]),
+    type=click.Choice([str(scope) for scope in Scope]),
     multiple=True,
     required=True,
     help="Scope; may be repeated.",

@@ -36,14 +36,14 @@ def family_of(cluster_id: str) -> str:
     return cluster_id.partition(".")[0]
 
 
-def are_of_different_families(one: str, other: str) -> bool:
+def are_of_different_families(first: str, second: str) -> bool:
     """True if two ids belong to different logs; False also if one is unknown."""
-    return bool(one and other) and family_of(one) != family_of(other)
+    return bool(first and second) and family_of(first) != family_of(second)
 
 
-def is_younger(one: str, other: str) -> bool:
+def is_younger(first: str, second: str) -> bool:
     """True if the first id belongs to a log that was founded after that of the second; False if one is unknown."""
-    return are_of_different_families(one, other) and family_of(one) > family_of(other)
+    return are_of_different_families(first, second) and family_of(first) > family_of(second)
 
 
 def id_at_start(stored: ClusterId, *, is_copy: bool, of_host: str, fresh: str) -> ClusterId:
@@ -63,27 +63,27 @@ def id_at_start(stored: ClusterId, *, is_copy: bool, of_host: str, fresh: str) -
     return ClusterId(fork, Certainty.COPIED) if is_copy else stored
 
 
-def are_related(one: Profile, other: Profile) -> bool:
+def are_related(first: Profile, second: Profile) -> bool:
     """True if the configurations of two processes describe one cluster.
 
     A single common host is not enough: that is what a typo or a reused address looks like.
     """
-    nodes, registries = {*one.nodes} & {*other.nodes}, {*one.registries} & {*other.registries}
-    if {one.nodes, other.nodes} & {(), DEFAULT_NODES}:  # one of them has no list of nodes
-        return bool(registries) or one.nodes == other.nodes != ()
-    return len(nodes) > 1 or len(registries) > 1 or {*one.nodes} == {*other.nodes}
+    nodes, registries = {*first.nodes} & {*second.nodes}, {*first.registries} & {*second.registries}
+    if {first.nodes, second.nodes} & {(), DEFAULT_NODES}:  # one of them has no list of nodes
+        return bool(registries) or first.nodes == second.nodes != ()
+    return len(nodes) > 1 or len(registries) > 1 or {*first.nodes} == {*second.nodes}
 
 
-def have_common_origin(one: Profile, other: Profile) -> bool:
+def have_common_origin(first: Profile, second: Profile) -> bool:
     """True if two processes have the same founders or, without `threefold serve`, one lists all nodes of the other."""
-    if one.founders and other.founders:
-        return {*one.founders} == {*other.founders}
-    return {*one.nodes} <= {*other.nodes} or {*other.nodes} <= {*one.nodes}
+    if first.founders and second.founders:
+        return {*first.founders} == {*second.founders}
+    return {*first.nodes} <= {*second.nodes} or {*second.nodes} <= {*first.nodes}
 
 
-def similarity(one: Profile, other: Profile) -> float:
+def similarity(own: Profile, other: Profile) -> float:
     """The share of all configured addresses that two processes have in common, from 0 to 1."""
-    first, second = ({*profile.nodes, *profile.registries} for profile in (one, other))
+    first, second = ({*profile.nodes, *profile.registries} for profile in (own, other))
     return len(first & second) / len(first | second)
 
 

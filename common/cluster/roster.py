@@ -83,7 +83,6 @@ class Roster:
 
     @property
     def is_removed(self) -> bool:
-        """True if this host was removed."""
         return any(entry.removed and entry.address == self.own for entry in self.entries)
 
     @property

@@ -74,7 +74,7 @@ def overrides(environ: Mapping[str, str]) -> tuple[Override, ...]:
         elif name.startswith(PREFIX) and variable not in (CONFIG_FILE, ADDRESS) and not _SERVICE_LINK.fullmatch(name):
             if "__" in name:
                 raise ConfigError(f"unknown environment variable {variable}; {suggestion(name, [*_VARIABLES])}")
-            near = (one for one in _VARIABLES if one.replace("__", "_") == name)
+            near = (known for known in _VARIABLES if known.replace("__", "_") == name)
             _warn_once(variable, next(near, f"{PREFIX}TABLE__KEY"))
     return tuple(found.values())
 

@@ -39,20 +39,20 @@ def load(path: Path = PACKAGED, environ: Mapping[str, str] = NO_ENVIRONMENT) -> 
     """
     found = overrides(environ)
     tables = tables_in(file := readable(path, environ))
-    for one in found:
-        table = tables.get(one.table, {})
+    for override in found:
+        table = tables.get(override.table, {})
         if isinstance(table, dict):  # else the check of the whole names it
-            tables[one.table] = {**table, one.key: one.value}
+            tables[override.table] = {**table, override.key: override.value}
     try:
         return check(tables)
     except ConfigError as error:
-        raise ConfigError(f"{', '.join([str(file), *(one.variable for one in found)])}: {error}") from error
+        raise ConfigError(f"{', '.join([str(file), *(override.variable for override in found)])}: {error}") from error
 
 
 def is_set(path: Path, environ: Mapping[str, str], table: str, key: str) -> bool:
     """True if the file or the environment sets a key, even to its default; raises ConfigError as `load` does."""
     in_file = tables_in(readable(path, environ)).get(table)
-    in_environ = any((one.table, one.key) == (table, key) for one in overrides(environ))
+    in_environ = any((override.table, override.key) == (table, key) for override in overrides(environ))
     return in_environ or (isinstance(in_file, dict) and key in in_file)
 
 

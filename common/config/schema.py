@@ -71,7 +71,6 @@ class Hazelcast(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def map_bytes(self) -> int:
-        """The memory budget of the map."""
         return int((self.map_mb or self.heap_mb * MAP_SHARE) * 1_048_576)
 
 

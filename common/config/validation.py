@@ -119,7 +119,7 @@ def checked_value(name: str, value: object, key: FieldInfo) -> object:
 
 
 def allowed(kind: inspect.Type) -> str:
-    """What a value of a type may be, in words and with an example."""
+    """Describe the valid values of a type in words, with an example."""
     schema: dict[str, Any] = {}
     while isinstance(kind, inspect.Metadata):
         schema, kind = schema | (kind.extra_json_schema or {}), kind.type
@@ -179,7 +179,7 @@ def _refuse_oversized_map(hazelcast: Hazelcast) -> None:
 
 
 def _secret_key(table: str, keys: Mapping[str, Any], secret: str) -> str:
-    """The one of SECRET, SECRET_file and SECRET_env that a table sets; "" if none."""
+    """Which of the keys SECRET, SECRET_file and SECRET_env a table sets; "" if none."""
     given = [key for key in (secret, f"{secret}_file", f"{secret}_env") if keys.get(key)]
     if len(given) > 1:
         raise ConfigError(f"[{table}] has both {given[0]} and {given[1]}: remove one of them")

@@ -135,4 +135,6 @@ def _is_key(text: str) -> bool:
     if len(text) != KEY_CHARACTERS or not set(text) <= set(_Z85):
         return False
     groups = (text[at : at + 5] for at in range(0, KEY_CHARACTERS, 5))
-    return all(functools.reduce(lambda value, digit: 85 * value + _Z85.index(digit), one, 0) < 2**32 for one in groups)
+    return all(
+        functools.reduce(lambda value, digit: 85 * value + _Z85.index(digit), group, 0) < 2**32 for group in groups
+    )

@@ -61,7 +61,6 @@ class Token(Struct, frozen=True, forbid_unknown_fields=True):
         return None if self.topics is None else tuple(dict.fromkeys(map(stored_name, self.topics)))
 
     def allows(self, scope: Scope) -> bool:
-        """True if the token has the scope."""
         return scope in self.scopes or Scope.ADMIN in self.scopes
 
 

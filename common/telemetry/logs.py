@@ -178,5 +178,4 @@ class _LibraryHandler(logging.Handler):
         self._writer = writer
 
     def emit(self, record: logging.LogRecord) -> None:
-        """See logging.Handler."""
         self._writer.msg(self.format(record))

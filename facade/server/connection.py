@@ -206,7 +206,6 @@ class Connection(asyncio.BufferedProtocol):
     # Receiving
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """See asyncio.BaseProtocol."""
         self._transport = cast(asyncio.Transport, transport)
         self._transport.set_write_buffer_limits(0)  # what the kernel does not take makes the writer wait
         self.client = (transport.get_extra_info("peername") or self.client)[:2]
@@ -217,7 +216,6 @@ class Connection(asyncio.BufferedProtocol):
         return self.server.received[: max(self._request.body_missing, READ_BYTES) if self._request else READ_BYTES]
 
     def buffer_updated(self, size: int) -> None:
-        """See asyncio.BufferedProtocol."""
         self._parse(bytes(self.server.received[:size]))
 
     def _parse(self, data: bytes) -> None:
@@ -266,7 +264,6 @@ class Connection(asyncio.BufferedProtocol):
         return bool(self.requests)
 
     def connection_lost(self, _error: Exception | None) -> None:
-        """See asyncio.BaseProtocol."""
         self.server.closed(self)
         self._drop_incomplete()
         self.closed.set()
@@ -275,11 +272,9 @@ class Connection(asyncio.BufferedProtocol):
     # Sending
 
     def pause_writing(self) -> None:
-        """See asyncio.BaseProtocol."""
         self._room.clear()
 
     def resume_writing(self) -> None:
-        """See asyncio.BaseProtocol."""
         self._room.set()
 
     def write_soon(self, data: bytes) -> None:

@@ -165,7 +165,6 @@ class Parser:
         return self._chunk_left if self._chunked else self._length - self._received
 
     def get_body_stream(self) -> Any:
-        """The body as a file."""
         return self._body.getfile() if self._body else BytesIO()
 
     def close(self) -> None:
@@ -286,7 +285,6 @@ class Parser:
     # Callbacks of llhttp
 
     def on_url(self, part: bytes) -> None:
-        """Collect a part of the URL."""
         self._url += part
 
     def on_header(self, name: bytes, value: bytes) -> None:
@@ -298,7 +296,6 @@ class Parser:
         self.headers[key] = f"{self.headers[key]}, {text}" if key in self.headers else text
 
     def on_headers_complete(self) -> None:
-        """Note the end of the head."""
         self.headers_finished = True
 
     def on_chunk_header(self) -> None:
@@ -306,7 +303,6 @@ class Parser:
         self._has_size = True
 
     def on_body(self, part: bytes) -> None:
-        """Store a part of the body."""
         self._received += len(part)
         self._body.append(part)
 

@@ -130,7 +130,6 @@ class HttpServer:
         return over_limit
 
     def closed(self, connection: Connection) -> None:
-        """Note that a connection is closed."""
         self.connections.discard(connection)
 
     def unread_is_large(self) -> bool:

@@ -30,7 +30,6 @@ class HttpsRequired(Rejection):
     """The rejection of a request that is not encrypted."""
 
     def message(self, _limits: Limits) -> str:
-        """See Rejection."""
         return "this port serves HTTPS, and the request was not encrypted: use a URL that begins with https://"
 
 

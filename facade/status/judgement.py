@@ -74,12 +74,12 @@ def _out_of_sync(nodes: Sequence[NodeStatus]) -> Iterator[str]:
     for node in nodes:
         if node.address not in node.in_sync:
             yield f"{node.address} is ready and in no in-sync set"
-    for one, other in combinations(nodes, 2):
-        if other.address not in one.in_sync or one.address not in other.in_sync:
-            yield f"{one.address} and {other.address} are not in sync with each other"
-        elif one.term != other.term:
-            terms = f"{one.term} and {other.term}"
-            yield f"{one.address} and {other.address} report in-sync sets of different terms, {terms}"
+    for first, other in combinations(nodes, 2):
+        if other.address not in first.in_sync or first.address not in other.in_sync:
+            yield f"{first.address} and {other.address} are not in sync with each other"
+        elif first.term != other.term:
+            terms = f"{first.term} and {other.term}"
+            yield f"{first.address} and {other.address} report in-sync sets of different terms, {terms}"
 
 
 def _too_few(count: int) -> Iterator[str]:

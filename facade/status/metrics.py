@@ -85,7 +85,6 @@ class _Scraped(Collector):
         self._metrics = metrics
 
     def collect(self) -> Iterable[Metric]:
-        """Make them."""
         return self._metrics()
 
 

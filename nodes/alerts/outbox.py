@@ -294,7 +294,9 @@ def history(parcels: Sequence[Parcel]) -> tuple[Notified, ...]:
                 )
             )
     newest = [*deliveries][-HISTORY:][::-1]
-    return tuple(Notified(notification=one, deliveries=tuple(deliveries[one])) for one in newest)
+    return tuple(
+        Notified(notification=notification, deliveries=tuple(deliveries[notification])) for notification in newest
+    )
 
 
 def latest(parcels: Iterable[Parcel]) -> list[Notification]:

@@ -58,7 +58,6 @@ class JavaRuntime:
 
     @property
     def java(self) -> Path:
-        """The java executable."""
         return self.home / "bin" / "java"
 
     def command(self, *options: str, heap_mb: int) -> list[str]:

@@ -99,9 +99,9 @@ class MessageMap:
 
     async def _put(self, messages: Sequence[Message]) -> None:
         try:
-            await self._client.put(one for one in messages if one.id not in self._journal.erased)
+            await self._client.put(message for message in messages if message.id not in self._journal.erased)
         finally:  # a slow put may have landed after the feeder removed an erased message
-            await self._client.remove([one.id for one in messages if one.id in self._journal.erased])
+            await self._client.remove([message.id for message in messages if message.id in self._journal.erased])
 
     async def read(self, page: Sequence[Message]) -> tuple[Sequence[Message], int]:
         """Take the texts of the newest READ_MESSAGES of `default` from the map, as far as they are in this page.
@@ -117,8 +117,12 @@ class MessageMap:
             return page, 0
         texts: dict[str | None, str | None] = {}
         await asyncio.wait([self._start(self._client.get(keys, into=texts))], timeout=READ_S)
-        valid = {one.id: text for one in page if (text := texts.get(one.id)) is not None and text == one.msg}
-        return [one._replace(msg=valid[one.id]) if one.id in valid else one for one in page], len(valid)
+        valid = {
+            message.id: text for message in page if (text := texts.get(message.id)) is not None and text == message.msg
+        }
+        return [message._replace(msg=valid[message.id]) if message.id in valid else message for message in page], len(
+            valid
+        )
 
     def _is_responsive(self) -> bool:
         now_s = self._loop.time()

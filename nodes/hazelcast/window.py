@@ -46,7 +46,6 @@ class Window:
         return [message_id for message_id in self._oldest if message_id <= until] if until > self.floor else []
 
     def partition(self, message_id: str) -> int:
-        """The partition in which an id belongs."""
         return Text(message_id).partition(len(self._fingerprints))
 
     def size(self, message_id: str) -> int:

@@ -181,7 +181,7 @@ class SqliteJournal(StorageEngine):
         return await self.short_read(read)
 
     async def known_ids(self, message_ids: Collection[str]) -> set[str]:
-        """Those of some ids whose messages are stored, merged into others, or erased."""
+        """The subset of the ids whose messages are stored, merged into others, or erased."""
         wanted = [message_id for message_id in message_ids if message_id not in self.erased]
         return set(message_ids) - await self.short_read(lambda log: log.unknown(wanted))
 
@@ -207,7 +207,6 @@ class SqliteJournal(StorageEngine):
         await self.measure_keys()
 
     async def measure_keys(self) -> None:
-        """Update `key_bytes`."""
         self.key_bytes = await self._run(self._scanners, keys.size_bytes)
 
     async def forget_removed_keys(self, topic: str, above_bytes: float) -> None:
@@ -267,7 +266,7 @@ class SqliteJournal(StorageEngine):
         return await self.short_read(plan)
 
     async def plan_erasure(self, *message_ids: str, topics: Collection[str] | None = None) -> list[Record]:
-        """Erasures for all ids of some stored or erased messages; none for an id that is unknown in these Topics."""
+        """Erasure records for these messages and their aliases. Ids that are unknown in `topics` are skipped."""
         pool = self._scanners if len(message_ids) > 1 else self._readers
         return await self._read(pool, lambda log: erasures.plan(log, message_ids, topics))
 
@@ -293,7 +292,7 @@ class SqliteJournal(StorageEngine):
         return await self.in_background(lambda log: totals.hour_after(log, from_hour, count))
 
     async def lacking(self, entries: Sequence[Message]) -> list[Message]:
-        """Those of some messages that are neither stored, merged nor erased here."""
+        """The entries that are neither stored, merged nor erased here."""
         # What an earlier version expired only here will soon expire everywhere, unless retention was switched off.
         floor = self.cache.old_floor if any(self.retention) else ""
         kept = [entry for entry in entries if entry.topic or entry.id > floor]
@@ -349,7 +348,6 @@ class SqliteJournal(StorageEngine):
     # What the node remembers about its cluster
 
     async def store_cluster_id(self, held: ClusterId) -> None:
-        """Store the id of the cluster, as held by this node."""
         store = partial(tables.set_cluster_id, held=held, holder=self._address)
         await self._write(partial(self._transact, work=store))
         self.cluster_id, self.holder = held, self._address
@@ -360,7 +358,6 @@ class SqliteJournal(StorageEngine):
         self.peer_topics = text
 
     async def store_sealing_peers(self, peers: frozenset[str]) -> None:
-        """Store which other nodes seal."""
         values = {tables.SEALING_PEERS: " ".join(sorted(peers))}
         await self._write(partial(self._transact, work=partial(tables.set_meta, values=values)))
         self.sealing_peers = peers
@@ -380,7 +377,7 @@ class SqliteJournal(StorageEngine):
 def _only_removals(new: Sequence[Range]) -> bool:
     """True if all records are erasures, the messages that record them, or cut-offs."""
     return all(
-        type(part.records) is not PackedRecords
-        and all(record.term < 0 or record.topic == ERASURES_TOPIC for record in part.records)
-        for part in new
+        type(received.records) is not PackedRecords
+        and all(record.term < 0 or record.topic == ERASURES_TOPIC for record in received.records)
+        for received in new
     )

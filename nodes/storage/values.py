@@ -232,7 +232,7 @@ def key_time_ms(record: Record) -> int:
 
 
 def with_keys(records: Sequence[Record]) -> Sequence[Record]:
-    """Those records that have an idempotency key. A packed batch stays packed."""
+    """The records that have an idempotency key. A packed batch stays packed."""
     if type(records) is PackedRecords:
         return records if records.packed.keys else ()
     return [record for record in records if record.key]
@@ -254,7 +254,7 @@ def is_same_use(first_ms: int, second_ms: int) -> bool:
 
 
 def decide(known: Claim | None, claim: Claim) -> Claim:
-    """The one of two claims that owns a key. Their order matters only if their contents differ."""
+    """Choose which of two claims owns a key. Their order matters only if their contents differ."""
     if known is None:
         return claim
     if not is_same_use(known.made_ms, claim.made_ms):

@@ -28,7 +28,12 @@ class QueryCommand(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the command line, in which a word such as `-cron` belongs to the query."""
-        valued = {name for one in self.params if isinstance(one, click.Option) and not one.is_flag for name in one.opts}
+        valued = {
+            name
+            for option in self.params
+            if isinstance(option, click.Option) and not option.is_flag
+            for name in option.opts
+        }
         options, words, rest = list[str](), list[str](), iter(args)
         for argument in rest:
             if argument == "--":

@@ -28,7 +28,6 @@ class RunningPeer(NamedTuple):
 
     @property
     def roster(self) -> Roster:
-        """Its roster."""
         return Roster(self.address, self.shared.hosts)
 
     def shares_family_with(self, journal_id: ClusterId) -> bool:
@@ -112,10 +111,10 @@ def check_own_archive(cluster_id: str, settings: Mapping[str, str], originals: M
             )
 
 
-def _are_apart(one: Profile | None, other: Profile | None) -> bool:
+def _are_apart(first: Profile | None, other: Profile | None) -> bool:
     """True if two hosts have different ids, and neither would adopt the other's."""
-    if not (one and other and one.cluster_id and other.cluster_id) or one.cluster_id == other.cluster_id:
+    if not (first and other and first.cluster_id and other.cluster_id) or first.cluster_id == other.cluster_id:
         return False
-    weaker = min(one.certainty, other.certainty)
-    is_foreign = weaker is Certainty.COPIED and ids.are_of_different_families(one.cluster_id, other.cluster_id)
-    return weaker is Certainty.FINAL or is_foreign or not ids.are_related(one, other)
+    weaker = min(first.certainty, other.certainty)
+    is_foreign = weaker is Certainty.COPIED and ids.are_of_different_families(first.cluster_id, other.cluster_id)
+    return weaker is Certainty.FINAL or is_foreign or not ids.are_related(first, other)

@@ -65,7 +65,9 @@ def running() -> Iterator[tuple[tuple[str, ...], psutil.Process]]:
             if arguments[:1] and arguments[0] in PROGRAMS and not gone(process):
                 parent = process.parent()
                 if parent is None or parent.cmdline() != command:  # else it is a worker of a facade
-                    parts = (one.split("=", 1) if one.startswith("--") else [one] for one in arguments)
+                    parts = (
+                        argument.split("=", 1) if argument.startswith("--") else [argument] for argument in arguments
+                    )
                     yield tuple(itertools.chain.from_iterable(parts)), process
 
 
@@ -77,7 +79,7 @@ def owner(address: str) -> str:
             if connection.pid and connection.status == psutil.CONN_LISTEN and connection.laddr[1:2] == (port,):
                 process = psutil.Process(connection.pid)
                 lineage = [process, *process.parents()]  # a member of Hazelcast belongs to its node
-                for arguments in (one.cmdline() for one in lineage):
+                for arguments in (ancestor.cmdline() for ancestor in lineage):
                     if "--config" in arguments and "-m" in arguments:
                         folder = Path(arguments[arguments.index("--config") + 1]).parent
                         return f"belongs to the cluster in {folder}, process {process.pid}"

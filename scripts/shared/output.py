@@ -106,15 +106,15 @@ def results(found: Iterable[dict[str, Any]], form: Format) -> None:
     if form == "json":
         _document(list(found))
         return
-    for one in found:
+    for result in found:
         with while_read():
             if form == "ndjson":
-                _document(one)
-            elif "message" in one:
-                reason = printable(one["message"], sys.stderr)
-                click.echo(f"message {one['index'] + 1} is not stored: {reason}", err=True)
+                _document(result)
+            elif "message" in result:
+                reason = printable(result["message"], sys.stderr)
+                click.echo(f"message {result['index'] + 1} is not stored: {reason}", err=True)
             else:
-                click.echo(one["id"])
+                click.echo(result["id"])
 
 
 @contextmanager
@@ -126,17 +126,17 @@ def while_read() -> Iterator[None]:
         discard_output()
 
 
-def cluster(found: dict[str, Any], form: Format) -> None:
+def cluster(status: dict[str, Any], form: Format) -> None:
     """Print whether the cluster is safe, a row for each node, and one for each topic if there are any."""
     if form != "table":
-        _document(found)
+        _document(status)
         return
-    click.secho(_safety(found), fg="green" if is_healthy(found) else "red")
-    warnings(found["warnings"])
-    rows(_NODE_COLUMNS, [_cells(node, _NODE_COLUMNS) for node in found["logging_nodes"]])
-    for summary in filter(None, (map_summary(found), _overhead(found["logging_nodes"]))):
+    click.secho(_safety(status), fg="green" if is_healthy(status) else "red")
+    warnings(status["warnings"])
+    rows(_NODE_COLUMNS, [_cells(node, _NODE_COLUMNS) for node in status["logging_nodes"]])
+    for summary in filter(None, (map_summary(status), _overhead(status["logging_nodes"]))):
         click.echo(summary, err=not sys.stdout.isatty())  # in a pipe, programs take each further line for a node
-    if topics := found.get("topics"):
+    if topics := status.get("topics"):
         click.echo()
         rows(_TOPIC_COLUMNS, list(map(_topic_cells, topics)))
 
@@ -201,9 +201,9 @@ def is_healthy(status: dict[str, Any]) -> bool:
     return bool(status["safe"] or status.get("one_copy"))
 
 
-def _safety(found: dict[str, Any]) -> str:
-    word = "safe" if found["safe"] else "one copy" if found.get("one_copy") else "NOT SAFE"
-    return f"{word}: {found['reason']}"
+def _safety(status: dict[str, Any]) -> str:
+    word = "safe" if status["safe"] else "one copy" if status.get("one_copy") else "NOT SAFE"
+    return f"{word}: {status['reason']}"
 
 
 def _cells(node: dict[str, Any], columns: Iterable[str]) -> list[str]:
@@ -323,7 +323,6 @@ class _ElapsedColumn(ProgressColumn):
     """A bar whose total is a number of seconds."""
 
     def render(self, task: Task) -> ProgressBar:
-        """Draw it at this moment."""
         total_s = task.total or 1.0
         return ProgressBar(total=total_s, completed=min(task.elapsed or 0.0, total_s), width=BAR_COLUMNS)
 

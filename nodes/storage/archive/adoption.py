@@ -78,9 +78,13 @@ class Adoption:
         reader = log.file_reader(segment)
         near = list(catalog.overlapping(log.sql, segment.first_id[:-1], f"{segment.last_id}~"))
         # Another topic has one of the ids only if two nodes imported it at once. Only an upload looks for that.
-        foreign = [one for one in near if one.topic != segment.topic and not one.is_block and not self._dropped]
-        near = [one for one in near if one.topic == segment.topic]
-        files = {one.name: self._files.get(one.name, one) for one in near if not (one.is_block or one.is_archived)}
+        foreign = [other for other in near if other.topic != segment.topic and not other.is_block and not self._dropped]
+        near = [other for other in near if other.topic == segment.topic]
+        files = {
+            other.name: self._files.get(other.name, other)
+            for other in near
+            if not (other.is_block or other.is_archived)
+        }
         others = [other for other in near if other.is_archived and other.name not in self._dropped]
         others += [*foreign, *(other for _, other, _ in self._added)]
         matches, hidden, has_erased, has_unmatched = list[_Match](), set[int](), False, False

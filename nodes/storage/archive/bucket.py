@@ -131,7 +131,7 @@ class Bucket:
         return [name for page in self.pages(folder) for name in page]
 
     def pages(self, folder: str) -> Iterator[list[str]]:
-        """The same, lazily, PAGE_NAMES at a time. The iterator ends with its first error."""
+        """List a folder lazily, PAGE_NAMES names at a time. The iterator ends with its first error."""
         with self._translating_errors():
             for page in self._store(_ClientOptions(LONG_S / ATTEMPTS)).list(folder, chunk_size=PAGE_NAMES):
                 yield [entry["path"] for entry in page]
@@ -338,7 +338,7 @@ def _flaw(value: str) -> str:
 
 
 def _cause(error: BaseException) -> str:
-    """What went wrong, in one line and without secrets, as the rest of a sentence about the URL."""
+    """Describe an error in one line and without secrets, to continue a sentence that begins with the URL."""
     text, code, status = _text(error), _code(error), _status(error)
     if code in _CAUSES:
         cause = _CAUSES[code]

@@ -50,7 +50,7 @@ def store(bucket: Bucket, checkpoint: ArchiveManifest) -> None:
 
 
 def combined(manifests: Iterable[ArchiveManifest]) -> ArchiveManifest:
-    """One manifest with the effect of some consecutive ones, of which the first is number 1 or a checkpoint."""
+    """Merge consecutive manifests into one. The first must be number 1 or a checkpoint."""
     slots, removals, twins, family, format_ = dict[int, Slot](), list[Record](), dict[str, str](), "", 0
     for last in manifests:
         slots.update((slot.number, slot) for slot in last.slots)

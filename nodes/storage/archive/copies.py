@@ -68,7 +68,7 @@ async def read(journal: SqliteJournal, bucket: Bucket, objects: Sequence[Segment
     for start in range(0, len(objects), AT_ONCE):
         some = objects[start : start + AT_ONCE]
         for segment, data in zip(
-            some, await all_of(journal, (partial(content, one.name) for one in some)), strict=True
+            some, await all_of(journal, (partial(content, segment.name) for segment in some)), strict=True
         ):
             fetched[segment.name, (0, segment.size_bytes)] = data
     return fetched
@@ -147,7 +147,7 @@ async def _delete(
 
     for some in batched(surplus, lambda segment: segment.size_bytes, max_bytes=VERIFIED_BYTES, max_items=AT_ONCE):
         for segment, is_safe in zip(
-            some, await all_of(journal, (partial(is_stored, one) for one in some)), strict=True
+            some, await all_of(journal, (partial(is_stored, segment) for segment in some)), strict=True
         ):
             try:
                 if is_safe or await _put_back(journal, bucket, segment):
@@ -160,7 +160,7 @@ async def _delete(
 
 
 def _fair_share(sizes: Collection[int], limit_bytes: int) -> float:
-    """What each topic may take of a limit, if the larger ones share equally what the smaller ones leave."""
+    """The max-min fair share of a limit: large topics share equally what the small ones leave."""
     for count, size in enumerate(sorted(sizes)):
         if size > (share := limit_bytes / (len(sizes) - count)):
             return share

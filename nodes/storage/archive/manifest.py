@@ -109,7 +109,7 @@ def object_name(manifest: int, index: int, data: bytes, topic: str = "") -> str:
 
 
 def is_object_name(name: str) -> bool:
-    """False for a foreign object."""
+    """False for a name in the bucket that Threefold did not generate."""
     return bool(re.match(rf"({HISTORY}|{SPOOL})/\d{{12}}_", name))
 
 
@@ -182,7 +182,6 @@ def numbers(bucket: Bucket, folder: str = MANIFESTS) -> list[int]:
 
 
 def name_of(number: int, folder: str = MANIFESTS) -> str:
-    """The name of a manifest in the bucket."""
     return f"{folder}/{number:012}.json.gz"
 
 

@@ -90,7 +90,9 @@ async def _hide_repeated(journal: SqliteJournal, spooled: Sequence[Record]) -> N
 
     objects = await journal.in_background(lambda log: list(catalog.in_tier(log.sql, Tier.OBJECT)))
     for start in range(0, len(objects), AT_ONCE):
-        checks = (journal.in_background(partial(_repeated, segment=one)) for one in objects[start : start + AT_ONCE])
+        checks = (
+            journal.in_background(partial(_repeated, segment=segment)) for segment in objects[start : start + AT_ONCE]
+        )
         if repeated := [entry for entry in await asyncio.gather(*checks) if entry[1]]:
             await journal.in_transaction(partial(hide, repeated=repeated))
     for topic in sorted({record.topic for record in spooled}):
@@ -114,16 +116,18 @@ def _with_ids(log: Log, topic: str, message_ids: Sequence[str]) -> list[tuple[st
 def _repeated(log: Log, segment: Segment) -> tuple[str, list[int], list[Sums]]:
     """The name of an object, its rows whose messages a later object has too, and their sums."""
     near = log.within([segment.topic]).overlapping(segment.first_id[:-1], f"{segment.last_id}~")
-    near = (one for one in near if one.is_archived)
-    if not (later := [one for one in near if (one.last_arrival, one.name) > (segment.last_arrival, segment.name)]):
+    near = (other for other in near if other.is_archived)
+    if not (
+        later := [other for other in near if (other.last_arrival, other.name) > (segment.last_arrival, segment.name)]
+    ):
         return segment.name, [], []
     reader = log.file_reader(segment)
-    after, before = min(one.first_id for one in later)[:-1], f"{max(one.last_id for one in later)}~"
+    after, before = min(other.first_id for other in later)[:-1], f"{max(other.last_id for other in later)}~"
     reader.require(["id"], reader.groups_of(reader.rows_between(after, before)))
     rows = list[int]()
     for groups in reader.parts:  # one at a time, which bounds the memory
         first, last = reader.footer.first_ids[groups[0]], reader.footer.last_ids[groups[-1]]
-        if others := [one for one in later if one.first_id <= last and first <= one.last_id]:
+        if others := [other for other in later if other.first_id <= last and first <= other.last_id]:
             row_of = dict(reader.by_id(max(after, previous(first)), min(before, f"{last}~"), newest_first=False))
             rows += sorted({row_of[message_id] for message_id, _ in log.find(others, "id", row_of, log.stored_reader)})
     return segment.name, rows, reader.sums(rows)

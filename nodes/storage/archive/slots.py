@@ -89,7 +89,7 @@ def in_groups(changes: Iterable[PendingSlot]) -> list[list[PendingSlot]]:
 
 
 def unlisted(connection: sqlite3.Connection, names: Iterable[str]) -> set[str]:
-    """Those of some objects that the manifests do not list."""
+    """The object names that no manifest lists."""
     spool = head(connection).spool
     query = "SELECT value FROM json_each(?) WHERE NOT EXISTS (SELECT 1 FROM slots WHERE name = value)"
     return {name for (name,) in connection.execute(query, (as_list(names),)) if name != spool}

@@ -101,7 +101,9 @@ def collect(
             reader = log.reader(segment, with_duplicates=True)
             if reader.segment.messages and (rows := reader.covered(Cutoff(origin, vector[origin], ABOVE_ALL))):
                 messages += reader.stored(rows)
-    records = {(one.origin, one.record.sequence): one.record for one in messages} | _held_later(log, vector, present)
+    records = {(stored.origin, stored.record.sequence): stored.record for stored in messages} | _held_later(
+        log, vector, present
+    )
     for file in catalog.find_all(log.sql, damaged):
         records = _within(log, file, present) | records
     spooled = Spooled()
@@ -159,7 +161,7 @@ def _held_later(log: Log, vector: Mapping[int, int], spooled: Spooled) -> dict[t
     local = copy.copy(log)
     local.tiers = (Tier.BLOCK, Tier.FILE)  # the vector covers all objects
     holders = local.get(set(shown_as.values())).values()
-    later = {one.record.id for one in holders if one.record.sequence > vector.get(one.origin, 0)}
+    later = {holder.record.id for holder in holders if holder.record.sequence > vector.get(holder.origin, 0)}
     return {place: places[place] for place, message_id in shown_as.items() if message_id in later}
 
 

@@ -346,7 +346,9 @@ class Uploader:
             fetched = await copies.read(journal, self._bucket, old)
         except DamagedError:
             return True  # the damage is noted, so the next round takes other objects
-        readers = await journal.in_background(lambda log: [uploads.without_removed(log, one) for one in old], fetched)
+        readers = await journal.in_background(
+            lambda log: [uploads.without_removed(log, segment) for segment in old], fetched
+        )
         if only_wasteful and len(old) == 1 and not readers[0].segment.mask:
             return False
         readers = [reader for reader in readers if reader.segment.messages]

@@ -97,7 +97,10 @@ def oldest(
         if vector == end:  # before that, the records were removed
             return None
     sources = [reader.segment for reader in readers]
-    rows, size = sum(one.messages for one in sources), sum(one.share(one.content_bytes) for one in sources)
+    rows, size = (
+        sum(source.messages for source in sources),
+        sum(source.share(source.content_bytes) for source in sources),
+    )
     if only_full and vector == end and 2 * rows < limits.segment_rows and 2 * size < limits.segment_bytes:
         return None
     has_spool = quiet or head.spool or spools_unresolved
@@ -108,7 +111,7 @@ def oldest(
 def _up_to(
     log: Log, files: Iterable[tuple[Segment, list[Span]]], archived: Sequence[Cutoff], vector: Mapping[int, int]
 ) -> list[Reader]:
-    """Readers that show the messages of some files up to a vector, except those that `archived` covers."""
+    """Readers for the messages of `files` that `vector` covers and `archived` does not."""
     readers = []
     for file, spans in files:
         if any(span.after < vector.get(span.origin, 0) for span in spans) and not log.pending.has_expired(file):
@@ -167,7 +170,7 @@ def encode_upload(
 def encode_merge(
     readers: Sequence[FileReader], number: int, limits: SegmentLimits, rest: Callable[[], None], *, is_large: bool
 ) -> Iterator[NewObject | None]:
-    """The objects that replace some others in the manifest with this number, and None for each part of a large one."""
+    """Encode the merged objects for manifest `number`. Yields None after each part of a large object."""
     if readers and is_large:
         for new in rewriting.encode_large(readers, limits, rest):
             yield from _objects([new], number) if new else [None]

@@ -27,7 +27,7 @@ class ErasedIds(Set[str]):
         return self._count
 
     def has_any(self, message_ids: Collection[str]) -> bool:
-        """True if one of some ids is erased; quick for a batch of new ones."""
+        """True if any of the ids is erased; fast for a batch of new ids."""
         if self._unpacked and not self._unpacked.isdisjoint(message_ids):
             return True
         is_near = self._packed.pages and min(message_ids, default="") <= self._packed.last_id

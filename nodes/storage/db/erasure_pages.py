@@ -135,7 +135,7 @@ class ErasureIndex:
             yield from (details.tombstone(_place(raw_ids, wanted), wanted) for wanted in by_page[number])
 
     def with_keys(self, connection: sqlite3.Connection, keys: Collection[str]) -> Iterator[Tombstone]:
-        """The tombstones that have one of some keys."""
+        """The tombstones with any of these idempotency keys."""
         count = self.load(connection)
         wanted = set(filter(self._last_key.__ge__, keys)) if self._last_key else set()
         numbers = {int.from_bytes(suffix) for key in wanted for suffix in self._keys.suffixes(_hash(key))}

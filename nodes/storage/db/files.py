@@ -89,7 +89,6 @@ class Files:
         return sum(file.stat().st_size for file in (self.path, Path(f"{self.path}-wal")) if file.exists())
 
     def free_bytes(self) -> int:
-        """The free space of the disk."""
         return shutil.disk_usage(self.path.parent).free
 
     def is_outdated(self) -> bool:

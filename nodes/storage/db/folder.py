@@ -35,11 +35,9 @@ class Folder:
         return {name: size for name in self.names(prefix) if (size := self.size(name)) is not None}
 
     def has(self, name: str) -> bool:
-        """True if a file exists."""
         return (self.path / name).exists()
 
     def read(self, name: str) -> bytes:
-        """The content of a file."""
         return (self.path / name).read_bytes()
 
     def read_at(self, name: str, start: int, end: int) -> bytes:

@@ -15,7 +15,6 @@ class SortedBytes:
         self._state: tuple[list[bytes], list[bytes]] = [], []  # the last entry of each chunk, and the chunks
 
     def add(self, entries: Iterable[bytes]) -> None:
-        """Insert entries."""
         (lasts, chunks), new = map(list, self._state), sorted(entries)
         while new:
             place = min(bisect.bisect_left(lasts, new[-1]), max(len(lasts) - 1, 0))

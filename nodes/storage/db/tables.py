@@ -43,7 +43,6 @@ class Version(NamedTuple):
 
 
 def meta(connection: sqlite3.Connection) -> dict[str, str]:
-    """Read the table meta."""
     return dict(connection.execute("SELECT name, value FROM meta").fetchall())
 
 
@@ -60,7 +59,6 @@ def raise_meta_number(connection: sqlite3.Connection, name: str, number: int) ->
 
 
 def set_meta(connection: sqlite3.Connection, values: Mapping[str, str]) -> None:
-    """Write into the table meta."""
     connection.executemany(_SET_META, values.items())
 
 
@@ -86,7 +84,6 @@ def set_cluster_id(connection: sqlite3.Connection, held: ClusterId, holder: str)
 
 
 def vector(connection: sqlite3.Connection) -> dict[int, int]:
-    """Read the version vector."""
     return dict(connection.execute("SELECT incarnation, upto FROM incarnations WHERE upto"))
 
 

@@ -46,7 +46,6 @@ class PendingRemovals:
 
     @cached_property
     def has_unresolved(self) -> bool:
-        """True if any id is unresolved."""
         return bool(self._sql.execute("SELECT 1 FROM unresolved").fetchone())
 
     def unresolved_between(self, first: str, last: str, *, only_erased: bool = False) -> list[str]:
@@ -116,7 +115,7 @@ def unresolved_page(connection: sqlite3.Connection, after: str, limit: int) -> l
 
 
 def unresolved_among(connection: sqlite3.Connection, message_ids: Iterable[str]) -> set[str]:
-    """Those of some ids that are unresolved."""
+    """The subset of the ids that is unresolved."""
     query = f"SELECT id FROM unresolved WHERE id {IN_LIST}"  # noqa: S608 (a constant)
     return {row[0] for row in connection.execute(query, (as_list(message_ids),))}
 

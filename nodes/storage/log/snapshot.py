@@ -92,11 +92,11 @@ class Log:
         self._unexpired_readers: dict[str, Reader] = {}
 
     def within(self, topics: Collection[str] | None) -> Self:
-        """The same snapshot with only the messages of some `common.topics.Topics`."""
+        """A view of this snapshot that is limited to `topics`; see `common.topics.Topics`."""
         return self.narrowed(lambda topic: includes(topics, topic))
 
     def narrowed(self, keeps: Callable[[str], bool]) -> Self:
-        """The same snapshot without the topics for which `keeps` is false. If none of them is stored, it is as fast."""
+        """A view without the topics that `keeps` rejects. It adds no cost if none of those is stored."""
         view = copy.copy(self)
         view.shows = lambda topic: self.shows(topic) and keeps(topic)
         shown = tuple(filter(view.shows, view.stored_topics))
@@ -110,7 +110,6 @@ class Log:
 
     @cached_property
     def vector(self) -> dict[int, int]:
-        """The version vector."""
         return tables.vector(self.sql)
 
     @cached_property
@@ -157,7 +156,7 @@ class Log:
         return places
 
     def unknown(self, message_ids: Collection[str]) -> set[str]:
-        """Those ids whose messages are neither stored nor merged into others."""
+        """The subset of the ids whose messages are neither stored nor merged into others."""
         query = f"SELECT id FROM (SELECT id FROM messages WHERE {self.row_condition} UNION ALL {_MERGED}) WHERE id"  # noqa: S608
         missing, known = set(message_ids), select_among(self.sql, query, message_ids)
         missing.difference_update(message_id for (message_id,) in known)
@@ -174,7 +173,7 @@ class Log:
         return sorted(messages, key=lambda stored: stored.arrival)
 
     def containing(self, message_ids: Collection[str], tiers: Collection[Tier]) -> list[Segment]:
-        """The segments of some tiers within whose bounds one of the ids lies."""
+        """The segments of `tiers` whose bounds contain any of the ids."""
         if not message_ids or min(message_ids) > self.last_id:
             return []
         ordered = sorted(message_ids)
@@ -388,18 +387,18 @@ class Log:
 
 
 def within(segment: Segment, ordered_ids: Sequence[str]) -> Sequence[str]:
-    """Those of some ascending ids that lie within the bounds of a segment."""
+    """The slice of ascending ids that lies within the bounds of a segment."""
     return ordered_ids[bisect.bisect_left(ordered_ids, segment.first_id) : bisect.bisect(ordered_ids, segment.last_id)]
 
 
 def with_keys_between(segments: Iterable[Segment], keys: Collection[str]) -> list[Segment]:
-    """The segments whose range of keys overlaps that of some keys, at least one."""
+    """The segments whose key range overlaps the range of `keys`, which must not be empty."""
     lowest, highest = min(keys), max(keys)
     return [segment for segment in segments if segment.last_key >= lowest and segment.first_key <= highest]
 
 
 def together(work: Callable[[Segment], T], segments: Iterable[Segment]) -> list[T]:
-    """Do some work for each segment. If several need the bucket, one NotFetchedError fetches for all in parallel."""
+    """Call `work` for each segment. If several need the bucket, one NotFetchedError fetches for all in parallel."""
     results, first = [], None
     for segment in segments:
         try:

@@ -34,7 +34,7 @@ def find(log: Log, message_ids: Collection[str]) -> dict[str, Tombstone]:
 
 
 def traces(log: Log, keys: Collection[str]) -> list[tuple[str, int, str]]:
-    """The key, the time of its arrival and the fingerprint of each erased message that had one of some keys."""
+    """(key, arrival time, fingerprint) of each erased message that had any of the keys."""
     if not keys:
         return []
     rows = select_among(log.sql, "SELECT key, made_ms, fingerprint FROM erased_keys WHERE key", keys)

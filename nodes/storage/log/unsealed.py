@@ -117,7 +117,7 @@ def extent(log: Log, topic: str, after: int, upto: int, limit: int) -> tuple[int
 
 
 def read(log: Log, topic: str, after: int, upto: int) -> tuple[dict[str, list[Any]], RowStep]:
-    """Those rows as one list for each column of `columns.RECORDS`; raises UnusableError if one is damaged."""
+    """Read rows as one list for each column of `columns.RECORDS`; raises UnusableError if a row is damaged."""
     selection = (topic, after, upto)
     with suspecting_damage():
         query = f"SELECT {_COLUMNS} FROM messages WHERE {step_condition(log)}"  # noqa: S608

@@ -147,13 +147,13 @@ class LogWriter(Log):
         return taken
 
     def set_holder(self, number: int, record: Record) -> None:
-        """Let another of its records hold a message. It keeps its arrival number, so followers do not get it again."""
+        """Make `record` the holder of its message. The arrival number stays, so followers do not get it again."""
         self.unpack([record.id])
         values = (number, record.sequence, record.term, record.id)
         self.sql.execute("UPDATE messages SET origin = ?, sequence = ?, term = ? WHERE id = ?", values)
 
     def complete_keys(self, records: Sequence[Record]) -> None:
-        """Give the keys of some records to the messages with their ids that have none."""
+        """Copy each record's idempotency key to the stored message with its id, if that has no key."""
         holders = self.get([record.id for record in records])
         self.unpack([message_id for message_id, stored in holders.items() if not stored.record.key])
         update = "UPDATE messages SET key = ?, arrived_ms = ? WHERE id = ? AND key IS NULL"

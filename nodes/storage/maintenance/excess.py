@@ -196,7 +196,7 @@ def _tiny_files(log: Log, topic: str, limits: SegmentLimits) -> list[Segment]:
 
 
 def _as_segment(log: Log, topic: str, tiny: list[Segment], limits: SegmentLimits) -> _UnsealedSizes:
-    """The messages that the sealer would take next, and those of some files. This needs no room on the disk."""
+    """Measure the messages that would be sealed next, together with the `tiny` files. Needs no disk space."""
     import pyarrow as pa  # noqa: PLC0415
 
     from nodes.storage.maintenance.seal import sealing  # noqa: PLC0415

@@ -139,7 +139,7 @@ def uncache(segments: Segments, name: str) -> None:
 
 
 def _cached(numbers: Iterable[int]) -> tuple[Sequence[int], int]:
-    """Some hashes in a compact form, and its size."""
+    """The hashes in a compact form for the cache, and its size."""
     hashes = array("q", list(numbers))
     return hashes, hashes.itemsize * len(hashes)
 
@@ -263,7 +263,7 @@ class BlockReader(Reader):
         return map(columns[name].__getitem__, map(order.__getitem__, rows))
 
     def columns_within(self, spans: Iterable[Span], names: Sequence[str]) -> list[Sequence[Any]]:
-        """Some columns of the visible records within some spans, in the order of arrival. Does not cache the block."""
+        """The named columns of the visible records in `spans`, in the order of arrival. Does not cache the block."""
         origin, columns = _columns(self._connection, self.segment)
         _, after, upto = next((span for span in spans if span.origin == origin), Span(origin, 0, 0))
         sequences = columns["sequence"]

@@ -100,12 +100,12 @@ class Segment(NamedTuple):
         return zlib.decompress(self.mask) if self.mask else b"\1" * self.length
 
     def showing(self, visible: bytes | bytearray) -> "Segment":
-        """The same segment with other visible rows."""
+        """A copy of this entry with another mask of visible rows."""
         messages = visible.count(1)
         return self._replace(messages=messages, mask=zlib.compress(visible, 1) if messages < self.length else b"")
 
     def hiding(self, rows: Iterable[int]) -> "Segment":
-        """The same segment with some more hidden rows."""
+        """A copy of this entry in which `rows` are hidden, too."""
         visible = bytearray(self.visible())
         for row in rows:
             visible[row] = 0
@@ -211,7 +211,7 @@ def find(connection: sqlite3.Connection, name: str) -> Segment | None:
 
 
 def find_all(connection: sqlite3.Connection, names: Iterable[str]) -> list[Segment]:
-    """Those segments with these names that are listed, by name."""
+    """The listed segments with these names, sorted by name."""
     return list(_select(connection, f"{_BY_ENTRY} name {IN_LIST} ORDER BY name", as_list(names)))
 
 
@@ -291,7 +291,7 @@ def containing(
     tiers: Collection[Tier],
     within: TopicFilter = UNFILTERED,
 ) -> list[Segment]:
-    """The segments of some tiers within whose bounds one of some ascending ids lies; it skips those in between."""
+    """The segments of `tiers` whose bounds contain any of the ascending ids. Segments in between are skipped."""
     segments, start = dict[str, Segment](), 0
     while start < len(ordered_ids):
         for segment in overlapping_within(
@@ -372,7 +372,6 @@ def place_at(connection: sqlite3.Connection, share: float) -> int:
 
 
 def spans(connection: sqlite3.Connection, name: str) -> list[Span]:
-    """The spans of a segment."""
     query = "SELECT origin, after, upto FROM spans WHERE segment = ?"
     return list(map(Span._make, connection.execute(query, (name,))))
 
@@ -423,7 +422,6 @@ def all_messages(connection: sqlite3.Connection) -> int:
 
 
 def count(connection: sqlite3.Connection) -> int:
-    """The number of entries."""
     return int(connection.execute("SELECT total(segments) FROM totals").fetchone()[0])
 
 
@@ -442,7 +440,6 @@ def file_sizes(connection: sqlite3.Connection) -> dict[str, int]:
 
 
 def archived_messages(connection: sqlite3.Connection) -> int:
-    """The number of messages in the archive."""
     query = f"SELECT total(messages) FROM segments WHERE name GLOB '{HISTORY}/*'"  # noqa: S608 (a constant)
     return int(connection.execute(query).fetchone()[0]) if schema.columns(connection, "segments") else 0
 
@@ -469,7 +466,9 @@ def complete_states(connection: sqlite3.Connection) -> None:
 def add(connection: sqlite3.Connection, entries: Sequence[Entry]) -> None:
     """List blocks, or segments whose files are durable."""
     segments = [entry.segment for entry in entries]
-    raise_format(connection, schema.BLOCK_FORMAT if any(one.is_block for one in segments) else schema.SEGMENT_FORMAT)
+    raise_format(
+        connection, schema.BLOCK_FORMAT if any(segment.is_block for segment in segments) else schema.SEGMENT_FORMAT
+    )
     for table, rows in (
         ("segment_states", [(segment.name, *segment[STORED_FIELDS:]) for segment in segments]),
         ("segments", [segment[:STORED_FIELDS] for segment in segments]),

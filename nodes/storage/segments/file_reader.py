@@ -111,7 +111,7 @@ class FileReader(Reader):
         return (pair for pair in heapq.merge(*sources) if pair[1] >= 0)
 
     def within(self, spans: Sequence[Span]) -> bytes:
-        """For each row, 1 if it is visible and lies within one of some spans, else 0."""
+        """For each row, 1 if it is visible and lies within any of the spans, else 0."""
         flags = bytearray(self.segment.length)
         for groups, part in itertools.zip_longest(self.parts, self.footer.parts or ()):
             reaching = [
@@ -221,7 +221,7 @@ class FileReader(Reader):
         return sums
 
     def identities(self, rows: range) -> pa.RecordBatch:
-        """The columns `row`, `id`, `origin`, `sequence`, `key` and `arrival` of the visible ones of some rows."""
+        """The columns `row`, `id`, `origin`, `sequence`, `key` and `arrival` of the visible rows among `rows`."""
         groups = self.groups_of(rows)
         table = self._read(groups, ["id", "origin", "sequence", "key", "arrival"]).combine_chunks()
         part = table.to_batches()[0].slice(rows.start - self.footer.starts[groups[0]], len(rows))
@@ -290,7 +290,7 @@ class FileReader(Reader):
     # Fetching
 
     def require(self, names: Sequence[str] | None, groups: Sequence[int] | None = None) -> None:
-        """Raise NotFetchedError unless some columns of some row groups can be read; None stands for all."""
+        """Raise NotFetchedError unless these columns of these row groups can be read; None stands for all."""
         if not self._segments.is_remote(self.segment):
             return
         if names is None and groups is None:
@@ -323,7 +323,7 @@ class FileReader(Reader):
         return list(itertools.starmap(range, itertools.pairwise(itertools.accumulate(counts, initial=0))))
 
     def part_of(self, group: int) -> range:
-        """The one of the `parts` that has a row group."""
+        """The element of `parts` that contains a row group."""
         return self.parts[bisect.bisect_right(self.parts, group, key=lambda part: part.start) - 1]
 
     def rows_of(self, groups: range) -> range:
@@ -339,7 +339,6 @@ class FileReader(Reader):
         return self.footer.first_ids[::-1] if newest_first else self.footer.last_ids
 
     def group_of(self, row: int) -> int:
-        """The row group of a row."""
         return bisect.bisect_right(self.footer.starts, row) - 1
 
     def groups_of(self, rows: range) -> range:
@@ -398,7 +397,7 @@ class FileReader(Reader):
             yield from tuples(index.slice(start, STEP))
 
     def _ids_by_group(self, message_ids: Iterable[str]) -> dict[int, list[str]]:
-        """Those ids that lie within the bounds of a row group, by that group."""
+        """Group the ids by the row group whose bounds contain them. Other ids are dropped."""
         first_ids, last_ids, by_group = self.footer.first_ids, self.footer.last_ids, dict[int, list[str]]()
         for message_id in message_ids:
             if (group := bisect.bisect_left(last_ids, message_id)) < len(last_ids) and first_ids[group] <= message_id:
@@ -484,7 +483,7 @@ class FileReader(Reader):
         return tables[0] if len(tables) == 1 else pa.concat_tables(tables)
 
     def _verified(self, groups: Sequence[int], names: Sequence[str]) -> memoryview:
-        """An image of the file in memory, in which some columns of some row groups are present and intact."""
+        """An image of the file in memory, in which these columns of these row groups are present and intact."""
         size, checksums, needed = (
             self.segment.size_bytes,
             self._checksums(names, min(groups)),
@@ -524,7 +523,7 @@ class FileReader(Reader):
         return self._fetched.get((name, CHECKSUMS)) or segments.checksums.get(name, load)
 
     def _chunks(self, groups: Sequence[int], names: Sequence[str]) -> dict[ByteRange, int]:
-        """Where some columns of some row groups are, each with its number among the chunks of the file."""
+        """Map the byte range of each requested column chunk to its number among the chunks of the file."""
         leaves, numbers = [leaf for name in names for leaf in self._metadata.leaves[name]], dict[ByteRange, int]()
         for part, some in itertools.groupby(groups, self.part_of):
             parquet = self._parquet(part)
@@ -534,7 +533,7 @@ class FileReader(Reader):
         return numbers
 
     def _from_disk(self, parts: Iterable[ByteRange]) -> dict[ByteRange, bytes]:
-        """Some parts of the file, not verified; none if it is only in the bucket."""
+        """Read byte ranges of the file without verifying them; empty if the file is only in the bucket."""
         try:
             return {part: self._segments.folder.read_at(self.segment.name, *part) for part in parts}
         except OSError as error:
@@ -543,7 +542,7 @@ class FileReader(Reader):
             raise self._segments.report(self.segment.name, error) from error
 
     def _read_end(self, start: int, end: int, least_share: float = INDEX_SHARE) -> bytes:
-        """Some bytes of the index or the footer, which the caller verifies."""
+        """Read a byte range of the index or the footer. The caller verifies it."""
         contents = self._from_disk([(start, end)]) or self._contents([self._tail(start, least_share)], ())
         (((first, _), data),) = contents.items()
         return data[start - first : end - first]
@@ -559,7 +558,7 @@ class FileReader(Reader):
     def _contents(
         self, parts: Collection[ByteRange], names: Sequence[str], group: int | None = None
     ) -> dict[ByteRange, bytes]:
-        """Some parts of the object, or the whole of it; raises NotFetchedError if one is missing."""
+        """The fetched byte ranges of the object, or the whole object; raises NotFetchedError if a range is missing."""
         if whole := self._part((0, self.segment.size_bytes)):
             return {(0, len(whole)): whole}
         present = {part: data for part in parts if (data := self._part(part)) is not None}

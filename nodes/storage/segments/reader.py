@@ -111,14 +111,14 @@ class Reader(ABC):
         return ()
 
     def shows_all(self, rows: range) -> bool:
-        """True if none of some consecutive rows is hidden."""
+        """True if no row in the range is hidden."""
         return not self.segment.mask or self.visible.find(0, rows.start, rows.stop) < 0
 
     # Reading rows
 
     @abstractmethod
     def stored(self, rows: Sequence[int]) -> list[Stored]:
-        """The records in some rows, at least one."""
+        """The records in `rows`, which must not be empty."""
 
     def sums(self, rows: Sequence[int]) -> list[Sums]:
         """The hourly sums of some rows."""

@@ -91,7 +91,6 @@ class Cache:
                 self._free_bytes += self._values.popitem(last=False)[1][1]
 
     def discard(self, key: Hashable) -> None:
-        """Remove the value of a key, if it has one."""
         with self._lock:
             self._free_bytes += self._values.pop(key, (None, 0))[1]
 
@@ -183,7 +182,7 @@ class Segments:
         return not self._garbage
 
     def look_for(self, listed: Iterable[Segment]) -> None:
-        """Note those of some segments whose local files are missing or truncated."""
+        """Note each of the segments whose local file is missing or truncated."""
         for segment in listed:
             if not (segment.is_block or segment.is_archived):
                 size_bytes = self.folder.size(segment.name)

@@ -139,7 +139,7 @@ def replace(log: LogWriter, change: Change, message_ids: Sequence[str], records:
 
 
 def remove_covered(log: LogWriter, cutoff: Cutoff, message_ids: Collection[str]) -> None:
-    """Remove those aliases of some messages that a cut-off covers."""
+    """Remove the aliases of these messages that the cut-off covers."""
     query = f"""SELECT origin, sequence FROM aliases AS a LEFT JOIN twins USING (origin, sequence)
         WHERE a.id {IN_LIST} AND +origin = ? AND +sequence <= ? AND coalesce(twins.id, a.id) <= ?
         AND {ALIAS_TOPIC} = ?"""  # noqa: S608
@@ -156,12 +156,12 @@ def remove(log: LogWriter, change: Change, message_ids: Sequence[str]) -> None:
 
 
 def aliased(log: Log, message_ids: Iterable[str]) -> set[str]:
-    """Those messages that have more than one record."""
+    """The subset of the ids whose messages have more than one record."""
     return {row[0] for row in log.sql.execute(f"SELECT id FROM aliases WHERE id {IN_LIST}", (as_list(message_ids),))}  # noqa: S608
 
 
 def with_several_records(log: Log, message_ids: Collection[str]) -> set[str]:
-    """Those ids that are `aliased`, or are the own ids of twins."""
+    """The subset of the ids that are `aliased`, or are the own ids of twins."""
     twins = select_among(log.sql, "SELECT id FROM twins WHERE id", message_ids)
     return aliased(log, message_ids).union(message_id for (message_id,) in twins)
 

@@ -47,8 +47,8 @@ def store(
     new keys are not written; see nodes.storage.write.keys. The `suspects` are stored as unresolved rows.
     """
     commit = _Commit(log, cache, now_s, limits, suspects)
-    for part in ranges:
-        commit.add(part)
+    for received in ranges:
+        commit.add(received)
     commit.store_rows()
     change = commit.change
     advance(log.sql, change.versions.values())
@@ -70,16 +70,16 @@ class _Commit:
         self._new: list[Numbered] = []
         self.change = cache.new_change()
 
-    def add(self, part: Range) -> None:
+    def add(self, received: Range) -> None:
         """Take the records of a range that the journal lacks."""
         log, cache, change = self._log, self._cache, self.change
-        known = change.versions.get(part.origin) or cache.versions.get(part.origin)
-        number, upto = known or add_incarnation(log.sql, part.origin)
-        change.versions[part.origin] = Version(number, max(upto, part.upto))
-        unseen = records_after(part.records, upto)
-        if upto < cache.expired.get(part.origin, 0):
-            unseen = retention.surviving(log.sql, part.origin, unseen)
-        if self._store_blocks(part.origin, number, unseen):
+        known = change.versions.get(received.origin) or cache.versions.get(received.origin)
+        number, upto = known or add_incarnation(log.sql, received.origin)
+        change.versions[received.origin] = Version(number, max(upto, received.upto))
+        unseen = records_after(received.records, upto)
+        if upto < cache.expired.get(received.origin, 0):
+            unseen = retention.surviving(log.sql, received.origin, unseen)
+        if self._store_blocks(received.origin, number, unseen):
             return
         if any(record.topic for record in unseen):  # also for a removal or an alias, which has no row
             log.require_topics()
@@ -205,9 +205,9 @@ def _not_erased(log: LogWriter, cache: WriterCache, change: Change, new: list[Nu
 
 def is_short(ranges: Sequence[Range], last_sealed_id: str = "") -> bool:
     """True for a few small, plain records. Keys and removals may delete many rows; old ids are screened."""
-    if sum(len(part.records) for part in ranges) > SHORT_RECORDS:
+    if sum(len(received.records) for received in ranges) > SHORT_RECORDS:
         return False
-    records = [record for part in ranges for record in part.records]
+    records = [record for received in ranges for record in received.records]
     if any(record.key or record.term or record.id <= last_sealed_id for record in records):
         return False
     return sum(len(record.msg) + len(record.fields) for record in records) <= SHORT_CHARACTERS

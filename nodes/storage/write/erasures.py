@@ -57,7 +57,7 @@ class Trace(NamedTuple):
 
 
 def plan(log: Log, message_ids: Sequence[str], topics: Collection[str] | None) -> list[Record]:
-    """An unnumbered erasure for each id of some stored or erased messages, as far as they are in some Topics."""
+    """Unnumbered erasures for all ids of these stored or erased messages. Messages outside `topics` are skipped."""
     log = log.within(topics)
     erased = tombstones.find(log, message_ids)
     planned = {message_id: _repeated(erased[message_id]) for message_id in sorted(erased)}
@@ -133,7 +133,7 @@ def store(log: LogWriter, change: Change, number: int, erasures: Sequence[Record
 
 
 def traced(log: Log, wanted: Iterable[str]) -> set[str]:
-    """Those keys that an erased message had."""
+    """The subset of the keys that belonged to erased messages."""
     return {key for key, _, _ in tombstones.traces(log, list(wanted))}
 
 
@@ -165,7 +165,10 @@ def erase_by_key(log: LogWriter, change: Change, wanted: Sequence[tuple[str, Rec
     for message_id, keyed in wanted:
         trace = Trace.of(keyed)
         shown = [message_id, *(holder.id for holder in holders[trace.key] if trace.matches(holder))]
-        erased = [message_id, *(own_id for one in dict.fromkeys(shown) for own_id in aliases.ids_of(log, one))]
+        erased = [
+            message_id,
+            *(own_id for shown_id in dict.fromkeys(shown) for own_id in aliases.ids_of(log, shown_id)),
+        ]
         if unnamed := {*erased} - {message_id} - change.announced:
             records = [numbered for holder in dict.fromkeys(shown) for numbered in aliases.records_of(log, holder)]
             _insert(log, change, [(number, record) for number, record in records if record.id in unnamed])

@@ -72,7 +72,7 @@ def unindexed(log: Log, keys: Collection[str], first_ms: int, last_ms: int) -> l
 
 
 def claim(log: LogWriter, records: Sequence[Record]) -> None:
-    """Write the claims of some keyed records, or the known ones where those take precedence."""
+    """Write the claims of keyed records. A known claim that takes precedence is written instead."""
     known = find(log, {str(record.key) for record in records})
     for record in records:
         key, new = str(record.key), _claim_of(record)

@@ -162,7 +162,7 @@ def _hide(log: LogWriter, copies: Iterable[SealedCopy]) -> list[Segment]:
 
 
 def _with_relatives(log: LogWriter, copies: Sequence[SealedCopy]) -> list[SealedCopy]:
-    """Those sealed messages that are erased by their key, are merged already, or have a twin."""
+    """The sealed copies that are erased by their key, are merged already, or have a twin."""
     holders = defaultdict[str | None, list[Stored]](list)
     sealed_keys = {copy.stored.record.key for copy in copies if copy.stored.record.key}
     for stored in [*(copy.stored for copy in copies), *log.unsealed_with_keys(sealed_keys)]:

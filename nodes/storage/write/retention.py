@@ -45,7 +45,6 @@ _EXTENT = msgspec.json.Decoder(Extent)
 
 
 def record_of(sequence: int, origin: int, upto: int, bound: str, topic: str = "") -> Record:
-    """The record of a cut-off."""
     return Record(sequence, bound, msgspec.json.encode(Extent(origin, upto)).decode(), term=CUTOFF, topic=topic)
 
 
@@ -101,7 +100,7 @@ def plan_forgetting(log: Log, topic: str, position: Position) -> list[Record]:
 
 
 def _first(messages: Iterable[tuple[str, int]]) -> tuple[list[tuple[str, int]], bool]:
-    """The first of some (id, size) pairs, and whether they have reached EXPIRE_MESSAGES or EXPIRE_BYTES."""
+    """The first batch of (id, size) pairs, and whether it has reached EXPIRE_MESSAGES or EXPIRE_BYTES."""
     taken, size = [], 0
     for message in messages:
         taken.append(message)
@@ -161,7 +160,7 @@ def apply(log: LogWriter, change: Change) -> None:
 
 
 def _remove_covered(log: LogWriter, change: Change, cutoff: Cutoff, message_ids: Sequence[str]) -> None:
-    """Remove those records of some messages that a cut-off covers, and each message that has no other."""
+    """Remove the records of these messages that the cut-off covers, and each message that has no record left."""
     keys.keep(log, message_ids)
     number, aliased = log.number(cutoff.origin), aliases.aliased(log, message_ids)
     log.unpack(aliased)
@@ -184,6 +183,6 @@ def highest_bound(connection: sqlite3.Connection, topic: str) -> str:
 
 
 def surviving(connection: sqlite3.Connection, origin: int, records: Iterable[Record]) -> list[Record]:
-    """Those arriving records of an origin that no stored cut-off covers."""
+    """The arriving records of an origin that no stored cut-off covers."""
     known = pending.cutoffs_of_origins(connection, [origin])
     return [record for record in records if record.term < 0 or not any(cutoff.covers(record) for cutoff in known)]

@@ -45,17 +45,17 @@ NO_SUSPECTS = Suspects(frozenset(), frozenset())
 def screen(log: Log, ranges: Sequence[Range], listed: Collection[int]) -> Suspects:
     """The suspects among some records; `listed` are the origins that have looked up their imports."""
     fresh, late, new_keys, key_times_ms = list[str](), list[str](), list[str](), list[int]()
-    for part in ranges:
-        is_fresh, keyed = part.origin in listed, with_keys(part.records)
-        if type(part.records) is PackedRecords:
-            (fresh if is_fresh else late).extend(part.records.packed.columns.ids)
-            new_keys += part.records.packed.keys
+    for received in ranges:
+        is_fresh, keyed = received.origin in listed, with_keys(received.records)
+        if type(received.records) is PackedRecords:
+            (fresh if is_fresh else late).extend(received.records.packed.columns.ids)
+            new_keys += received.records.packed.keys
             key_times_ms += key_time_bounds(keyed) if keyed else ()
             continue
         if keyed := [record for record in keyed if record.term >= 0]:
             new_keys += [str(record.key) for record in keyed]
             key_times_ms += key_time_bounds(keyed)
-        for record in part.records:
+        for record in received.records:
             if record.term >= 0:
                 is_repair = record.term and not record.key
                 (fresh if is_fresh and not is_repair else late).append(record.id)
@@ -74,7 +74,7 @@ def screen(log: Log, ranges: Sequence[Range], listed: Collection[int]) -> Suspec
 
 
 def _probe(log: Log, segments: Iterable[Segment], column: str, values: Sequence[str]) -> set[str]:
-    """Those ids or keys that one of the segments has, or that cannot be ruled out for one."""
+    """The ids or keys that any of the segments has, or may have."""
     probe, suspects = Probe(values), set[str]()
     for segment in segments:
         candidates = None

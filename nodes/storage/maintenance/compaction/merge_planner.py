@@ -38,7 +38,7 @@ class _TopicRanges:
 
     def add(self, ranges: Iterable[IdRange]) -> None:
         new = _joined(ranges)
-        self.due = [old for old in self.due if not any(_contains(one, old) for one in new)] + new
+        self.due = [old for old in self.due if not any(_contains(bounds, old) for bounds in new)] + new
 
 
 class MergePlanner:
@@ -112,7 +112,11 @@ class MergePlanner:
             if merge := await journal.in_thread(choose):
                 return merge
             ranges.due[-1:] = [rest] if rest else []
-            recent = (IdRange(one.first_id, one.last_id) for one in window if one.newest_arrival > recent_after)
+            recent = (
+                IdRange(segment.first_id, segment.last_id)
+                for segment in window
+                if segment.newest_arrival > recent_after
+            )
             ranges.awaited = _joined([*ranges.awaited, *recent])
         return None
 

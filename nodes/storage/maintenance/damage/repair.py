@@ -165,7 +165,7 @@ def _covering(span: Span, ranges: Iterable[Range]) -> Iterator[list[Record]]:
 
 
 def _lost(log: Log, old: Segment, origin: int, records: list[Record]) -> list[Record]:
-    """Those records whose messages belong in a damaged segment, because they are in no row or intact segment."""
+    """The records whose messages belong in a damaged segment, because they are in no row or intact segment."""
     records = [
         record
         for record in retention.surviving(log.sql, origin, records)

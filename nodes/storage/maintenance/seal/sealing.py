@@ -112,7 +112,7 @@ def read_blocks(
 
 
 def write(segments: Segments, sources: list[SealInput], limits: SegmentLimits, rest: Callable[[], None]) -> Sealed:
-    """Store some sources of one topic durably, with stragglers in files of their own. `sources` is emptied."""
+    """Write the sources of one topic durably, with stragglers in separate files. `sources` is emptied."""
     sources.sort(key=lambda source: source.records["id"][0].as_py())
     places = [(source.place, len(source.records), source.sums, _claims(source.records, rest)) for source in sources]
     records = pa.concat_batches([source.records for source in sources])
@@ -157,7 +157,7 @@ def list_hidden(log: LogWriter, sealed: Sealed) -> None:
 
 
 def hand_over(log: LogWriter, moves: Iterable[Move]) -> None:
-    """Delete the sources of some moves, and show their sealed copies. One that has changed stays for the next time."""
+    """Delete the source of each move, and show its sealed copy. A source that has changed stays for the next time."""
     by_name = defaultdict[str, list[Share]](list)
     for move in moves:
         if log.release_rows(move.place) if isinstance(move.place, RowStep) else log.release_blocks(move.place):

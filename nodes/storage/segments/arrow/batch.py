@@ -152,11 +152,9 @@ class JsonBatch(Batch):
         return self._array("id")
 
     def texts(self) -> pa.Array:
-        """The texts."""
         return self._array("msg")
 
     def topics(self) -> pa.Array:
-        """The topic of each message."""
         return shown_names(self._array("topic"))
 
     def overflow(self) -> FieldArrays:

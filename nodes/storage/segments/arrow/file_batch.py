@@ -42,16 +42,15 @@ class FileBatch(Batch):
         return self._column("time").view(pa.int64())
 
     def texts(self) -> pa.Array:
-        """The texts."""
         return self._column("msg")
 
     def topics(self) -> pa.Array:
-        """That of the segment, so that no column is read."""
+        """Repeats the topic of the segment, so that no column is read."""
         indices = pa.repeat(pa.scalar(0, pa.int32()), len(self))
         return pa.DictionaryArray.from_arrays(indices, [shown_name(self._reader.segment.topic)])
 
     def time_bounds(self) -> tuple[int, int]:
-        """Those of the part, so that no column is read."""
+        """The bounds of the whole part, so that no column is read."""
         if not self.index:
             return super().time_bounds()
         return ids.time_ms(self.index.entry.first_id), ids.time_ms(self.index.entry.last_id)

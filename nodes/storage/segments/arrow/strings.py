@@ -33,7 +33,7 @@ def folded(values: pa.Array) -> pa.Array:
 
 
 def value_shapes(values: pa.Array) -> pa.Array:
-    """`shape_of` for each of some strings."""
+    """Vectorised `shape_of`."""
     values = pc.utf8_slice_codeunits(values, 0, SHAPE_CHARACTERS)
     for expression, replacement in RULES:
         distinct = values.dictionary_encode()  # each rule makes more of them equal
@@ -67,7 +67,7 @@ def slices(values: pa.Array, most_bytes: int) -> Iterator[pa.Array]:
 
 
 def content(values: pa.Array) -> pa.Buffer:
-    """The bytes of some values, at least one, without separators. One test of them is faster than one of each."""
+    """The concatenated bytes of a non-empty array. Testing them at once is faster than testing each value."""
     _, offsets, data = values.buffers()
     start, end = (struct.unpack_from("i", offsets, 4 * (values.offset + row))[0] for row in (0, len(values)))
     return data.slice(start, end - start)

@@ -37,8 +37,8 @@ def grams_in(folded: pa.Array) -> pa.Array:
     if not is_start.true_count:
         return pa.array([], pa.uint64())
     offsets = pa.concat_arrays([pc.indices_nonzero(is_start).cast(pa.int32()), pa.array([data.size], pa.int32())])
-    stretches = pa.Array.from_buffers(pa.binary(), len(offsets) - 1, [None, offsets.buffers()[1], data])
-    return pa.Array.from_buffers(pa.uint64(), len(stretches), [None, pc.binary_slice(stretches, 0, GRAM).buffers()[2]])
+    runs = pa.Array.from_buffers(pa.binary(), len(offsets) - 1, [None, offsets.buffers()[1], data])
+    return pa.Array.from_buffers(pa.uint64(), len(runs), [None, pc.binary_slice(runs, 0, GRAM).buffers()[2]])
 
 
 def hashes_in(folded: pa.Array) -> pa.Array:
@@ -63,7 +63,7 @@ def build(keys: Iterable[pa.Array]) -> bytes:
 
 
 def keys_of_word(word: str) -> list[Alternatives]:
-    """What the filter has, for each long run in a folded word, if a text contains that word."""
+    """For each long run in a folded word, the keys that the filter has if a text contains the word."""
     required = []
     for run in re.finditer(b"[0-9a-f]{%d,}" % GRAM, word.encode()):
         digits, shifts = run[0][: 6 * GRAM], range(1 if run.start() else GRAM)
@@ -74,7 +74,7 @@ def keys_of_word(word: str) -> list[Alternatives]:
 
 
 def keys_of_value(value: str) -> list[Alternatives]:
-    """What a filter with `hashes_in` has for a whole folded value."""
+    """The keys that a filter built from `hashes_in` has for a whole folded value."""
     crc = zlib.crc32(value.encode())
     return [] if re.search(_TWO_GRAMS, value) else [((crc, crc << 24),)]
 

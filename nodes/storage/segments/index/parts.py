@@ -60,7 +60,7 @@ class PartIndex:
         return self.all_shapes().get(column)
 
     def all_shapes(self) -> dict[str, bytes]:
-        """The same for all columns whose shapes are known."""
+        """The joined shapes of each column whose shapes are known."""
         return self._section(layout.SHAPES, _SHAPES)
 
     def text_shapes(self) -> pa.Array | None:

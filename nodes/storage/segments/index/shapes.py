@@ -31,7 +31,7 @@ class WordForms(NamedTuple):
     is_literal: bool
 
     def may_be_in(self, shapes: bytes) -> bool:
-        """False if no text with one of some joined shapes contains the word."""
+        """False if the joined shapes rule out that any of their texts contains the word."""
         return self.core in shapes and any(variant in shapes for variant in self.variants)
 
 
@@ -57,7 +57,7 @@ def shapes_of(folded: pa.Array) -> pa.Array:
 
 
 def joined(shapes: pa.Array) -> bytes:
-    """Some shapes as they are stored."""
+    """Serialise shapes for the index."""
     one_list = pa.ListArray.from_arrays([0, len(shapes)], shapes.cast(pa.binary()))
     return bytes(pc.binary_join(one_list, SEPARATOR)[0].as_py())
 

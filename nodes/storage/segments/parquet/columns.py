@@ -91,18 +91,18 @@ def stored_of(records: pa.RecordBatch) -> list[Stored]:
 
 
 def keyed_records(records: pa.RecordBatch) -> Iterator[Record]:
-    """Those of some RECORDS that have an idempotency key."""
+    """The RECORDS that have an idempotency key."""
     return map(Record._make, tuples(records.select(list(RECORD_COLUMNS)).filter(records["key"].is_valid())))
 
 
 def checksums(records: pa.RecordBatch) -> Iterator[tuple[str, int]]:
-    """The id and the checksum of each of some RECORDS."""
+    """(id, checksum) of each of the RECORDS."""
     message_ids, texts, fields = (records[name].to_pylist() for name in ("id", "msg", "fields"))
     return zip(message_ids, checksums_of(message_ids, texts, fields), strict=True)
 
 
 def tuples(batch: pa.RecordBatch) -> Iterator[Any]:
-    """The rows of some columns."""
+    """The rows of a batch as tuples."""
     return zip(*(column.to_pylist() for column in batch.columns), strict=True)
 
 
@@ -120,7 +120,7 @@ def hashes(texts: pa.Array) -> pa.Array:
 
 
 def id_hashes(message_ids: pa.Array) -> pa.Array:
-    """Hashes of some ids, for memory alone: of the digits that differ most, the last ones of the time and of the id."""
+    """Hash the digits of each id that vary most: the last ones of its time and of the whole id. Never stored."""
     padded, total = pc.ascii_rpad(message_ids, 36).view(pa.binary()), pa.scalar(0, pa.uint64())
     for start, multiplier in ((10, 0x9E3779B97F4A7C15), (28, 0xC2B2AE3D27D4EB4F)):
         digits = pa.Array.from_buffers(
