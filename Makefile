@@ -9,7 +9,8 @@ INSTALL = $$(command -v uv || echo $(BIN)/uv) pip install --quiet --python $(BIN
 # Some images set this variable. Python then caches no bytecode, and each process of a cluster compiles the project.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: install demo test test-all test-rest check static javascript simulate audit sbom torture soak fuzz overload bench docs screenshots lock clean
+.PHONY: install demo test test-all test-rest suite-quick suite-rest suite-alone coverage check static javascript
+.PHONY: simulate audit sbom torture soak fuzz overload bench docs screenshots lock clean
 
 install: $(INSTALLED)
 
@@ -35,31 +36,45 @@ $(TESTABLE): $(CHECKABLE) .ci/requirements-test.txt
 demo: $(INSTALLED)
 	$(BIN)/python -m scripts.demo
 
-# Tests run in several processes, because some wait while others compute.
+# Tests run in several processes, because some wait while others compute. Each process collects all tests.
 PROCESSES ?= 4
-PYTEST = $(if $(COVERAGE),$(BIN)/coverage run,$(BIN)/python) -m pytest --numprocesses $(PROCESSES)
+QUICK_PROCESSES ?= 3
+PYTEST = $(BIN)/python -m pytest --quiet
+SIDE_BY_SIDE := --no-print-directory --jobs 2
 
-# Static checks, unit tests, some simulator seeds and the README's walk. COVERAGE=1 records coverage for test-rest.
-test: static
-	$(BIN)/coverage erase
-	$(PYTEST) --suite quick
-
-# Everything, with coverage.
-test-all:
-	$(MAKE) test COVERAGE=1
-	$(MAKE) test-rest
-
-# What `make test COVERAGE=1` has left out, and the coverage of both.
-test-rest: COVERAGE = 1
-test-rest: $(TESTABLE) audit javascript
-	$(BIN)/python -m pytest --suite alone
-	$(PYTEST) --suite rest
-	$(BIN)/coverage combine --quiet
-	$(BIN)/coverage report
+# Static checks, unit tests, some simulator seeds and the README's walk.
+test: $(CHECKABLE)
+	@$(MAKE) $(SIDE_BY_SIDE) static suite-quick
 
 # `make test` without the walk, so without Java.
-check: static
-	$(PYTEST) --suite quick tests/unit tests/simulation
+check: $(CHECKABLE)
+	@$(MAKE) $(SIDE_BY_SIDE) static suite-quick FOLDERS='tests/unit tests/simulation'
+
+# Everything, as in CI.
+test-all:
+	$(MAKE) test
+	$(MAKE) test-rest
+
+# What `make test` leaves out.
+test-rest: $(TESTABLE)
+	@$(MAKE) $(SIDE_BY_SIDE) --keep-going suite-rest javascript audit
+	@$(MAKE) --no-print-directory suite-alone
+
+suite-quick: $(CHECKABLE)
+	$(PYTEST) --suite quick --numprocesses $(QUICK_PROCESSES) $(FOLDERS)
+
+suite-rest: $(TESTABLE)
+	$(PYTEST) --suite rest --numprocesses $(PROCESSES) --costs 30
+
+suite-alone: $(TESTABLE)
+	$(PYTEST) --suite alone
+
+# Branch coverage, with the threshold in pyproject.toml. CI leaves it out, because tracing doubles the time of the tests.
+coverage: $(TESTABLE)
+	$(BIN)/coverage erase
+	$(MAKE) --jobs 1 suite-quick suite-rest PYTEST='$(BIN)/coverage run -m pytest --quiet'
+	$(BIN)/coverage combine --quiet
+	$(BIN)/coverage report
 
 # Only files that git tracks are checked, so that a scratch file in the checkout does not fail the tests.
 SOURCES := common facade nodes registry scripts

@@ -20,13 +20,10 @@ from tests.support.selection.costs import Costs
 from tests.support.selection.groups import GroupScheduling, engines_of, sort_key
 from tests.support.selection.requirements import MissingRequirements
 
-# Tests whose processes count for coverage. Measuring takes a third of their CPU time, and others show nothing new.
+# Tests whose processes count for `make coverage`. Measuring is slow, and the others show nothing new.
 MEASURED = (
     "tests/unit/",
-    "tests/cluster/interface/test_applications.py",
-    "tests/cluster/interface/test_https.py",
-    "tests/cluster/interface/test_python.py",
-    "tests/cluster/interface/test_servers.py",
+    "tests/interface/",
     "tests/cluster/log/test_archive.py",
     "tests/cluster/log/test_erasure.py",
     "tests/cluster/log/test_positions.py",
@@ -58,9 +55,9 @@ def pytest_configure(config):
 
 
 def pytest_ignore_collect(collection_path, config):
-    """The quick suite does not import other test files, whose libraries may not be installed."""
-    if config.getoption("suite") == "quick" and collection_path.is_file():
-        return not collection_path.relative_to(config.rootpath).as_posix().startswith(suites.QUICK) or None
+    """Do not import the files of other suites: that takes time, and their libraries may not be installed."""
+    if collection_path.match("test_*.py") and (suite := config.getoption("suite")):
+        return not suites.may_have_tests(suite, collection_path, config.rootpath) or None
     return None
 
 
@@ -72,6 +69,11 @@ def pytest_collection_modifyitems(config, items):
     if hasattr(config, "workeroutput"):
         config.workeroutput["missing"] = dict(missing.left_out)
     items.sort(key=sort_key)
+
+
+def pytest_collection_finish():
+    """Keep the garbage collector from visiting all modules and tests again and again."""
+    gc.freeze()
 
 
 @pytest.hookimpl(optionalhook=True)

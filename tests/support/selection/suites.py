@@ -22,6 +22,13 @@ SLOW = tuple(
 )
 
 
+def may_have_tests(suite, file, root):
+    """False if a file certainly has no test of a suite."""
+    if suite == "alone":
+        return "mark.alone" in file.read_text()
+    return suite == "rest" or file.relative_to(root).as_posix().startswith(QUICK)
+
+
 def suite_of(item):
     """The suite of a test. One that is slow, or needs root or a further program, is not quick."""
     if item.get_closest_marker("alone"):
