@@ -11,8 +11,6 @@ from common.errors import ThreefoldError
 from facade.api import middleware, openapi, responses
 from facade.api import topics as request_topics
 from facade.api.documents import REVALIDATE, Document, MakeDocument, constant
-from facade.api.ingest.maker import MessageMaker
-from facade.api.ingest.pipeline import IngestPipeline
 from facade.api.responses import StreamSemaphore
 from facade.api.route import Operation
 from facade.api.routes import ROUTES
@@ -20,6 +18,8 @@ from facade.api.services import Services
 from facade.auth.access import Access, Origins
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions
+from facade.ingest.maker import MessageMaker
+from facade.ingest.sink import IngestPipeline
 from facade.status.metrics import FacadeMetrics
 
 

@@ -14,13 +14,13 @@ from common.rpc.client import PooledTransport, WaitingTransport
 from common.security import keyring
 from common.security.tokens import Tokens
 from facade.api.documents import client_limits, facade_documents
-from facade.api.ingest.maker import MessageMaker
 from facade.api.page import page_documents
 from facade.api.responses import StreamSemaphore
 from facade.app import create_app
 from facade.auth.access import Access, Origins
 from facade.client.client import LATE_S, PROBE_INTERVAL_S, Client, RetryPolicy
 from facade.client.subscriptions import Subscriptions
+from facade.ingest.maker import MessageMaker
 from facade.scheduler import Event, Scheduler
 from facade.status.collector import INTERVAL_S, StatusCollector
 from facade.status.metrics import FacadeMetrics

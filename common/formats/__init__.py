@@ -1,1 +1,1 @@
-"""What one line of a log holds: its fields, and the message inside its wrappers."""
+"""The formats of log lines: their encodings, timestamps, fields, wrappers and stack traces."""

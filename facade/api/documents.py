@@ -10,9 +10,9 @@ from common import config
 from common.protocol.messages import PAGE_MESSAGES, State
 from common.telemetry.request_context import REQUEST_ID_CHARACTERS
 from facade import problem
-from facade.api.coding import JSON
 from facade.api.schema import ClientLimits
 from facade.client.client import Client
+from facade.coding import JSON
 from facade.scheduler import SingleFlight
 from facade.status.collector import StatusCollector
 from facade.status.schema import RequestRateHistory

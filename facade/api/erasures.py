@@ -39,8 +39,8 @@ from common.query import dimensions
 from common.query.steps import ALL_MS
 from common.telemetry.metrics import Timing
 from common.topics import Topics, shown_name, stored_name
-from facade import problem
-from facade.api import coding, erasure_log, middleware, query, responses, topics
+from facade import coding, problem
+from facade.api import erasure_log, middleware, query, responses, topics
 from facade.api.documents import NO_STORE
 from facade.api.read import hints
 from facade.api.schema import ErasureList, ErasurePreview, ErasureRecord, ErasureRequest, TopicMatches

@@ -24,8 +24,7 @@ from common.errors import (
 from common.security.tokens import Scope
 from common.telemetry import request_context, tracing
 from common.telemetry.metrics import Timing
-from facade import problem
-from facade.api import coding
+from facade import coding, problem
 from facade.api.route import Route
 from facade.auth.access import Access, Origins, cors_headers, is_cross_site, is_of_browser, preflight_headers
 from facade.scheduler import CONNECTION_CLOSED, connection_closed

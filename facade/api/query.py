@@ -15,7 +15,7 @@ from common.query import parser, stages
 from common.query.cost import TimeBudget
 from common.query.text import composed, folded
 from common.query.tree import EVERYTHING, Builtin, Condition, Contains, Equals, Or
-from facade.api.ingest.records import RecordShape
+from facade.ingest.records import RecordShape
 
 LIMIT = 100  # messages in a page by default
 TOPIC = "topic"  # handlers ignore this parameter, because it has narrowed their client already (`Services.within`)

@@ -6,7 +6,8 @@ import structlog
 
 from common.errors import MissingError
 from common.topics import shown_name
-from facade.api import coding, query, topics
+from facade import coding
+from facade.api import query, topics
 from facade.api.documents import NO_STORE
 from facade.api.schema import TopicEntry, TopicList
 from facade.api.services import Services

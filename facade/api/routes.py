@@ -23,9 +23,6 @@ from facade import problem
 from facade.api import erasures, resources
 from facade.api.alerts import handlers as alerts
 from facade.api.alerts.schema import Alert, AlertList, AlertPreview, AlertRequest, AlertTest, MuteRequest
-from facade.api.coding import JSON, NDJSON, PROTOBUF, TEXT
-from facade.api.ingest import auto, destination, elastic, loki, otlp
-from facade.api.ingest import handlers as ingest
 from facade.api.page import PAGES
 from facade.api.query import LIMIT
 from facade.api.read import handlers as read
@@ -61,6 +58,10 @@ from facade.api.schema import (
     Text,
     TopicList,
 )
+from facade.api.write import messages as ingest
+from facade.api.write import upload as destination
+from facade.coding import JSON, NDJSON, PROTOBUF, TEXT
+from facade.ingest.formats import auto, elastic, loki, otlp
 from facade.status.schema import ClusterStatus, RequestRateHistory
 
 _Key = Annotated[

@@ -8,11 +8,11 @@ from msgspec import UNSET, UnsetType
 from common.config import TopicSettings
 from common.topics import DEFAULT, Topics
 from facade.api.documents import MakeDocument
-from facade.api.ingest.maker import MessageMaker
-from facade.api.ingest.pipeline import IngestPipeline
 from facade.api.responses import StreamSemaphore
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions, TopicSubscriptions
+from facade.ingest.maker import MessageMaker
+from facade.ingest.sink import IngestPipeline
 from facade.status.metrics import FacadeMetrics
 
 

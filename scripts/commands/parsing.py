@@ -8,13 +8,13 @@ from typing import Any
 
 from common import times
 from common.errors import RequestError
-from common.lines.decoding import text_lines
-from common.lines.timestamps import Timestamps
-from facade.api.ingest.inference import Inference
-from facade.api.ingest.lines import LineReader
-from facade.api.ingest.logfile import LineCounts, LogFile
-from facade.api.ingest.maker import FUTURE_MS, ns_of
-from facade.api.ingest.records import Dated, Item, LogRecord, RecordRun
+from common.formats.decoding import text_lines
+from common.formats.timestamps import Timestamps
+from facade.ingest.formats.inference import Inference
+from facade.ingest.formats.logfile import LineCounts, LogFile
+from facade.ingest.lines import LineReader
+from facade.ingest.maker import FUTURE_MS, ns_of
+from facade.ingest.records import Dated, Item, LogRecord, RecordRun
 from scripts.api import ApiError
 from scripts.client import Client
 from scripts.client.keys import new_key

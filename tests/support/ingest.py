@@ -1,6 +1,6 @@
 """Helpers for tests of the formats that a facade ingests."""
 
-from facade.api.ingest.maker import MessageMaker, MessageRun
+from facade.ingest.maker import MessageMaker, MessageRun
 
 
 def converted(items, limits=None, maker=None):

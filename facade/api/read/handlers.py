@@ -11,7 +11,8 @@ from common.errors import MissingError, OverloadError, RequestError
 from common.protocol.messages import Page
 from common.protocol.position import BEGINNING, NOW, PREFIX
 from common.protocol.search import stages_of
-from facade.api import coding, query, responses, schema
+from facade import coding
+from facade.api import query, responses, schema
 from facade.api.read import counts, events, feed, fields, hints, patterns
 from facade.api.schema import EVENTS
 from facade.api.services import Services

@@ -7,9 +7,10 @@ import pytest
 
 from common.config import Limits
 from common.errors import RequestError
-from facade.api import coding, query
-from facade.api.ingest import native
+from facade import coding
+from facade.api import query
 from facade.api.openapi import IN_PATHS, OPERATIONS
+from facade.ingest.formats import native
 from tests.support.facade import MemorySystem
 
 MESSAGES = OPERATIONS["/v1/messages"]

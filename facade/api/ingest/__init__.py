@@ -1,1 +1,0 @@
-"""Storing messages: one module for each format, and one pipeline for all of them."""

@@ -1,0 +1,196 @@
+"""Encodes the fields of records within the limits.
+
+Ordinary records are flattened and encoded together. Only an odd one is repaired; the fields CUT and DROPPED then say
+what it lost. Both ways give the same bytes for a record that loses nothing, because idempotency keys compare them.
+"""
+
+import math
+import re
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+
+import msgspec
+
+from common.config import Limits
+from common.protocol.content import canonical
+from common.protocol.search import NAME_CHARACTERS
+from facade.ingest import flattening
+from facade.ingest.flattening import Flat, json_of
+from facade.ingest.turns import checkpoint
+
+CUT, DROPPED = "threefold.cut", "threefold.dropped"  # the names of truncated values; the number of dropped fields
+NOTES_BYTES = 160  # of JSON for both
+GAP = "[...]"  # replaces the middle of a truncated value
+SHORTEST_BYTES = 48  # values are not truncated below this, so that ids stay whole; fields are dropped instead
+
+# The fields that are dropped last: level, service and trace ids, under the names that loggers and shippers use.
+_IMPORTANT = re.compile(
+    r"(resource\.|attributes\.|fields\.|dd\.|otel|@|_)?"
+    r"((log[._-]?|detected_)?level([._]?(name|no))?|lvl|@l|(syslog[._-]?)?severity([._-]?(text|number))?|priority"
+    r"|(service|app(lication)?)([._-]?name)?|(trace|span)[._-]?id|traceparent)",
+    re.IGNORECASE,
+)
+_encode_lines = msgspec.json.Encoder().encode_lines
+
+
+class FieldEncoder:
+    """Encodes records that have some fields in common; a record's own field wins over a shared one.
+
+    Attributes:
+        shared_json: the shared fields, which are encoded only once.
+    """
+
+    def __init__(self, limits: Limits, shared: Mapping[str, object] | None = None) -> None:
+        self._limits = limits
+        self._shared = _fitted(shared, limits.fields, limits.fields_bytes) if shared else {}
+        if shared and (CUT in self._shared or DROPPED in self._shared):  # leave room for the records' own fields
+            self._shared = _fitted(shared, limits.fields * 3 // 4, limits.fields_bytes * 3 // 4)
+        self.shared_json = canonical(self._shared) if self._shared else ""
+
+    def encode(self, texts: list[str], members: list[Mapping[str, object]]) -> tuple[list[str], list[str]]:
+        """The text of each record, and its fields as JSON ("" for none), all within the limits."""
+        with suppress(ValueError):
+            return texts, self._ordinary(texts, members)
+        results = list(map(self.encode_one, texts, members))
+        return [text for text, _ in results], [fields for _, fields in results]
+
+    def encode_one(self, text: str, members: Mapping[str, object]) -> tuple[str, str]:
+        """The same for one record, which is repaired if it needs that."""
+        checkpoint()
+        with suppress(ValueError):
+            return text, self._ordinary([text], [members])[0]
+        limits, whole = self._limits, as_unicode(text)
+        text = _truncated(whole, limits.message_bytes)
+        flat = _fitted(members, limits.fields, limits.fields_bytes, self._shared, is_text_cut=text != whole)
+        return text, canonical(flat) if flat else ""
+
+    def _ordinary(self, texts: list[str], members: list[Mapping[str, object]]) -> list[str]:
+        """The JSON of each record's fields; raises ValueError if any record needs repair."""
+        limits, shared = self._limits, self._shared
+        flat = flattening.by_column(members)
+        if not flat or flat.width + len(shared) > limits.fields or not shared.keys().isdisjoint(flat.names):
+            flat = flattening.by_record(members)
+        if "" in flat.names or max(map(len, flat.names), default=0) > NAME_CHARACTERS:
+            raise ValueError("invalid name")
+        if shared.keys().isdisjoint(flat.names):
+            encoded = _encode_lines(flat.rows).decode().split("\n")
+            del encoded[-1]
+            if shared or "{}" in encoded:
+                end = f",{self.shared_json[1:]}" if shared else "}"
+                encoded = [self.shared_json if own == "{}" else own[:-1] + end for own in encoded]
+        else:
+            encoded = [canonical(own | shared | own) for own in flat.rows]
+        if (
+            flat.width + len(shared) > limits.fields
+            or exceeds(encoded, limits.fields_bytes)
+            or exceeds(texts, limits.message_bytes)
+        ):
+            raise ValueError("too large")
+        return encoded
+
+
+def as_unicode(text: str) -> str:
+    """The text with a replacement character for each lone surrogate, which UTF-8 cannot encode."""
+    try:
+        text.encode()
+    except UnicodeEncodeError:
+        return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+    return text
+
+
+def exceeds(texts: list[str], most_bytes: int) -> bool:
+    """True if a text is too long; raises ValueError for a lone surrogate."""
+    if (joined := "".join(texts)).isascii():
+        return len(joined) > most_bytes and max(map(len, texts)) > most_bytes
+    return max(map(len, map(str.encode, texts))) > most_bytes
+
+
+def _fitted(
+    members: Mapping[str, object], most: int, most_bytes: int, shared: Flat | None = None, *, is_text_cut: bool = False
+) -> Flat:
+    """At most `most` valid fields, with at most `most_bytes` of JSON."""
+    fields, dropped = _repaired(members, most)
+    if shared:
+        fields = fields | shared | fields
+    if not is_text_cut and not dropped and len(fields) <= most and _json_bytes(fields) <= most_bytes:
+        return fields
+    cut = ["msg"] if is_text_cut else []
+    if CUT in fields:  # the notes of an earlier truncation are carried over
+        cut += str(fields.pop(CUT)).split(",")
+    if isinstance(earlier := fields.pop(DROPPED, 0), int):
+        dropped += earlier
+    by_priority = sorted(fields, key=lambda name: not _IMPORTANT.fullmatch(name))
+    dropped += len(fields)
+    while len(fields) > max(most - 2, 0):  # two are CUT and DROPPED
+        del fields[by_priority.pop()]
+    if _json_bytes(fields) > most_bytes - NOTES_BYTES:
+        cut += _shorten(fields, most_bytes - NOTES_BYTES)
+        while fields and _json_bytes(fields) > most_bytes - NOTES_BYTES:
+            del fields[by_priority.pop()]
+    dropped -= len(fields)
+    if cut:
+        fields[CUT] = _truncated(",".join(dict.fromkeys(cut)), NOTES_BYTES // 3, _json_bytes)
+    if dropped:
+        fields[DROPPED] = dropped
+    return fields if _json_bytes(fields) <= most_bytes else {}
+
+
+def _repaired(members: Mapping[str, object], most: int) -> tuple[Flat, int]:
+    """The first `most` fields and the important ones, made valid, and the number of the others."""
+    fields: Flat = {}
+    dropped = 0
+    stack = [("", iter(members.items()))]  # no recursion: a record may be nested as deeply as its decoder allows
+    while stack:
+        prefix, remaining = stack[-1]
+        for member, value in remaining:
+            name = full = as_unicode((prefix + member)[:NAME_CHARACTERS]) or "unnamed"
+            if isinstance(value, dict):
+                stack.append((f"{name}.", iter(value.items())))
+                break
+            if value is None:
+                continue
+            if len(fields) >= most and not _IMPORTANT.fullmatch(name):
+                dropped += 1
+                continue
+            number = 2
+            while name in fields:  # {"a.b": 1, "a": {"b": 2}}, or names that were truncated
+                name, number = f"{full[: NAME_CHARACTERS - 4]}_{number}", number + 1
+            fields[name] = _scalar(value)
+        else:
+            stack.pop()
+    return fields, dropped
+
+
+def _scalar(value: object) -> str | int | float:
+    if isinstance(value, int) or (isinstance(value, float) and math.isfinite(value)):
+        return value
+    return as_unicode(value if isinstance(value, str) else json_of(value))
+
+
+def _shorten(fields: Flat, most_bytes: int) -> list[str]:
+    """Truncate the longest texts to equal size until the fields fit, but not below SHORTEST_BYTES; return the names."""
+    sizes = {name: _json_bytes(value) for name, value in fields.items() if isinstance(value, str)}
+    room = most_bytes - _json_bytes(fields) + sum(sizes.values())
+    names = sorted(sizes, key=sizes.__getitem__)
+    for index, shortest in enumerate(names):
+        share = max(room // (len(names) - index), SHORTEST_BYTES)
+        if sizes[shortest] > share:
+            for name in names[index:]:
+                fields[name] = _truncated(fields[name], share, _json_bytes)
+            return names[index:]
+        room -= sizes[shortest]
+    return []
+
+
+def _truncated(text: str, most: int, size: Callable[[str], int] = lambda text: len(text.encode())) -> str:
+    """A text within a size. Its middle is removed, because a stack trace has its cause at either end."""
+    gap, kept = GAP if most >= SHORTEST_BYTES else "", min(len(text), most + 1)
+    result = text[:kept]
+    while (length := size(result)) > most:
+        kept = min(kept * most // length, kept - 1)
+        result = f"{text[: kept - kept // 2]}{gap}{text[len(text) - kept // 2 :]}" if gap else text[:kept]
+    return result
+
+
+def _json_bytes(value: object) -> int:
+    return len(canonical(value).encode())

@@ -1,0 +1,1 @@
+"""Parsers from the bytes of a body to records. `table` lists the formats."""

@@ -1,0 +1,166 @@
+"""Joins what a container runtime has taken apart: the pieces of a long line, and the lines of a stack trace.
+
+Each line arrives as an object with its own time: from a CRI file, from Docker's JSON file, or from Fluent Bit.
+"""
+
+import re
+from collections import deque
+from collections.abc import Iterable, Iterator
+from datetime import UTC
+from typing import Any
+
+from common import times
+from common.formats.traces import ENTRY_BYTES, MAY_JOIN, EntryJoiner, LogEntry
+from facade.ingest.records import line_of
+
+STREAMS = 16  # limit on the streams with an unfinished line
+JSON_BYTES = 1_048_576  # limit on a line of JSON that is joined; any other is split before it would be truncated
+DOCKER_PIECE = 16_384  # bytes, after which Docker splits a line
+TRACE_GAP_NS = 10**9  # a crash or a stack trace is printed at once, so a later line is not part of it
+
+_CRI = re.compile(r"(\d{4}-\d\d-\d\dT[\d:.]++(?:Z|[+-]\d\d:\d\d)) (stdout|stderr) ([PF])(?: |$)")
+_PIECE = "\0piece"  # marks the pieces in a CRI file; unlike the tags of Fluent Bit, it is not stored
+_OF_LINE = frozenset(("log", "message", "time", "date", "logtag", "_p", _PIECE))  # the others identify its stream
+
+Line = dict[str, Any]
+
+
+def cri_line(text: str) -> Line | None:
+    """The object of a line in the format of Kubernetes' runtimes; None for any other line."""
+    if not (match := _CRI.match(text)):
+        return None
+    line = {"log": text[match.end() :], "time": match[1], "stream": match[2]}
+    return line | {_PIECE: "P"} if match[3] == "P" else line
+
+
+def joined(values: Iterable[object]) -> Iterator[object]:
+    """The same values, with the lines of containers joined."""
+    lines = ContainerLines()
+    for value in values:
+        yield from lines.add(value)
+    yield from lines.end()
+
+
+class ContainerLines:
+    """Takes JSON values one at a time, and yields those that are complete. Only lines of containers are changed."""
+
+    def __init__(self) -> None:
+        self._pieces: dict[str, tuple[Line, list[str], int]] = {}  # by stream: the first piece, all texts, their length
+        self._joiner = EntryJoiner(None)
+        self._waiting: deque[Line] = deque()  # the lines in the joiner, except blank ones
+        self._stream: Line | None = None  # of these lines
+        self._last: tuple[Line, str] | None = None  # an ordinary line, which the joiner gets only if it may continue
+
+    def add(self, value: object) -> Iterator[object]:
+        """Take the next value."""
+        if not isinstance(value, dict) or not isinstance(text := value.get(_text_name(value)), str):
+            if self._waiting or self._last:
+                yield from self.pause()
+            yield value
+            return
+        is_piece = "P" in (value.get("logtag"), value.get("_p"), value.get(_PIECE)) or _is_docker_piece(value, text)
+        if not is_piece and not self._pieces:
+            yield from self._add_line(value, line_of(text))
+            return
+        key = repr(_stream(value))
+        first, texts, length = self._pieces.get(key) or (value, [], 0)
+        size = len(text.encode(errors="replace"))
+        if texts and length + size > (JSON_BYTES if texts[0].startswith("{") else ENTRY_BYTES):
+            yield from self._finish(key)
+            first, texts, length = value, [], 0
+        texts.append(text)
+        self._pieces[key] = first, texts, length + size + 1
+        if not is_piece:
+            first |= {tag: value[tag] for tag in ("logtag", "_p") if tag in value}
+            yield from self._finish(key)
+        elif len(self._pieces) > STREAMS:
+            yield from self._finish(next(iter(self._pieces)))
+
+    def pause(self) -> Iterator[Line]:
+        """Yield the lines that wait for the rest of a stack trace."""
+        if last := self._last:
+            self._last = None
+            yield last[0]
+        yield from self._lines_of(self._joiner.flush())
+        self._joiner.is_joining = False
+
+    def end(self) -> Iterator[Line]:
+        """Yield everything, also lines whose last piece is missing."""
+        for key in list(self._pieces):
+            yield from self._finish(key)
+        yield from self.pause()
+
+    def _finish(self, key: str) -> Iterator[Line]:
+        first, texts, _ = self._pieces.pop(key)
+        first.pop(_PIECE, None)
+        first["log" if "log" in first else "message"] = text = "".join(texts)
+        yield from self._add_line(first, line_of(text))
+
+    def _add_line(self, line: Line, text: str) -> Iterator[Line]:
+        if text.startswith('{"') or "\n" in text:
+            if self._waiting or self._last:
+                yield from self.pause()
+            yield line
+            return
+        last, self._last = self._last, None
+        is_ordinary = not MAY_JOIN.match(text, 0, 300)
+        if is_ordinary and not self._waiting:
+            self._last = line, text
+            if last:
+                yield last[0]
+            return
+        if last:
+            yield from self._join(*last)
+        yield from self._join(line, text)
+        if is_ordinary and len(self._waiting) == 1 and not self._joiner.is_joining:
+            self._joiner.flush()
+            self._last = self._waiting.pop(), text
+
+    def _join(self, line: Line, text: str) -> Iterator[Line]:
+        stream = _stream(line)
+        if stream != self._stream or (self._waiting and self._is_later(line)):
+            yield from self.pause()
+        self._stream = stream
+        if text.strip():
+            self._waiting.append(line)
+        elif not self._waiting:
+            yield line  # it is part of no entry, and may be an event with data of its own
+        yield from self._lines_of(self._joiner.add(text))
+
+    def _is_later(self, line: Line) -> bool:
+        """Without times, a stack trace goes on, but not a crash, which would take any line."""
+        try:
+            now_ns, before_ns = map(_time_ns, (line, self._waiting[-1]))
+        except (KeyError, ValueError, OverflowError):
+            return self._joiner.is_joining
+        return now_ns - before_ns > TRACE_GAP_NS
+
+    def _lines_of(self, entries: Iterable[LogEntry]) -> Iterator[Line]:
+        """The first line of each entry, with the text of all."""
+        for text, _ in entries:
+            first = self._waiting.popleft()
+            if "\n" in text:
+                for _line in filter(str.strip, text.split("\n")[1:]):
+                    self._waiting.popleft()
+                first["log" if "log" in first else "message"] = text
+            yield first
+
+
+def _text_name(line: Line) -> str:
+    """Fluent Bit's parser for CRI calls the text `message`. Beside a message, `log` is an ordinary field."""
+    if "message" in line or "msg" in line:
+        return "message" if "logtag" in line and "log" not in line else ""
+    return "log"
+
+
+def _is_docker_piece(line: Line, text: str) -> bool:
+    is_unfinished = len(text) >= DOCKER_PIECE // 4 and "stream" in line and not text.endswith("\n")
+    return is_unfinished and len(text.encode(errors="replace")) == DOCKER_PIECE
+
+
+def _stream(line: Line) -> Line:
+    return {name: value for name, value in line.items() if name not in _OF_LINE}
+
+
+def _time_ns(line: Line) -> int:
+    return times.ns_of_text(str(line.get("time") or line["date"]), UTC)

@@ -1,0 +1,179 @@
+"""Makes records of JSON values and log lines whose layout nobody has described, by the conventions of loggers."""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import lru_cache, reduce
+from operator import getitem
+from typing import Any
+
+from common.errors import RequestError, TooLargeError
+from common.formats import wrappers
+from common.formats.decoding import LINE_BYTES
+from common.formats.timestamps import Timestamps, says_more
+from common.formats.traces import LogEntry
+from facade.ingest.dating import as_time, time_in
+from facade.ingest.jsontext import LENIENT, SAFE_BYTES
+from facade.ingest.records import (
+    NO_FIELDS,
+    VALUES,
+    Dated,
+    LogRecord,
+    Reading,
+    RecordShape,
+    line_of,
+    pop_member,
+    record_of,
+)
+
+BATCH_NAMES = ("logs", "records", "Records", "events", "logEvents", "entries", "messages", "lines", "batch")
+WRAPPER_NAMES = ("data", "payload", "body", "result", "response")  # of an object that may wrap a batch
+WRAPPERS = 3  # limit on the objects around a batch, such as the two of {"data":{"logs":[]}}
+
+Inferred = LogRecord | RequestError | None
+
+_BATCH = re.compile(rf'\{{\s*"(?:{"|".join(BATCH_NAMES)})"\s*:\s*\[')
+_shape = lru_cache(maxsize=256)(RecordShape)
+
+
+@dataclass(frozen=True, slots=True)
+class Inference:
+    """Finds the text and the time of records. What the text itself holds is left to `lines`.
+
+    Attributes:
+        timestamps: reads times without an offset or a year.
+        msg_field, time_field: the members with the text and the time, if the user has named them; as in RecordShape.
+    """
+
+    timestamps: Timestamps = field(default_factory=Timestamps)
+    msg_field: str = ""
+    time_field: str = ""
+
+    def of_entries(self, entries: Iterable[LogEntry]) -> Iterator[Inferred]:
+        """The records of the entries of a log file; a line that only resembles JSON is text."""
+        for text, time_ns in entries:
+            if time_ns is None and (value := json_in(text)) is not None:
+                yield from self.of_value(value)
+            elif text.startswith(('{"', "[{")) and len(text.encode()) > SAFE_BYTES:  # as text it would be truncated
+                yield TooLargeError(
+                    f"a line of JSON is malformed, or over the limit of {LINE_BYTES} bytes or {VALUES} values"
+                )
+            elif _BATCH.match(text):
+                yield RequestError('a batch is not valid JSON like {"logs":[{"msg":"disk full"}]}')
+            else:
+                yield LogRecord(text, {}, time_ns, dated=Dated.GUESSED)
+
+    def of_value(self, value: object) -> Iterator[Inferred]:
+        """The records of a JSON value: one record, an array, or an object that wraps an array.
+
+        An empty array counts as a blank line, so that the limit on records applies to it.
+        """
+        if isinstance(value, list):
+            yield from self.of_array(value or [""])
+        elif isinstance(value, dict) and (path := self.batch_path(value)):
+            yield from self.of_batch(pop_path(value, path) or [""], value)
+        else:
+            yield _other_protocol(value) or self.of_object(value)
+
+    def of_array(self, values: Iterable[object]) -> Iterator[Inferred]:
+        """The records of an array at the top level, whose objects may each wrap a batch."""
+        for value in values:
+            yield from self.of_value(value) if isinstance(value, dict) else self.of_batch([value])
+
+    def of_batch(self, values: Iterable[object], shared: Mapping[str, Any] = NO_FIELDS) -> Iterator[Inferred]:
+        """A record for each object or string, with the `shared` members of their wrapper as further fields."""
+        for value in values:
+            record = self.of_object(json_in(value) or {"msg": line_of(value)} if isinstance(value, str) else value)
+            if isinstance(record, LogRecord):
+                record.shared = shared
+            yield record
+
+    def of_object(self, value: object) -> Inferred:
+        """The record of a JSON object; an error for any other value."""
+        if not isinstance(value, dict):
+            return record_of(value, _shape(""))
+        time_names, time, written = self._time(wrappers.hoisted(value))
+        text_name = self.text_name(value)
+        if isinstance(record := record_of(value, _shape(text_name, *time_names[:1])), LogRecord):
+            record.time = time
+            if time_names:
+                record.dated = Dated.LOGGED if self.time_field else Dated.by(time_names[0], value)
+            if written is not time and says_more(written):
+                record.fields = {**record.fields, **{name: value.get(name, written) for name in time_names}}
+            elif time_names[1:]:
+                record.fields = {name: member for name, member in record.fields.items() if name not in time_names}
+            if text_name in ("", self.msg_field) or text_name in wrappers.DATA_NAMES or not value[text_name]:
+                record.reading = Reading.VERBATIM
+            elif text_name == "log":
+                record.reading = Reading.DOCKER
+        return record
+
+    def text_name(self, members: Mapping[str, object]) -> str:
+        """The name of the member that holds the text; "" if there is none."""
+        if self.msg_field and pop_member(dict(members), self.msg_field) is not None:
+            return self.msg_field
+        return wrappers.text_name(members)
+
+    def batch_path(self, members: Mapping[str, object], depth: int = 1, *, is_strict: bool = False) -> tuple[str, ...]:
+        """The names that lead to the array of records that an object wraps; none if the object is itself a record.
+
+        If it `is_strict`, as beside a level, the array needs both a usual name and records with a text.
+        """
+        if self.text_name(members):
+            return ()
+        if name := self._batch_name(members, is_strict=is_strict or "level" in members):
+            return (name,)
+        if depth < WRAPPERS and members.keys().isdisjoint(("level", *wrappers.TIME_NAMES)):
+            for name, inner in members.items():
+                if name in WRAPPER_NAMES and isinstance(inner, dict):
+                    path = self.batch_path(inner, depth + 1, is_strict=is_strict or len(members) > 1)
+                    if path:
+                        return (name, *path)
+        return ()
+
+    def _batch_name(self, members: Mapping[str, object], *, is_strict: bool) -> str:
+        for name, value in members.items():
+            match value:
+                case [dict() as first, *_] if name in BATCH_NAMES and self.text_name(first):
+                    return name
+                case _ if is_strict:
+                    pass
+                case [] if name in BATCH_NAMES and len(members) == 1:
+                    return name
+                case [dict() | str() as first, *_]:
+                    if name in BATCH_NAMES or (isinstance(first, dict) and self.text_name(first)):
+                        return name
+        return ""
+
+    def _time(self, members: dict[str, Any]) -> tuple[tuple[str, ...], object, object]:
+        """As `time_in`, but a member that the user has named is the time, whatever it holds."""
+        if self.time_field:
+            given = pop_member(members.copy(), self.time_field)
+            return (self.time_field,), as_time(given, self.timestamps) or given, given
+        return time_in(members, self.timestamps)
+
+
+def _other_protocol(value: object) -> RequestError | None:
+    """An error for a request of OTLP or Loki, whose records would all end up in one message."""
+    if isinstance(value, dict) and len(value) == 1:
+        match value:
+            case {"resourceLogs": list()} | {"resource_logs": list()}:
+                return RequestError("this is an OTLP request; post it to /v1/logs")
+            case {"streams": [{"values": list()} | {"entries": list()}, *_]}:
+                return RequestError("this is a Loki push request; post it to /loki/api/v1/push")
+    return None
+
+
+def pop_path(members: dict[str, Any], path: tuple[str, ...]) -> Any:
+    """Remove and return the nested member that these names lead to."""
+    return reduce(getitem, path[:-1], members).pop(path[-1])
+
+
+def json_in(line: str) -> Any:
+    """The object or the array of objects that a line consists of; None for any other line."""
+    if (line := line.strip()).startswith(("{", "[{")):
+        try:
+            return LENIENT.decode(line.encode(errors="replace"))
+        except RequestError:
+            pass
+    return None

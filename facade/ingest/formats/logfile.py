@@ -1,0 +1,172 @@
+"""Cuts a log file into records, for `/v1/ingest` and `threefold send --parse`. What a record means is inferred."""
+
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from common import times
+from common.formats.traces import EntryJoiner, LogEntry, shows_time
+from common.query.levels import level_of
+from facade.ingest.formats.containers import ContainerLines, cri_line
+from facade.ingest.formats.delimited import Table
+from facade.ingest.formats.inference import Inference, Inferred, json_in
+from facade.ingest.lines import LineReader
+from facade.ingest.records import Dated, Item, LogRecord, RecordRun
+from facade.ingest.turns import checkpoint
+
+_NOT_A_TITLE = re.compile(r'"?sep=.|#TYPE ')  # what Excel and PowerShell put above a header
+
+
+@dataclass(slots=True)
+class LineCounts:
+    """The numbers of lines that are stored although they could not be read fully.
+
+    Attributes:
+        undated: they get the time of their arrival.
+        broken_json: they start like JSON, and are stored as text.
+    """
+
+    undated: int = 0
+    broken_json: int = 0
+
+
+class LogFile:
+    """Takes the lines of one file in any number of steps, and yields the records that are complete.
+
+    Args:
+        inference: makes a record of each entry.
+        counts: is added to.
+        joins_containers: the lines in Docker's and Fluent Bit's JSON are joined like those of a CRI file.
+
+    Attributes:
+        latest_time: the time of the last dated record.
+    """
+
+    def __init__(self, inference: Inference, counts: LineCounts, *, joins_containers: bool = True) -> None:
+        self._inference, self._counts, self._joins_containers = inference, counts, joins_containers
+        self._joiner = EntryJoiner(inference.timestamps, self._time_of_record, level_of)
+        self._reader = LineReader(inference.timestamps)
+        self._containers = ContainerLines()
+        self._table: Table | None = None
+        self._has_started = self._is_in_container = False
+        self.latest_time: object = None
+        self._text_time: object = None  # `latest_time` if that record is plain text; undated lines inherit it
+
+    def add(self, lines: list[str]) -> Iterator[Item]:
+        """Take the next lines. The first ones decide whether the file is a table."""
+        return self._counted(self._of_lines(lines))
+
+    def pause(self) -> Iterator[Item]:
+        """Yield the entry that waits for further lines, because none has come for a while."""
+        yield from self._counted(self._inference.of_entries(self._joiner.flush()))
+        yield from self._counted(self._of_values(self._containers.pause()))
+
+    def forget_time(self) -> Iterator[Item]:
+        """Pause, and give later undated lines the time of their arrival."""
+        yield from self.pause()
+        self._joiner.forget_time()
+        self.latest_time = self._text_time = None
+
+    def end(self) -> Iterator[Item]:
+        """Yield all that is left."""
+        yield from self._counted(self._of_values(self._containers.end()))
+        yield from self.pause()
+        if self._table:
+            yield from self._counted(self._of_rows(self._table.end()))
+
+    def _of_lines(self, lines: list[str]) -> Iterator[Item]:
+        inference = self._inference
+        if not self._has_started:
+            self._has_started = True
+            if found := Table.find(lines, inference.timestamps, (inference.msg_field, inference.time_field)):
+                header, self._table = found
+                titles = (line for line in lines[:header] if line.strip(' \t,;|"') and not _NOT_A_TITLE.match(line))
+                yield from inference.of_entries(map(LogEntry, titles))
+                lines = lines[header + 1 :]
+            else:
+                self._joiner.look_ahead(lines)
+        if self._table:
+            for line in lines:
+                checkpoint()
+                yield from self._of_rows(self._table.add(line))
+            return
+        for part in self._reader.in_runs(lines):
+            if isinstance(part, RecordRun):
+                yield from inference.of_entries(self._joiner.flush())
+                yield part
+            else:
+                yield from self._of_log(part)
+
+    def _of_log(self, lines: list[str]) -> Iterator[Inferred]:
+        remaining = iter(lines)
+        while True:
+            wrapped: list[object] = []
+            yield from self._inference.of_entries(self._entries(remaining, wrapped))
+            if not wrapped:
+                return
+            yield from self._of_values(wrapped)
+
+    def _entries(self, lines: Iterator[str], wrapped: list[object]) -> Iterator[LogEntry]:
+        """Yield entries, until lines of a container are complete; these are put into `wrapped`."""
+        joiner = self._joiner
+        for line in lines:
+            checkpoint()
+            value = None
+            if " std" in line[20:40]:
+                value = cri_line(line)
+            elif line.startswith(('{"log":"', '{"date":')) and self._joins_containers:
+                value = json_in(line) if '"log":"' in line or '"logtag":"' in line else None
+            if value is not None:
+                yield from joiner.flush()
+                self._is_in_container = True
+                wrapped += self._containers.add(value)
+            elif self._is_in_container:
+                self._is_in_container = False
+                wrapped += self._containers.pause()
+                yield from joiner.add(line)
+            else:
+                yield from joiner.add(line)
+            if wrapped:
+                return
+
+    def _of_values(self, values: Iterable[object]) -> Iterator[Inferred]:
+        for value in values:
+            yield from self._inference.of_value(value)
+
+    def _of_rows(self, rows: Iterable[dict[str, object]]) -> Iterator[Inferred]:
+        inference = self._inference
+        if inference.msg_field or inference.time_field:  # the table has renamed these columns
+            inference = replace(inference, msg_field=inference.msg_field and "message", time_field="")
+        return map(inference.of_object, rows)
+
+    def _counted(self, records: Iterable[Item]) -> Iterator[Item]:
+        """Count each record. Its time is known only after it was yielded, when `LineReader` has read its line."""
+        for record in records:
+            if not isinstance(record, LogRecord):
+                self._text_time = None
+                yield record
+                continue
+            if record.dated is Dated.GUESSED and record.text.startswith(('{"', '[{"', '{ "')):
+                self._counts.broken_json += 1
+                record.nearby_time = self.latest_time
+            elif record.dated is Dated.GUESSED and record.time:
+                self._text_time = record.time
+            elif self._text_time and record.dated is Dated.GUESSED and shows_time(record.text):
+                self._text_time = None
+            else:
+                record.nearby_time = self._text_time
+            yield record
+            if record.time:
+                self.latest_time = record.time
+                if record.time != self._text_time:
+                    self._text_time = None
+            else:
+                self._counts.undated += 1
+
+    def _time_of_record(self, line: str) -> int | None:
+        record = next(iter(self._inference.of_entries([LogEntry(line)])), None)
+        if isinstance(record, LogRecord) and self._reader.read(record).time:
+            with suppress(ValueError, OverflowError):
+                return times.ns_of_text(str(record.time), self._inference.timestamps.zone)
+        return None

@@ -1,0 +1,130 @@
+"""Loki's push API: streams of lines that share their labels, as JSON or as protobuf compressed with snappy."""
+
+import re
+from collections.abc import Iterator
+from typing import Annotated, Any
+
+import falcon
+from google.protobuf import descriptor_pb2, message_factory, text_format
+from msgspec import Meta, Struct
+
+from common.errors import RequestError, ServiceError, TooLargeError
+from facade.api.services import Services
+from facade.coding import JSON, SNAPPY, type_and_charset
+from facade.ingest import jsontext
+from facade.ingest.formats import protobuf
+from facade.ingest.jsontext import LENIENT
+from facade.ingest.records import Item, LogRecord, Reading, line_of
+from facade.ingest.turns import checkpoint
+
+EXAMPLE = '{"streams":[{"stream":{"app":"web"},"values":[["1795507200000000000","disk full"]]}]}'
+LABELS_CHARACTERS = 1_048_576  # limit on the labels of one stream
+
+_STREAMS, _LABELS, _ENTRIES = 1, 1, 2  # field numbers in a push request and in a stream
+_SCHEMA = """
+name: "loki.proto" syntax: "proto3"
+message_type { name: "Entry"
+  field { name: "time" number: 1 type_name: "Time" }
+  field { name: "line" number: 2 type: TYPE_BYTES }
+  field { name: "metadata" number: 3 type_name: "Pair" label: LABEL_REPEATED } }
+message_type { name: "Time"
+  field { name: "seconds" number: 1 type: TYPE_INT64 }
+  field { name: "nanos" number: 2 type: TYPE_INT32 } }
+message_type { name: "Pair"
+  field { name: "name" number: 1 type: TYPE_BYTES }
+  field { name: "value" number: 2 type: TYPE_BYTES } }
+"""  # strings are declared as bytes, because shippers pass on lines that are not UTF-8
+_ENTRY = message_factory.GetMessages([text_format.Parse(_SCHEMA, descriptor_pb2.FileDescriptorProto())])["Entry"]
+_LABEL = re.compile(r'\s*+("[^"]*+"|[^\s=,"]++)\s*+=\s*+("(?:[^"\\]++|\\.)*+")\s*+(?:,\s*+|\Z)', re.DOTALL)
+
+
+class LokiPush(Struct, frozen=True):
+    """A push request of Loki."""
+
+    streams: Annotated[list[Any], Meta(description="Each has its labels in `stream`, and its lines in `values`")]
+
+
+def push(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Store the lines. As in Loki, success is 204, and after a 400 for some lines the others are stored."""
+    if type_and_charset(request.content_type)[0] == JSON:
+        batch = services.pipeline.store(request, response, parse_json)
+    else:
+        batch = services.pipeline.store(request, response, parse_protobuf, coding=SNAPPY)
+    if isinstance(error := batch.error, ServiceError):
+        raise error
+    if batch.refused:
+        reason = next(iter(batch.refused.values()))
+        raise RequestError(f"{batch.stored} lines are stored, {len(batch.refused)} are not: {reason}")
+    response.status = falcon.HTTP_204
+
+
+def parse_json(body: bytes) -> Iterator[Item]:
+    """The records of JSON, also in its early form with `labels` and `entries`: python-logging-loki's default."""
+    streams = jsontext.members(jsontext.as_utf8(body, ""), "streams").get("streams", b"")
+    if jsontext.kind(streams) != b"[":
+        raise RequestError(f"expected a push request like {EXAMPLE}")
+    for raw in jsontext.items(streams):
+        stream = jsontext.members(raw, "stream", "labels", "values", "entries")
+        labels = LENIENT.decode(stream.get("stream") or stream.get("labels") or b"{}") or {}
+        labels = _labels(labels) if isinstance(labels, str) else labels
+        entries = stream.get("values") or stream.get("entries") or b""
+        if jsontext.kind(entries) == b"n":  # Go writes null for an empty list
+            entries = b"[]"
+        if not isinstance(labels, dict) or jsontext.kind(entries) != b"[":
+            raise RequestError(f"a stream needs an object of labels and an array of values, like {EXAMPLE}")
+        for entry in LENIENT.array(entries):
+            match entry:
+                case [time, str(line)] | [time, str(line), None | []]:
+                    yield _record(time, line, {}, labels)
+                case [time, str(line), dict(metadata)]:
+                    yield _record(time, line, metadata, labels)
+                case {"line": str(line)}:
+                    yield _record(entry.get("ts") or entry.get("timestamp"), line, {}, labels)
+                case RequestError():
+                    yield entry
+                case _:
+                    raise RequestError(f"a value is a time, a line and perhaps an object of metadata, like {EXAMPLE}")
+
+
+def parse_protobuf(body: bytes) -> Iterator[Item]:
+    """The records of a decompressed `logproto.PushRequest`."""
+    for stream in protobuf.fields(body, _STREAMS):
+        labels = _labels(_text(next(protobuf.fields(stream, _LABELS), b"")))
+        for raw in protobuf.fields(stream, _ENTRIES):
+            entry = protobuf.decode(_ENTRY, raw)
+            metadata = {}
+            for pair in entry.metadata:
+                checkpoint()
+                metadata[_text(pair.name)] = _text(pair.value)
+            yield _record(entry.time.seconds * 10**9 + entry.time.nanos, _text(entry.line), metadata, labels)
+
+
+def _record(time: object, line: str, metadata: dict[str, Any], labels: dict[str, Any]) -> LogRecord | None:
+    if not line.strip():
+        return None
+    return LogRecord(line_of(line), metadata, time, "timestamp", "", labels, Reading.SPLIT)
+
+
+def _labels(text: str) -> dict[str, str]:
+    """The labels of a text like `{app="web", env="prod"}`; raises RequestError."""
+    if len(text) > LABELS_CHARACTERS:
+        raise TooLargeError(f"the labels of a stream are over the limit of {LABELS_CHARACTERS} characters")
+    pairs = text.strip().removeprefix("{").removesuffix("}").strip()
+    labels, position = {}, 0
+    while position < len(pairs):
+        checkpoint()
+        if not (match := _LABEL.match(pairs, position)):
+            raise RequestError(f'expected labels like {{app="web", env="prod"}}, not {text[:100]!r}')
+        labels[match[1].strip('"')], position = _unquoted(match[2]), match.end()
+    return labels
+
+
+def _unquoted(quoted: str) -> str:
+    try:
+        return str(LENIENT.decode(quoted.encode(errors="replace"))) if "\\" in quoted else quoted[1:-1]
+    except RequestError:  # python-logging-loki does not escape backslashes
+        return quoted[1:-1]
+
+
+def _text(raw: bytes | memoryview) -> str:
+    return str(raw, "utf-8", "replace")

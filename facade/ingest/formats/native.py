@@ -1,0 +1,261 @@
+"""The bodies of `/facade` and `/v1/messages`: one message as JSON or plain text, or a batch as JSON or NDJSON."""
+
+import itertools
+import math
+from collections.abc import Iterator, Mapping
+from operator import itemgetter
+from typing import Any
+
+import msgspec
+
+from common.config import Limits
+from common.errors import InvalidMessageError, MediaTypeError, RequestError, TooLargeError
+from common.files import MARKS, why_no_text
+from common.protocol.content import canonical, is_plain_float, text_bytes
+from common.protocol.search import NAME_CHARACTERS
+from facade.coding import JSON, NDJSON, TEXT, text_of, type_and_charset
+from facade.ingest.fields import exceeds
+from facade.ingest.flattening import FEWEST_ROWS
+from facade.ingest.jsontext import LENIENT, STRICT, JsonDialect, as_utf8, kind
+from facade.ingest.records import (
+    KEY,
+    RECORDS,
+    ExactRecord,
+    ExactRun,
+    Item,
+    LogRecord,
+    RecordRun,
+    RecordShape,
+    are_keys,
+    json_type,
+    records_of,
+)
+from facade.ingest.turns import checkpoint, slices
+
+_TYPES = {
+    **{name: name for name in (JSON, NDJSON, TEXT)},
+    "text/json": JSON,
+    **dict.fromkeys(("application/ndjson", "application/jsonl", "application/x-jsonl"), NDJSON),
+    **dict.fromkeys(("application/jsonlines", "application/x-jsonlines", "application/json-seq"), NDJSON),
+}
+_MEMBERS, _SCALARS = {"msg", "key", "fields"}, {str, int, bool, float}
+_encode_lines = msgspec.json.Encoder().encode_lines
+_CURL_FLAGS = {JSON: """--json '{"msg":"..."}'""", TEXT: f"-H 'Content-Type: {TEXT}'"}
+
+
+def parse_legacy(content_type: str | None, body: bytes, limits: Limits) -> LogRecord | ExactRecord:
+    """The body of `POST /facade`: `msg` is the text, and all other members become fields.
+
+    Raises:
+        MediaTypeError: the Content-Type is not JSON.
+        TooLargeError: the body or the text exceeds its limit.
+        RequestError: the body is not a JSON object with a non-empty string in `msg`.
+    """
+    charset = _allowed_type(content_type, (JSON,))[1]
+    value = STRICT.decode(as_utf8(_within(body, limits.body_bytes), charset))
+    text = _pop_text(value, limits, hint="")  # its clients compare the error message
+    return LogRecord(text, value) if value else ExactRecord(text)
+
+
+def parse(
+    content_type: str | None, body: bytes, limits: Limits, shape: RecordShape | None = None
+) -> LogRecord | ExactRecord | Iterator[Item]:
+    """The body of `POST /v1/messages`: one record, or the items of a batch.
+
+    One record is a JSON object or plain text. A batch is a JSON array of objects, or objects that follow each other,
+    such as NDJSON. With a `shape`, each object is a record of a shipper.
+
+    Raises:
+        MediaTypeError: the Content-Type is none of these, or its charset is unknown.
+        TooLargeError: the body exceeds its limit, or the text of a single message does.
+        RequestError: a single message is not valid, or a batch is malformed, empty or too long.
+    """
+    dialect, most = (LENIENT, RECORDS) if shape else (STRICT, limits.batch_messages)
+    media_type, charset = _allowed_type(content_type, (JSON, NDJSON, TEXT))
+    if media_type == TEXT:
+        text = _text(_within(body, limits.body_bytes), charset)
+        return LogRecord(text, {}) if shape and text else ExactRecord(_checked_text(text, limits))
+    body = as_utf8(body, charset)
+    if kind(body) == b"[" and (media_type == JSON or b"\n" not in body.strip() or _is_array(body, dialect)):
+        return _items(slices(dialect.array(body, most)), most, limits, shape)
+    if media_type == NDJSON:
+        return _items(dialect.lines(body, most), most, limits, shape)
+    items = _items(dialect.values(body), most, limits, shape)
+    first, *more = itertools.islice(items, 2)
+    if more or first is None or isinstance(first, RecordRun | ExactRun):
+        return itertools.chain([first], more, items)
+    _within(body, limits.batch_bytes if shape else limits.body_bytes)
+    if isinstance(first, RequestError):
+        raise first
+    return first
+
+
+def key_of(header: str | None, key: str, limits: Limits) -> str:
+    """The key of a single message: its own, or its `Idempotency-Key`, with or without the quotes of the IETF draft.
+
+    Raises:
+        RequestError: the header is not valid, or the two keys differ.
+    """
+    if header is None:
+        return key
+    is_quoted = len(header) > 1 and header[0] == header[-1] == '"'
+    header = _checked_key(header[1:-1] if is_quoted else header, limits, "Idempotency-Key")
+    if key and key != header:
+        raise RequestError("Idempotency-Key and the key in the message differ; give one of them")
+    return header
+
+
+def _items(lists: Iterator[list[Any]], most: int, limits: Limits, shape: RecordShape | None) -> Iterator[Item]:
+    """The items of the values in the lists; raises RequestError unless there are 1 to `most` values."""
+    count = 0
+    try:
+        for values in lists:
+            if (count := count + len(values)) > most:
+                break
+            yield from records_of(values, shape, limits.key_characters) if shape else _messages(values, limits)
+    except TooLargeError as error:
+        if count:
+            raise
+        raise RequestError(f"a batch has 1 to {most} messages, not more") from error
+    if not 1 <= count <= most:
+        raise RequestError(f"a batch has 1 to {most} messages, not {'more' if count else 0}")
+
+
+def _messages(values: list[Any], limits: Limits) -> Iterator[Item]:
+    if len(values) >= FEWEST_ROWS and (run := _ordinary_messages(values, limits)):
+        yield run
+        return
+    for value in values:
+        try:
+            yield _message(value, limits)
+        except RequestError as error:
+            yield error
+
+
+def _ordinary_messages(values: list[Any], limits: Limits) -> ExactRun | None:
+    """`_message` of each value, column by column; None if one is not valid or is unusual, or only some have keys."""
+    if set(map(type, values)) != {dict} or not (names := set[str]().union(*values)) <= _MEMBERS:
+        return None
+    try:
+        texts = list(map(itemgetter("msg"), values))
+        keys = list(map(itemgetter("key"), values)) if "key" in names else [""] * len(values)
+        objects = [value.get("fields", {}) for value in values]
+        members = list(itertools.chain.from_iterable(map(dict.values, objects)))
+        kinds, field_names = set(map(type, members)), set[str]().union(*objects)
+        fields = _encode_lines(objects).decode().split("\n")[:-1]
+        is_ordinary = (
+            all(texts)
+            and not exceeds(texts, limits.message_bytes)
+            and ("key" not in names or are_keys(keys, limits.key_characters))
+            and kinds <= _SCALARS
+            and (float not in kinds or all(map(is_plain_float, [one for one in members if type(one) is float])))
+            and all(1 <= len(name) <= NAME_CHARACTERS for name in field_names)
+            and max(map(len, objects)) <= limits.fields
+            and not exceeds(fields, limits.fields_bytes)
+        )
+    except (KeyError, TypeError, ValueError, RecursionError):  # a member is missing, or has another type
+        return None
+    return ExactRun(texts, ["" if text == "{}" else text for text in fields], keys) if is_ordinary else None
+
+
+def _is_array(body: bytes, dialect: JsonDialect) -> bool:
+    """False for lines whose first only looks like an array, such as `[INFO] started`."""
+    try:
+        for _ in dialect.array(body):
+            checkpoint()
+    except RequestError as error:
+        return isinstance(error, TooLargeError)
+    return True
+
+
+def _message(value: Any, limits: Limits) -> LogRecord | ExactRecord:
+    """Validate `msg`, `key` and `fields`; other members become fields as those of a shipper do."""
+    text = _pop_text(value, limits, hint=': the text belongs in `msg`, such as {"msg":"disk full"}')
+    key = _checked_key(value.pop("key"), limits, "key") if "key" in value else ""
+    fields = value.pop("fields", None) or {}
+    if not isinstance(fields, dict):
+        raise RequestError(f"fields must be a JSON object, not {json_type(fields)}")
+    encoded = _checked_fields(fields, limits) if fields else ""
+    return LogRecord(text, fields | value | fields, key=key) if value else ExactRecord(text, encoded, key)
+
+
+def _pop_text(value: object, limits: Limits, hint: str) -> str:
+    if not isinstance(value, dict):
+        if isinstance(value, RequestError):
+            raise value
+        raise RequestError(f"the body must be a JSON object, not {json_type(value)}")
+    if "msg" not in value:
+        raise RequestError(f"No message provided{hint}")
+    if not isinstance(text := value.pop("msg"), str):
+        raise RequestError(f"msg must be a JSON string, not {json_type(text)}")
+    return _checked_text(text, limits)
+
+
+def _checked_text(text: str, limits: Limits) -> str:
+    if not text:
+        raise RequestError("No message provided")
+    if (length := _utf8_bytes(text, "msg")) > limits.message_bytes:
+        raise TooLargeError(f"msg has {length} bytes of UTF-8, over the limit of {limits.message_bytes}")
+    return text
+
+
+def _checked_key(key: object, limits: Limits, name: str) -> str:
+    if not isinstance(key, str):
+        raise RequestError(f"{name} must be a JSON string, not {json_type(key)}")
+    if len(key) > limits.key_characters or not KEY.fullmatch(key):
+        raise RequestError(f"{name} must be 1 to {limits.key_characters} visible ASCII characters, such as order-7")
+    return key
+
+
+def _checked_fields(fields: Mapping[str, object], limits: Limits) -> str:
+    """The fields as JSON, without those that are null; raises RequestError or TooLargeError."""
+    for name, value in fields.items():
+        if not 1 <= len(name) <= NAME_CHARACTERS:
+            raise RequestError(f"the name of a field has 1 to {NAME_CHARACTERS} characters, not {len(name)}")
+        if type(value) is str:
+            continue
+        if value is None:
+            return _checked_fields({name: value for name, value in fields.items() if value is not None}, limits)
+        if not isinstance(value, (int, float)):
+            raise RequestError(f"the field {name[:40]!r} must be text, a number or a boolean, not {json_type(value)}")
+        if isinstance(value, float) and not math.isfinite(value):
+            raise RequestError(f"the field {name[:40]!r} is not a finite number")
+    if len(fields) > limits.fields:
+        raise TooLargeError(f"fields has {len(fields)} members, over the limit of {limits.fields}")
+    text = canonical(fields) if fields else ""
+    if (length := _utf8_bytes(text, "fields")) > limits.fields_bytes:
+        raise TooLargeError(f"fields has {length} bytes of JSON, over the limit of {limits.fields_bytes}")
+    return text
+
+
+def _utf8_bytes(text: str, name: str) -> int:
+    try:
+        return len(text) if text.isascii() else text_bytes(text, name)
+    except InvalidMessageError as error:
+        raise RequestError(str(error)) from error
+
+
+def _text(body: bytes, charset: str) -> str:
+    """The text of a body, without its last line end. UTF-16 and UTF-32 show themselves by their marks."""
+    charset = charset or next((encoding for mark, encoding in MARKS.items() if body.startswith(mark)), "")
+    if not charset and (reason := why_no_text(body)):
+        raise RequestError(f"the body {reason}: name its charset, such as `Content-Type: text/plain; charset=utf-16le`")
+    return text_of(body, charset).removesuffix("\n").removesuffix("\r")
+
+
+def _allowed_type(content_type: str | None, allowed: tuple[str, ...]) -> tuple[str, str]:
+    """The media type of a Content-Type header, and its charset; raises MediaTypeError if the type is not allowed."""
+    given, charset = type_and_charset(content_type)
+    if (media_type := _TYPES.get(given, "")) not in allowed:
+        flags = " or ".join(_CURL_FLAGS[name] for name in allowed if name in _CURL_FLAGS)
+        raise MediaTypeError(
+            f"Content-Type must be {' or '.join(allowed)}, not {(content_type or 'missing')[:100]}; with curl: {flags}"
+        )
+    return media_type, charset
+
+
+def _within(body: bytes, limit_bytes: int) -> bytes:
+    """The same body; raises TooLargeError if it exceeds the limit."""
+    if len(body) > limit_bytes:
+        raise TooLargeError(f"the body has {len(body)} bytes, over the limit of {limit_bytes}")
+    return body

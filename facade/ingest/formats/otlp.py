@@ -1,0 +1,320 @@
+"""OpenTelemetry log records (OTLP over HTTP), in protobuf and JSON."""
+
+import base64
+import contextlib
+import functools
+import json
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from decimal import Decimal
+from itertools import repeat
+from operator import ior
+from typing import Any
+
+from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
+from opentelemetry.proto.collector.logs.v1 import logs_service_pb2
+from opentelemetry.proto.common.v1 import common_pb2
+from opentelemetry.proto.logs.v1 import logs_pb2
+from opentelemetry.proto.resource.v1 import resource_pb2
+
+from common.errors import MediaTypeError, RequestError, TooLargeError
+from facade.coding import JSON, PROTOBUF, type_and_charset
+from facade.ingest import jsontext
+from facade.ingest.flattening import FEWEST_ROWS, TOO_DEEP
+from facade.ingest.formats import protobuf
+from facade.ingest.jsontext import LENIENT, Raw
+from facade.ingest.records import Item, LogRecord, Reading, RecordRun, is_blank, json_type, line_of, lines_of
+from facade.ingest.turns import checkpoint
+
+DEPTH = 32  # limit on nested values
+CACHED_ATTRIBUTES, CACHED_BYTES = 2_048, 200  # most attributes are short, and repeat from record to record
+
+_BUILT_IN = ("severity", "severity_number", "event", "trace_id", "span_id", "scope")  # the first fields of a record
+_SEVERITIES = dict(
+    enumerate((name for name in ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL") for _ in range(4)), 1)
+)
+_SEVERITY_NUMBERS = dict(logs_pb2.SeverityNumber.items())
+_KINDS = {  # the members of an AnyValue, by both of their spellings
+    kind + suffix: f"{kind}Value"
+    for kind in ("string", "bool", "int", "double", "bytes", "array", "kvlist")
+    for suffix in ("Value", "_value")
+}
+_NUMBER = re.compile(r"[-+]?[0-9]{1,20}(\.[0-9]{1,20})?([eE][-+]?[0-9]{1,2})?")
+
+
+def parse(content_type: str | None, body: bytes) -> Iterator[Item]:
+    """The log records of an export request.
+
+    Raises:
+        MediaTypeError: the Content-Type is neither protobuf nor JSON.
+        RequestError: the body is not such a request, or (TooLargeError) exceeds a limit.
+    """
+    media_type = type_and_charset(content_type)[0]
+    if media_type not in (JSON, PROTOBUF):
+        raise MediaTypeError(f"Content-Type must be {PROTOBUF} or {JSON}, not {(content_type or 'missing')[:100]}")
+    try:
+        yield from _of_json(jsontext.as_utf8(body, "")) if media_type == JSON else _of_protobuf(body)
+    except TooLargeError:
+        raise
+    except RequestError as error:
+        reason = str(error).partition(";")[0].replace("the body", "it")
+        raise RequestError(f"the body is not an OTLP request for logs: {reason}") from error
+
+
+def response(content_type: str | None, errors: Mapping[int, str]) -> tuple[str, bytes]:
+    """The media type and the body of the response to a request of this type.
+
+    Args:
+        content_type: of the request.
+        errors: why records were not stored, by index.
+    """
+    answer = logs_service_pb2.ExportLogsServiceResponse()
+    if errors:
+        answer.partial_success.rejected_log_records = len(errors)
+        index, reason = next(iter(errors.items()))
+        answer.partial_success.error_message = f"record {index}: {reason}"
+    if type_and_charset(content_type)[0] == PROTOBUF:
+        return PROTOBUF, answer.SerializeToString()
+    return JSON, json_format.MessageToJson(answer, indent=None).encode()
+
+
+def failure(content_type: str | None, _status: int, reason: str) -> tuple[str, bytes]:
+    """The media type and the body of an error: a `google.rpc.Status`, of which OTLP uses the message alone."""
+    if type_and_charset(content_type)[0] == PROTOBUF:
+        # On the wire this is the same: the text is field 2 of both.
+        status = logs_service_pb2.ExportLogsPartialSuccess(error_message=reason.encode("utf-8", "replace").decode())
+        return PROTOBUF, status.SerializeToString()
+    return JSON, json.dumps({"message": reason}).encode()
+
+
+def _record(
+    body: Any, time: Any, built_in: dict[str, Any], attributes: dict[str, Any], resource: dict[str, Any]
+) -> LogRecord | None:
+    """A record of either encoding. An attribute whose name is taken gets the prefix `attributes.`."""
+    if is_blank(body, attributes) and not built_in["event"]:
+        return None
+    fields = {name: value for name, value in built_in.items() if value}
+    if attributes.keys().isdisjoint(fields.keys()) and attributes.keys().isdisjoint(resource.keys()):
+        fields |= attributes
+    else:
+        fields |= {
+            f"attributes.{name}" if name in fields or name in resource else name: value
+            for name, value in attributes.items()
+        }
+    reading = Reading.KEEP
+    if body is None or body == "":
+        body, reading = built_in["event"] or attributes or fields, Reading.VERBATIM
+    return LogRecord(text, fields, time, "time", "", resource, reading) if (text := line_of(body)) else None
+
+
+def _resource(attributes: dict[str, Any]) -> dict[str, Any]:
+    return {f"resource.{name}": value for name, value in attributes.items()}
+
+
+# Protobuf
+
+
+def _of_protobuf(request: bytes) -> Iterator[Item]:
+    """ResourceLogs and ScopeLogs both have their description in field 1, and their list in field 2."""
+    for resource_logs in protobuf.fields(request, 1):
+        encoded = b"".join(protobuf.fields(resource_logs, 1))
+        resource = _resource(_attributes(protobuf.decode(_RESOURCE, encoded, resource_pb2.Resource.DESCRIPTOR)))
+        for scope_logs in protobuf.fields(resource_logs, 2):
+            scope = _text(b"".join(protobuf.fields(b"".join(protobuf.fields(scope_logs, 1)), 1)))
+            for piece in protobuf.pieces(scope_logs, jsontext.chunk_bytes(request)):
+                records = protobuf.decode(_SCOPE_LOGS, piece, logs_pb2.ScopeLogs.DESCRIPTOR).log_records[:]
+                yield from _of_log_records(records, scope, resource)
+
+
+def _of_log_records(records: list[Any], scope: str, resource: dict[str, Any]) -> Iterator[Item]:
+    """Reads the records column by column. They are one run if all have a text, and no attribute needs a prefix."""
+    rows = [
+        (
+            record.severity_text.decode("utf-8", "replace") or _SEVERITIES.get(record.severity_number),
+            record.severity_number or None,
+            record.event_name.decode("utf-8", "replace") or None,
+            record.trace_id.hex() or None,
+            record.span_id.hex() or None,
+            scope or None,
+        )
+        for record in records
+    ]
+    texts = [record.body.string_value.decode("utf-8", "replace") for record in records]
+    times = [record.time_unix_nano or record.observed_time_unix_nano for record in records]
+    fields: list[Any] = list(map(_attributes, records))
+    if (count := len(records)) >= FEWEST_ROWS and all(map(str.strip, texts)):
+        used = {name: column for name, column in zip(_BUILT_IN, zip(*rows, strict=True), strict=True) if any(column)}
+        if set().union(*fields).isdisjoint([*used, *resource]):
+            if used:
+                built_in = map(dict, map(zip, repeat(used), zip(*used.values(), strict=True)))
+                fields = list(map(ior, built_in, fields))
+            yield RecordRun(lines_of(texts), fields, times, ["time"] * count, [""] * count, resource)
+            return
+    for record, text, time, row, attributes in zip(records, texts, times, rows, fields, strict=True):
+        yield _record(text or _value(record.body), time, dict(zip(_BUILT_IN, row, strict=True)), attributes, resource)
+
+
+def _attributes(owner: Any) -> dict[str, Any]:
+    return dict(map(_cache.__getitem__, owner.attributes[:]))
+
+
+class _AttributeCache(dict[bytes, tuple[str, Any]]):
+    """The name and the value of an encoded attribute."""
+
+    def __missing__(self, raw: bytes) -> tuple[str, Any]:
+        if len(self) >= CACHED_ATTRIBUTES:
+            self.clear()
+            checkpoint()
+        pair = protobuf.decode(_KEY_VALUE, raw)
+        attribute = _text(pair.key) or "unnamed", _text((value := pair.value).string_value) or _value(value)
+        if len(raw) <= CACHED_BYTES:
+            self[raw] = attribute
+        return attribute
+
+
+_cache = _AttributeCache()
+
+
+def _value(value: Any, depth: int = 0) -> Any:
+    """An AnyValue as a JSON value, with bytes in base64."""
+    if depth > DEPTH:
+        return TOO_DEEP
+    match value.WhichOneof("value"):
+        case "string_value":
+            return _text(value.string_value)
+        case "bool_value" | "int_value" | "double_value" as kind:
+            return getattr(value, kind)
+        case "array_value":
+            return [_value(item, depth + 1) for item in value.array_value.values]
+        case "kvlist_value":
+            return {_text(pair.key) or "unnamed": _value(pair.value, depth + 1) for pair in value.kvlist_value.values}
+        case kind:
+            return base64.b64encode(value.bytes_value).decode() if kind == "bytes_value" else None
+
+
+def _text(encoded: bytes) -> str:
+    return encoded.decode("utf-8", "replace")
+
+
+def _tolerant_types(*originals: Any) -> list[Any]:
+    """Message types with bytes for strings, which may be invalid UTF-8, and for attributes, to cache them."""
+    pool = descriptor_pool.DescriptorPool()
+    for module in (common_pb2, resource_pb2, logs_pb2):
+        file = descriptor_pb2.FileDescriptorProto()
+        module.DESCRIPTOR.CopyToProto(file)
+        for kind in file.message_type:
+            for field in kind.field:
+                if field.type == field.TYPE_STRING or field.name == "attributes":
+                    field.type = field.TYPE_BYTES
+                    field.ClearField("type_name")
+        pool.Add(file)
+    return [
+        message_factory.GetMessageClass(pool.FindMessageTypeByName(kind.DESCRIPTOR.full_name)) for kind in originals
+    ]
+
+
+_RESOURCE, _SCOPE_LOGS, _KEY_VALUE = _tolerant_types(resource_pb2.Resource, logs_pb2.ScopeLogs, common_pb2.KeyValue)
+
+
+# JSON. The library's own reader would refuse a whole request for one odd value.
+
+
+def _of_json(request: bytes) -> Iterator[Item]:
+    if jsontext.kind(request) != b"{":
+        raise RequestError(f"it must be a JSON object, not {json_type(LENIENT.decode(request))}")
+    _, resources = _json_level(request, "", "resourceLogs")
+    # For an empty list, Go writes null and Lua {}.
+    if jsontext.kind(resources) != b"[" and (value := LENIENT.decode(resources)) not in (None, {}):
+        raise RequestError(f"resourceLogs must be a list, not {json_type(value)}")
+    for resource_logs in jsontext.items(resources):
+        described, scopes = _json_level(resource_logs, "resource", "scopeLogs")
+        resource = _resource(_json_attributes(_list(described, "attributes")))
+        for scope_logs in jsontext.items(scopes):
+            described, records = _json_level(scope_logs, "scope", "logRecords")
+            scope = name if isinstance(name := _member(described, "name"), str) else ""
+            for record in LENIENT.array(records) if jsontext.kind(records) == b"[" else ():
+                yield record if isinstance(record, RequestError) else _json_record(record, scope, resource)
+
+
+def _json_level(raw: Raw, description: str, listed: str) -> tuple[Any, Raw]:
+    """Two members of an object: its description, decoded, and its list, undecoded."""
+    members = jsontext.members(raw, description, listed, _snake_case(listed))
+    return LENIENT.decode(members[description]) if description in members else None, _member(members, listed) or b"null"
+
+
+def _json_record(record: Any, scope: str, resource: dict[str, Any]) -> Item:
+    if not isinstance(record, dict):
+        return RequestError(f"a log record must be a JSON object, not {json_type(record)}")
+    given = _json_integer(_member(record, "severityNumber"))
+    name = given.removeprefix("SEVERITY_NUMBER_").removeprefix("UNSPECIFIED") if isinstance(given, str) else ""
+    number = given if type(given) is int else _SEVERITY_NUMBERS.get(f"SEVERITY_NUMBER_{name}", 0)
+    built_in = {
+        "severity": _member(record, "severityText") or _SEVERITIES.get(number, name),
+        "severity_number": number,
+        "event": _member(record, "eventName"),
+        "trace_id": _json_id(_member(record, "traceId")),
+        "span_id": _json_id(_member(record, "spanId")),
+        "scope": scope,
+    }
+    time = _json_integer(_member(record, "timeUnixNano")) or _json_integer(_member(record, "observedTimeUnixNano"))
+    attributes = _json_attributes(_list(record, "attributes"))
+    return _record(_json_value(record.get("body")), time, built_in, attributes, resource)
+
+
+def _json_attributes(pairs: Iterable[Any], depth: int = 0) -> dict[str, Any]:
+    return {
+        str(pair.get("key") or "unnamed"): _json_value(pair.get("value"), depth) for pair in pairs if type(pair) is dict
+    }
+
+
+def _json_value(value: Any, depth: int = 0) -> Any:
+    """An AnyValue as a plain JSON value. Null and unknown members are ignored."""
+    if depth > DEPTH:
+        return TOO_DEEP
+    if not isinstance(value, dict):
+        return value or None
+    for name, inner in value.items():
+        if name in _KINDS and inner is not None:
+            break
+    else:
+        return None
+    match _KINDS[name]:
+        case "arrayValue":
+            inner = [_json_value(item, depth + 1) for item in _list(inner, "values")]
+        case "kvlistValue":
+            inner = _json_attributes(_list(inner, "values"), depth + 1)
+        case "intValue":
+            inner = _json_integer(inner)
+        case "doubleValue":
+            with contextlib.suppress(TypeError, ValueError, OverflowError):
+                inner = float(inner)
+    return inner
+
+
+def _json_integer(value: Any) -> Any:
+    """An integer in any spelling, such as "500", 500.0 or "5e2"; another value is returned as it is."""
+    if isinstance(value, (str, float)) and _NUMBER.fullmatch(text := str(value)):
+        number = Decimal(text)
+        return int(number) if number == int(number) else value
+    return value
+
+
+def _json_id(value: Any) -> Any:
+    return value.lower() if isinstance(value, str) and re.fullmatch("[0-9A-Fa-f]+", value) else value
+
+
+def _member(value: Any, name: str) -> Any:
+    """The member of an object, whose name may also be written as in protobuf; None if there is none."""
+    if not isinstance(value, dict):
+        return None
+    return value[name] if name in value else value.get(_snake_case(name))
+
+
+def _list(value: Any, name: str) -> list[Any]:
+    found = _member(value, name)
+    return found if isinstance(found, list) else []
+
+
+@functools.cache
+def _snake_case(name: str) -> str:
+    return re.sub("([A-Z])", r"_\1", name).lower()

@@ -1,0 +1,102 @@
+"""Reads large protobuf bodies piece by piece.
+
+The library decodes a whole message at once, and two bytes on the wire can take a hundred in memory. So the outer levels
+are split here, and the library decodes one record or a short list of them at a time.
+"""
+
+from collections.abc import Iterator
+from typing import Any
+
+from google.protobuf.message import DecodeError
+
+from common.errors import RequestError, TooLargeError
+from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
+from facade.ingest.turns import SLICE_ITEMS, checkpoint
+
+SAFE_BYTES = 2 * VALUES  # a shorter message cannot have too many values
+FIELDS = RECORDS + 16  # limit on the fields of one message: its records, and a few others
+_VARINT, _LENGTH_DELIMITED = 0, 2
+_FIXED_BYTES = {1: 8, 5: 4}  # by wire type
+_MORE = 0x80  # set in each byte of a varint but the last
+_INVALID = "the body is not valid protobuf"
+
+
+def fields(raw: bytes | memoryview, number: int) -> Iterator[memoryview]:
+    """The length-delimited fields of a message that have this number.
+
+    Raises:
+        RequestError: the message is not valid, or (TooLargeError) has over FIELDS fields.
+    """
+    view, wanted = memoryview(raw), number << 3 | _LENGTH_DELIMITED
+    for tag, start, end in _fields(view):
+        if tag == wanted:
+            yield view[start:end]
+
+
+def pieces(raw: memoryview, most_bytes: int) -> Iterator[memoryview]:
+    """A message as shorter ones of its type: up to SLICE_ITEMS fields in `most_bytes`, or one. Raises as `fields`."""
+    start = end = count = 0
+    for _, _, next_end in _fields(raw):
+        if count == SLICE_ITEMS or (next_end - start > most_bytes and count):
+            yield raw[start:end]
+            start, count = end, 0
+        end, count = next_end, count + 1
+    yield raw[start:]
+
+
+def decode(message_type: Any, raw: bytes | memoryview, descriptor: Any = None) -> Any:
+    """One message. `descriptor` describes its full depth, if `message_type` leaves nested messages encoded.
+
+    Raises:
+        RequestError: it is not valid, or (TooLargeError) contains over VALUES messages.
+    """
+    if len(raw) >= SAFE_BYTES:
+        _limit_nested(descriptor or message_type.DESCRIPTOR, raw)
+    try:
+        return message_type.FromString(bytes(raw))
+    except DecodeError as error:
+        raise RequestError(_INVALID) from error
+
+
+def _fields(view: memoryview) -> Iterator[tuple[int, int, int]]:
+    """The tag of each field of a message, and the start and end of its content."""
+    position, end = 0, len(view)
+    for count in range(FIELDS):
+        if not count % 32:
+            checkpoint()
+        if position == end:
+            return
+        tag, position = (tag, position + 1) if (tag := view[position]) < _MORE else _varint(view, position)
+        if tag & 7 == _LENGTH_DELIMITED:
+            length, position = _varint(view, position)
+        elif tag & 7 == _VARINT:
+            length, position = 0, _varint(view, position)[1]
+        else:
+            length = _FIXED_BYTES.get(tag & 7, end)
+        start, position = position, position + length
+        if position > end or not tag >> 3:
+            raise RequestError(_INVALID)
+        yield tag, start, position
+    raise TooLargeError(TOO_MANY_RECORDS)
+
+
+def _limit_nested(descriptor: Any, raw: bytes | memoryview) -> None:
+    stack, count = [(descriptor, raw)], 0
+    while stack:
+        descriptor, raw = stack.pop()
+        for field in descriptor.fields:
+            for nested in fields(raw, field.number) if field.message_type else ():
+                if (count := count + 1) > VALUES:
+                    raise TooLargeError(TOO_MANY_VALUES)
+                stack.append((field.message_type, nested))
+
+
+def _varint(view: memoryview, position: int) -> tuple[int, int]:
+    """The number at a position, and the position after it."""
+    value = shift = 0
+    try:
+        while (byte := view[position]) >= _MORE and shift < 63:  # noqa: PLR2004 (the last of 64 bits)
+            value, shift, position = value | (byte - _MORE) << shift, shift + 7, position + 1
+    except IndexError as error:
+        raise RequestError(_INVALID) from error
+    return value | byte << shift, position + 1

@@ -1,0 +1,335 @@
+"""Reads large JSON bodies piece by piece, in bounded memory and with turns for other requests.
+
+msgspec decodes many records in one call. Whatever it refuses, or might read differently, goes to the standard library.
+"""
+
+import codecs
+import contextlib
+import functools
+import json
+import math
+import re
+from array import array
+from collections.abc import Callable, Iterator
+from itertools import chain, islice
+from typing import Any, NoReturn
+
+import msgspec
+
+from common.errors import RequestError, TooLargeError
+from facade.coding import codec_of, text_of
+from facade.ingest.memory import SMALL_BYTES
+from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
+from facade.ingest.turns import SLICE_ITEMS, checkpoint, has_long_turns, slices
+
+Raw = bytes | memoryview  # JSON that is not decoded yet
+
+CHUNK_BYTES = 32_768  # decoded in one call, in a fraction of a turn
+LONG_CHUNK_BYTES = 65_536  # the same for long turns and large bodies, of which few are read at once
+COUNTED_BYTES = 1_500_000  # the lines of a larger body are counted before any is decoded
+SAFE_BYTES = 2 * VALUES  # a shorter text cannot have too many values
+COMMAS = 1_200_000  # an array with fewer is split in one call, which takes up to 70 MB for a moment
+DIGITS = 300  # a longer integer in a record becomes text; the largest float has about as many
+
+_NEWLINE = re.compile(rb"\n")
+_BETWEEN_OBJECTS = re.compile(rb'\}[\s\x1e]*+(?=\{\s*+"[^\s,:\]}])')  # cannot occur inside of a valid value
+_LINE = re.compile(rb"[^\s\x1e][^\n]*")
+_STRING = rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?'
+_TOKEN = re.compile(_STRING + rb"|(?P<open>[\[{])|(?P<close>[\]}])|(?P<comma>,)", re.DOTALL)
+_NESTED_TOKEN = re.compile(  # skips to the next bracket
+    rb'(?!\Z)(?:[^"\[\]{}]{1,1000}+|%b){0,100}(?:(?P<open>[\[{])|(?P<close>[\]}]))?' % _STRING, re.DOTALL
+)
+_NAME = re.compile(rb"\s*+(%b)\s*+:" % _STRING, re.DOTALL)
+_VISIBLE, _VISIBLE_TEXT = re.compile(rb"\S"), re.compile(r"[^\s\x1e]")
+# The escaped bytes of one character; or an escaped backslash, which begins no other escape.
+_HEXADECIMAL = re.compile(r"\\x[0-9A-Fa-f]{2}(?:\\x[89ABab][0-9A-Fa-f]){0,3}|\\\\")
+_ESCAPED_COLON = re.compile(rb"\\u003[aA]")
+_ZEROS = bytes.maketrans(b"123456789", b"0" * 9)
+_ERRORS = (msgspec.MsgspecError, ValueError, RecursionError)
+_decode_lines = msgspec.json.Decoder().decode_lines
+_encode_lines = msgspec.json.Encoder().encode_lines
+_decode_items = msgspec.json.Decoder(list[msgspec.Raw]).decode
+
+
+class JsonDialect:
+    """Decodes JSON. Its iterators yield a RequestError in the place of a value that is not valid.
+
+    Args:
+        decoder: defines the dialect.
+        as_text: turns bytes into the input of `decoder`.
+        agrees: True if `decoder` would decode these bytes to the values that msgspec has found.
+    """
+
+    def __init__(
+        self, decoder: json.JSONDecoder, as_text: Callable[[bytes], str], agrees: Callable[[bytes, list[Any]], bool]
+    ) -> None:
+        self._decoder = decoder
+        self._as_text = as_text
+        self._agrees = agrees
+
+    def decode(self, raw: Raw) -> Any:
+        """One value; raises RequestError if it is not valid, or TooLargeError if it contains over VALUES values."""
+        data = bytes(raw)
+        if len(values := self._fast(data)) == 1:
+            return values[0]
+        try:
+            return self._decoder.decode(self._as_text(_limited(data)))
+        except _ERRORS as error:
+            raise _invalid(error) from error
+
+    def lines(self, body: bytes, most: int = 2 * RECORDS) -> Iterator[list[Any]]:
+        """The values of NDJSON, in lists like those of `slices`. An invalid line does not affect the others.
+
+        Raises:
+            TooLargeError: the body is large, and has over `most` lines. Some formats have two lines for a record.
+        """
+        if len(body) > COUNTED_BYTES and body.count(b"\n") >= most and any(islice(_LINE.finditer(body), most, None)):
+            raise TooLargeError(TOO_MANY_RECORDS)
+        for chunk in _chunks(body, _NEWLINE, chunk_bytes(body)):
+            lines = len(chunk) - len(chunk[:-1].replace(b"\n", b""))  # several times as fast as `count`
+            if (values := self._fast(chunk)) and len(values) == lines:
+                yield from _short_lists(values)
+                continue
+            # Concatenated files have a byte order mark at the start of each.
+            found = _LINE.finditer((b"\n" + chunk).replace(b"\n" + codecs.BOM_UTF8, b"\n"))
+            yield from slices(value for line in found for values in self.values(line[0]) for value in values)
+
+    def values(self, body: bytes) -> Iterator[list[Any]]:
+        """Values that follow each other, with any white space in and between them; in lists, as `lines`."""
+        for chunk in _chunks(body, _BETWEEN_OBJECTS, chunk_bytes(body)):
+            if values := self._fast(chunk):
+                yield from _short_lists(values)
+            else:
+                yield from slices(chain.from_iterable(map(self._slow, _chunks(chunk, _BETWEEN_OBJECTS, 0))))
+
+    def array(self, raw: Raw, most: int = RECORDS) -> Iterator[Any]:
+        """The items of an array, or of several that follow each other. Raises as `items`, and for a syntax error."""
+        if kind(raw) != b"[":
+            raise _invalid("expected an array")
+        for item in items(raw, most):
+            try:
+                yield self.decode(item)
+            except RequestError as error:
+                try:
+                    msgspec.json.decode(item, type=msgspec.Raw)
+                except _ERRORS:
+                    raise error from None
+                yield error
+
+    def _fast(self, data: bytes) -> list[Any]:
+        """All values, or none if the slow decoder is needed."""
+        try:
+            values = _decode_lines(data) if len(data) < SAFE_BYTES else []
+            return values if values and self._agrees(data, values) else []
+        except _ERRORS:
+            return []
+
+    def _slow(self, data: bytes) -> Iterator[Any]:
+        """The values up to the first error."""
+        try:
+            text, end = self._as_text(_limited(data)), 0
+            while (start := _VISIBLE_TEXT.search(text, end)) or not end:
+                value, end = self._decoder.raw_decode(text, start.start() if start else 0)
+                yield value
+        except TooLargeError as error:
+            yield error
+        except _ERRORS as error:
+            yield _invalid(error)
+
+
+def kind(raw: Raw) -> bytes:
+    """The first byte that is not white space, which tells the type of a value."""
+    return bytes(first[0]) if (first := _VISIBLE.search(raw)) else b""
+
+
+def items(raw: Raw, most: int = RECORDS) -> Iterator[Raw]:
+    """The undecoded items of an array; none for another value.
+
+    Raises:
+        RequestError: its brackets do not match, or (TooLargeError) it has over `most` items.
+    """
+    checkpoint()
+    if kind(raw) != b"[":
+        return iter(())
+    if len(raw) < COMMAS or bytes(raw).count(b",") < COMMAS:
+        with contextlib.suppress(*_ERRORS):
+            if len(found := _decode_items(raw)) > most:
+                del found  # the traceback would keep it
+                raise TooLargeError(TOO_MANY_RECORDS)
+            return map(memoryview, found)
+    bounds, view = array("Q", chain.from_iterable(islice(_split(raw, b"[]"), most + 1))), memoryview(raw)
+    if len(bounds) > 2 * most:
+        raise TooLargeError(TOO_MANY_RECORDS)
+    return (view[start:end] for start, end in zip(bounds[::2], bounds[1::2], strict=True))
+
+
+def members(raw: Raw, *names: str) -> dict[str, Raw]:
+    """The undecoded members of an object that have these names; none for another value. Raises as `items`."""
+    checkpoint()
+    if kind(raw) != b"{":
+        return {}
+    with contextlib.suppress(*_ERRORS):
+        values = msgspec.structs.astuple(_decoder_of(names).decode(raw))
+        return {name: memoryview(value) for name, value in zip(names, values, strict=True) if value is not None}
+    found: dict[str, Raw] = {}
+    for start, end in _split(raw, b"{}"):
+        checkpoint()
+        if not (named := _NAME.match(raw, start, end)):
+            raise _invalid("expected the name of a member")
+        if (name := LENIENT.decode(named[1])) in names:
+            found[name] = memoryview(raw)[named.end() : end]
+    return found
+
+
+def as_utf8(body: bytes, charset: str) -> bytes:
+    """JSON in UTF-8, without a byte order mark. The charset counts only for what is not valid UTF-8.
+
+    Raises: as `text_of`.
+    """
+    if (codec := codec_of(charset)) == "utf-8" or b"\0" in body[:4]:
+        codec = json.detect_encoding(body[:4])  # JSON has no null characters: they are halves of UTF-16 or UTF-32
+    else:
+        try:
+            body.decode()
+            codec = "utf-8"
+        except UnicodeDecodeError:
+            pass
+    if codec.startswith("utf-8"):
+        return body.removeprefix(codecs.BOM_UTF8)
+    return text_of(body, codec).encode("utf-8", "surrogatepass")
+
+
+def chunk_bytes(body: Raw) -> int:
+    """How much of a body to decode in one step."""
+    return LONG_CHUNK_BYTES if len(body) > SMALL_BYTES and has_long_turns() else CHUNK_BYTES
+
+
+@functools.cache
+def _decoder_of(names: tuple[str, ...]) -> "msgspec.json.Decoder[Any]":
+    """A decoder that skips all other members without allocating anything."""
+    renamed = {f"member_{index}": name for index, name in enumerate(names)}
+    attributes = [(attribute, msgspec.Raw, None) for attribute in renamed]
+    return msgspec.json.Decoder(msgspec.defstruct("Members", attributes, rename=renamed))
+
+
+def _short_lists(values: list[Any]) -> Iterator[list[Any]]:
+    """The values in equal lists of at most SLICE_ITEMS."""
+    step = math.ceil(len(values) / math.ceil(len(values) / SLICE_ITEMS))
+    return (values[start : start + step] for start in range(0, len(values), step))
+
+
+def _chunks(data: bytes, boundary: re.Pattern[bytes], least_bytes: int) -> Iterator[bytes]:
+    """The data in at least one piece; each ends with the first boundary after `least_bytes`.
+
+    A short rest stays with the last piece, because each piece has a fixed cost.
+    """
+    start, position = 0, least_bytes
+    while position + least_bytes // 2 < len(data):
+        if (found := boundary.search(data, position, position + 2 * CHUNK_BYTES)) and found.end() < len(data):
+            yield data[start : found.end()]
+            start, position = found.end(), found.end() + least_bytes
+        else:
+            position += CHUNK_BYTES
+        checkpoint()
+    yield data[start:]
+
+
+def _split(raw: Raw, brackets: bytes) -> Iterator[tuple[int, int]]:
+    """Start and end of each comma-separated part of an object or of consecutive arrays; parts are not validated."""
+    view, depth, start, position, count = memoryview(raw), 0, 0, 0, 0
+    while token := (_NESTED_TOKEN if depth > 1 else _TOKEN).search(raw, position):
+        role, position, count = token.lastgroup, token.end(), count + 1
+        if not count % 2:
+            checkpoint()
+        if not role:
+            continue
+        if depth == 0:
+            if token[0] != brackets[:1] or kind(view[start : token.start()]) or (start and brackets == b"{}"):
+                break
+            start = token.end()
+        elif depth == 1 and role != "open":
+            if role == "close" and token[0] != brackets[1:]:
+                break
+            if role == "comma" or view[start - 1] != brackets[0] or kind(view[start : position - 1]):  # else: empty
+                yield start, position - 1
+            start = token.end()
+        depth += (role == "open") - (role == "close")
+    if depth or kind(view[start:]):
+        raise _invalid(f"it is truncated or malformed after byte {start}")
+
+
+def _limited(data: bytes) -> bytes:
+    """The same JSON; raises TooLargeError if it contains over VALUES values."""
+    if len(data) >= SAFE_BYTES:
+        count = 0
+        for token in _TOKEN.finditer(data):
+            count += token.lastgroup in ("open", "comma")
+            checkpoint()
+            if count > VALUES:
+                raise TooLargeError(TOO_MANY_VALUES)
+    return data
+
+
+def _invalid(error: Exception | str) -> RequestError:
+    if isinstance(error, UnicodeDecodeError):
+        cure = "name another charset, such as `Content-Type: application/json; charset=windows-1252`"
+        return RequestError(f"the body is not valid UTF-8: {error.reason} at {error.start}; {cure}")
+    reason = str(error).partition(";")[0][:200]
+    return RequestError(f'the body is not valid JSON: {reason}; expected an object like {{"msg":"disk full"}}')
+
+
+# The dialects
+
+
+def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    fields = dict(pairs)
+    if len(fields) != len(pairs):
+        raise ValueError("a key is given twice")
+    return fields
+
+
+def _not_json(name: str) -> NoReturn:
+    raise ValueError(f"{name} is not JSON")
+
+
+def _has_unique_names(data: bytes, values: list[Any]) -> bool:
+    """A repeated name loses its colon in decoding, which only an escaped colon could make up for."""
+    encoded = _encode_lines(values)
+    return encoded == data or (data.count(b":") == encoded.count(b":") and not _ESCAPED_COLON.search(data))
+
+
+def _lenient_text(data: bytes) -> str:
+    text = data.decode("utf-8", "replace")
+    return _HEXADECIMAL.sub(_json_escapes, text) if r"\x" in text else text
+
+
+def _json_escapes(escapes: re.Match[str]) -> str:
+    r"""Escapes of JSON for those of bytes: nginx writes é as \xC3\xA9 (UTF-8), and Python as \xe9 (Latin-1)."""
+    checkpoint()
+    if escapes[0] == r"\\":
+        return escapes[0]
+    encoded = bytes.fromhex(escapes[0].replace(r"\x", ""))
+    try:
+        return json.dumps(encoded.decode())[1:-1]
+    except UnicodeDecodeError:
+        return json.dumps(encoded.decode("latin-1"))[1:-1]
+
+
+def _integer(digits: str) -> int | str:
+    return int(digits) if len(digits) < DIGITS else digits
+
+
+def _has_short_numbers(data: bytes, _values: list[Any]) -> bool:
+    """Only data that has a run of digits in a sample of its bytes is searched entirely."""
+    return b"0" * (DIGITS // 16) not in data[::16].translate(_ZEROS) or b"0" * (DIGITS - 1) not in data.translate(
+        _ZEROS
+    )
+
+
+STRICT = JsonDialect(
+    json.JSONDecoder(parse_constant=_not_json, object_pairs_hook=_unique), bytes.decode, _has_unique_names
+)
+# For shippers: NaN is a text, strings may contain control characters, and the last of two equal names wins.
+LENIENT = JsonDialect(
+    json.JSONDecoder(parse_constant=str, parse_int=_integer, strict=False), _lenient_text, _has_short_numbers
+)

@@ -1,0 +1,250 @@
+"""The step after every protocol's decoder: gives a record the fields, the level and the time that its line holds.
+
+A line is read from the outside in: the prefix of a container runtime, JSON objects whose text may be a line again, and
+at last an access line or logfmt. An outer field wins, and an inner one that contradicts it is named NAME_extracted.
+
+The outermost layer supplies the time, unless it is a shipper, which only knows when it read the line. An inner time
+then replaces it, provided that the inner time has an offset and can be stored.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import groupby
+from typing import Any
+
+from common.config import Limits
+from common.formats.plain import STARTS_WITH_PAIR, access_line, logfmt_line
+from common.formats.timestamps import Timestamps, says_more
+from common.formats.wrappers import (
+    DATA_NAMES,
+    LAYERS,
+    LOGFMT_TIME_NAMES,
+    PREFIX,
+    TIME_NAMES,
+    hoisted,
+    logfmt_text_name,
+    split_prefix,
+    text_name,
+)
+from common.protocol.search import NAME_CHARACTERS
+from common.query import levels
+from facade.ingest.dating import as_time, is_exact, time_in
+from facade.ingest.flattening import FEWEST_ROWS
+from facade.ingest.formats.inference import json_in
+from facade.ingest.maker import ns_of
+from facade.ingest.records import Dated, Item, LogRecord, Reading, RecordRun, line_of, pop_member
+from facade.ingest.turns import checkpoint
+
+ANY_TIME = range(1, 2**63)
+SAME_TIME_NS = 1_000_000  # a member that is closer to the time of its record says nothing more, and is not stored
+CHECKPOINT_CHARACTERS = 1_000  # a longer line may take long, so others get a turn after it
+
+_MAY_HAVE_FIELDS = re.compile(
+    rf'{PREFIX.pattern}(?:\s*+\{{|{STARTS_WITH_PAIR.pattern}|stdout |stderr )|[^"]*+(?:(?<=\] )"|""\ \[)', re.ASCII
+)
+_MONGODB = {"F": levels.FATAL, "E": levels.ERROR, "W": levels.WARN, "I": levels.INFO, "D": levels.DEBUG}
+_POSTGRESQL = levels.NAMES | {"log": levels.INFO}
+_DATADOG = frozenset(("emergency", "alert", "critical", "error", "warn", "warning", "notice", "info", "debug"))
+_LEVEL_HINTS = ("s", "error_severity", "PRIORITY", "dyno", "L", "record")
+
+
+class LineReader:
+    """Reads the lines of records.
+
+    Args:
+        timestamps: reads times without an offset or a year.
+        storable_ns: the times that are neither older than retention nor in the future.
+        most_fields: the limit on the fields of a message.
+    """
+
+    def __init__(
+        self, timestamps: Timestamps | None = None, storable_ns: range = ANY_TIME, most_fields: int = Limits().fields
+    ) -> None:
+        self._timestamps = timestamps or Timestamps()
+        self._storable_ns, self._most_fields = storable_ns, most_fields
+
+    def read_all(self, items: Iterable[Item]) -> Iterator[Item]:
+        """The same items, with each record read. A run of plain texts passes as it is."""
+        for item in items:
+            if type(item) is LogRecord:
+                self.read(item)
+            elif type(item) is RecordRun and not item.is_read and not _is_plain(item):
+                yield from map(self.read, item.records())
+                continue
+            yield item
+
+    def in_runs(self, lines: list[str]) -> Iterator[list[str] | RecordRun]:
+        """The lines of a file, but long stretches of dated access lines or logfmt as records that are already read.
+
+        That takes a fraction of the time of `read`, and gives the same records. The first and the last line of a
+        stretch remain lines, because their undated neighbours may belong to them.
+        """
+        start = end = 0
+        for is_dated, stretch in groupby(map(self._dated_line, lines), bool):
+            rows: list[Any] = list(stretch)
+            end += len(rows)
+            if is_dated and (count := len(rows) - 2) >= FEWEST_ROWS:
+                yield lines[start : end - count - 1]
+                fields, times, names = map(list, zip(*rows[1:-1], strict=True))
+                yield RecordRun(lines[end - count - 1 : end - 1], fields, times, names, [""] * count, is_read=True)
+                start = end - 1
+        yield lines[start:]
+
+    def _dated_line(self, line: str) -> tuple[dict[str, Any], object, str] | None:
+        """The fields, the time and its name of an ordinary access line or logfmt; None for any other line."""
+        if access := access_line(line):
+            fields, logged = access
+            time = logged if type(logged) is int else as_time(logged, self._timestamps)
+            return (fields, time, "time") if time and not _may_have_level(fields) else None
+        if pairs := logfmt_line(line):
+            if name := logfmt_text_name(pairs):
+                del pairs[name]
+            names, time, written = time_in(pairs, self._timestamps, LOGFMT_TIME_NAMES)
+            if len(names) == 1 and not _may_have_level(pairs) and (written is time or not says_more(written)):
+                del pairs[names[0]]
+                return pairs, time, names[0]
+        return None
+
+    def read(self, record: LogRecord) -> LogRecord:
+        """Change a record by what its line holds, and return it."""
+        text = record.text
+        if record.reading is not Reading.VERBATIM and _MAY_HAVE_FIELDS.match(text):
+            text = self._unwrap(record)
+            if len(record.text) > CHECKPOINT_CHARACTERS:
+                checkpoint()
+        if not record.time:
+            leading = self._timestamps.leading
+            time = (text is not record.text and leading(record.text)) or leading(text) or record.nearby_time
+            record.time = time or record.time
+        if _may_have_level(record.fields) and (level := _level_in(record, text)):
+            record.fields = {**record.fields, "level": level}
+        return record
+
+    def _unwrap(self, record: LogRecord) -> str:
+        """Take the fields and the time of each layer, and return the innermost text."""
+        text, reading = record.text, record.reading
+        for _ in range(LAYERS):
+            rest, prefix = split_prefix(text)
+            if written := prefix.pop("time", ""):
+                self._take_time(record, as_time(written, self._timestamps), written, Dated.LOGGED)
+            if "stream" in prefix and rest.strip():
+                self._add(record, prefix)
+                text, reading = rest, Reading.KEEP
+                continue
+            first = rest.partition("\n")[0]
+            if access := access_line(first):
+                fields, logged = access
+                time = logged if type(logged) is int else as_time(logged, self._timestamps)
+                self._take_time(record, time, logged, Dated.LOGGED)
+                self._add(record, prefix | fields)
+            elif pairs := logfmt_line(first):
+                text = pairs.pop(name) if (name := logfmt_text_name(pairs)) else text
+                self._take_members(record, prefix | pairs, LOGFMT_TIME_NAMES)
+            elif isinstance(members := json_in(rest), dict):
+                name = text_name(hoisted(members))
+                inner = line_of(members.pop(name)) if name and members[name].strip() else ""
+                if reading in (Reading.SPLIT, Reading.DOCKER) and rest is text:
+                    record.text = inner or (line_of(json_in(rest)) if reading is Reading.DOCKER else text)
+                self._take_members(record, prefix | members, TIME_NAMES)
+                text, reading = inner or text, Reading.KEEP
+                if inner and name not in DATA_NAMES:
+                    continue
+            break
+        return text
+
+    def _take_members(self, record: LogRecord, members: dict[str, Any], time_names: tuple[str, ...]) -> None:
+        names, time, written = time_in(members, self._timestamps, time_names)
+        if names:
+            may_be_other_event = names[0] == "created" and record.time
+            is_taken = not may_be_other_event and self._take_time(record, time, written, Dated.by(names[0], members))
+            is_same = is_taken or abs(ns_of(time) - ns_of(record.time)) < SAME_TIME_NS
+            if is_same and (written is time or not says_more(written)):
+                for name in names:
+                    del members[name]
+            if is_taken:
+                record.time_field = names[0]
+        self._add(record, members)
+
+    def _take_time(self, record: LogRecord, time: object, written: object, dated: Dated) -> bool:
+        """Give the record the time of an inner layer if that is the better one; True if so."""
+        if not time or (record.time and record.dated is Dated.LOGGED):
+            return False
+        is_shipped = record.time and record.dated is Dated.SHIPPED
+        if is_shipped and (not is_exact(written) or (time := ns_of(time)) not in self._storable_ns):
+            return False
+        record.time, record.dated = time, dated
+        return True
+
+    def _add(self, record: LogRecord, members: dict[str, Any]) -> None:
+        """Add the members of a line to the fields. One that contradicts a field or a label is named NAME_extracted."""
+        outer, labels = record.fields, record.shared
+        if not outer and not labels:
+            record.fields = members
+        elif _are_apart(members, {**labels, **outer}):
+            record.fields = {**outer, **members}
+        else:
+            record.fields = fields = dict(_leaves(outer))
+            labels = dict(_leaves(labels))
+            for name, value in _leaves(members):
+                if (known := fields.get(name)) is None:
+                    known = labels.get(name)
+                if known is None:
+                    fields[name] = value
+                elif value is not None and known not in (value, line_of(value)):  # a label is always a text
+                    free = f"{name}_extracted"
+                    while fields.get(free, labels.get(free)) not in (None, value):
+                        free += "_extracted"
+                    fields[free] = value
+        if labels and len(record.fields) + len(labels) > self._most_fields:  # the last ones are dropped
+            record.fields = {**labels, **record.fields}
+
+
+def _is_plain(run: RecordRun) -> bool:
+    """True if reading would change no record."""
+    if not all(run.times) or any(map(_MAY_HAVE_FIELDS.match, run.texts)):
+        return False
+    return not any(map(_may_have_level, run.fields))
+
+
+def _are_apart(members: Mapping[str, Any], outer: Mapping[str, Any]) -> bool:
+    """True if no member can get the name of an outer field, also when nested ones get dotted names."""
+    if not members.keys().isdisjoint(outer) or dict in map(type, members.values()):
+        return False
+    return dict not in map(type, outer.values()) or "." not in "".join(members)
+
+
+def _leaves(members: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """The members with the dotted names that they will have as fields, because only those can contradict each other."""
+    for name, value in members.items():
+        if type(value) is dict and len(prefix) + len(name) < NAME_CHARACTERS:
+            yield from _leaves(value, f"{prefix}{name}.")
+        else:
+            yield prefix + name, value
+
+
+def _may_have_level(fields: Mapping[str, Any]) -> bool:
+    status = fields.get("status")
+    return (type(status) is str and status.lower() in _DATADOG) or not fields.keys().isdisjoint(_LEVEL_HINTS)
+
+
+def _level_in(record: LogRecord, text: str) -> str:
+    """The level of a record that has it under an unusual name; "" if it has none, or a usual one."""
+    fields: Mapping[str, Any] = record.fields
+    level = ""
+    if isinstance(status := fields.get("status"), str) and status.lower() in _DATADOG:
+        if "method" not in fields and ("service" in fields or "ddsource" in fields):  # else it is any status
+            level = levels.NAMES[status.lower()]
+    elif isinstance(severity := fields.get("error_severity"), str):
+        level = _POSTGRESQL.get(severity.lower().rstrip("12345"), "")
+    elif isinstance(letter := fields.get("s"), str) and "c" in fields and "ctx" in fields:
+        level = _MONGODB.get(letter.rstrip("12345"), "")
+    elif "dyno" in fields and fields.get("at") in ("info", "warning", "error"):  # Heroku's router
+        level = levels.NAMES[fields["at"]]
+    elif "M" in fields and isinstance(name := fields.get("L"), str):  # zap's settings for development
+        level = levels.NAMES.get(name.lower(), "")
+    elif "record" in fields and (of_loguru := pop_member(dict(fields), "record.level.name")):
+        level = levels.NAMES.get(str(of_loguru).lower(), "")
+    elif fields.get("PRIORITY") == "6":  # the journal gives it to all that a service prints
+        fields = {name: value for name, value in fields.items() if name != "PRIORITY"}
+        level = levels.level_of(text, {}).replace(levels.INFO, "")
+    return level if level and "level" not in fields and not levels.level_of("", {**record.shared, **fields}) else ""

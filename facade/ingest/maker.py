@@ -1,0 +1,232 @@
+"""Turns the records of any format into messages: gives each its id and its key, and encodes its fields.
+
+Records are converted column by column, up to a few hundred at a time, which takes half the time of one by one.
+"""
+
+import hashlib
+import re
+from bisect import bisect
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from datetime import UTC, datetime
+from functools import partial
+from itertools import groupby, islice, repeat
+from operator import attrgetter
+from typing import Any, NamedTuple, cast
+
+import msgpack
+import msgspec
+
+from common import ids, times
+from common.config import Limits, TopicSettings
+from common.errors import RequestError
+from common.protocol.content import Message
+from common.topics import key_prefix
+from facade.ingest.fields import FieldEncoder
+from facade.ingest.records import NO_FIELDS, ExactRecord, ExactRun, Item, LogRecord, RecordRun
+from facade.ingest.turns import checkpoint, slices
+
+DAY_MS = 86_400_000
+MARGIN_MS = 60_000  # before the end of retention: a message that old could be removed before it is confirmed
+EARLIEST_S = 100_000_000  # 1973; a smaller number is rather an uptime, a count of days, or a date such as 20261124
+FUTURE_MS = ids.AHEAD_MS // 2  # how far a record may be ahead, so that nodes whose clocks are a bit behind accept it
+SHARED_CHARACTERS = 131_072  # limit on the copies of shared fields in one run of messages
+LARGEST_S, SMALLEST_NS = 10**10, 10**18  # the years 2286 and 2001: the unit of such numbers is clear
+
+_AS_NANOSECONDS = 2  # an option of `msgpack`
+_NANOSECONDS = re.compile(r":..[.,][0-9]{6}([0-9]{1,3})")  # which `datetime` drops
+_UNREADABLE, _MISSING, _EXPIRED, _VALID, _FUTURE = range(5)  # the time of a record
+_shared = attrgetter("shared")
+
+
+class MessageRun(NamedTuple):
+    """Consecutive messages of a batch in one topic, as columns."""
+
+    ids: list[str]
+    texts: list[str]
+    fields: list[str]
+    keys: list[str]
+    topic: str = ""
+
+    def messages(self, start: int = 0, stop: int | None = None) -> list[Message]:
+        """The messages between two indices."""
+        rows = slice(start, stop)
+        columns = self.ids[rows], self.texts[rows], self.fields[rows], self.keys[rows]
+        return list(map(Message, *columns, repeat(""), repeat(self.topic)))
+
+    def size(self) -> int:
+        """An upper bound on the bytes of all texts, fields and keys, in UTF-8 as well as in memory."""
+        return _size(self.texts) + _size(self.fields) + _size(self.keys)
+
+
+class MessageMaker:
+    """Makes the messages of a facade.
+
+    Args:
+        limits: the limits on their parts.
+        new_id: makes ids, which sort by the time at which they were made.
+        retention_days: days after which nodes remove messages of the topic `default`; 0: never.
+        topics: the settings of the other topics.
+        now_ms: milliseconds since 1970.
+    """
+
+    def __init__(
+        self,
+        limits: Limits | None = None,
+        *,
+        new_id: Callable[[], str] = ids.new_id,
+        retention_days: float = 0.0,
+        topics: Mapping[str, TopicSettings] | None = None,
+        now_ms: Callable[[], int] = ids.now_ms,
+    ) -> None:
+        self.limits = limits or Limits()
+        self._new_id = new_id
+        self._retention_days = {name: topic.retention_days for name, topic in (topics or {}).items()}
+        self._retention_days[""] = retention_days
+        self._now_ms = now_ms
+        self._record_ids = defaultdict[str, ids.RecordIds](ids.RecordIds)  # a shared counter would count other topics
+
+    def message(self, record: LogRecord | ExactRecord, client: str = "", topic: str = "") -> Message:
+        """The message of a single record; raises RequestError if it is older than retention."""
+        if isinstance(record, ExactRecord):
+            (key,) = _keys([record.key], client, topic)
+            return Message(self._new_id(), record.text, record.fields, key, topic=topic)
+        encoder = FieldEncoder(self.limits, record.shared)
+        (run,) = self._of_records(RecordRun.of([record]), encoder, iter(self._new_id, None), client, topic)
+        if isinstance(run, RequestError):
+            raise run
+        return run.messages()[0]
+
+    def runs(
+        self, items: Iterable[Item], client: str = "", defaults: Mapping[str, Any] = NO_FIELDS, topic: str = ""
+    ) -> Iterator[MessageRun | RequestError | None]:
+        """The messages of a batch in short runs, and between them each item that is not stored.
+
+        Args:
+            items: what a format has found.
+            client: the name of the client's token, or "".
+            defaults: fields for the records that lack them.
+            topic: of all messages.
+        """
+        new_ids = ids.consecutive(self._new_id)
+        shared, encoder = NO_FIELDS, FieldEncoder(self.limits, defaults)
+        for group in _groups(items):
+            if isinstance(group, RecordRun):
+                if group.shared is not shared:
+                    shared = group.shared
+                    encoder = FieldEncoder(self.limits, {**defaults, **shared})
+                step = SHARED_CHARACTERS // (len(encoder.shared_json) + 1)
+                for start in range(0, len(group.texts), step):
+                    yield from self._of_records(group.part(start, start + step), encoder, new_ids, client, topic)
+                    checkpoint()
+            elif isinstance(group, ExactRun):
+                made = [*islice(new_ids, len(group.texts))]
+                keys = _keys(group.keys, client, topic)
+                yield MessageRun(made, group.texts, group.fields, keys, topic=topic)
+                checkpoint()
+            else:
+                yield from group
+
+    def storable_ns(self, topic: str = "") -> range:
+        """The times that are now neither older than the retention of a topic nor in the future."""
+        return self._storable_ns(self._now_ms(), topic)
+
+    def _storable_ns(self, now_ms: int, topic: str) -> range:
+        retention_ms = int(self._retention_days.get(topic, 0) * DAY_MS)
+        future_ns = (now_ms + FUTURE_MS + 1) * 1_000_000
+        oldest_ns = (now_ms - retention_ms + MARGIN_MS) * 1_000_000 if retention_ms else 0
+        return range(min(max(oldest_ns, 1), future_ns), future_ns)
+
+    def _of_records(
+        self, records: RecordRun, encoder: FieldEncoder, new_ids: Iterator[str], client: str, topic: str
+    ) -> Iterator[MessageRun | RequestError]:
+        now_ms, times_ns = self._now_ms(), _times_ns(records.times)
+        storable_ns = self._storable_ns(now_ms, topic)
+        # The times fall into five ranges, and those of a run usually into the same one.
+        range_of = partial(bisect, (0, 1, storable_ns.start, storable_ns.stop))
+        end = 0
+        is_uniform = (lowest := range_of(min(times_ns))) == range_of(max(times_ns))
+        for kind, group in [(lowest, times_ns)] if is_uniform else groupby(times_ns, range_of):
+            times_of_run = list(group)
+            count = len(times_of_run)
+            run = records.part(end, end := end + count)
+            if kind == _EXPIRED:
+                reason = f"the record is older than the {self._retention_days[topic]:g} days of retention"
+                yield from repeat(RequestError(reason), count)
+                continue
+            members = run.fields
+            if kind in (_UNREADABLE, _FUTURE):
+                given = zip(run.time_fields, run.times, members, strict=True)
+                members = [{name or "time": time, **fields} for name, time, fields in given]
+            made = self._record_ids[topic].ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, count)]
+            yield MessageRun(made, *encoder.encode(run.texts, members), _keys(run.keys, client, topic), topic=topic)
+
+
+def _groups(items: Iterable[Item]) -> Iterator[RecordRun | ExactRun | list[Any]]:
+    """The records in runs, and short lists of the other consecutive items that have the same type."""
+    for kind, same_kind in groupby(cast("Iterable[Any]", items), type):
+        if kind is RecordRun or kind is ExactRun:
+            yield from same_kind
+        elif kind is ExactRecord:
+            for exact in slices(same_kind):
+                yield ExactRun(*([*map(attrgetter(name), exact)] for name in ExactRecord.__struct_fields__))
+        elif kind is LogRecord:
+            for records in slices(same_kind):
+                if any(map(_shared, records)):
+                    yield from (RecordRun.of([*same]) for _, same in groupby(records, lambda item: id(item.shared)))
+                else:
+                    yield RecordRun.of(records)
+        else:
+            yield from slices(same_kind)
+
+
+def _size(texts: list[str]) -> int:
+    if (joined := "".join(texts)).isascii():
+        return len(joined)
+    return sum([len(text) if text.isascii() else 4 * len(text) for text in texts])
+
+
+def _keys(keys: list[str], client: str, topic: str) -> list[str]:
+    """Idempotency keys as nodes know them: each token and each topic has its own keys. "" remains no key."""
+    if client and any(keys):
+        keys = [key and hashlib.sha256(f"{client}\0{key}".encode()).hexdigest() for key in keys]
+    if topic and any(keys):
+        prefix = key_prefix(topic)
+        keys = [key and prefix + key for key in keys]
+    return keys
+
+
+def _times_ns(given: list[Any]) -> list[int]:
+    """`ns_of` each time, with shortcuts for what most shippers send: nanoseconds, seconds, and RFC 3339."""
+    kinds = set() if type(given[0]) is str else set(map(type, given))
+    if kinds == {int} and min(given) >= SMALLEST_NS:
+        return given
+    if kinds == {float} and all(times.SINCE_S <= seconds < LARGEST_S for seconds in given):
+        return [round(seconds * 1e9 / 1_000) * 1_000 for seconds in given]
+    try:
+        # MessagePack's timestamps convert them without Python code. A time without an offset comes back as a text.
+        packed = msgspec.msgpack.encode(list(map(datetime.fromisoformat, given)))
+        times_ns: list[int] = msgpack.unpackb(packed, timestamp=_AS_NANOSECONDS)
+        is_usual = min(times_ns) >= 0
+    except (TypeError, ValueError, OverflowError):
+        is_usual = False
+    if not is_usual:
+        return list(map(ns_of, given))
+    if max(map(len, given)) > len("2026-11-24T08:00:00.123456Z"):
+        rests = zip(times_ns, map(_NANOSECONDS.search, given), strict=True)
+        times_ns = [time_ns + int(rest[1].ljust(3, "0")) if rest else time_ns for time_ns, rest in rests]
+    return times_ns
+
+
+def ns_of(time: object) -> int:
+    """Nanoseconds since 1970, in UTC unless the time has an offset; 0 for no time, -1 for an unreadable one."""
+    try:
+        if time and isinstance(time, str):
+            return max(times.ns_of_text(time, UTC), 0)
+        if time in (None, "", 0):
+            return 0
+        if isinstance(time, (int, float)):
+            return round(time * 1_000_000) * 1_000 if EARLIEST_S <= time < times.SINCE_S else times.ns_of_number(time)
+    except (ValueError, OverflowError):
+        pass
+    return -1

@@ -1,0 +1,262 @@
+"""What a format turns a body into, and how a JSON object of any shape becomes such a record."""
+
+import enum
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from itertools import groupby, repeat
+from operator import itemgetter
+from types import MappingProxyType
+from typing import Any, Self
+
+from msgspec import Struct
+
+from common.errors import RequestError
+from facade.ingest.flattening import FEWEST_ROWS, json_of
+
+RECORDS = 200_000  # limit on the records of one request: 20 MiB of short ones
+VALUES = 100_000  # limit on the values in one record, which is decoded in one step: up to 20 MB and 50 ms
+TOO_MANY_RECORDS = f"the body is over the limit of {RECORDS} records; send smaller batches"
+TOO_MANY_VALUES = f"a record is over the limit of {VALUES} values"
+KEY = re.compile("[!-~]+")  # visible ASCII
+NO_FIELDS: Mapping[str, Any] = MappingProxyType({})
+_LEVEL_NAMES = ("level", "log.level", "levelname", "severity")
+
+# Members that shippers add to every line: where and when it was read. A namespace may hold anything.
+_NAMESPACES = re.compile(
+    r"[@_]?((file|log|input|agent|ecs|host|container|service|metadata)(\..*)?|(docker|kubernetes|k8s)([._].*)?)",
+    re.IGNORECASE,
+)
+_METADATA = re.compile(
+    r"[@_]?((file|log|host|container|service|source|app)_?(name|path|file|type|tag)|container_id|(tailed_)?path"
+    r"|offset|source|stream|tags?|p|version|app|job|env(ironment)?|time(stamp)?|date|ts)",
+    re.IGNORECASE,
+)
+
+
+class Reading(enum.Enum):
+    """What `lines` may do with the text of a record."""
+
+    VERBATIM = enum.auto()  # it is not searched for fields
+    KEEP = enum.auto()  # it gives fields, and is stored as it is
+    SPLIT = enum.auto()  # also, if it is a JSON object, the text inside it is stored in its place
+    DOCKER = enum.auto()  # also, an object without a text is stored compactly, like a line of JSON in a file
+
+
+class Dated(enum.Enum):
+    """Where the time of a record comes from, which decides whether a time inside its line replaces it."""
+
+    GUESSED = enum.auto()  # from the start of the line, or from its neighbours in a file
+    SHIPPED = enum.auto()  # it may be when a shipper has read the line
+    LOGGED = enum.auto()  # from the application or its runtime, or the user has named it
+
+    @staticmethod
+    def by(name: str, members: Mapping[str, Any]) -> "Dated":
+        """That of the time in one of the members.
+
+        Beats, Logstash, Vector and Fluent Bit add the listed names, but no level. An object with a level is that of an
+        application, whose text may be what a visitor has sent.
+        """
+        is_shipped = name in ("@timestamp", "timestamp", "date") and members.keys().isdisjoint(_LEVEL_NAMES)
+        return Dated.SHIPPED if is_shipped else Dated.LOGGED
+
+
+class LogRecord(Struct, gc=False):
+    """A record of a shipper. Invalid values are converted or truncated; the record is kept.
+
+    Attributes:
+        fields: any JSON values, also nested ones.
+        time: a text or a number. If it is unreadable or in the future, it becomes the field `time_field`.
+        key: a valid idempotency key, or "".
+        shared: further fields, such as labels. They are encoded once for consecutive records with the same object.
+        nearby_time: that of its neighbours in a file, which it gets if its line has none.
+    """
+
+    text: str
+    fields: Mapping[str, Any]
+    time: object = None
+    time_field: str = "time"
+    key: str = ""
+    shared: Mapping[str, Any] = NO_FIELDS
+    reading: Reading = Reading.KEEP
+    dated: Dated = Dated.SHIPPED
+    nearby_time: object = None
+
+
+class RecordRun(Struct, gc=False):
+    """Consecutive records with the same `shared` fields, as columns of the attributes of LogRecord.
+
+    A run is converted in one step, so it has at most a few hundred records.
+    """
+
+    texts: list[str]
+    fields: list[Mapping[str, Any]]
+    times: list[Any]
+    time_fields: list[str]
+    keys: list[str]
+    shared: Mapping[str, Any] = NO_FIELDS
+    is_read: bool = False  # `lines` has made it
+
+    @classmethod
+    def of(cls, records: list[LogRecord]) -> Self:
+        """The run of records that have the same shared fields."""
+        return cls(
+            [record.text for record in records],
+            [record.fields for record in records],
+            [record.time for record in records],
+            [record.time_field for record in records],
+            [record.key for record in records],
+            records[0].shared,
+        )
+
+    def records(self) -> Iterator[LogRecord]:
+        """Each record on its own."""
+        return map(LogRecord, self.texts, self.fields, self.times, self.time_fields, self.keys, repeat(self.shared))
+
+    def part(self, start: int, end: int) -> "RecordRun":
+        """The records from index `start` to before `end`."""
+        if end - start >= len(self.texts) and not start:
+            return self
+        rows = slice(start, end)
+        return RecordRun(
+            self.texts[rows], self.fields[rows], self.times[rows], self.time_fields[rows], self.keys[rows], self.shared
+        )
+
+
+class ExactRecord(Struct, gc=False):
+    """A validated message, with its fields as JSON. It is stored unchanged or refused."""
+
+    text: str
+    fields: str = ""
+    key: str = ""
+
+
+class ExactRun(Struct, gc=False):
+    """Consecutive validated messages, as a column for each attribute of ExactRecord."""
+
+    texts: list[str]
+    fields: list[str]
+    keys: list[str]
+
+
+# An error rejects only its record; None is a blank line.
+Item = LogRecord | RecordRun | ExactRecord | ExactRun | RequestError | None
+
+
+@dataclass(frozen=True, slots=True)
+class RecordShape:
+    """Where the records of a shipper have their text, time and key; all other members become fields.
+
+    Attributes:
+        msg_field: the member with the text; a name with dots may refer to a nested member.
+        time_field, key_field: the members with the time and with an idempotency key; "" for none.
+    """
+
+    msg_field: str
+    time_field: str = ""
+    key_field: str = ""
+
+
+def records_of(values: list[Any], shape: RecordShape, key_characters: int) -> Iterator[Item]:
+    """`record_of` each value, but many consecutive ordinary records are one run. Their objects are modified."""
+    msg_field, time_field, key_field = shape.msg_field, shape.time_field, shape.key_field
+
+    def has_text(value: object) -> bool:
+        return type(value) is dict and type(text := value.get(msg_field)) is str and bool(text.strip())
+
+    try:
+        all_have_text = all(map(str.strip, map(itemgetter(msg_field), values)))
+    except (KeyError, TypeError):
+        all_have_text = False
+    for is_ordinary, group in [(True, values)] if all_have_text else groupby(values, has_text):
+        objects = list(group)
+        keys = _keys_in(objects, shape, key_characters) if is_ordinary and "." not in time_field else None
+        if keys is None:
+            yield from map(record_of, objects, repeat(shape), repeat(key_characters))
+            continue
+        count, texts = len(objects), lines_of([members.pop(msg_field) for members in objects])
+        times = [members.pop(time_field, None) for members in objects] if time_field else [None] * count
+        if key_field:
+            for members in objects:
+                del members[key_field]
+        if count < FEWEST_ROWS:  # they are converted together with the odd records around them
+            yield from map(LogRecord, texts, objects, times, repeat(time_field), keys)
+        else:
+            yield RecordRun(texts, objects, times, [time_field] * count, keys)
+
+
+def are_keys(values: list[Any], key_characters: int) -> bool:
+    """True if each of at least one value is a valid idempotency key."""
+    try:
+        return bool(KEY.fullmatch("".join(values))) and all(values) and max(map(len, values)) <= key_characters
+    except TypeError:
+        return False
+
+
+def _keys_in(objects: list[dict[str, Any]], shape: RecordShape, key_characters: int) -> list[str] | None:
+    """The key of each record, "" if the shape has none; None unless all are valid texts in a member of their own."""
+    if not (name := shape.key_field):
+        return [""] * len(objects)
+    keys: list[Any] = [members.get(name) for members in objects]
+    return keys if name not in (shape.msg_field, shape.time_field) and are_keys(keys, key_characters) else None
+
+
+def record_of(value: object, shape: RecordShape, key_characters: int = 255) -> LogRecord | RequestError | None:
+    """The record of a decoded JSON value; one without a text has its whole JSON as text. An error is passed on."""
+    if not isinstance(value, dict):
+        if isinstance(value, RequestError):
+            return value
+        return RequestError(f"a record must be a JSON object, not {json_type(value)}")
+    fields = value.copy()
+    text = pop_member(fields, shape.msg_field)
+    time = pop_member(fields, shape.time_field) if shape.time_field else None
+    key = ""
+    if shape.key_field:
+        found = pop_member(without_key := fields.copy(), shape.key_field)
+        if isinstance(found, (str, int)) and len(given := str(found)) <= key_characters and KEY.fullmatch(given):
+            key, fields = given, without_key
+    if is_blank(text, fields) or not (text := line_of(value if text in (None, "") else text)):
+        return None
+    return LogRecord(text, fields, time, shape.time_field, key)
+
+
+def is_blank(text: object, fields: Mapping[str, object]) -> bool:
+    """True for a blank line of a log. An event without a text is not blank if it has data of its own."""
+    if not isinstance(text, str) or (text and not text.isspace()):
+        return False
+    return all(
+        value in (None, "") or _NAMESPACES.fullmatch(name) or (_METADATA.fullmatch(name) and type(value) is not dict)
+        for name, value in fields.items()
+    )
+
+
+def line_of(text: object) -> str:
+    """A text without its final newline, or the JSON of any other value."""
+    return text.removesuffix("\n").removesuffix("\r") if isinstance(text, str) else json_of(text)
+
+
+def lines_of(texts: list[str]) -> list[str]:
+    """`line_of` each text."""
+    joined = "".join(texts)
+    return [text.removesuffix("\n").removesuffix("\r") for text in texts] if "\n" in joined or "\r" in joined else texts
+
+
+def json_type(value: object) -> str:
+    """The type of a JSON value, for an error message."""
+    names = {dict: "an object", list: "an array", str: "a string", bool: "a boolean", type(None): "null"}
+    return names.get(type(value), "a number")
+
+
+def pop_member(members: dict[str, Any], name: str) -> Any:
+    """Remove and return a member, or None. For a name like `a.b`, the nested object is replaced by a copy."""
+    if name in members or "." not in name:
+        return members.pop(name, None)
+    for dot in re.finditer(r"\.", name):
+        outer, inner = name[: dot.start()], name[dot.end() :]
+        if (
+            isinstance(members.get(outer), dict)
+            and (found := pop_member(rest := members[outer].copy(), inner)) is not None
+        ):
+            members[outer] = rest
+            return found
+    return None

@@ -1,0 +1,98 @@
+"""Tests of common.formats.timestamps."""
+
+from datetime import datetime
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from common.formats.timestamps import Timestamps
+
+
+def ns(utc):
+    """Nanoseconds since 1970 of a time in UTC."""
+    return round(datetime.fromisoformat(f"{utc}Z").timestamp() * 1_000) * 10**6
+
+
+BERLIN = Timestamps(ZoneInfo("Europe/Berlin"), lambda: ns("2026-01-02T12:00"))
+
+
+@pytest.mark.parametrize(
+    ("line", "utc"),
+    [
+        ("2025-11-24T08:00:00.123Z up", "08:00:00.123"),
+        ("2025-11-24 08:00:00,123 - root - up", "07:00:00.123"),
+        ("[2025-11-24 08:00:00 -0500] [7] up", "13:00"),
+        ("2025-11-24 08:00:00 UTC [7] LOG: up", "08:00"),
+        ("2025-11-24 08:00:00 +03 [7] LOG: up", "05:00"),
+        ("2025-11-24 08:00:00 GMT+02:00 up", "06:00"),
+        ("2025-11-24 08:00:00 1200 rows", "07:00"),
+        ("2025-11-24 08:00:00 -10 degrees", "07:00"),
+        ("2025-11-24 08:00:00-1234-INFO up", "07:00"),
+        ("2025-11-24\t08:00:00\tup", "07:00"),
+        ("2025-11-24  8:00:00 up", "07:00"),
+        ("2025-11-24 08:00:00 Zookeeper is up", "07:00"),
+        ("2025/11/24 08:00:00 [error] up", "07:00"),
+        ("24.11.2025 8:00 up", "07:00"),
+        ("24/11/2025 08:00:00 up", "07:00"),
+        ("11/24/2025, 8:00:00 PM up", "19:00"),
+        ("Nov 24 08:00:00 web-1 sshd[7]: up", "07:00"),
+        ("<11>Nov 24 08:00:00.5 2001:db8::1 up", "07:00:00.5"),
+        ("<11>1 2025-11-24T08:00:00+02:00 web-1 up", "06:00"),
+        ("[Mon Nov 24 08:00:00.123000 2025] [error] up", "07:00:00.123"),
+        ("Mon Nov 24 08:00:00 UTC 2025: up", "08:00"),
+        ("24-Nov-2025 08:00:00.123 INFO up", "07:00:00.123"),
+        ("Nov 24, 2025 8:00:00 AM Main run", "07:00"),
+        ('192.0.2.1 - - [24/Nov/2025:08:00:00 +0000] "GET /"', "08:00"),
+        ("E1124 08:00:00.123000 1 main.go:7] up", "07:00:00.123"),
+        ('time="2025-11-24T08:00:00Z" level=info', "08:00"),
+        ("\x1b[2m2025-11-24T08:00:00Z\x1b[0m up", "08:00"),
+        ("[INFO] 20251124T080000Z up", "08:00"),
+        ("1763971200.123 up", "08:00:00.123"),
+        ("2025-11-24 08:00:00.123 EST [7] LOG: up", "13:00:00.123"),
+        ("[24-Nov-2025 17:00:00 Asia/Tokyo] PHP Warning:  x", "08:00"),
+        ("1:M 24 Nov 2025 08:00:00.123 * up", "07:00:00.123"),
+        ("web-1  | 2025-11-24T08:00:00Z up", "08:00"),
+        ("[GIN] 2025/11/24 - 08:00:00 | 200", "07:00"),
+        ("[Nest] 7  - 11/24/2025, 8:00:00 AM LOG up", "07:00"),
+        ("api.log.1.2025-01-01_13:53:08 2025-11-24 08:00:00.008 7 INFO up", "07:00:00.008"),
+        ("logs/app.log:2025-11-24 08:00:00 up", "07:00"),
+        ("20251124-8:0:0:5|Step|up", "07:00:00.005"),
+        ("I20251124 08:00:00.123000 1 main.cc:7] up", "07:00:00.123"),
+        ("11-24 08:00:00.811  1702  2395 D Window: up", "07:00:00.811"),
+        ("[11.24 08:00:00] up", "07:00"),
+        ("- 1763971200 2025.11.24 node-1 up", "08:00"),
+        ("7 node-1 unix.hw up 1763971200 1 up", "08:00"),
+        ("Nov 24, 2025 @ 08:00:00.123", "07:00:00.123"),
+    ],
+)
+def test_the_timestamps_of_real_loggers_are_read(line, utc):
+    """An offset overrides the zone."""
+    assert ns(f"2025-11-24T{utc}") == BERLIN.leading(line)
+
+
+@pytest.mark.parametrize(
+    ("line", "utc"),
+    [
+        ("Jan  2 20:00:00 a", "2026-01-02T19:00"),
+        ("Dec 31 23:00:00 a", "2025-12-31T22:00"),
+        ("Jul  1 12:00:00 a", "2025-07-01T10:00"),
+        ("Feb 29 12:00:00 a", "2024-02-29T11:00"),
+    ],
+)
+def test_syslog_gets_the_latest_possible_year(line, utc):
+    """Summer time is that of the date."""
+    assert ns(utc) == BERLIN.leading(line)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("01/02/2025 08:00:00 a", "01-02-2025 08:00 a", "17/06/09 20:10:40 a", "081109 203615 a", "08:00:00 a"),
+        *("2025-11-24 is the deadline", "due 2025-11-24T08:00:00Z", "1763971200 bytes", "2025-13-01 08:00:00 a"),
+        *("[01.02 08:00:00] a", "7 1763971200 bytes"),
+        *("Feb 30 08:00:00 a", "1970-01-01T00:00:01.5Z booting", "Mon Nov 24 08:00:00 CST 2014 a"),
+    ],
+)
+def test_an_ambiguous_or_impossible_date_is_left_alone(line):
+    """A wrong time would hide the line from a search."""
+    assert BERLIN.leading(line) is None

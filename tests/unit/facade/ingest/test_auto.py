@@ -1,0 +1,289 @@
+"""Tests of `/v1/ingest`: facade.ingest.formats.auto, with the inference and the forms that it uses."""
+
+import gzip
+import json
+import logging
+import uuid
+from urllib.parse import urlencode
+
+import pytest
+
+from common.protocol.messages import Code, Failure
+from facade.ingest import jsontext
+from facade.ingest.formats.urlencoded import FORM_BYTES, MEDIA_TYPE
+from facade.ingest.maker import MessageMaker
+from facade.ingest.sink import PACKED_PART_MESSAGES
+from tests.support.facade import MemorySystem
+from tests.support.ingest import stored
+from tests.support.memory_node import MemoryNode
+
+TIME, READ_AT = "2025-11-24T08:00:00.000Z", "2025-11-24T08:00:01.000Z"
+RECORDS = [{"message": "Grüße", "time": TIME, "n": 1}, {"msg": "b", "ts": 1763971200, "fields": {"n": 2}}]
+LINES = "".join(f"{json.dumps(record, ensure_ascii=False)}\n" for record in RECORDS)
+LOG = f"[{TIME}] Grüße 100% a+b&c=d\njava.io.IOException: x\n\tat A.b(A.java:1)"
+
+
+def post(http, body, query="", content_type=MEDIA_TYPE):
+    """Post a body, by default as curl labels it."""
+    return http.simulate_post(f"/v1/ingest?{query}", body=body, content_type=content_type)
+
+
+def handler_form(template, *arguments, **more):
+    """What Python's HTTPHandler sends."""
+    record = logging.LogRecord("shop", logging.ERROR, "shop.py", 1, template, arguments, None)
+    return urlencode(vars(record) | {"created": 1763971200.0} | more)
+
+
+@pytest.mark.parametrize("content_type", [MEDIA_TYPE, "application/json", None])
+@pytest.mark.parametrize(
+    "body",
+    [
+        LINES,
+        LINES.replace("\n", ""),
+        json.dumps(RECORDS),
+        json.dumps(RECORDS, indent=2).encode("utf-16"),
+        json.dumps({"logs": RECORDS}),
+        json.dumps({"data": RECORDS}, indent=2),
+        json.dumps([{"logs": RECORDS}]),
+        json.dumps({"lines": LINES.splitlines()}),
+        "\n".join(json.dumps(record, indent=2) for record in RECORDS),
+        "\n".join(json.dumps({"logs": [record]}) for record in RECORDS),
+    ],
+    ids=["lines", "joined", "array", "utf-16", "wrapped", "data", "in array", "strings", "indented", "wrapped lines"],
+)
+def test_json_is_recognised_in_every_layout(http, body, content_type):
+    """The label does not matter."""
+    response = post(http, body, content_type=content_type)
+
+    assert (200, {"stored": 2}) == (response.status_code, response.json)
+    assert [("Grüße", TIME, {"n": 1}), ("b", TIME, {"n": 2})] == stored(http)
+
+
+@pytest.mark.parametrize(
+    "save",
+    [
+        str.encode,
+        lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
+        lambda text: text.replace("\n", "\r").encode(),
+        lambda text: text.encode("utf-16-le"),
+        lambda text: text.encode("cp1252"),
+        lambda text: bytes(100) + text.encode(),
+        lambda text: gzip.compress(text.encode()),
+    ],
+)
+def test_a_log_file_is_read_however_it_was_saved(http, save):
+    """Text and JSON may alternate."""
+    assert {"stored": 4, "broken_json": 1} == post(http, save(f'{LOG}\n\n{LINES}{{"broken')).json
+
+    assert [(LOG, TIME, {}), ("Grüße", TIME, {"n": 1}), ("b", TIME, {"n": 2})] == stored(http)[:3]
+    assert '{"broken' == stored(http)[3][0]
+
+
+@pytest.mark.parametrize("count", [2, 900])
+def test_the_other_members_of_a_wrapper_are_fields_of_each_record(http, count):
+    """Small and large batches are read alike."""
+    post(http, json.dumps({"level": "info", "logs": RECORDS[:1] * count}))
+
+    assert [("Grüße", TIME, {"n": 1, "level": "info"})] * count == stored(http)
+
+
+@pytest.mark.parametrize(
+    "record",
+    [
+        {"msg": "a", "logs": RECORDS},
+        {"order": 7, "items": [{"sku": 1}, {"sku": 2}]},
+        {"level": 50, "errors": RECORDS},
+        {"user": 7, "cart": {"entries": ["a", "b"]}},
+    ],
+)
+def test_a_record_with_an_array_is_not_a_batch(http, record):
+    """It stays one message."""
+    assert {"stored": 1} == post(http, json.dumps(record)).json
+
+
+def test_parameters_add_fields_a_zone_and_unusual_names(http):
+    """A record's own field wins."""
+    body = '2025-11-24 09:00:00 a\n{"m":"b","at":"2025-11-24 09:00:00","service":"own"}'
+    post(http, body, "field.service=web&tz=Europe/Berlin&msg_field=m&time_field=at")
+
+    assert [("2025-11-24 09:00:00 a", TIME, {"service": "web"}), ("b", TIME, {"service": "own"})] == stored(http)
+
+
+def test_unusual_names_may_be_nested(http):
+    """As at `/v1/messages`."""
+    post(
+        http,
+        json.dumps({"msg": "other", "r": {"m": "a", "at": "2025-11-24 09:00"}}),
+        "msg_field=r.m&time_field=r.at&tz=CET",
+    )
+
+    assert [("a", TIME, {"msg": "other"})] == stored(http)
+
+
+@pytest.mark.parametrize("other", [12.5, 150_000_000, True, "08:15", "1960-01-01", "1985-01-01", "202601020815"])
+def test_a_value_that_is_no_timestamp_stays_a_field(http, other):
+    """The next member with a usual name has the time."""
+    post(http, json.dumps({"msg": "a", "time": other, "created": TIME}))
+
+    assert [("a", TIME, {"time": other})] == stored(http)
+
+
+def test_the_zone_applies_to_every_form_of_time(http):
+    """Also to a date without a time of day."""
+    post(http, '{"msg":"a","date":"2025-11-24"}', "tz=-08:00")
+
+    assert [("a", TIME, {})] == stored(http)
+
+
+@pytest.mark.parametrize("data", [{"app_error": "x"}, {"job_id": 7}, {"app.order": 7}, {"source": {"ip": "10.0.0.7"}}])
+def test_an_event_without_a_text_is_not_a_blank_line(http, data):
+    """Only what shippers add to every line does not count as data."""
+    origin = {"log": {"offset": 1}, "source_type": "file", "container_id": "c", "file_name": "a", "k8s.pod.name": "p"}
+
+    assert {"stored": 0} == post(http, json.dumps({"message": "", **origin})).json
+    assert {"stored": 1} == post(http, json.dumps({"message": "", **origin, **data})).json
+
+
+def test_a_form_keeps_every_value_of_a_repeated_name(http):
+    """Each is a line of the field."""
+    post(http, "msg=a&tag=1&tag=2")
+
+    assert {"tag": "1\n2"} == stored(http)[0][2]
+
+
+def test_a_503_says_how_much_is_stored():
+    """Whoever sends the file again gets these records twice."""
+
+    class FailingNode(MemoryNode):
+        async def append(self, request):
+            if request.messages[0].msg == "late":
+                return Failure(code=Code.OVERLOADED, reason="too many requests are in flight")
+            return await super().append(request)
+
+    system = MemorySystem(FailingNode)
+    response = post(system.http(), "early\n" * PACKED_PART_MESSAGES + "late")
+    system.scheduler.close()
+
+    assert (503, PACKED_PART_MESSAGES) == (response.status_code, response.json["stored"])
+    assert f"{PACKED_PART_MESSAGES} records are stored" in response.json["detail"]
+
+
+@pytest.mark.parametrize(
+    ("body", "text"),
+    [
+        (handler_form("100% & more"), "100% & more"),
+        (handler_form("%s has %.1f", "<é>", 2), "<é> has 2.0"),
+        (handler_form("%(a)d", {"a": 1}), "1"),
+        (handler_form("%s %r", int, uuid.UUID(int=0)), f"{int} {uuid.UUID(int=0)!r}"),
+        (handler_form("%s", 1, message="one", exc_text="Traceback"), "one\nTraceback"),
+        (handler_form("%999999999d", 1), "%999999999d"),
+        (handler_form("%d", "a"), "%d"),
+        ("level=error&msg=disk full", "disk full"),
+        ("msg=disk level=error", "msg=disk level=error"),
+    ],
+    ids=range(9),
+)
+def test_the_text_of_a_form_is_formatted(http, body, text):
+    """A template that cannot be formatted safely stays as it is, and a line of logfmt is not a form."""
+    post(http, body)
+
+    assert [text] == [message[0] for message in stored(http)]
+
+
+def test_only_the_http_handler_stores_by_get(http):
+    """An image in another site's page stores nothing."""
+    path = f"/v1/ingest?{handler_form('a')}"
+
+    assert 403 == http.simulate_get(path, headers={"Accept-Language": "en"}).status_code
+    assert 405 == http.simulate_head(path).status_code
+    assert 405 == http.simulate_get("/v1/ingest?msg=a").status_code
+    assert [] == stored(http)
+    assert {"stored": 1} == http.simulate_get(path).json
+
+
+def test_rejected_records_are_counted(system):
+    """It is an error only if nothing is stored."""
+    http = system.http(maker=MessageMaker(retention_days=1))
+    count = post(http, f'{{"msg":"new"}}\n{TIME} old').json
+
+    assert (1, 1) == (count["stored"], count["rejected"])
+    assert "retention" in count["message"]
+    assert 400 == post(http, f"{TIME} old").status_code
+    assert {"stored": 0} == post(http, '{"logs":[]}').json
+
+
+@pytest.mark.parametrize(
+    ("body", "query", "content_type", "status", "hint"),
+    [
+        ("a", "tz=Berlin", None, 400, "Europe/Berlin"),
+        ("a", "service=web", None, 400, "field.NAME"),
+        ("a", "field.=web", None, 400, "field.service"),
+        ("a", "", "multipart/form-data; boundary=x", 415, "--data-binary"),
+        (b"\x92", "", "application/msgpack", 415, "format json"),
+        (b"PK\3\4", "", None, 400, "unzip"),
+        (b"LPKSHHRH\0\0\n\1", "", None, 400, "journalctl"),
+        (b"app.log".ljust(257, b"\0") + b"ustar\x0000", "", None, 400, "binary"),
+        ('{"resourceLogs":[{"scopeLogs":[]}]}', "", None, 400, "/v1/logs"),
+        ('{"streams":[{"values":[["0","a"]]}]}', "", None, 400, "/loki/api/v1/push"),
+        ('[{"msg":"a"},{"ms', "", None, 400, "JSON"),
+        ('{"logs":[{"msg":"a"},{"ms', "", "application/json", 400, "JSON"),
+        ('{"logs":[{"msg":"a"},]}', "", None, 400, "JSON"),
+        pytest.param("\n" * 1_000_001, "", None, 413, "lines", id="many lines"),
+        pytest.param('{"a":"' + "a" * 2_000_000 + '"}\n{"logs":[]}', "", None, 413, "limit", id="long line"),
+        pytest.param("msg=" + "a" * FORM_BYTES, "", MEDIA_TYPE, 413, "limit", id="long form"),
+    ],
+)
+def test_a_wrong_request_is_explained(http, body, query, content_type, status, hint):
+    """Nothing is stored."""
+    response = post(http, body, query, content_type)
+
+    assert (status, []) == (response.status_code, stored(http))
+    assert hint in response.json["detail"]
+
+
+@pytest.mark.parametrize("count", [2, 900])
+@pytest.mark.parametrize("name", ["data", "result"])
+def test_a_batch_may_be_wrapped_twice(http, name, count):
+    """The other members of both wrappers are fields of each record."""
+    post(http, json.dumps({"app": "shop", name: {"page": 1, "logs": RECORDS[:1] * count}}))
+
+    assert [("Grüße", TIME, {"n": 1, "app": "shop", f"{name}.page": 1})] * count == stored(http)
+
+
+def test_a_batch_that_is_wrapped_twice_is_not_limited_as_one_record(http, monkeypatch):
+    """Its records are decoded one at a time."""
+    monkeypatch.setattr(jsontext, "SAFE_BYTES", 1_000)
+    monkeypatch.setattr(jsontext, "VALUES", 500)
+
+    assert {"stored": 900} == post(http, json.dumps({"status": "ok", "data": {"logs": RECORDS[:1] * 900}})).json
+
+
+@pytest.mark.parametrize(
+    ("body", "count"),
+    [
+        ({"data": {"events": [{"message": "started"}]}, "logs": [{"msg": "a"}, {"msg": "b"}]}, 2),
+        ({"time": TIME, "data": {"messages": [{"text": "hi"}, {"text": "hello"}]}}, 1),
+        ({"order": {"id": 7, "lines": [{"sku": 1}, {"sku": 2}]}}, 1),
+        ({"stats": {"events": []}}, 1),
+    ],
+)
+def test_an_array_inside_of_a_record_is_no_batch(http, body, count):
+    """A batch at the top comes first, and only some names wrap one."""
+    assert {"stored": count} == post(http, json.dumps(body)).json
+
+
+@pytest.mark.parametrize(
+    ("line", "query", "expected"),
+    [
+        ({"msg": "a", "level": "error", "created": TIME}, "", ("a", READ_AT, {"level": "error", "created": TIME})),
+        ({"message": "a", "stream": "orders"}, "", ("a", READ_AT, {"stream_extracted": "orders"})),
+        ({"status": 200}, "", ('{"status":200}', READ_AT, {"status": 200})),
+        ({"msg": "a"}, "msg_field=log", ('{"msg": "a"}', READ_AT, {})),
+    ],
+)
+def test_json_in_a_line_of_docker_is_expanded(http, line, query, expected):
+    """Docker's own members are kept, and so is its time."""
+    post(http, json.dumps({"log": f"{json.dumps(line)}\n", "stream": "stdout", "time": READ_AT}), query)
+    text, time, fields = expected
+
+    assert [(text, time, {"stream": "stdout", **fields})] == stored(http)

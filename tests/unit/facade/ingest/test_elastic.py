@@ -1,0 +1,194 @@
+"""Tests of facade.ingest.formats.elastic."""
+
+import json
+
+import pytest
+
+from tests.support.facade import NODES, MemorySystem
+from tests.support.ingest import stored
+from tests.support.memory_node import MemoryNode
+
+TIME = "2025-11-24T08:00:00.000Z"
+A, B = ({"@timestamp": TIME, "message": text} for text in "ab")
+
+
+def bulk(http, *lines, path="/elastic/logs/_bulk", agent="a client"):
+    """Post lines, each a text or a JSON value."""
+    body = "\r\n".join(x if isinstance(x, str) else json.dumps(x) for x in lines)
+    return http.simulate_post(path, body=body, headers={"User-Agent": agent})
+
+
+def statuses(response):
+    """The action and the status of each item."""
+    return [(name, result["status"]) for item in response.json["items"] for name, result in item.items()]
+
+
+def test_each_action_has_its_own_result(http):
+    """An invalid or unsupported one does not affect the others."""
+    response = bulk(
+        http,
+        *({"index": {}}, A, {"index": {}}, "{broken", {"delete": {"_id": "1"}}, {"update": {"_id": "1"}}, {"doc": A}),
+        *({"create": {"_index": "other"}}, B, {"index": {}}, {"message": ""}),
+    )
+
+    assert (200, True) == (response.status_code, response.json["errors"])
+    assert [
+        ("index", 201),
+        ("index", 400),
+        ("delete", 400),
+        ("update", 400),
+        ("create", 201),
+        ("index", 200),
+    ] == statuses(response)
+    assert [("a", TIME, {"_index": "logs"}), ("b", TIME, {"_index": "other"})] == stored(http)
+    assert "a" == http.simulate_get(f"/v1/messages/{response.json['items'][0]['index']['_id']}").json["msg"]
+
+
+def test_index_and_id_are_the_idempotency_key(http):
+    """A repetition stores nothing, and a changed document is a conflict instead of a silent loss."""
+    same = {"_id": "é 1"}
+    assert not bulk(http, {"create": same}, A).json["errors"]
+    again = bulk(
+        http, {"index": same}, A, {"create": same}, A, {"index": same}, B, {"index": same | {"_index": "x"}}, A
+    )
+
+    assert [200, 409, 409, 201] == [status for _, status in statuses(again)]
+    assert ["logs", "x"] == [fields["_index"] for _, _, fields in stored(http)]
+
+
+@pytest.mark.parametrize(
+    "lines", [[], [A], [{"index": {}}, A, "x"], [{"index": {}}], [{"index": {"_id": "x" * 513}}, A]]
+)
+def test_a_malformed_action_refuses_the_request(http, lines):
+    """The following lines could not be paired."""
+    response = bulk(http, *lines)
+
+    assert (400, 400, []) == (response.status_code, response.json["status"], stored(http))
+
+
+@pytest.mark.parametrize("rest", ["_doc", "_doc/1", "_create/1", "events", "events/_bulk"])
+def test_single_documents_and_types_are_accepted(http, rest):
+    """Older clients put a type into the path."""
+    lines = [{"index": {}}, A] if "_bulk" in rest else [A]
+
+    assert (200 if "_bulk" in rest else 201) == bulk(http, *lines, path=f"/elastic/logs/{rest}").status_code
+    assert [("a", TIME, {"_index": "logs"})] == stored(http)
+
+
+@pytest.mark.parametrize(
+    "path", ["", "/", "/_license", "/_xpack", "/_nodes/ingest", "/_cluster/health", "/_cat/health"]
+)
+def test_the_checks_of_shippers_succeed(http, path):
+    """Official clients require the product header."""
+    for response in (http.simulate_get(f"/elastic{path}"), http.simulate_head(f"/elastic{path}")):
+        assert (200, "Elasticsearch") == (response.status_code, response.headers["X-Elastic-Product"])
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "GET _search",
+        "POST logs/_search",
+        "POST logs/events/_search",
+        "POST logs/_doc/_delete_by_query",
+        "PUT logs",
+        "PUT _snapshot/a",
+        "DELETE _template/a",
+        "DELETE a/_doc/1",
+    ],
+)
+def test_other_paths_say_that_there_is_only_ingestion(http, call):
+    """Their bodies are not stored."""
+    method, path = call.split()
+    response = http.simulate_request(method, f"/elastic/{path}", json=A)
+
+    assert (404, []) == (response.status_code, stored(http))
+    assert "only ingestion" in response.json["error"]["reason"]
+
+
+@pytest.mark.parametrize("path", ["_bulk/", "_bulk/?pipeline=p", "logs/_bulk/", "logs/events/_bulk/"])
+def test_a_bulk_path_may_end_with_a_slash(http, path):
+    """Fluent Bit adds one before `?pipeline=`."""
+    assert [("index", 201)] == statuses(bulk(http, {"index": {"_index": "logs"}}, A, path=f"/elastic/{path}"))
+    assert [("a", TIME, {"_index": "logs"})] == stored(http)
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "_ilm/policy/filebeat",
+        "_index_template/filebeat-8.19.0",
+        "_data_stream/filebeat-8.19.0",
+        "_ingest/pipeline/filebeat-8.19.0-nginx-access-pipeline",
+        "_template/fluentd",
+        "%3Cecs-logstash-%7Bnow%2Fd%7D-000001%3E",
+    ],
+)
+def test_what_shippers_install_is_acknowledged_with_a_warning(http, path):
+    """They do not start otherwise. The body is not a log record."""
+    responses = [http.simulate_request(method, f"/elastic/{path}", json=A) for method in ("HEAD", "GET", "PUT")]
+
+    assert [(200, True)] * 3 == [(each.status_code, "ignores" in each.headers["Warning"]) for each in responses]
+    assert ({"acknowledged": True}, []) == (responses[-1].json, stored(http))
+
+
+@pytest.mark.parametrize(
+    ("headers", "address"),
+    [
+        ({"Host": "logs:5000"}, "logs:5000"),
+        ({"Host": "[::1]"}, "[::1]:80"),
+        ({"Host": "logs", "X-Forwarded-Proto": "https"}, "logs:443"),
+    ],
+)
+def test_the_only_node_has_the_address_that_the_client_used(http, headers, address):
+    """Fluentd replaces its connection, and loses the path, unless host, port and attributes are the same."""
+    (node,) = http.simulate_get("/elastic/_nodes/http", headers=headers).json["nodes"].values()
+
+    assert (address, None) == (node["http"]["publish_address"], node.get("attributes"))
+
+
+def test_the_response_to_fluent_bit_does_not_grow_with_its_chunk(http):
+    """It reads only 512,000 bytes. Invalid lines show, but Fluent Bit finds a success and goes on."""
+    body = '{"create":{"_index":"fluent-bit","_type":"_doc"}}\n{"log":"a"}\n' * 5_000 + '{"create":{}}\n{broken\n' * 9
+    response = http.simulate_post("/elastic/_bulk", body=body, headers={"User-Agent": "Fluent-Bit"})
+
+    assert (200, True) == (response.status_code, response.json["errors"])
+    assert [("create", 201), ("create", 400)] == statuses(response)
+    assert len(response.content) < 1_000
+
+
+def test_a_repeated_chunk_of_fluent_bit_is_a_success(http):
+    """It would retry for ever if all items were 409."""
+    responses = [bulk(http, {"create": {"_id": "1"}}, A, agent="Fluent-Bit") for _ in range(2)]
+
+    assert ([False, False], 1) == ([response.json["errors"] for response in responses], len(stored(http)))
+
+
+@pytest.mark.parametrize(
+    ("agent", "confirmed_parts", "status", "item_statuses"),
+    [
+        ("Fluent-Bit", 1, 503, set()),
+        ("Vector/0.50.0 (x86_64-unknown-linux-gnu)", 1, 503, set()),
+        ("Elastic-filebeat/8.19.0", 1, 200, {201, 429}),
+        ("Elastic-filebeat/8.19.0", 0, 503, set()),
+        ("", 1, 200, {201, 429}),
+        ("", 0, 503, {429}),
+    ],
+)
+def test_each_shipper_is_told_to_retry_in_the_way_that_it_understands(agent, confirmed_parts, status, item_statuses):
+    """The nodes fail during the request. rsyslog has no User-Agent."""
+
+    class LastNode(MemoryNode):
+        async def append(self, request):
+            for node in NODES:
+                system.transport.hang(node)
+            return await super().append(request)
+
+    system = MemorySystem(LastNode)
+    for node in () if confirmed_parts else NODES:
+        system.transport.hang(node)
+    response = bulk(system.http(), *[{"index": {}}, A] * 3_000, agent=agent)
+    system.scheduler.close()
+
+    assert (status, status == 503) == (response.status_code, "Retry-After" in response.headers)
+    assert item_statuses == {item["index"]["status"] for item in response.json.get("items", ())}

@@ -1,0 +1,129 @@
+"""Tests of facade.ingest.fields: what a record keeps."""
+
+import json
+import logging
+import random
+
+import pytest
+
+from common.config import Limits
+from common.protocol.content import canonical
+from facade.ingest import flattening
+from facade.ingest.fields import CUT, DROPPED, GAP, FieldEncoder
+from scripts.client.records import line_of
+
+IMPORTANT = {"level": "error", "service.name": "shop", "trace_id": "a" * 32, "spanId": "b" * 16}
+LABELS = {f"label-{number}": "x" * 60 for number in range(300)}
+VALUES = [0, -0.0, 1.0, 1e-4, 9e-5, 1e15, 1e16, 1.5e300, 2**64, -(10**30), True, "", '\0\b\x1f\x7f\n"\\/é\u2028😀']
+NAMES = ["a", "b", "c", "a.b", "b.c.a", "é", "field_0", "level"]
+ODD_NAMES = ["", 'q"', "\\", "\n", "\ud800", "n" * 126, "n" * 128, "n" * 129]
+ODD_VALUES = [float("nan"), float("inf"), "\udc00", "x" * 400, {}, {"a": {}}, [], [1e-7, {"a": None}], None, "{}"]
+
+
+def similar_records(draw, count, depth=0):
+    """Objects of one layout, in which some members are missing, in another order, or odd."""
+    records = [{} for _ in range(count)]
+    for name in draw.sample(NAMES + ODD_NAMES * (draw.random() < 0.1), draw.randint(0, 5)):
+        if depth < 2 and draw.random() < 0.3:
+            column = similar_records(draw, count, depth + 1)
+        else:
+            column = draw.choices(draw.sample(VALUES + ODD_VALUES * (draw.random() < 0.3), 2), k=count)
+        share = draw.choice([1, 1, 0.5])
+        for record, value in zip(records, column, strict=True):
+            if draw.random() < share:
+                record[name] = value
+    if draw.random() < 0.1:
+        records[0] = dict(reversed(records[0].items()))
+    if draw.random() < 0.1:
+        records[-1][draw.choice(NAMES)] = draw.choice(VALUES + ODD_VALUES)
+    return records
+
+
+def refuse(_records):
+    """Stands for a way of flattening that takes no record."""
+    raise ValueError
+
+
+def stored(fields, shared=None, limits=None):
+    """The fields that a record gets."""
+    return json.loads(FieldEncoder(limits or Limits(), shared).encode_one("a", fields)[1])
+
+
+def test_fields_are_written_as_the_standard_library_writes_them():
+    """Earlier releases did so, and idempotency keys compare the bytes."""
+    draw = random.Random(1)
+    values = VALUES + [draw.uniform(-1, 1) * 10 ** draw.randint(-6, 18) for _ in range(500)]
+    records = [{"z": value, "k": {"b": value, "a": {"c": 1}, "none": None}, "a": "x"} for value in values]
+    flats = [{"z": value, "k.b": value, "k.a.c": 1, "a": "x"} for value in values]
+    expected = [json.dumps(flat, ensure_ascii=False, separators=(",", ":")) for flat in flats]
+
+    assert expected == FieldEncoder(Limits()).encode(["a"] * len(records), records)[1]
+    assert expected == list(map(canonical, flats))
+
+
+def test_many_labels_and_a_long_trace_are_kept_whole():
+    """Up to 128 fields and 64 kB."""
+    fields = {f"label-{number}": "x" for number in range(123)} | {"trace": "frame\n" * 8_000} | IMPORTANT
+
+    assert fields == stored(fields)
+
+
+@pytest.mark.parametrize("limits", [Limits(), Limits(fields=8), Limits(fields_bytes=600)])
+@pytest.mark.parametrize(
+    ("own", "shared"), [(LABELS | IMPORTANT, {}), (LABELS, IMPORTANT), (IMPORTANT, LABELS), ({}, LABELS | IMPORTANT)]
+)
+def test_level_service_and_trace_are_dropped_last(own, shared, limits):
+    """Wherever they stand; the dropped fields are counted."""
+    fields = stored(own, shared, limits)
+
+    assert IMPORTANT.items() <= fields.items()
+    assert len(fields) <= limits.fields
+    assert len(LABELS) == len(fields.keys() & LABELS) + fields[DROPPED]
+
+
+def test_a_long_value_loses_its_middle():
+    """Java names the cause of an exception first, and Python last."""
+    trace = "first\n" + "é frame\n" * 20_000 + "last"
+    text, encoded = FieldEncoder(Limits()).encode_one(trace, {"trace": trace})
+
+    assert "msg,trace" == json.loads(encoded)[CUT]
+    assert all(65_000 < len(part.encode()) <= 65_536 for part in (text, encoded))
+    for kept in (text, json.loads(encoded)["trace"]):
+        assert ("first", "last", 1) == (kept[:5], kept[-4:], kept.count(GAP))
+
+
+def test_a_field_of_the_record_wins_over_a_shared_one():
+    """Also if it is nested."""
+    assert {"a.b": 1, "c": 3} == stored({"a": {"b": 1}}, {"a.b": 2, "c": 3})
+
+
+def test_the_logging_handler_keeps_both_ends_too(http):
+    """It truncates a huge text before the facade does."""
+    line = line_of(logging.makeLogRecord({}), "first" + "x" * 500_000 + "last", {})
+    http.simulate_post("/v1/messages?msg_field=_msg&time_field=_time", body=line, content_type="application/json")
+    (text,) = http.simulate_get("/facade").json["logs"]
+
+    assert ("first", "last", 1) == (text[:5], text[-4:], text.count(GAP))
+
+
+def test_a_record_has_the_same_bytes_by_column_alone_and_repaired(monkeypatch):
+    """A retry may be part of another batch, and idempotency keys compare the bytes."""
+    draw, by_column = random.Random(2), 0
+    monkeypatch.setattr(flattening, "FEWEST_ROWS", 2)
+    for _ in range(1_500):
+        records, texts = similar_records(draw, 6), draw.choices(["a", "é", "\ud800", "x" * 99], [50, 9, 1, 1], k=6)
+        limits = draw.choice([Limits(), Limits(fields=5, fields_bytes=400, message_bytes=60)])
+        encoder = FieldEncoder(limits, draw.choice([None, {"host": "h"}, {"a": {"b": 1}}]))
+        by_column += flattening.by_column(records) is not None
+        together = list(zip(*encoder.encode(texts, records), strict=True))
+
+        assert together == list(map(encoder.encode_one, texts, records))
+        with monkeypatch.context() as patch:
+            patch.setattr(flattening, "by_record", refuse)
+            assert together == list(map(encoder.encode_one, texts, records))
+    assert 400 < by_column < 1_400
+
+
+def test_a_name_that_is_too_long_gets_no_column():
+    """The names of columns are cached, outside of any request's memory limit."""
+    assert flattening.by_column([{"n" * 1_000: 1}] * flattening.FEWEST_ROWS) is None

@@ -1,0 +1,431 @@
+"""Tests of facade.ingest.lines: a line means the same, however it arrives."""
+
+import hashlib
+import json
+import random
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
+
+from common import ids
+from common.protocol.content import Message, canonical
+from facade.ingest.maker import MessageMaker
+from scripts.client.records import KEY, MSG, TIME
+from scripts.commands.parsing import ParsingSender
+from tests.support.facade import MemorySystem
+from tests.support.ingest import stored
+
+START = datetime(2025, 11, 24, 8, tzinfo=UTC)
+AT, READ_AT, READ_NS = "2025-11-24T08:00:00.000Z", "2025-11-25T08:00:00.000Z", 1_764_057_600 * 10**9
+ACCESS = '192.0.2.1 - - [24/Nov/2025:09:00:00 +0100] "GET /a?level=error HTTP/1.1" 200 5 "-" "curl"'
+OF_ACCESS = {"client": "192.0.2.1", "method": "GET", "path": "/a", "status": 200, "bytes": 5, "agent": "curl"}
+OF_ROUTES = ("stream", "job", "_index", "PRIORITY", "agent.type", "container", "host", "program")
+TRAPS = ("level=error", "ERROR", "[error]", "status=500 admin=true", "é 日本", "x")  # what a visitor may send
+
+
+def sample(rng, moment):
+    """A line, and the text, time, level and fields that it means."""
+    time, trap = moment.isoformat(timespec="milliseconds").replace("+00:00", "Z"), rng.choice(TRAPS)
+    level, text = rng.choice(("debug", "info", "warn", "error")), rng.choice(("no ERROR here", 'a "b" é', "paid"))
+    fields = {"order": rng.randrange(10**6), "took": rng.randrange(1, 999) / 8, "query": trap}
+    match rng.choice(("json", "no level", "pino", "apart", "mongodb", "log4j2", "access", "logfmt")):
+        case "access":
+            vhost, status = rng.choice(("", "shop.example:443")), rng.choice((200, 404, 502))
+            request = f'"GET /a?q={trap.replace(" ", "&")} HTTP/1.1" {status} 5 "/{trap}" "{trap}"'
+            line = f"{vhost} 192.0.2.1 - - [{moment:%d/%b/%Y:%H:%M:%S %z}] {request} rt={fields['took']}".strip()
+            fields = OF_ACCESS | {"status": status, "referer": f"/{trap}", "agent": trap, "rt": fields["took"]}
+            return line, (line, time, None, fields | ({"vhost": vhost} if vhost else {}))
+        case "logfmt":
+            pairs = [("ts", time), ("level", level), ("msg", text), *fields.items()]
+            line = " ".join(f"{name}={json.dumps(value)}" for name, value in rng.sample(pairs, len(pairs)))
+            return line, (text, time, level, fields | {"level": level})
+        case "json":
+            members = {rng.choice(("time", "@timestamp", "ts")): time, "level": level, "http": {"status": 200}}
+            more = {"level": level, "http.status": 200}
+        case "no level":
+            text, level = rng.choice((("paid", None), ("error: no disk", "error"), ("E1124 08:00:00.0 1 x", "error")))
+            members, more = {"time": time}, {}
+        case "pino":
+            members, more, level = {"level": 50, "time": int(moment.timestamp()) * 1_000}, {"level": 50}, "error"
+        case "apart":
+            members, more = {"date": time[:10], "time": time[11:], "level": level}, {"level": level}
+        case "mongodb":
+            more = {"s": level[0].upper(), "c": "NETWORK", "ctx": "conn1"}
+            members, more = {"t": {"$date": time}, **more}, more | {"level": level}
+        case _:
+            members = {"instant": {"epochSecond": int(moment.timestamp()), "nanoOfSecond": 0}, "level": level}
+            more = {"level": level}
+    line = json.dumps(fields | members | {rng.choice(("msg", "message")): text}, ensure_ascii=rng.random() < 0.5)
+    return line, (text, time, level, fields | more)
+
+
+def _ndjson(values):
+    return "".join(f"{json.dumps(value)}\n" for value in values)
+
+
+def _docker(line, time):
+    return json.dumps({"log": f"{line}\n", "stream": "stdout", "time": time})
+
+
+def _cri(line, time):
+    return f"{time} stdout F {line}"
+
+
+def _compose(line, _time):
+    return f"web-1  | {line}"
+
+
+def _syslog(line, time):
+    return f"{time} web-1 shop[7]: {line}"
+
+
+def _journal(line, time):
+    microseconds = int(datetime.fromisoformat(time).timestamp()) * 10**6
+    return json.dumps({"__REALTIME_TIMESTAMP": str(microseconds), "MESSAGE": line})
+
+
+def _by_file(http, lines, query=""):
+    http.simulate_post("/v1/ingest", body="\n".join(lines), query_string=query)
+
+
+def _by_fluent_bit(http, lines, query=""):
+    http.simulate_post("/v1/ingest", json=[{"date": READ_NS / 1e9, "log": line} for line in lines], query_string=query)
+
+
+def _by_filebeat(http, lines, query=""):
+    documents = ({"@timestamp": READ_AT, "message": line, "agent": {"type": "filebeat"}} for line in lines)
+    body = _ndjson(value for document in documents for value in ({"create": {}}, document))
+    http.simulate_post("/elastic/logs/_bulk", body=body, query_string=query)
+
+
+def _by_loki(http, lines, query=""):
+    stream = {"stream": {"job": "web"}, "values": [[str(READ_NS), line] for line in lines]}
+    http.simulate_post("/loki/api/v1/push", json={"streams": [stream]}, query_string=query)
+
+
+def _by_otlp(http, lines, query=""):
+    request = ExportLogsServiceRequest()
+    records = request.resource_logs.add().scope_logs.add().log_records
+    for line in lines:
+        records.add(observed_time_unix_nano=READ_NS, body={"string_value": line})
+    body, content_type = request.SerializeToString(), "application/x-protobuf"
+    http.simulate_post("/v1/logs", body=body, content_type=content_type, query_string=query)
+
+
+def _by_otlp_map(http, lines):
+    def any_value(value):
+        if isinstance(value, dict):
+            return {"kvlistValue": {"values": [{"key": key, "value": any_value(item)} for key, item in value.items()]}}
+        return {{str: "stringValue", int: "intValue", float: "doubleValue"}[type(value)]: value}
+
+    bodies = [any_value(json.loads(line) if line.startswith("{") else line) for line in lines]
+    records = [{"timeUnixNano": READ_NS, "body": body} for body in bodies]
+    http.simulate_post("/v1/logs", json={"resourceLogs": [{"scopeLogs": [{"logRecords": records}]}]})
+
+
+def _by_command(http, lines):
+    def store(records, **_):
+        path = f"/v1/messages?msg_field={MSG}&time_field={TIME}&key_field={KEY}&results=all"
+        body = b"".join(records)
+        yield from (
+            http.simulate_post(path, body=body, content_type="application/x-ndjson").json["results"] if body else ()
+        )
+
+    sender = ParsingSender(SimpleNamespace(store=store), {}, UTC, may_repeat=True)
+    assert len(lines) == len(list(sender.send(["\n".join(lines).encode()], lambda: False)))
+
+
+def meanings(http):
+    """The text, time, level and fields of each message, without the fields that its route has added."""
+    return [
+        (
+            message.get("text", message["msg"]),
+            message["time"],
+            message.get("level"),
+            {name: value for name, value in message.get("fields", {}).items() if name not in OF_ROUTES},
+        )
+        for message in http.simulate_get("/v1/messages?limit=1000&with=level,text").json["messages"]
+    ]
+
+
+@pytest.mark.parametrize("wrap", [None, _docker, _cri, _journal, _compose, _syslog])
+@pytest.mark.parametrize(
+    "send", [_by_file, _by_fluent_bit, _by_filebeat, _by_loki, _by_otlp, _by_otlp_map, _by_command]
+)
+def test_a_line_means_the_same_by_every_route(http, send, wrap):
+    """Its text, time, level and fields do not depend on the protocol, on a wrapper, or on when a shipper read it."""
+    rng = random.Random(47)
+    samples = [sample(rng, START + timedelta(seconds=number)) for number in range(80)]
+    send(http, [wrap(line, meaning[1]) if wrap else line for line, meaning in samples])
+
+    # The prefix of an access line is shown, because there is no message inside.
+    expected = [
+        (wrap(line, time) if wrap in (_compose, _syslog) and text == line else text, time, *rest)
+        for line, (text, time, *rest) in samples
+    ]
+    assert expected == meanings(http)
+
+
+@pytest.mark.parametrize("send", [_by_file, _by_command])
+@pytest.mark.parametrize("start", ["192.0.2.1", "ts="])
+def test_a_long_file_of_one_format_is_read_as_its_single_lines(http, send, start):
+    """An undated line among them gets the time of the line before it."""
+    rng = random.Random(0)
+    samples = [sample(rng, START + timedelta(seconds=number)) for number in range(3_000)]
+    lines, expected = map(list, zip(*[pair for pair in samples if pair[0].startswith(start)][:70], strict=True))
+    lines.insert(41, "restarted")
+    expected.insert(41, ("restarted", expected[40][1], None, {}))
+    send(http, lines)
+
+    assert expected == meanings(http)
+
+
+@pytest.mark.parametrize(
+    ("send", "is_split"), [(_by_otlp, False), (_by_filebeat, False), (_by_loki, True), (_by_fluent_bit, True)]
+)
+def test_the_stored_text_is_that_of_the_manual(http, send, is_split):
+    """Only the outermost object of a Loki line or of `log` is split. Highlights are given for both texts."""
+    line = _docker(inner := '{"msg":"card declined"}', AT)
+    send(http, [line])
+    (message,) = http.simulate_get("/v1/messages?with=text,matches&q=declined").json["messages"]
+
+    assert (inner if is_split else line, "card declined") == (message["msg"], message["text"])
+    assert [[5, 13]] == message["matches"]["text"]
+
+
+@pytest.mark.parametrize("send", [_by_file, _by_fluent_bit, _by_filebeat, _by_loki, _by_otlp])
+def test_parse_none_stores_lines_verbatim(http, send):
+    """They get neither fields nor a time from their text."""
+    lines = [ACCESS, f'{{"time":"{AT}","msg":"a","n":1}}', "a=1 b=2", _cri("x", AT)]
+    send(http, lines, "parse=none")
+
+    assert lines == [text for text, _, _ in stored(http)]
+    assert [] == [meaning for meaning in meanings(http) if meaning[1] == AT or meaning[3]]
+
+
+def test_a_named_text_is_verbatim_and_a_named_time_wins(http):
+    """An unknown value of `parse` stores nothing."""
+    record = {"log": ACCESS, "date": READ_AT}
+    for path in (
+        "/v1/ingest?msg_field=log",
+        "/v1/messages?msg_field=log&time_field=date",
+        "/v1/ingest?time_field=date",
+    ):
+        http.simulate_post(path, json=record)
+
+    assert 400 == http.simulate_post("/v1/ingest?parse=no", json=record).status_code
+    assert [(ACCESS, READ_AT, {}), (ACCESS, READ_AT, {}), (ACCESS, READ_AT, OF_ACCESS)] == stored(http)
+
+
+@pytest.mark.parametrize(
+    "members",
+    [
+        {"time": "2025-11-24 08:00:00"},
+        {"time": "2999-01-01T00:00:00Z"},
+        {"ts": "2001-01-01T00:00:00Z"},
+        {"created": AT},
+    ],
+)
+def test_a_doubtful_time_does_not_replace_that_of_the_shipper(system, members):
+    """It lacks its zone, could not be stored, or may be that of something else. It remains a field."""
+    http = system.http(maker=MessageMaker(retention_days=3_650))
+    _by_loki(http, [json.dumps({"msg": "a", **members})])
+
+    assert [("a", READ_AT, None, members)] == meanings(http)
+
+
+@pytest.mark.parametrize(
+    ("members", "level"),
+    [
+        ({"timestamp": "2025-11-24 08:00:00.000 UTC", "error_severity": "ERROR"}, "error"),
+        ({"timestamp": "2025-11-24 09:00:00.000 CET", "error_severity": "LOG"}, "info"),
+        ({"t": {"$date": {"$numberLong": "1763971200000"}}, "s": "D2", "c": "-", "ctx": "main"}, "debug"),
+        ({"date": AT, "service": "shop", "status": "error"}, "error"),
+        ({"date": AT, "service": "shop", "status": "error", "severity": "info"}, "info"),
+        ({"date": AT, "job_id": 7, "status": "error", "s": "E"}, None),
+        ({"date": "2025-11-24", "time": "09:00:00", "tz": "+0100"}, None),
+        ({"T": AT, "L": "WARN", "M": "a"}, "warn"),
+        ({"time": AT, "record": {"level": {"name": "ERROR", "no": 40}}}, "error"),
+        ({"Date": "24.11.2025", "Time": "08:00:00,000"}, None),
+        ({"timestamp": {"seconds": 1763971200, "nanos": 0}, "time": {"took": 1}}, None),
+        ({"datetime": {"date": "2025-11-24 09:00:00.000000", "timezone": "+01:00"}, "level": 400}, "error"),
+    ],
+)
+def test_unusual_members_give_the_time_and_the_level(http, members, level):
+    """A `status` is a level only beside Datadog's other members."""
+    _by_file(http, [json.dumps({"message": "a", **members})])
+
+    assert [("a", AT, level)] == [meaning[:3] for meaning in meanings(http)]
+
+
+def test_the_journal_gives_texts_and_levels(http):
+    """A text may be an array of bytes, and priority 6 is only the default for what a service prints."""
+    records = [
+        ("6", list(b"\x1b[31mred")),
+        ("6", "ERROR failed"),
+        ("4", "ERROR failed"),
+        ("6", '{"msg":"a","level":50}'),
+    ]
+    _by_file(http, [json.dumps({"PRIORITY": priority, "MESSAGE": text}) for priority, text in records])
+
+    expected = [("\x1b[31mred", "info"), ("ERROR failed", "error"), ("ERROR failed", "warn"), ("a", "error")]
+    assert expected == [(text, level) for text, _, level, _ in meanings(http)]
+
+
+def test_a_logged_request_body_gives_no_fields(http):
+    """A visitor has written it."""
+    line = json.dumps({"time": AT, "path": "/", "body": '{"admin":true,"msg":"x"}'})
+    _by_file(http, [line])
+    _by_otlp(http, [line])
+
+    assert [{"path": "/"}] * 2 == [fields for _, _, fields in stored(http)]
+
+
+def test_the_members_of_a_large_line_do_not_displace_its_labels(http):
+    """They say where it comes from."""
+    _by_loki(http, [json.dumps({f"member_{number}": number for number in range(200)})])
+
+    assert "web" == stored(http)[0][2]["job"]
+
+
+def test_nested_members_join_those_of_the_shipper(http):
+    """Only a member that contradicts an outer one is renamed."""
+    line = json.dumps({"message": "a", "log": {"level": "warn", "offset": 2}, "n": 1})
+    http.simulate_post("/v1/ingest", json={"message": line, "log": {"offset": 1}, "n": "1"})
+
+    assert {"log.offset": 1, "n": "1", "log.level": "warn", "log.offset_extracted": 2} == stored(http)[0][2]
+
+
+@pytest.mark.parametrize(
+    ("document", "text", "fields"),
+    [
+        ({"message": ACCESS, "agent": {"type": "filebeat"}}, ACCESS, {"agent.type": "filebeat"}),
+        ({"message": (line := f'{{"time":"{AT}","msg":"a","n":1}}')}, line, {}),
+        ({"log": line, "time": AT}, "a", {"time": AT, "n": 1}),
+        ({"log": '{"msg":"a=1 b=2","host":"b"}', "host": {"n": 1}}, "a=1 b=2", {"host.n": 1, "host_extracted": "b"}),
+        ({"date": "2025-11-24", "time": "08:00:00", "msg": "a"}, "a", {"time": "08:00:00"}),
+        (
+            {"t": {"$date": AT}, "s": "E", "c": "-", "ctx": "m", "msg": "a"},
+            "a",
+            {"t.$date": AT, "s": "E", "c": "-", "ctx": "m"},
+        ),
+        ({"MESSAGE": [27, 97]}, '{"MESSAGE":[27,97]}', {"MESSAGE": "[27,97]"}),
+    ],
+)
+def test_a_retry_of_a_document_that_4a33425_stored_is_replayed(document, text, fields):
+    """That release stored this text and these fields. Another document with the same `_id` remains a conflict."""
+    system = MemorySystem()
+    key = hashlib.blake2b(msgspec.json.encode(("logs", "7")), digest_size=16).hexdigest()
+    system.client.append(Message(ids.new_id(), text, canonical(fields | {"_index": "logs"}), key=key))
+    http = system.http()
+    others = [document | {"more": 1}, document | {"message": "other"}]
+
+    assert [200, 409, 409] == [
+        http.simulate_put("/elastic/logs/_doc/7", json=one).status_code for one in (document, *others)
+    ]
+    assert [text] == [message[0] for message in stored(http)]
+
+
+@pytest.mark.parametrize("send", [_by_file, _by_loki])
+def test_the_text_of_an_application_does_not_set_the_time(http, send):
+    """It may be what a visitor has sent."""
+    send(http, [json.dumps({"timestamp": AT, "level": "info", "message": '{"time":"2020-01-01T00:00:00Z"}'})])
+
+    assert [AT] == [time for _, time, _ in stored(http)]
+
+
+@pytest.mark.parametrize(
+    ("line", "level", "fields"),
+    [
+        (
+            f"{AT} heroku[router]: at=error dyno=web.1",
+            "error",
+            {"process": "router", "at": "error", "dyno": "web.1", "level": "error"},
+        ),
+        (
+            '[24/Nov/2025 08:00:00] "GET /ERROR?level=error HTTP/1.1" 200 5',
+            None,
+            {"method": "GET", "path": "/ERROR", "status": 200, "bytes": 5},
+        ),
+        (f'<11>{AT} web shop[7]: {{"msg":"a","n":1}}', "error", {"syslog.severity": "3", "n": 1}),
+        (f'<14>1 {AT} web shop 7 - - {{"msg":"a","level":"warn"}}', "warn", {"syslog.severity": "6", "level": "warn"}),
+        ("2025/11/24 08:00:00 msg=a status=500", None, {"status": 500}),
+        (f'{AT} ERROR app: {{"msg":"a"}}', "error", {}),
+        (f"{AT} n=1 created=2020-01-01T00:00:00Z", None, {"n": 1, "created": "2020-01-01T00:00:00Z"}),
+        ('{"date":"Nov 24, 2025","time":"8:00:00 AM","msg":"a"}', None, {}),
+    ],
+)
+def test_what_precedes_the_fields_of_a_line(http, line, level, fields):
+    """A level is not the name of a host."""
+    http.simulate_post("/v1/ingest", json={"message": line})
+    ((_, *meaning),) = meanings(http)
+
+    assert [AT, level, fields] == meaning
+
+
+@pytest.mark.parametrize("send", [_by_file, _by_loki])
+@pytest.mark.parametrize(
+    ("members", "fields"),
+    [
+        ({"t": f"{AT} by ann"}, {"t": f"{AT} by ann"}),
+        ({"date": "2025-11-24", "time": "08:00 to 09:00"}, {"date": "2025-11-24", "time": "08:00 to 09:00"}),
+        ({"t": {"$date": AT, "by": "ann"}}, {"t.$date": AT, "t.by": "ann"}),
+    ],
+)
+def test_a_member_that_holds_more_than_a_time_remains_a_field(http, send, members, fields):
+    """The line is not stored, so the rest would be lost."""
+    send(http, [json.dumps({"msg": "a", **members})])
+
+    assert fields == meanings(http)[0][3]
+
+
+@pytest.mark.parametrize("is_batch", [False, True])
+@pytest.mark.parametrize(
+    ("outer", "inner", "fields"),
+    [
+        ({"ecs": {"version": "8"}}, {"ecs.version": "1"}, {"ecs.version": "8", "ecs.version_extracted": "1"}),
+        ({"ecs": {"version": "8"}}, {"ecs": {"version": "1"}}, {"ecs.version": "8", "ecs.version_extracted": "1"}),
+        ({"a": 1, "a_extracted": 2}, {"a": 3}, {"a": 1, "a_extracted": 2, "a_extracted_extracted": 3}),
+    ],
+)
+def test_a_member_neither_replaces_an_outer_field_nor_is_lost(http, is_batch, outer, inner, fields):
+    """Filebeat nests the names that ECS loggers write with dots."""
+    record = {"message": json.dumps({"msg": "a", **inner})}
+    http.simulate_post("/v1/ingest", json=outer | ({"logs": [record]} if is_batch else record))
+
+    assert fields == stored(http)[0][2]
+
+
+def test_a_retry_is_replayed_although_its_line_now_exceeds_the_limit_on_fields():
+    """4a33425 stored none of the pairs. A document with another outer field remains a conflict."""
+    line = json.dumps({"log": " ".join(f"name{number}=1" for number in range(400))})
+    system = MemorySystem()
+    key = hashlib.blake2b(msgspec.json.encode(("logs", "7")), digest_size=16).hexdigest()
+    system.client.append(Message(ids.new_id(), line, canonical({"n": 1, "_index": "logs"}), key=key))
+    http = system.http()
+
+    assert [200, 409] == [
+        http.simulate_put("/elastic/logs/_doc/7", json={"message": line, "n": n}).status_code for n in (1, 2)
+    ]
+
+
+@pytest.mark.parametrize("send", [_by_file, _by_command])
+@pytest.mark.parametrize("inner", ["2001-01-01T00:00:00Z", "2999-01-01T00:00:00Z"])
+def test_a_file_of_a_shipper_keeps_its_time_if_that_of_a_line_cannot_be_stored(system, send, inner):
+    """It is older than retention, or in the future."""
+    http = system.http(maker=MessageMaker(retention_days=3_650))
+    send(http, [json.dumps({"@timestamp": READ_AT, "message": json.dumps({"msg": "a", "ts": inner})})])
+
+    assert [("a", READ_AT, None, {"ts": inner})] == meanings(http)
+
+
+@pytest.mark.parametrize("send", [_by_file, _by_command])
+@pytest.mark.parametrize("written", ["2099-01-01T00:00:00Z", "2025-13-45T00:00:00Z"])
+def test_a_time_that_cannot_be_stored_keeps_its_name(http, send, written):
+    """It is in the future, or does not exist."""
+    send(http, [json.dumps({"msg": "a", "ts": written})])
+
+    assert {"ts": written} == stored(http)[0][2]

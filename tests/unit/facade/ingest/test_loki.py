@@ -1,0 +1,68 @@
+"""Tests of facade.ingest.formats.loki."""
+
+import cramjam
+import pytest
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from facade.ingest.maker import MessageMaker
+from tests.support.ingest import field, stored
+
+PATH, NS, TIME = "/loki/api/v1/push", "1763971200123000000", "2025-11-24T08:00:00.123Z"
+
+
+def test_labels_metadata_and_json_lines_become_fields(http):
+    """A member of a line does not replace a label, and a blank line is skipped."""
+    values = [[NS, "a\n", {"trace_id": "t"}], [NS, " "], [NS, '{"msg":"b","level":50,"n":1}'], [NS, '{"n":2}']]
+    early = {"labels": r'{path="C:\Users"}', "entries": [{"ts": TIME, "line": "c"}]}
+    response = http.simulate_post(PATH, json={"streams": [{"stream": {"level": "error"}, "values": values}, early]})
+
+    assert (204, b"") == (response.status_code, response.content)
+    assert [
+        ("a", TIME, {"level": "error", "trace_id": "t"}),
+        ("b", TIME, {"level": "error", "level_extracted": 50, "n": 1}),
+        ('{"n":2}', TIME, {"level": "error", "n": 2}),
+        ("c", TIME, {"path": r"C:\Users"}),
+    ] == stored(http)
+
+
+@pytest.mark.parametrize("headers", [{}, {"Content-Type": "application/x-protobuf", "Content-Encoding": "snappy"}])
+def test_protobuf_is_read_as_promtail_sends_it(http, headers):
+    """Labels are quoted as in Go, and a line need not be UTF-8."""
+    time = Timestamp(seconds=1763971200, nanos=123_000_000).SerializeToString()
+    entry = field(1, time) + field(2, b"a\xff") + field(3, field(1, b"trace_id") + field(2, b"t"))
+    stream = field(1, r'{app="é, \"b\"}", "k8s.pod"="\n"}'.encode()) + field(2, entry)
+    body = bytes(cramjam.snappy.compress_raw(field(1, stream)))
+
+    assert 204 == http.simulate_post(PATH, body=body, headers=headers).status_code
+    assert [("a\ufffd", TIME, {"app": 'é, "b"}', "k8s.pod": "\n", "trace_id": "t"})] == stored(http)
+
+
+@pytest.mark.parametrize(
+    "streams", [None, [1], [{"stream": {}}], [{"labels": "{a}", "entries": []}], [{"values": [[NS, "a"], [NS]]}]]
+)
+def test_a_malformed_push_stores_nothing(http, streams):
+    """The error has an example."""
+    response = http.simulate_post(PATH, json={"streams": streams})
+
+    assert (400, []) == (response.status_code, stored(http))
+    assert "like {" in response.json["detail"]
+
+
+def test_a_line_older_than_retention_is_a_400_that_keeps_the_others(system):
+    """Clients do not retry a 400."""
+    http = system.http(maker=MessageMaker(retention_days=1))
+    response = http.simulate_post(PATH, json={"streams": [{"values": [[NS, "old"], ["0", "new"]]}]})
+
+    assert (400, ["new"]) == (response.status_code, [message[0] for message in stored(http)])
+
+
+def test_an_empty_stream_does_not_affect_the_others(http):
+    """Go writes null for an empty list."""
+    response = http.simulate_post(PATH, json={"streams": [{"values": None}, {"values": [[NS, "a"]]}]})
+
+    assert (204, [("a", TIME, {})]) == (response.status_code, stored(http))
+
+
+def test_json_without_its_content_type_is_explained(http):
+    """As in Loki, any other type means protobuf."""
+    assert "Content-Type: application/json" in http.simulate_post(PATH, body='{"streams":[]}').json["detail"]

@@ -1,0 +1,234 @@
+"""Tests of how posted objects and records become messages."""
+
+import itertools
+import json
+from datetime import UTC
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from common import ids, times
+from common.config import Limits
+from common.errors import RequestError, TooLargeError
+from common.protocol.content import Message, check_fields
+from facade.coding import JSON
+from facade.ingest.fields import CUT, DROPPED
+from facade.ingest.formats import native
+from facade.ingest.maker import MessageMaker
+from facade.ingest.records import LogRecord
+from tests.support.ingest import converted
+
+NOW_MS = 1_795_507_200_000
+DAY_MS = 86_400_000
+SMALL = Limits(message_bytes=20, fields=4, fields_bytes=300)
+
+
+def maker(limits=None, **more):
+    """A maker with a clock that stands still, whose ids are `new`."""
+    return MessageMaker(limits, new_id=lambda: ids.first_id(NOW_MS), now_ms=lambda: NOW_MS, **more)
+
+
+def message_of(maker, *record):
+    """The message of a LogRecord with these arguments."""
+    return converted([LogRecord(*record)], maker=maker)[0]
+
+
+def posted(value, parse=native.parse):
+    """Text, fields and key of the message of an object."""
+    body = json.dumps(value).replace("Infinity", "1e999").encode()
+    _, text, fields, key, *_ = maker().message(parse(JSON, body, Limits()))
+    return text, json.loads(fields or "{}"), key
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        ({"msg": "a"}, ("a", {}, "")),
+        ({"msg": "a", "fields": None}, ("a", {}, "")),
+        ({"msg": "a", "fields": {"é": "x", "n": 5, "on": True}}, ("a", {"é": "x", "n": 5, "on": True}, "")),
+        ({"msg": "a", "fields": {"b": None, "c": 1}}, ("a", {"c": 1}, "")),
+        ({"msg": "a", "key": "order-7"}, ("a", {}, "order-7")),
+        ({"msg": "a", "level": "info", "user": {"id": 7}, "none": None}, ("a", {"level": "info", "user.id": 7}, "")),
+        ({"msg": "a", "level": "x", "fields": {"level": "y"}}, ("a", {"level": "y"}, "")),
+    ],
+)
+def test_a_message_may_have_fields_and_a_key(value, expected):
+    """Members that are not known become fields: nothing that a client sends is dropped in silence."""
+    assert expected == posted(value)
+
+
+def test_a_message_that_was_read_can_be_posted():
+    """What a log returns as lines goes into another one."""
+    read = {"id": ids.first_id(1), "time": "1970-01-01T00:00:00.001Z", "msg": "a", "fields": {"b": 1}, "node": "n:1"}
+
+    assert "a" == posted(read)[0]
+
+
+def test_for_the_first_interface_every_other_member_is_a_field():
+    """Its first version ignored them, so none of them may be refused, or be a key."""
+    value = {"msg": "a", "fields": 5, "key": "login", "x": None, "y" * 200: ["b"]}
+
+    assert ("a", {"fields": 5, "key": "login", "y" * 128: '["b"]'}, "") == posted(value, native.parse_legacy)
+
+
+@pytest.mark.parametrize(
+    ("more", "reason"),
+    [
+        ({"fields": [1]}, "fields must be a JSON object, not an array"),
+        ({"fields": {"a": {"b": 1}}}, "the field 'a' must be text, a number or a boolean, not an object"),
+        ({"fields": {"a": 1e999}}, "the field 'a' is not a finite number"),
+        ({"fields": {"": 1}}, "the name of a field has 1 to 128 characters, not 0"),
+        ({"fields": {"x" * 129: 1}}, "the name of a field has 1 to 128 characters, not 129"),
+        ({"fields": {"a": "\ud800"}}, "not valid Unicode text"),
+        ({"fields": {str(number): 1 for number in range(129)}}, "fields has 129 members, over the limit of 128"),
+        ({"fields": {"a": "é" * 32_768}}, "fields has 65544 bytes of JSON, over the limit of 65536"),
+        ({"key": 5}, "key must be a JSON string, not a number"),
+        ({"key": ""}, "key must be 1 to 255 visible ASCII characters"),
+        ({"key": "two words"}, "key must be 1 to 255 visible ASCII characters"),
+        ({"msg": "x" * 65_537}, "msg has 65537 bytes of UTF-8, over the limit of 65536"),
+    ],
+)
+def test_a_wrong_part_is_named(more, reason):
+    """Its writer can mend it."""
+    with pytest.raises(RequestError, match=reason) as caught:
+        posted({"msg": "a", **more})
+    assert isinstance(caught.value, TooLargeError) == ("over the limit" in reason)
+
+
+@pytest.mark.parametrize(
+    ("text", "fields", "expected"),
+    [
+        ("a", {"k": {"pod": "p", "n": {"x": 1}}, "tags": ["a", 1]}, {"k.pod": "p", "k.n.x": 1, "tags": '["a",1]'}),
+        ("a", {"b.c": 1, "b": {"c": 2}}, {"b.c": 1, "b.c_2": 2}),
+        (
+            "a",
+            {"": 1, "x": "\ud83d!", "y": float("inf"), "z": [float("nan")]},
+            {"unnamed": 1, "x": "�!", "y": "Infinity", "z": "[NaN]"},
+        ),
+        ("é" * 11, {"a": 1}, {"a": 1, CUT: "msg"}),
+        ("a", {str(number): number for number in range(9)}, {"0": 0, "1": 1, DROPPED: 7}),
+        (
+            "a",
+            {"x" * 40_000: {str(number): 1 for number in range(20_000)}},
+            {"x" * 128: 1, DROPPED: 19_999},
+        ),
+    ],
+)
+def test_a_record_is_made_to_fit(text, fields, expected):
+    """Nobody can mend a record: what is too long is cut, what is too much is counted, and both are said in a field."""
+    message = message_of(maker(SMALL), text, fields)
+
+    assert text.encode()[:20].decode() == message.msg
+    assert expected == json.loads(message.fields)
+
+
+def test_the_longest_texts_are_cut():
+    """Short ones, which people search for, stay whole."""
+    message = message_of(
+        maker(Limits(fields_bytes=1_000)), "a", {"level": "error", "trace": "x\n" * 90_000, "host": "h"}
+    )
+    fields = json.loads(message.fields)
+
+    assert ("error", "h", "trace") == (fields["level"], fields["host"], fields[CUT])
+    assert 500 < len(fields["trace"])
+    assert 800 < len(message.fields) <= 1_000
+
+
+json_values = st.recursive(
+    st.none() | st.booleans() | st.integers() | st.floats() | st.text(st.characters()),
+    lambda inner: st.lists(inner, max_size=4) | st.dictionaries(st.text(st.characters()), inner, max_size=6),
+    max_leaves=20,
+)
+
+
+@given(st.text(st.characters(), min_size=1), st.dictionaries(st.text(st.characters()), json_values), st.booleans())
+@pytest.mark.slow
+def test_every_record_becomes_a_message_that_nodes_take(text, fields, is_small):
+    """Whatever its values are."""
+    limits = SMALL if is_small else Limits()
+    message = message_of(maker(limits), text, fields)
+
+    assert len(message.msg.encode()) <= limits.message_bytes
+    assert len(message.fields.encode()) <= limits.fields_bytes
+    if message.fields:
+        check_fields(message.fields)
+        assert len(json.loads(message.fields)) <= limits.fields
+
+
+@pytest.mark.parametrize(
+    "made", [None, "", 0, "0", "0001-01-01T00:00:00Z", "0001-01-01T00:00+01:00", "1900-01-01T00:00:00Z"]
+)
+def test_a_record_without_a_time_has_that_of_its_arrival(made):
+    """Zero and the year 1 mean that a program had none."""
+    assert Message(ids.first_id(NOW_MS), "a") == message_of(maker(), "a", {}, made, "ts")
+
+
+@pytest.mark.parametrize(
+    "made", ["yesterday", True, -1, 46_374.33, "20261218", [], {"a": 1}, (NOW_MS + 60_001) / 1_000, 1e300]
+)
+def test_a_time_that_is_none_or_in_the_future_becomes_a_field(made):
+    """Its text stays, and the record has the time of its arrival."""
+    message = message_of(maker(), "a", {"b": 1}, made, "ts")
+
+    assert NOW_MS == ids.time_ms(message.id)
+    assert {"b", "ts" if not isinstance(made, dict) else "ts.a"} <= json.loads(message.fields).keys() | (
+        {"ts"} if made == [] else set()
+    )
+
+
+def test_records_of_one_time_keep_their_order():
+    """Over several requests, in batches of any size, and also when another facade takes the later ones."""
+    now_ms = NOW_MS
+    makers = [MessageMaker(now_ms=lambda: now_ms) for _ in range(2)]
+    made = []
+    for turn in range(40):
+        made += [m.id for m in converted([LogRecord("a", {}, NOW_MS - 1_000)] * 500, maker=makers[turn % 2])]
+        now_ms += 250
+
+    assert made == sorted(set(made))
+    assert {NOW_MS - 1_000} == {ids.time_ms(message_id) for message_id in made}
+
+
+def test_a_record_older_than_retention_is_an_error():
+    """Nodes would drop it in silence."""
+    error = message_of(maker(retention_days=2.0), "a", {}, NOW_MS - 2 * DAY_MS)
+
+    assert isinstance(error, RequestError)
+    assert "older than the 2 days of retention" in str(error)
+
+
+def test_keys_of_two_clients_are_different_keys():
+    """With tokens. A record of any age keeps its key."""
+    record = LogRecord("paid", {}, "2020-01-01T00:00:00Z", key="k")
+    keys = [maker().message(record, client).key for client in ("", "alice", "bob")]
+
+    assert ("k", 3) == (keys[0], len(set(keys)))
+
+
+def test_a_key_in_the_header_may_have_quotes():
+    """As in the IETF draft."""
+    assert "k" == native.key_of('"k"', "k", Limits())
+
+
+def test_ids_of_batches_are_unique_ordered_and_compressible():
+    """Also with single posts between the batches, and at two facades that get records of the same times."""
+    first, second = MessageMaker(), MessageMaker()
+    untimed = [m.id for size in (5_000, 1, 5_000, 1) for m in converted([LogRecord("a", {})] * size)]
+    records = [LogRecord("a", {}, NOW_MS - DAY_MS + number // 3) for number in range(1_000)]
+    timed = [message.id for facade in (first, second) for message in converted(records, maker=facade)]
+
+    assert untimed == sorted(set(untimed))
+    assert 2_000 == len(set(timed))
+    for made in (untimed, timed):
+        counters = [int(message_id[-12:], 16) for message_id in made]
+        assert sum(after != before + 1 for before, after in itertools.pairwise(counters)) < 30
+
+
+@pytest.mark.parametrize("odd", [[], ["2026-11-24T07:59:60Z", "2026-11-24 07:00:00", "1795507100123"]])
+def test_each_record_of_a_batch_gets_its_own_time(odd):
+    """To a fraction of a microsecond, whether or not all times have the usual form."""
+    texts = ["2026-11-24T07:59:58.123456789Z", "2026-11-24 08:59:59,9999995+01:00", "2020-01-01T00:00:00.001Z", *odd]
+    messages = converted([LogRecord("a", {}, text) for text in texts], maker=maker())
+
+    assert [ids.id_at(times.ns_of_text(text, UTC), 0)[:18] for text in texts] == [m.id[:18] for m in messages]

@@ -1,0 +1,72 @@
+"""Tests of how large batches share the memory and the time of a facade with other requests."""
+
+import gzip
+from functools import partial
+
+import pytest
+
+from common.errors import OverloadError
+from common.protocol.content import content_bytes
+from common.protocol.messages import Append
+from facade.client.posts import BATCH_BYTES
+from facade.coding import NDJSON, PROTOBUF
+from facade.ingest import memory, turns
+from facade.ingest import sink as pipeline
+from facade.ingest.memory import MemoryBudget, Reservation
+from tests.support.ingest import otlp_record, otlp_request
+
+
+def test_large_requests_wait_for_each_other_and_smaller_ones_pass(system):
+    """When the queue is full, the next one is refused at once."""
+    scheduler = system.scheduler
+    budget = MemoryBudget(scheduler, 2**20)
+    reservations = [Reservation(budget) for _ in range(memory.LARGE_QUEUE + 2)]
+    *granted, refused = [scheduler.started(partial(held.grow_to, memory.LARGE_BYTES)) for held in reservations]
+
+    with pytest.raises(OverloadError):
+        scheduler.wait(refused)
+    Reservation(budget).grow_to(memory.MEDIUM_BYTES)
+    for index, grant in enumerate(granted):
+        scheduler.wait(grant)
+        assert not any(later.done() for later in granted[index + 1 :])
+        reservations[index].release()
+
+
+@pytest.mark.parametrize(
+    ("module", "limit", "value"),
+    [(memory, "LARGE_BYTES", 5_000_000), (pipeline, "RECORDS", 1_999), (turns, "CHECKPOINTS", 100)],
+)
+def test_a_body_over_a_limit_stores_nothing(system, monkeypatch, module, limit, value):
+    """The response names the limit, and the memory is free for the next request."""
+    monkeypatch.setattr(memory, "EXPANSION", 0)
+    monkeypatch.setattr(module, limit, value)
+    http, body = system.http(), gzip.compress(otlp_request({"command": "x" * 3_000}, otlp_record("a" * 200) * 2_000))
+    for _ in range(2):
+        refused = http.simulate_post("/v1/logs", body=body, content_type=PROTOBUF)
+        assert (413, True) == (refused.status_code, b"over the limit of" in refused.content)
+    assert [] == http.simulate_get("/facade").json["logs"]
+
+
+@pytest.mark.parametrize(("has_neighbour", "parts"), [(False, [2_500, 200]), (True, [1, 625, 625, 625, 625, 200])])
+def test_a_single_post_overtakes_a_large_batch(system, http, monkeypatch, has_neighbour, parts):
+    """It is stored while the batch is decoded, and the batch then leaves room at the nodes for more."""
+    monkeypatch.setattr(pipeline, "MEDIUM_BYTES", 100_000)
+    monkeypatch.setattr(turns, "SHORT_TURN_S", 0)
+    batch = partial(http.simulate_post, "/v1/messages", body='{"msg":"x"}\n' * 2_700, content_type=NDJSON)
+    single = partial(http.simulate_post, "/v1/messages", json={"msg": "y"})
+
+    assert 200 == system.scheduler.all([batch, single] if has_neighbour else [batch])[0].status_code
+    assert parts == [len(request.messages) for _, request in system.transport.called if isinstance(request, Append)]
+
+
+@pytest.mark.parametrize(("key", "limit"), [("id", BATCH_BYTES), ("none", pipeline.PACKED_PART_BYTES)])
+def test_long_messages_travel_in_smaller_parts(system, http, key, limit):
+    """Their bytes count, not their characters, and the order is kept. Messages with keys are not packed."""
+    texts = [f"{number}" + "é" * 600 * (number > 700) for number in range(1_500)]
+    records = [{"log": text, "id": number} for number, text in enumerate(texts)]
+    posted = http.simulate_post(f"/v1/messages?msg_field=log&key_field={key}", json=records)
+    parts = [request.messages for _, request in system.transport.called if isinstance(request, Append)]
+
+    assert 1_500 == posted.json["stored"]
+    assert texts == [message.msg for part in parts for message in part]
+    assert limit - 2_000 < max(sum(map(content_bytes, part)) for part in parts) <= limit

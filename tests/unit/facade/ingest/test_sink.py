@@ -1,0 +1,129 @@
+"""Tests of facade.ingest.sink: many messages in one POST, over HTTP."""
+
+import json
+import time
+
+import pytest
+
+from facade import coding
+from tests.support.facade import NODES
+
+
+@pytest.mark.parametrize("content_type", [coding.JSON, coding.NDJSON])
+def test_each_message_of_a_batch_has_its_own_result(http, content_type):
+    """Results are in order; an invalid message is named by its index and the reason, and the others are stored.
+
+    The status is 400, so that a program that reads only the status does not take the batch for stored.
+    """
+    sent = [{"msg": "a"}, {"msg": ""}, {"msg": "b"}, 5, {"msg": "x" * 70_000}, {"msg": "c"}]
+    lines = [json.dumps(one) for one in sent]
+    text = "\n".join(lines) + "\n\n" if content_type == coding.NDJSON else f"[{','.join(lines)}]"
+    posted = http.simulate_post("/v1/messages", body=text, content_type=content_type)
+    results = posted.json["results"]
+
+    assert (400, NODES[0]) == (posted.status_code, posted.headers["x-logging-node"])
+    assert "3 of 6 messages are not valid, and only they are not stored; see results" == posted.json["detail"]
+    assert [None, 1, None, 3, 4, None] == [one.get("index") for one in results]
+    assert "No message provided" == results[1]["message"]
+    assert "the body must be a JSON object, not a number" == results[3]["message"]
+    assert "over the limit of 65536" in results[4]["message"]
+    good = [one["id"] for one in results if "id" in one]
+    assert good == sorted(good)
+    messages = http.simulate_get("/v1/messages").json["messages"]
+    assert [("a", good[0]), ("b", good[1]), ("c", good[2])] == [(one["msg"], one["id"]) for one in messages]
+
+
+def test_a_batch_has_at_most_ten_thousand_messages(http):
+    """A batch at the limit is stored, in several requests to a node; one more message is refused."""
+    lines = '{"msg":"x"}\n' * 10_000
+    posted = http.simulate_post("/v1/messages", body=lines, content_type=coding.NDJSON)
+    refused = http.simulate_post("/v1/messages", body=lines + '{"msg":"x"}', content_type=coding.NDJSON)
+
+    assert (200, 10_000) == (posted.status_code, len({one["id"] for one in posted.json["results"]}))
+    assert (400, "a batch has 1 to 10000 messages, not more") == (refused.status_code, refused.json["message"])
+    assert 10_000 == len(http.simulate_get("/facade").json["logs"])
+
+
+@pytest.mark.slow
+def test_a_batch_that_no_node_confirmed_has_an_unknown_outcome(system, http):
+    """The response is 503: the messages that were sent may be stored, the others were not sent; each has its id."""
+    for node in NODES:
+        system.transport.cut(node)
+    posted = http.simulate_post("/v1/messages", body='{"msg":"x"}\n' * 8_001, content_type=coding.NDJSON)
+    results = posted.json["results"]
+
+    assert (503, "1") == (posted.status_code, posted.headers["retry-after"])
+    assert 8_001 == len(results)
+    assert "it may still be stored" in results[0]["message"]
+    assert "it was not sent, because an earlier one failed" == results[-1]["message"]
+    assert 36 == len(results[0]["id"])
+
+
+def test_a_batch_with_keys_can_be_sent_again(http):
+    """Each message is stored once, under its first id; one without a key is stored again."""
+    lines = [{"msg": "a", "key": "k1"}, {"msg": "b"}, {"msg": "c", "key": "k2", "fields": {"n": 1}}]
+    first, again = (http.simulate_post("/v1/messages", json=lines) for _ in range(2))
+    one, two, three = first.json["results"]
+
+    assert [200, 200] == [first.status_code, again.status_code]
+    assert [one | {"replayed": True}, three | {"replayed": True}] == again.json["results"][::2]
+    assert two["id"] != again.json["results"][1]["id"]
+    assert ["a", "b", "c", "b"] == http.simulate_get("/facade").json["logs"]
+
+
+def test_a_key_of_another_message_is_an_error_of_its_line(http):
+    """The others are stored; also within one batch, and for other fields."""
+    http.simulate_post("/v1/messages", json={"msg": "a", "key": "k1"})
+    lines = [{"msg": "b", "key": "k1"}, {"msg": "c", "key": "k2"}, {"msg": "c", "key": "k2", "fields": {"n": 1}}]
+    posted = http.simulate_post("/v1/messages", json=lines)
+
+    wrong = "the idempotency key was sent with another message before"
+    assert (400, [wrong, None, wrong]) == (
+        posted.status_code,
+        [one.get("message") for one in posted.json["results"]],
+    )
+    assert ["a", "c"] == http.simulate_get("/facade").json["logs"]
+
+
+def test_a_key_works_in_the_header_in_a_message_and_in_a_batch(http):
+    """It is one key wherever it stands, but not two in one request."""
+    headers = {"Idempotency-Key": "k"}
+    posted = [
+        http.simulate_post("/v1/messages", json={"msg": "a"}, headers=headers).json["id"],
+        http.simulate_post("/v1/messages", json={"msg": "a", "key": "k"}).json["id"],
+        http.simulate_post("/v1/messages", json=[{"msg": "a", "key": "k"}]).json["results"][0]["id"],
+    ]
+    differ = http.simulate_post("/v1/messages", json={"msg": "a", "key": "other"}, headers=headers)
+
+    assert 1 == len(set(posted))
+    assert (400, "Idempotency-Key and the key in the message differ; give one of them") == (
+        differ.status_code,
+        differ.json["message"],
+    )
+
+
+def test_a_record_from_the_future_has_the_time_of_its_arrival(system, http):
+    """Also if the clocks of the nodes are a bit behind; its own time is a field."""
+    for node in system.nodes.values():
+        node.behind_ms = 2_000
+    now_s = time.time()
+    records = [{"log": text, "date": now_s + ahead_s} for text, ahead_s in (("a", 0), ("b", 59), ("c", 90), ("d", 30))]
+    posted = http.simulate_post("/v1/messages?msg_field=log&time_field=date", json=records)
+
+    assert 200 == posted.status_code
+    stored = http.simulate_get("/v1/messages").json["messages"]
+    assert {"a": None, "b": now_s + 59, "c": now_s + 90, "d": None} == {
+        one["msg"]: one.get("fields", {}).get("date") for one in stored
+    }
+
+
+def test_a_batch_goes_on_after_a_message_that_clocks_refuse(system, http):
+    """Where the clocks are wrong and not the record, it is 503: the same record is stored when they are right."""
+    for node in system.nodes.values():
+        node.behind_ms = 40_000
+    now_s = time.time()
+    records = [{"log": str(number), "date": now_s + (30 if number == 7 else 0)} for number in range(1_500)]
+    posted = http.simulate_post("/v1/messages?msg_field=log&time_field=date", json=records)
+
+    assert (503, [7]) == (posted.status_code, [one["index"] for one in posted.json["results"] if "message" in one])
+    assert 1_499 == len(http.simulate_get("/facade").json["logs"])
