@@ -179,7 +179,14 @@ class CostlyQueryError(RequestError):
 
 
 class MediaTypeError(RequestError):
-    """Raised when the Content-Type of a body, its charset or its Content-Encoding is not supported."""
+    """Raised when the Content-Type of a body, its charset or its Content-Encoding is not supported.
+
+    `codings` are the supported ones if the Content-Encoding is the cause, else empty.
+    """
+
+    def __init__(self, reason: str, codings: tuple[str, ...] = ()) -> None:
+        super().__init__(reason)
+        self.codings = codings
 
 
 class UnauthenticatedError(RequestError):

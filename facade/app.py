@@ -19,7 +19,7 @@ from facade.auth.access import Access, Origins
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions
 from facade.ingest.maker import MessageMaker
-from facade.ingest.sink import IngestPipeline
+from facade.ingest.sink import Sink
 from facade.status.metrics import FacadeMetrics
 
 
@@ -33,6 +33,7 @@ def create_app(
     access: Access | None = None,
     origins: Origins | None = None,
     maker: MessageMaker | None = None,
+    sink: Sink | None = None,
     topics: Mapping[str, TopicSettings] | None = None,
     destinations: Mapping[str, str] | None = None,
 ) -> "falcon.App[falcon.Request, falcon.Response]":
@@ -47,6 +48,7 @@ def create_app(
         access: decides which requests are allowed; None allows all.
         origins: decides which pages of other sites may use this facade; None: none, and every host is known.
         maker: makes messages of what clients post, with the limits on them.
+        sink: stores what clients post, if other listeners share it; None: a new one with `maker`.
         topics: see `Config.all_topics`; None: only `default`.
         destinations: the kinds of the destinations that alert rules may name, by name.
     """
@@ -67,7 +69,7 @@ def create_app(
         documents,
         metrics,
         maker,
-        IngestPipeline(client, maker, topics),
+        sink or Sink(client, maker),
         check_interval_s,
         topics,
         destinations=destinations or {},

@@ -21,6 +21,7 @@ from facade.auth.access import Access, Origins
 from facade.client.client import LATE_S, PROBE_INTERVAL_S, Client, RetryPolicy
 from facade.client.subscriptions import Subscriptions
 from facade.ingest.maker import MessageMaker
+from facade.ingest.sink import Sink
 from facade.scheduler import Event, Scheduler
 from facade.status.collector import INTERVAL_S, StatusCollector
 from facade.status.metrics import FacadeMetrics
@@ -42,6 +43,7 @@ class Assembly:
 
     Attributes:
         app: the WSGI application, which must be called in a greenlet of the scheduler.
+        sink: stores uploads, for `app` and for any other listener.
         metrics: served at `/metrics`.
         pools: the connections to registries and nodes.
         subscriptions: feeds the event streams.
@@ -78,6 +80,8 @@ class Assembly:
         )
         self.metrics = metrics = FacadeMetrics(collector)
         documents = facade_documents(client, collector, client_limits(settings), draining=stop.is_set)
+        maker = MessageMaker(settings.limits, retention_days=settings.storage.retention_days, topics=settings.topics)
+        self.sink = Sink(client, maker)
         self.app = create_app(
             client,
             subscriptions,
@@ -86,7 +90,8 @@ class Assembly:
             metrics=metrics,
             access=Access(tokens, settings.limits.client_rate),
             origins=_origins(settings, own),
-            maker=MessageMaker(settings.limits, retention_days=settings.storage.retention_days, topics=settings.topics),
+            maker=maker,
+            sink=self.sink,
             topics=settings.all_topics,
             destinations={name: destination.kind for name, destination in settings.notify.items()},
         )

@@ -10,7 +10,6 @@ from collections.abc import Generator
 from encodings import aliases
 
 import cramjam
-import falcon
 
 from common.errors import MediaTypeError, RequestError, TooLargeError
 
@@ -22,20 +21,27 @@ _UTF_8 = "utf-8"
 _ALIASES = {*aliases.aliases, *(module.name for module in pkgutil.iter_modules(encodings.__path__))} - {"aliases"}
 NAME_CHARACTERS = 40  # limit on the name of a character set; the longest of Python's has 25
 _BYTE_ORDER_MARK = "\ufeff"
-GZIP, DEFLATE, ZSTD, SNAPPY, LZ4 = TAKEN = ("gzip", "deflate", "zstd", "snappy", "lz4")  # of request bodies
+GZIP, DEFLATE, ZSTD, SNAPPY, LZ4 = SUPPORTED = ("gzip", "deflate", "zstd", "snappy", "lz4")  # of request bodies
 _SYNONYMS = {"x-gzip": GZIP, "zlib": DEFLATE, "x-snappy-framed": SNAPPY}
 _SNAPPY_FRAMES = b"\xff\x06\0\0sNaPpY"  # the start of the framed format; the block format has no signature
 _SIGNATURES = {b"\x1f\x8b": GZIP, b"\x28\xb5\x2f\xfd": ZSTD, _SNAPPY_FRAMES: SNAPPY, b"\x04\x22\x4d\x18": LZ4}
 MEMBERS = 16  # limit on the gzip members of a body: zlib copies the rest of the body after each
 _GZIP_BITS, _ZLIB_BITS = 31, 15  # zlib's names for the two formats: gzip, and zlib, which HTTP calls deflate
 _LEVEL = 5  # a page of log lines: 7 % larger than at level 9, in a third of the time
+_PARAMETER = re.compile(r';((?:[^;"\\]+|\\"?|"(?:\\"|[^"])*"?)*)')  # a quoted value may contain semicolons
 _WEIGHT = re.compile(r"q=(0(\.[0-9]{0,3})?|1(\.0{0,3})?)", re.IGNORECASE)
 
 
 def type_and_charset(content_type: str | None) -> tuple[str, str]:
     """The media type in lower case, and the character set; "" for each that is missing."""
-    media_type, parameters = falcon.parse_header(content_type or "")
-    return media_type.strip().lower(), parameters.get("charset", "").strip()
+    media_type, *parameters = _PARAMETER.findall(f";{content_type or ''}")
+    charset = ""
+    for parameter in parameters:
+        name, equals, value = parameter.partition("=")
+        if equals and name.strip().lower() == "charset":
+            charset = value.strip()
+    is_quoted = len(charset) > 1 and charset[0] == charset[-1] == '"'
+    return media_type.strip().lower(), charset[1:-1].strip() if is_quoted else charset
 
 
 def text_of(body: bytes, charset: str = "") -> str:
@@ -128,8 +134,9 @@ def _codings(content_encoding: str | None) -> list[str]:
 def _decoded(body: bytes, names: list[str], limit_bytes: int) -> bytes:
     if not names:
         return body
-    if len(names) > 1 or names[0] not in TAKEN:  # each further coding would cost as much work as the first
-        raise MediaTypeError(f"Content-Encoding must be one of {', '.join(TAKEN)}, not {', '.join(names)[:40]!r}")
+    if len(names) > 1 or names[0] not in SUPPORTED:  # each further coding would cost as much work as the first
+        reason = f"Content-Encoding must be one of {', '.join(SUPPORTED)}, not {', '.join(names)[:40]!r}"
+        raise MediaTypeError(reason, codings=SUPPORTED)
     try:
         return _decompressed(body, names[0], limit_bytes)
     except (cramjam.DecompressionError, zlib.error) as error:

@@ -24,7 +24,7 @@ from common.errors import (
 from common.security.tokens import Scope
 from common.telemetry import request_context, tracing
 from common.telemetry.metrics import Timing
-from facade import coding, problem
+from facade import problem
 from facade.api.route import Route
 from facade.auth.access import Access, Origins, cors_headers, is_cross_site, is_of_browser, preflight_headers
 from facade.scheduler import CONNECTION_CLOSED, connection_closed
@@ -155,8 +155,8 @@ def on_error(request: falcon.Request, response: falcon.Response, error: Threefol
             response.append_header("WWW-Authenticate", 'Basic realm="threefold"')  # a browser would keep the password
         case ForbiddenError():
             response.set_header("WWW-Authenticate", 'Bearer realm="threefold", error="insufficient_scope"')
-        case MediaTypeError() if str(error).startswith("Content-Encoding"):  # else clients would change their coding
-            response.set_header("Accept-Encoding", ", ".join(coding.TAKEN))
+        case MediaTypeError() if error.codings:  # else clients would change their coding
+            response.set_header("Accept-Encoding", ", ".join(error.codings))
 
 
 def on_defect(request: falcon.Request, response: falcon.Response, error: Exception, _params: Any) -> None:

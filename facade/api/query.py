@@ -15,7 +15,6 @@ from common.query import parser, stages
 from common.query.cost import TimeBudget
 from common.query.text import composed, folded
 from common.query.tree import EVERYTHING, Builtin, Condition, Contains, Equals, Or
-from facade.ingest.records import RecordShape
 
 LIMIT = 100  # messages in a page by default
 TOPIC = "topic"  # handlers ignore this parameter, because it has narrowed their client already (`Services.within`)
@@ -159,38 +158,11 @@ def extras(given: Mapping[str, str]) -> frozenset[str]:
     return names
 
 
-def parses(given: Parameters) -> bool:
-    """False if the lines of a POST are to be stored verbatim; raises RequestError."""
-    if (value := given.get("parse", "auto")) not in ("auto", "none"):
-        raise RequestError(f"parse must be auto, or none to store lines verbatim, not {str(value)[:40]!r}")
-    return value == "auto"
-
-
 def field_name(given: Mapping[str, str], parameter: str) -> str:
     """The name of a field in a parameter, "" without it; raises RequestError."""
     if len(name := given.get(parameter, "")) > NAME_CHARACTERS:
         raise RequestError(f"{parameter} must be a field name of at most {NAME_CHARACTERS} characters, such as took_ms")
     return name
-
-
-def shape(given: Mapping[str, str]) -> RecordShape | None:
-    """Where the records of a POST have their text and time, None if they are messages.
-
-    Raises:
-        RequestError: a parameter is unknown, or time_field is given without msg_field.
-    """
-    refuse_unknown(given, ("msg_field", "time_field", "key_field", "results"))
-    if given.get("results", "all") != "all":
-        raise RequestError("results must be `all`, which returns a result for every record")
-    text, moment, key = (given.get(name, "") for name in ("msg_field", "time_field", "key_field"))
-    if not text and given.keys() - {"results"}:
-        raise RequestError("msg_field must name the member that holds the text, such as msg_field=log")
-    names = [name for name in (text, moment, key) if name]
-    if len(set(names)) < len(names):
-        raise RequestError("msg_field, time_field and key_field must name different members")
-    if any(len(name) > NAME_CHARACTERS for name in names):
-        raise RequestError(f"msg_field, time_field and key_field have at most {NAME_CHARACTERS} characters")
-    return RecordShape(text, moment, key) if text else None
 
 
 def refuse_unknown(given: Parameters, known: Sequence[str], where: str = "") -> None:

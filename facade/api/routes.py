@@ -58,10 +58,8 @@ from facade.api.schema import (
     Text,
     TopicList,
 )
-from facade.api.write import messages as ingest
-from facade.api.write import upload as destination
+from facade.api.write import elastic, ingest, loki, messages, otlp, upload
 from facade.coding import JSON, NDJSON, PROTOBUF, TEXT
-from facade.ingest.formats import auto, elastic, loki, otlp
 from facade.status.schema import ClusterStatus, RequestRateHistory
 
 _Key = Annotated[
@@ -110,7 +108,7 @@ _REPLAYED: Named = {"Idempotent-Replayed": (Literal["true"], "The message was al
 _INTO_TOPIC: Named = {
     "topic": (Annotated[str, Meta(examples=["default"])], "Store in this topic, which must be declared"),
 }
-_TENANT: Named = {destination.HEADER: (str, "Without `topic`: store in this topic if it is declared")}
+_TENANT: Named = {upload.TENANT_HEADER: (str, "Without `topic`: store in this topic if it is declared")}
 _RULE_TOPICS: Named = {"topic": (_TOPICS["topic"][0], "Only rules that read no other topics than these")}
 _WRITE_FAILS = (400, 413, 415, 422, 503)
 IN_PATHS: Named = {
@@ -141,7 +139,7 @@ ROUTES: Mapping[str, Route] = {
     "/facade": Route(
         in_history=True,
         post=Operation(
-            ingest.post_facade,
+            messages.post_facade,
             Scope.WRITE,
             "post",
             "Store one message",
@@ -167,7 +165,7 @@ ROUTES: Mapping[str, Route] = {
     "/v1/messages": Route(
         in_history=True,
         post=Operation(
-            ingest.post_messages,
+            messages.post,
             Scope.WRITE,
             "postMessages",
             "Store one message (201), or a batch (200) with a result for each message",
@@ -406,7 +404,7 @@ ROUTES: Mapping[str, Route] = {
         in_history=True,
         errors=ErrorFormat(otlp.failure, {JSON: OtlpStatus, PROTOBUF: bytes}),
         post=Operation(
-            ingest.post_otlp,
+            otlp.post,
             Scope.WRITE,
             "postLogs",
             "Store OpenTelemetry log records (OTLP)",
@@ -422,11 +420,11 @@ ROUTES: Mapping[str, Route] = {
         in_history=True,
         offers_basic=True,
         post=Operation(
-            auto.post,
+            ingest.post,
             Scope.WRITE,
             "ingest",
             "Store a log file, JSON records or a form; the format is detected",
-            {200: {JSON: auto.IngestCount}},
+            {200: {JSON: ingest.IngestCount}},
             _WRITE_FAILS,
             {TEXT: Annotated[Any, Meta(description="Any media type is accepted", examples=["ERROR disk full"])]},
             query={
@@ -440,7 +438,7 @@ ROUTES: Mapping[str, Route] = {
             headers=_TENANT,
             response_headers=_NODE,
         ),
-        get=Operation(auto.get, Scope.WRITE),  # only for Python's HTTPHandler
+        get=Operation(ingest.get, Scope.WRITE),  # only for Python's HTTPHandler
     ),
     "/loki/api/v1/push": Route(
         in_history=True,

@@ -12,7 +12,7 @@ from facade.api.responses import StreamSemaphore
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions, TopicSubscriptions
 from facade.ingest.maker import MessageMaker
-from facade.ingest.sink import IngestPipeline
+from facade.ingest.sink import Sink
 from facade.status.metrics import FacadeMetrics
 
 
@@ -22,7 +22,7 @@ class Services:
 
     Attributes:
         client, subscriptions, streams, documents, metrics, maker: see `facade.app.create_app`.
-        pipeline: stores what clients post.
+        sink: stores what clients post.
         check_interval_s: how often an idle event stream checks whether it must end.
         topics: the settings of the declared topics by their stored names, beginning with "" for `default`.
         destinations: the kinds of the configured destinations of alerts, by name.
@@ -35,7 +35,7 @@ class Services:
     documents: Mapping[str, MakeDocument]
     metrics: FacadeMetrics
     maker: MessageMaker
-    pipeline: IngestPipeline
+    sink: Sink
     check_interval_s: float
     topics: Mapping[str, TopicSettings]
     seen_fields: dict[tuple[Topics, str], str] = field(default_factory=dict)

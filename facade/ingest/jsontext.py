@@ -18,14 +18,14 @@ import msgspec
 
 from common.errors import RequestError, TooLargeError
 from facade.coding import codec_of, text_of
-from facade.ingest.memory import SMALL_BYTES
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
 from facade.ingest.turns import SLICE_ITEMS, checkpoint, has_long_turns, slices
 
 Raw = bytes | memoryview  # JSON that is not decoded yet
 
 CHUNK_BYTES = 32_768  # decoded in one call, in a fraction of a turn
-LONG_CHUNK_BYTES = 65_536  # the same for long turns and large bodies, of which few are read at once
+LONG_CHUNK_BYTES = 65_536  # the same for long turns and large bodies
+LARGE_BODY_BYTES = 262_144  # `memory` admits only a few larger bodies at once
 COUNTED_BYTES = 1_500_000  # the lines of a larger body are counted before any is decoded
 SAFE_BYTES = 2 * VALUES  # a shorter text cannot have too many values
 COMMAS = 1_200_000  # an array with fewer is split in one call, which takes up to 70 MB for a moment
@@ -137,6 +137,16 @@ class JsonDialect:
             yield _invalid(error)
 
 
+def json_in(line: str) -> Any:
+    """The object or the array of objects that a line consists of; None for any other line."""
+    if (line := line.strip()).startswith(("{", "[{")):
+        try:
+            return LENIENT.decode(line.encode(errors="replace"))
+        except RequestError:
+            pass
+    return None
+
+
 def kind(raw: Raw) -> bytes:
     """The first byte that is not white space, which tells the type of a value."""
     return bytes(first[0]) if (first := _VISIBLE.search(raw)) else b""
@@ -201,7 +211,7 @@ def as_utf8(body: bytes, charset: str) -> bytes:
 
 def chunk_bytes(body: Raw) -> int:
     """How much of a body to decode in one step."""
-    return LONG_CHUNK_BYTES if len(body) > SMALL_BYTES and has_long_turns() else CHUNK_BYTES
+    return LONG_CHUNK_BYTES if len(body) > LARGE_BODY_BYTES and has_long_turns() else CHUNK_BYTES
 
 
 @functools.cache

@@ -14,7 +14,7 @@ from typing import Any
 
 from common.config import Limits
 from common.formats.plain import STARTS_WITH_PAIR, access_line, logfmt_line
-from common.formats.timestamps import Timestamps, says_more
+from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
 from common.formats.wrappers import (
     DATA_NAMES,
     LAYERS,
@@ -28,9 +28,8 @@ from common.formats.wrappers import (
 )
 from common.protocol.search import NAME_CHARACTERS
 from common.query import levels
-from facade.ingest.dating import as_time, is_exact, time_in
-from facade.ingest.flattening import FEWEST_ROWS
-from facade.ingest.formats.inference import json_in
+from facade.ingest.fields import FEWEST_ROWS
+from facade.ingest.jsontext import json_in
 from facade.ingest.maker import ns_of
 from facade.ingest.records import Dated, Item, LogRecord, Reading, RecordRun, line_of, pop_member
 from facade.ingest.turns import checkpoint

@@ -12,7 +12,7 @@ from typing import Any, Self
 from msgspec import Struct
 
 from common.errors import RequestError
-from facade.ingest.flattening import FEWEST_ROWS, json_of
+from facade.ingest.fields import FEWEST_ROWS, json_of
 
 RECORDS = 200_000  # limit on the records of one request: 20 MiB of short ones
 VALUES = 100_000  # limit on the values in one record, which is decoded in one step: up to 20 MB and 50 ms

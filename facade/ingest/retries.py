@@ -9,10 +9,10 @@ import re
 from collections.abc import Callable
 
 from common.config import Limits
+from common.formats.timestamps import CLOCK_NAMES
 from common.formats.wrappers import TIME_NAMES, unwrapped
 from common.protocol.content import MESSAGE_BYTES, Message, text_bytes
 from common.times import SINCE_S
-from facade.ingest.dating import CLOCK_NAMES
 from facade.ingest.fields import CUT, DROPPED, GAP, FieldEncoder
 from facade.ingest.lines import LineReader
 from facade.ingest.records import LogRecord, Reading, line_of

@@ -8,10 +8,12 @@ import itertools
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from common.errors import TooLargeError
-from facade.scheduler import Scheduler
+
+if TYPE_CHECKING:  # the command line uses the parsers, and needs no event loop
+    from facade.scheduler import Scheduler
 
 TURN_S, SHORT_TURN_S = 0.008, 0.001  # turns are short beside single posts, which wait for about four of them
 PAUSE_S = 0.002  # limit on the pause after a turn, so that a batch advances on a facade that is never idle
@@ -24,7 +26,7 @@ T = TypeVar("T")
 class Turns:
     """A context manager in which `checkpoint` lets other requests run; sooner while `is_contended` returns True."""
 
-    def __init__(self, scheduler: Scheduler, is_contended: Callable[[], bool]) -> None:
+    def __init__(self, scheduler: "Scheduler", is_contended: Callable[[], bool]) -> None:
         self._scheduler = scheduler
         self._is_contended = is_contended
         self.length_s = SHORT_TURN_S if is_contended() else TURN_S

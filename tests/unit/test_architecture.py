@@ -108,6 +108,17 @@ def test_no_modules_import_each_other():
     assert [] == find_cycle((module_of(file), name) for file, name in imports())
 
 
+def test_ingestion_does_not_know_http():
+    """facade.ingest loads neither Falcon nor a server, not even through other modules, so any listener can use it."""
+    files = (ROOT / "facade/ingest").rglob("[!_]*.py")
+    modules = ", ".join(module_of(path.relative_to(ROOT).as_posix()) for path in files)
+    command = [sys.executable, "-c", f"import sys, {modules}; print(*sys.modules)"]
+    loaded = set(subprocess.check_output(command, cwd=ROOT, text=True).split())
+
+    assert "facade.ingest.sink" in loaded
+    assert set() == loaded & {"falcon", "waitress", "httptools", "facade.api", "facade.server"}
+
+
 def test_storage_has_layers():
     """Each module of nodes.storage imports only from its own layer and those below."""
 

@@ -1,23 +1,24 @@
-"""The handlers of `/facade`, `/v1/messages` and `/v1/logs` that store messages."""
+"""`POST /facade` and `POST /v1/messages`."""
 
 import itertools
-from collections.abc import Iterator
-from functools import partial
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import falcon
 import msgspec
 
 from common import ids
-from common.errors import RequestError, ServiceError
+from common.errors import RequestError
+from common.protocol.search import NAME_CHARACTERS
 from facade.api import middleware, query, schema
 from facade.api.services import Services
-from facade.api.write.upload import other_parameters
+from facade.api.write.upload import name_nodes, open_upload, other_parameters
 from facade.client.posts import Acknowledgement
 from facade.ingest import retries
-from facade.ingest.formats import native, otlp
-from facade.ingest.records import ExactRecord, LogRecord
-from facade.ingest.sink import BatchOutcome
+from facade.ingest.batch import BatchOutcome
+from facade.ingest.formats import native, table
+from facade.ingest.formats.table import FormatOptions
+from facade.ingest.records import ExactRecord, LogRecord, RecordShape
 
 RESULTS_BYTES = 3_000  # Fluent Bit takes a response of over 4,096 bytes, with its headers, as a failure, and retries
 RESULTS_THAT_FIT = 80  # more results are always longer than that
@@ -26,36 +27,32 @@ FAILURES = 5  # results in a response that only counts the stored messages
 
 def post_facade(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Store one message; the response is sent when it is stored."""
-    limits = services.maker.limits
-    with services.pipeline.open(request, response, limit_bytes=limits.body_bytes) as upload:
-        record = native.parse_legacy(request.content_type, upload.body, limits)
-        record.key = native.key_of(request.get_header("Idempotency-Key"), record.key, limits)
+    options = FormatOptions(request.content_type, reads_lines=False)
+    with open_upload(services, request, table.MESSAGE, options) as (upload, record):
+        record.key = native.key_of(request.get_header("Idempotency-Key"), record.key, services.maker.limits)
         stored = upload.store_one(record, retries.same_text)
-    response.data = msgspec.json.encode(schema.StoredReply("success", stored.id))
+    _acknowledge(response, stored, schema.StoredReply("success", stored.id))
 
 
-def post_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Store one message, or a batch."""
-    params, header, limits = (
-        other_parameters(services.topics, request),
-        request.get_header("Idempotency-Key"),
-        services.maker.limits,
-    )
-    shape = query.shape(params)
-    with services.pipeline.open(request, response) as upload:
-        parsed = native.parse(request.content_type, upload.body, limits, shape)
+    params, key = other_parameters(services.topics, request), request.get_header("Idempotency-Key")
+    shape = _shape(params) if params else None
+    options = FormatOptions(request.content_type, reads_lines=False, shape=shape)
+    with open_upload(services, request, table.MESSAGES, options) as (upload, parsed):
         if isinstance(parsed, (LogRecord, ExactRecord)):
-            parsed.key = native.key_of(header, parsed.key, limits)
+            parsed.key = native.key_of(key, parsed.key, services.maker.limits)
             stored = upload.store_one(parsed, retries.same_line if shape else None)
+            _acknowledge(response, stored, schema.StoredMessage(stored.id, ids.time_text(stored.id)))
             response.status = falcon.HTTP_201
             response.location = f"/v1/messages/{stored.id}"
-            response.data = msgspec.json.encode(schema.StoredMessage(stored.id, ids.time_text(stored.id)))
             return
-        if header is not None:
+        if key is not None:
             raise RequestError(
                 "Idempotency-Key applies to a single message; in a batch, give each message its own `key`"
             )
-        batch = upload.store_all(parsed)
+        batch = upload.store(parsed)
+    name_nodes(response, batch)
     body = _summary(batch) if shape and "results" not in params else {"results": list(_results(batch))}
     if error := batch.error:
         middleware.set_error(request, response, error, **body)
@@ -63,12 +60,31 @@ def post_messages(services: Services, request: falcon.Request, response: falcon.
         response.data = msgspec.json.encode(body)
 
 
-def post_otlp(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    """Store the records; the response counts those that are not valid."""
-    batch = services.pipeline.store(request, response, partial(otlp.parse, request.content_type))
-    if isinstance(error := batch.error, ServiceError):
-        raise error
-    response.content_type, response.data = otlp.response(request.content_type, batch.refused)
+def _shape(given: Mapping[str, str]) -> RecordShape | None:
+    """Where the records of a POST have their text and time, None if they are messages.
+
+    Raises:
+        RequestError: a parameter is unknown, or time_field is given without msg_field.
+    """
+    query.refuse_unknown(given, ("msg_field", "time_field", "key_field", "results"))
+    if given.get("results", "all") != "all":
+        raise RequestError("results must be `all`, which returns a result for every record")
+    text, moment, key = (given.get(name, "") for name in ("msg_field", "time_field", "key_field"))
+    if not text and given.keys() - {"results"}:
+        raise RequestError("msg_field must name the member that holds the text, such as msg_field=log")
+    names = [name for name in (text, moment, key) if name]
+    if len(set(names)) < len(names):
+        raise RequestError("msg_field, time_field and key_field must name different members")
+    if any(len(name) > NAME_CHARACTERS for name in names):
+        raise RequestError(f"msg_field, time_field and key_field have at most {NAME_CHARACTERS} characters")
+    return RecordShape(text, moment, key) if text else None
+
+
+def _acknowledge(response: falcon.Response, stored: Acknowledgement, body: msgspec.Struct) -> None:
+    response.set_header("X-Logging-Node", stored.node)
+    if stored.replayed:
+        response.set_header("Idempotent-Replayed", "true")
+    response.data = msgspec.json.encode(body)
 
 
 def _summary(batch: BatchOutcome) -> dict[str, Any]:

@@ -1,17 +1,78 @@
-"""Chooses the topic of a write."""
+"""Passes an HTTP request to the sink: its body, its token and its topic."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
+from contextlib import AbstractContextManager
+from typing import TypeVar
 
 import falcon
 
 from common.errors import RequestError, UnavailableError
 from common.topics import shown_name
 from facade.api import query, topics
+from facade.api.services import Services
+from facade.ingest.batch import BatchOutcome
+from facade.ingest.formats.table import Format, FormatOptions
+from facade.ingest.records import Item
+from facade.ingest.sink import Body, Producer, Upload
 
-HEADER = "X-Scope-OrgID"  # the tenant of Loki, which its shippers have a setting for
+TENANT_HEADER = "X-Scope-OrgID"  # the tenant of Loki, which its shippers have a setting for
+
+T = TypeVar("T")
 
 
-class Destination:
+def store_batch(
+    services: Services,
+    request: falcon.Request,
+    response: falcon.Response,
+    body_format: Format[Iterable[Item]],
+    options: FormatOptions | None = None,
+) -> BatchOutcome:
+    """`Sink.store` for a request. By default, the options are those that all protocols of shippers have."""
+    options = options or FormatOptions(request.content_type, reads_lines(request))
+    batch = services.sink.store(body_format, _body(request), _producer(services, request), options)
+    name_nodes(response, batch)
+    return batch
+
+
+def open_upload(
+    services: Services, request: falcon.Request, body_format: Format[T], options: FormatOptions
+) -> AbstractContextManager[tuple[Upload, T]]:
+    """`Sink.open` for a request."""
+    return services.sink.open(body_format, _body(request), _producer(services, request), options)
+
+
+def name_nodes(response: falcon.Response, batch: BatchOutcome) -> None:
+    response.set_header("X-Logging-Node", ", ".join(batch.nodes))
+
+
+def reads_lines(request: falcon.Request) -> bool:
+    """False if the lines of a POST are to be stored verbatim; raises RequestError."""
+    if (value := request.params.get("parse", "auto")) not in ("auto", "none"):
+        raise RequestError(f"parse must be auto, or none to store lines verbatim, not {str(value)[:40]!r}")
+    return value == "auto"
+
+
+def other_parameters(declared: Collection[str], request: falcon.Request) -> dict[str, str]:
+    """The parameters besides `topic`, for a route that refuses unknown ones.
+
+    Raises:
+        RequestError: a parameter is repeated, or `topic` names no permitted topic.
+    """
+    params = query.single(request.params)
+    if "topic" in params:
+        topics.resolve(declared, request, params.pop("topic"))
+    return params
+
+
+def _body(request: falcon.Request) -> Body:
+    return Body(request.bounded_stream.read, request.content_length or 0, request.get_header("Content-Encoding"))
+
+
+def _producer(services: Services, request: falcon.Request) -> Producer:
+    return Producer(request.context.client, _TopicChoice(services.topics, request).topic, request.context.timing)
+
+
+class _TopicChoice:
     """The first of: `?topic=`, the header, the index of a document, the first topic of the token, and `default`.
 
     A header or an index that names no permitted topic is passed over, because shippers drop a batch after a 4xx.
@@ -34,10 +95,10 @@ class Destination:
         if given is not None:
             self._named: str | None = topics.resolve(declared, request, given)
         else:
-            header = request.get_header(HEADER)
+            header = request.get_header(TENANT_HEADER)
             self._named = topics.find(declared, request, header) if header else None
 
-    def topic(self, index: str = "") -> str:
+    def topic(self, index: str) -> str:
         """The stored name of the topic for the records of the request, or for those with an Elasticsearch index.
 
         Raises:
@@ -54,15 +115,3 @@ class Destination:
         if first not in self._declared:  # not a 4xx: the shipper keeps its batch until the configuration is mended
             raise UnavailableError(f"the topic {first} of this token", f"this facade has no [topics.{first}]")
         return first
-
-
-def other_parameters(declared: Collection[str], request: falcon.Request) -> dict[str, str]:
-    """The parameters besides `topic`, for a route that refuses unknown ones.
-
-    Raises:
-        RequestError: a parameter is repeated, or `topic` names no permitted topic.
-    """
-    params = query.single(request.params)
-    if "topic" in params:
-        topics.resolve(declared, request, params.pop("topic"))
-    return params

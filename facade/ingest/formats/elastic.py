@@ -1,206 +1,94 @@
-"""The part of Elasticsearch's API that shippers use: bulk requests, single documents, and the checks before them.
-
-Most clients read the result of each action, and send the unconfirmed ones again. Three do not, so the response to a
-bulk request depends on its User-Agent:
-
-- Fluent Bit sends everything again if the response exceeds 512,000 bytes or has no successful item, and otherwise
-  nothing. It gets one item of each status, and a 503 if anything is unconfirmed.
-- Vector by default sends nothing again after a 200. It gets a 503 if anything is unconfirmed.
-- rsyslog, which has no User-Agent, ignores the HTTP status and retries only items. Its 503 has them, too.
-"""
+"""The bodies of Elasticsearch's API: bulk requests and single documents."""
 
 import hashlib
-import io
-import json
 import re
-import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from functools import lru_cache
-from http import HTTPStatus
-from typing import Annotated, Any, NamedTuple
+from typing import NamedTuple
 
-import falcon
 import msgspec
-from msgspec import Meta, Struct
 
-from common.errors import KeyConflictError, MissingError, RequestError, ServiceError, TooLargeError
-from facade.api import middleware
-from facade.api.services import Services
-from facade.client.posts import Acknowledgement, Outcome
-from facade.coding import JSON
+from common.errors import RequestError, TooLargeError
 from facade.ingest import jsontext
 from facade.ingest.formats.inference import Inference
 from facade.ingest.jsontext import LENIENT
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, Item, LogRecord
-from facade.ingest.sink import BatchOutcome
-from facade.ingest.turns import checkpoint
 
-VERSION = "8.19.0"  # clients choose their request format by it
 INDEX_BYTES, ID_BYTES = 255, 512  # the limits of Elasticsearch
 NAMES_BYTES = 20_971_520  # limit on the indexes and ids of all actions, which the response repeats
 EXAMPLE = '{"index":{"_index":"logs"}}'
-INGESTION_ONLY = "Threefold supports only ingestion by Elasticsearch's API, such as POST /elastic/_bulk"
 
-_CHECKS = {  # what shippers request before they send, by path
-    "": {
-        "name": "threefold",
-        "cluster_name": "threefold",
-        "cluster_uuid": "threefold",
-        "version": {"number": VERSION, "build_flavor": "default"},
-        "tagline": "You Know, for Search",  # older clients compare it
-    },
-    "_license": {"license": {"uid": "threefold", "type": "basic", "status": "active"}},
-    "_xpack": {"features": {"ilm": {"available": False, "enabled": False}}},
-    "_nodes/ingest": {"nodes": {}},  # Filebeat looks for a node that lacks a processor of its modules
-}
-# What shippers install before they send, and do not start without. The last is the first index of a rollover alias.
-_SETUP = re.compile(
-    r"(?:_ingest/pipeline|_ilm/policy|_(?:index_|component_)?template|_data_stream|_alias)/(?P<name>[^/]+)|<[^<>]+>"
-)
-_IGNORED = '299 threefold "Threefold ignores templates, lifecycle policies and ingest pipelines"'
-_HEALTH = ("_cluster/health", "_cat/health")
-_ERROR_TYPES = {
-    401: "security_exception",
-    403: "security_exception",
-    404: "resource_not_found_exception",
-    409: "version_conflict_engine_exception",
-    429: "es_rejected_execution_exception",
-    503: "unavailable_shards_exception",
-}
-_SHARDS = {"total": 1, "successful": 1, "failed": 0}  # typed clients require it
-# Before version 7 the name of a type stood in the place of `_doc`, and rsyslog still sends one.
-_OTHER_API = "_(?:m?search|count|mappings?|mget|(?:delete|update)_by_query)$"  # other ids may start with an underscore
-_BELOW_INDEX = re.compile(rf"(?P<type>_doc|_create|[^_/][^/]*)(?:/(?P<id>(?!{_OTHER_API})[^/]+))?")
 _LINE = re.compile(rb"\S[^\n]*")
 _INFERENCE = Inference()
 
 
-class BulkResponse(Struct, frozen=True):
-    """The response to a bulk request of Elasticsearch."""
+class BulkAction(NamedTuple):
+    """What to do with a document: index, create, update or delete."""
 
-    errors: Annotated[bool, Meta(description="True if any item has an error")]
-    took: Annotated[int, Meta(description="Duration in milliseconds")]
-    items: Annotated[list[Any], Meta(description="For each action, in order: its `status`, and `_id` or `error`")]
-
-
-class _Action(NamedTuple):
     name: str
     target: str  # the index
     id: str
 
 
-def handshake(_services: Services, _request: falcon.Request, response: falcon.Response) -> None:
-    """Answer with the version of Elasticsearch whose protocol is spoken."""
-    _respond(response, _CHECKS[""])
+class BulkRequest:
+    """Yields the index and an item for each action. A malformed action refuses the whole request.
 
-
-def bulk(services: Services, request: falcon.Request, response: falcon.Response, index: str = "") -> None:
-    """Store the documents, and answer with a result for each action."""
-    began_s = time.monotonic()
-    actions: list[_Action] = []
-    with services.pipeline.open(request, response) as upload:
-        batch = upload.store_documents(_parse(jsontext.as_utf8(upload.body, ""), index, actions))
-        agent = (request.user_agent or "").lower()
-        is_fluent_bit, error = agent.startswith("fluent-bit"), batch.error
-        fails = isinstance(error, ServiceError) and (not batch.stored or is_fluent_bit or agent.startswith("vector/"))
-        if error and fails and agent:
-            raise error
-        has_errors, items = _items(_samples(actions, batch) if is_fluent_bit else _results(actions, batch))
-        body = {"errors": has_errors, "took": round(1_000 * (time.monotonic() - began_s)), "items": items}
-        if error and fails:
-            middleware.set_error(request, response, error)
-            body |= _failure(response.status_code, str(error))
-        _respond(response, body)
-
-
-def other(services: Services, request: falcon.Request, response: falcon.Response, index: str, rest: str = "") -> None:
-    """Store a single document, answer a check, or explain that the rest of the API does not exist."""
-    path, is_read = f"{index}/{rest}".rstrip("/"), request.method in ("GET", "HEAD")
-    if is_read and path in _CHECKS:
-        _respond(response, _CHECKS[path])
-    elif is_read and path in _HEALTH:
-        response.status = status = services.documents["/readyz"]({}).status
-        _respond(response, {"cluster_name": "threefold", "status": "green" if status == HTTPStatus.OK else "red"})
-    elif is_read and path == "_nodes/http":
-        _respond(response, _nodes(request))
-    elif request.method != "DELETE" and (setup := _SETUP.fullmatch(path)):
-        response.set_header("Warning", _IGNORED)  # the official clients log it
-        _respond(response, {setup["name"] or path: {}} if is_read else {"acknowledged": True})
-    elif request.method not in ("POST", "PUT") or index.startswith("_") or not (match := _BELOW_INDEX.fullmatch(rest)):
-        raise MissingError(f"there is no {request.method} {request.path[:100]}: {INGESTION_ONLY}; read at /v1/messages")
-    elif match["id"] == "_bulk":
-        bulk(services, request, response, index)
-    else:
-        creates = match["type"] == "_create" or request.params.get("op_type") == "create"
-        _store_one(services, request, response, _action("create" if creates else "index", index, match["id"]))
-
-
-def failure(_content_type: str | None, status: int, reason: str) -> tuple[str, bytes]:
-    """The media type and the body of an error, from which clients take the text of their exception."""
-    return JSON, json.dumps(_failure(status, reason)).encode()
-
-
-def _failure(status: int, reason: str) -> dict[str, Any]:
-    cause = _cause(status, reason)
-    return {"error": {"root_cause": [cause], **cause}, "status": status}
-
-
-def _nodes(request: falcon.Request) -> dict[str, Any]:
-    """One node, at the address that the client used, and without `attributes`.
-
-    Fluentd asks after every 10,000 requests. It forgets the path `/elastic` if the node differs from the one it has.
+    Attributes:
+        actions: those that have been read so far.
     """
-    address = request.netloc
-    if not re.search(r":\d+$", address):
-        address += ":443" if request.forwarded_scheme == "https" else ":80"
-    node = {"name": "threefold", "version": VERSION, "roles": ["data", "ingest"], "http": {"publish_address": address}}
-    return {"cluster_name": "threefold", "nodes": {"threefold": node}}
+
+    def __init__(self, body: bytes, default_index: str) -> None:
+        self._body, self._index = jsontext.as_utf8(body, ""), default_index
+        self.actions: list[BulkAction] = []
+
+    def __iter__(self) -> Iterator[tuple[str, Item]]:
+        if self._body.count(b"\n") > 3 * RECORDS:  # an action, a document and perhaps a blank line
+            raise TooLargeError(TOO_MANY_RECORDS)
+        lines = (line[0] for line in _LINE.finditer(self._body))
+        previous, names_bytes = b"", 0
+        for line in lines:
+            action = self.actions[-1] if line == previous else _action_in(line, self._index, len(self.actions) + 1)
+            self.actions.append(action)
+            previous, names_bytes = line, names_bytes + len(msgspec.json.encode(action))
+            if names_bytes > NAMES_BYTES:
+                raise TooLargeError(f"indexes and ids are over the limit of {NAMES_BYTES} bytes; send smaller batches")
+            if (document := b"" if action.name == "delete" else next(lines, None)) is None:
+                raise RequestError('the last action lacks its line with a document, such as {"message":"disk full"}')
+            if action.name in ("index", "create"):
+                yield parse_document(document, action.target, action.id)
+            else:
+                yield action.target, RequestError(f"{action.name} is not supported; use index or create")
+        if not self.actions:
+            raise RequestError(f"the body is empty; expected a line like {EXAMPLE}, then a line with a document")
 
 
-def _store_one(services: Services, request: falcon.Request, response: falcon.Response, action: _Action) -> None:
-    with services.pipeline.open(request, response) as upload:
-        batch = upload.store_documents([(action.target, _record(action, upload.body))])
-    if isinstance(error := batch.error, ServiceError):
-        raise error
-    result = _result(action, batch.outcomes[0])
-    response.status = result["status"]
-    _respond(response, result)
+def parse_document(document: bytes, index: str, document_id: str) -> tuple[str, Item]:
+    """The index and the item of a document. Its id, if it has one, becomes an idempotency key within the index."""
+    try:
+        record = _INFERENCE.of_object(LENIENT.decode(document))
+    except RequestError as error:
+        return index, error
+    if isinstance(record, LogRecord):
+        record.shared = _index_field(index)
+        if document_id:
+            record.key = hashlib.blake2b(msgspec.json.encode((index, document_id)), digest_size=16).hexdigest()
+    return index, record
 
 
-def _parse(body: bytes, index: str, actions: list[_Action]) -> Iterator[tuple[str, Item]]:
-    """Yield the index and an item for each action, and append the action. A malformed one refuses the whole request."""
-    if body.count(b"\n") > 3 * RECORDS:  # an action, a document and perhaps a blank line
-        raise TooLargeError(TOO_MANY_RECORDS)
-    lines = (line[0] for line in _LINE.finditer(body))
-    previous, names_bytes = b"", 0
-    for line in lines:
-        actions.append(action := actions[-1] if line == previous else _action_in(line, index, len(actions) + 1))
-        previous, names_bytes = line, names_bytes + len(msgspec.json.encode(action))
-        if names_bytes > NAMES_BYTES:
-            raise TooLargeError(f"indexes and ids are over the limit of {NAMES_BYTES} bytes; send smaller batches")
-        if (document := b"" if action.name == "delete" else next(lines, None)) is None:
-            raise RequestError('the last action lacks its line with a document, such as {"message":"disk full"}')
-        if action.name in ("index", "create"):
-            yield action.target, _record(action, document)
-        else:
-            yield action.target, RequestError(f"{action.name} is not supported; use index or create")
-    if not actions:
-        raise RequestError(f"the body is empty; expected a line like {EXAMPLE}, then a line with a document")
+def action_of(name: str, index: object, document_id: object) -> BulkAction:
+    """Raises RequestError if the index or the id is not valid."""
+    return BulkAction(name, _name(index, "_index", INDEX_BYTES), _name(document_id, "_id", ID_BYTES))
 
 
-def _action_in(line: bytes, index: str, number: int) -> _Action:
+def _action_in(line: bytes, index: str, number: int) -> BulkAction:
     try:
         value = LENIENT.decode(line)
     except RequestError as error:
         raise type(error)(f"action {number} is not like {EXAMPLE}: {str(error).partition(';')[0]}") from error
     match list(value.items()) if isinstance(value, dict) else None:
         case [("index" | "create" | "update" | "delete" as name, dict(details))]:
-            return _action(name, details.get("_index") or index, details.get("_id"))
+            return action_of(name, details.get("_index") or index, details.get("_id"))
     raise RequestError(f"action {number} is not like {EXAMPLE}")
-
-
-def _action(name: str, index: object, document_id: object) -> _Action:
-    return _Action(name, _name(index, "_index", INDEX_BYTES), _name(document_id, "_id", ID_BYTES))
 
 
 def _name(value: object, member: str, limit_bytes: int) -> str:
@@ -211,73 +99,7 @@ def _name(value: object, member: str, limit_bytes: int) -> str:
     return encoded.decode()
 
 
-def _record(action: _Action, document: bytes) -> Item:
-    try:
-        record = _INFERENCE.of_object(LENIENT.decode(document))
-    except RequestError as error:
-        return error
-    if isinstance(record, LogRecord):
-        record.shared = _index_field(action.target)
-        if action.id:
-            record.key = hashlib.blake2b(msgspec.json.encode((action.target, action.id)), digest_size=16).hexdigest()
-    return record
-
-
 @lru_cache(maxsize=64)
 def _index_field(index: str) -> dict[str, str]:
     """The same object for each record of an index, so that it is encoded once."""
     return {"_index": index} if index else {}
-
-
-def _items(results: Iterable[tuple[str, dict[str, Any]]]) -> tuple[bool, msgspec.Raw]:
-    """Whether any result is an error, and the JSON array of all. It takes far less memory than the objects would."""
-    items, has_errors = io.BytesIO(), False
-    for name, result in results:
-        has_errors |= "error" in result
-        items.write((b"," if items.tell() else b"[") + msgspec.json.encode({name: result}))
-    items.write(b"]")
-    return has_errors, msgspec.Raw(items.getbuffer())
-
-
-def _results(actions: Iterable[_Action], batch: BatchOutcome) -> Iterator[tuple[str, dict[str, Any]]]:
-    """The name and the result of each action."""
-    for action, outcome in zip(actions, batch.outcomes, strict=True):
-        checkpoint()
-        yield action.name, _result(action, outcome)
-
-
-def _samples(actions: Iterable[_Action], batch: BatchOutcome) -> Iterable[tuple[str, dict[str, Any]]]:
-    """The first result of each status. A repeated `create` is a success, or Fluent Bit would repeat it for ever."""
-    samples: dict[int, tuple[str, dict[str, Any]]] = {}
-    for action, outcome in zip(actions, batch.outcomes, strict=True):
-        checkpoint()
-        result = _result(action, None if isinstance(outcome, Acknowledgement) and outcome.replayed else outcome)
-        samples.setdefault(result["status"], (action.name, result))
-    return samples.values()
-
-
-def _result(action: _Action, outcome: Outcome | None) -> dict[str, Any]:
-    """The result of an action. An unconfirmed one is 429, the status of an item that clients retry."""
-    result = {"_index": action.target, "_id": action.id}
-    match outcome:
-        case Acknowledgement(replayed=False):
-            created = {"_version": 1, "_shards": _SHARDS, "result": "created", "status": 201}
-            return {**result, "_id": action.id or outcome.id, **created}
-        case Acknowledgement() if action.name == "create":
-            status, reason = 409, "the document already exists"
-        case Acknowledgement() | None:  # a repetition, or a blank line
-            return {**result, "_version": 1, "_shards": _SHARDS, "result": "noop", "status": 200}
-        case KeyConflictError():
-            status, reason = 409, "another document has this _id, and stored messages cannot be changed"
-        case _:
-            status, reason = 400 if isinstance(outcome, RequestError) else 429, str(outcome)
-    return {**result, "status": status, "error": _cause(status, reason)}
-
-
-def _cause(status: int, reason: str) -> dict[str, str]:
-    return {"type": _ERROR_TYPES.get(status, "illegal_argument_exception"), "reason": reason}
-
-
-def _respond(response: falcon.Response, body: object) -> None:
-    response.set_header("X-Elastic-Product", "Elasticsearch")  # the official clients refuse a server without it
-    response.data = msgspec.json.encode(body)

@@ -10,10 +10,9 @@ from typing import Any
 from common.errors import RequestError, TooLargeError
 from common.formats import wrappers
 from common.formats.decoding import LINE_BYTES
-from common.formats.timestamps import Timestamps, says_more
+from common.formats.timestamps import Timestamps, as_time, says_more, time_in
 from common.formats.traces import LogEntry
-from facade.ingest.dating import as_time, time_in
-from facade.ingest.jsontext import LENIENT, SAFE_BYTES
+from facade.ingest.jsontext import SAFE_BYTES, json_in
 from facade.ingest.records import (
     NO_FIELDS,
     VALUES,
@@ -27,8 +26,8 @@ from facade.ingest.records import (
 )
 
 BATCH_NAMES = ("logs", "records", "Records", "events", "logEvents", "entries", "messages", "lines", "batch")
-WRAPPER_NAMES = ("data", "payload", "body", "result", "response")  # of an object that may wrap a batch
-WRAPPERS = 3  # limit on the objects around a batch, such as the two of {"data":{"logs":[]}}
+ENVELOPE_NAMES = ("data", "payload", "body", "result", "response")  # of an object that may wrap a batch
+ENVELOPES = 3  # limit on the objects around a batch, such as the two of {"data":{"logs":[]}}
 
 Inferred = LogRecord | RequestError | None
 
@@ -81,7 +80,7 @@ class Inference:
             yield from self.of_value(value) if isinstance(value, dict) else self.of_batch([value])
 
     def of_batch(self, values: Iterable[object], shared: Mapping[str, Any] = NO_FIELDS) -> Iterator[Inferred]:
-        """A record for each object or string, with the `shared` members of their wrapper as further fields."""
+        """A record for each object or string, with the `shared` members of their envelope as further fields."""
         for value in values:
             record = self.of_object(json_in(value) or {"msg": line_of(value)} if isinstance(value, str) else value)
             if isinstance(record, LogRecord):
@@ -123,9 +122,9 @@ class Inference:
             return ()
         if name := self._batch_name(members, is_strict=is_strict or "level" in members):
             return (name,)
-        if depth < WRAPPERS and members.keys().isdisjoint(("level", *wrappers.TIME_NAMES)):
+        if depth < ENVELOPES and members.keys().isdisjoint(("level", *wrappers.TIME_NAMES)):
             for name, inner in members.items():
-                if name in WRAPPER_NAMES and isinstance(inner, dict):
+                if name in ENVELOPE_NAMES and isinstance(inner, dict):
                     path = self.batch_path(inner, depth + 1, is_strict=is_strict or len(members) > 1)
                     if path:
                         return (name, *path)
@@ -167,13 +166,3 @@ def _other_protocol(value: object) -> RequestError | None:
 def pop_path(members: dict[str, Any], path: tuple[str, ...]) -> Any:
     """Remove and return the nested member that these names lead to."""
     return reduce(getitem, path[:-1], members).pop(path[-1])
-
-
-def json_in(line: str) -> Any:
-    """The object or the array of objects that a line consists of; None for any other line."""
-    if (line := line.strip()).startswith(("{", "[{")):
-        try:
-            return LENIENT.decode(line.encode(errors="replace"))
-        except RequestError:
-            pass
-    return None

@@ -10,7 +10,8 @@ from common.formats.traces import EntryJoiner, LogEntry, shows_time
 from common.query.levels import level_of
 from facade.ingest.formats.containers import ContainerLines, cri_line
 from facade.ingest.formats.delimited import Table
-from facade.ingest.formats.inference import Inference, Inferred, json_in
+from facade.ingest.formats.inference import Inference, Inferred
+from facade.ingest.jsontext import json_in
 from facade.ingest.lines import LineReader
 from facade.ingest.records import Dated, Item, LogRecord, RecordRun
 from facade.ingest.turns import checkpoint

@@ -2,15 +2,11 @@
 
 import re
 from collections.abc import Iterator
-from typing import Annotated, Any
+from typing import Any
 
-import falcon
 from google.protobuf import descriptor_pb2, message_factory, text_format
-from msgspec import Meta, Struct
 
-from common.errors import RequestError, ServiceError, TooLargeError
-from facade.api.services import Services
-from facade.coding import JSON, SNAPPY, type_and_charset
+from common.errors import RequestError, TooLargeError
 from facade.ingest import jsontext
 from facade.ingest.formats import protobuf
 from facade.ingest.jsontext import LENIENT
@@ -36,26 +32,6 @@ message_type { name: "Pair"
 """  # strings are declared as bytes, because shippers pass on lines that are not UTF-8
 _ENTRY = message_factory.GetMessages([text_format.Parse(_SCHEMA, descriptor_pb2.FileDescriptorProto())])["Entry"]
 _LABEL = re.compile(r'\s*+("[^"]*+"|[^\s=,"]++)\s*+=\s*+("(?:[^"\\]++|\\.)*+")\s*+(?:,\s*+|\Z)', re.DOTALL)
-
-
-class LokiPush(Struct, frozen=True):
-    """A push request of Loki."""
-
-    streams: Annotated[list[Any], Meta(description="Each has its labels in `stream`, and its lines in `values`")]
-
-
-def push(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    """Store the lines. As in Loki, success is 204, and after a 400 for some lines the others are stored."""
-    if type_and_charset(request.content_type)[0] == JSON:
-        batch = services.pipeline.store(request, response, parse_json)
-    else:
-        batch = services.pipeline.store(request, response, parse_protobuf, coding=SNAPPY)
-    if isinstance(error := batch.error, ServiceError):
-        raise error
-    if batch.refused:
-        reason = next(iter(batch.refused.values()))
-        raise RequestError(f"{batch.stored} lines are stored, {len(batch.refused)} are not: {reason}")
-    response.status = falcon.HTTP_204
 
 
 def parse_json(body: bytes) -> Iterator[Item]:

@@ -14,8 +14,7 @@ from common.files import MARKS, why_no_text
 from common.protocol.content import canonical, is_plain_float, text_bytes
 from common.protocol.search import NAME_CHARACTERS
 from facade.coding import JSON, NDJSON, TEXT, text_of, type_and_charset
-from facade.ingest.fields import exceeds
-from facade.ingest.flattening import FEWEST_ROWS
+from facade.ingest.fields import FEWEST_ROWS, exceeds
 from facade.ingest.jsontext import LENIENT, STRICT, JsonDialect, as_utf8, kind
 from facade.ingest.records import (
     KEY,
@@ -148,7 +147,7 @@ def _ordinary_messages(values: list[Any], limits: Limits) -> ExactRun | None:
             and not exceeds(texts, limits.message_bytes)
             and ("key" not in names or are_keys(keys, limits.key_characters))
             and kinds <= _SCALARS
-            and (float not in kinds or all(map(is_plain_float, [one for one in members if type(one) is float])))
+            and (float not in kinds or all(map(is_plain_float, [item for item in members if type(item) is float])))
             and all(1 <= len(name) <= NAME_CHARACTERS for name in field_names)
             and max(map(len, objects)) <= limits.fields
             and not exceeds(fields, limits.fields_bytes)

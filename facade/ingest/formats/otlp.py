@@ -3,16 +3,14 @@
 import base64
 import contextlib
 import functools
-import json
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from itertools import repeat
 from operator import ior
 from typing import Any
 
-from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
-from opentelemetry.proto.collector.logs.v1 import logs_service_pb2
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from opentelemetry.proto.common.v1 import common_pb2
 from opentelemetry.proto.logs.v1 import logs_pb2
 from opentelemetry.proto.resource.v1 import resource_pb2
@@ -20,7 +18,7 @@ from opentelemetry.proto.resource.v1 import resource_pb2
 from common.errors import MediaTypeError, RequestError, TooLargeError
 from facade.coding import JSON, PROTOBUF, type_and_charset
 from facade.ingest import jsontext
-from facade.ingest.flattening import FEWEST_ROWS, TOO_DEEP
+from facade.ingest.fields import FEWEST_ROWS, TOO_DEEP
 from facade.ingest.formats import protobuf
 from facade.ingest.jsontext import LENIENT, Raw
 from facade.ingest.records import Item, LogRecord, Reading, RecordRun, is_blank, json_type, line_of, lines_of
@@ -59,32 +57,6 @@ def parse(content_type: str | None, body: bytes) -> Iterator[Item]:
     except RequestError as error:
         reason = str(error).partition(";")[0].replace("the body", "it")
         raise RequestError(f"the body is not an OTLP request for logs: {reason}") from error
-
-
-def response(content_type: str | None, errors: Mapping[int, str]) -> tuple[str, bytes]:
-    """The media type and the body of the response to a request of this type.
-
-    Args:
-        content_type: of the request.
-        errors: why records were not stored, by index.
-    """
-    answer = logs_service_pb2.ExportLogsServiceResponse()
-    if errors:
-        answer.partial_success.rejected_log_records = len(errors)
-        index, reason = next(iter(errors.items()))
-        answer.partial_success.error_message = f"record {index}: {reason}"
-    if type_and_charset(content_type)[0] == PROTOBUF:
-        return PROTOBUF, answer.SerializeToString()
-    return JSON, json_format.MessageToJson(answer, indent=None).encode()
-
-
-def failure(content_type: str | None, _status: int, reason: str) -> tuple[str, bytes]:
-    """The media type and the body of an error: a `google.rpc.Status`, of which OTLP uses the message alone."""
-    if type_and_charset(content_type)[0] == PROTOBUF:
-        # On the wire this is the same: the text is field 2 of both.
-        status = logs_service_pb2.ExportLogsPartialSuccess(error_message=reason.encode("utf-8", "replace").decode())
-        return PROTOBUF, status.SerializeToString()
-    return JSON, json.dumps({"message": reason}).encode()
 
 
 def _record(

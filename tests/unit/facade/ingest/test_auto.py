@@ -10,9 +10,9 @@ import pytest
 
 from common.protocol.messages import Code, Failure
 from facade.ingest import jsontext
+from facade.ingest.batch import CHUNK_MESSAGES
 from facade.ingest.formats.urlencoded import FORM_BYTES, MEDIA_TYPE
 from facade.ingest.maker import MessageMaker
-from facade.ingest.sink import PACKED_PART_MESSAGES
 from tests.support.facade import MemorySystem
 from tests.support.ingest import stored
 from tests.support.memory_node import MemoryNode
@@ -161,11 +161,11 @@ def test_a_503_says_how_much_is_stored():
             return await super().append(request)
 
     system = MemorySystem(FailingNode)
-    response = post(system.http(), "early\n" * PACKED_PART_MESSAGES + "late")
+    response = post(system.http(), "early\n" * CHUNK_MESSAGES + "late")
     system.scheduler.close()
 
-    assert (503, PACKED_PART_MESSAGES) == (response.status_code, response.json["stored"])
-    assert f"{PACKED_PART_MESSAGES} records are stored" in response.json["detail"]
+    assert (503, CHUNK_MESSAGES) == (response.status_code, response.json["stored"])
+    assert f"{CHUNK_MESSAGES} records are stored" in response.json["detail"]
 
 
 @pytest.mark.parametrize(

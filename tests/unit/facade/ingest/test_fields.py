@@ -8,8 +8,7 @@ import pytest
 
 from common.config import Limits
 from common.protocol.content import canonical
-from facade.ingest import flattening
-from facade.ingest.fields import CUT, DROPPED, GAP, FieldEncoder
+from facade.ingest.fields import CUT, DROPPED, FEWEST_ROWS, GAP, FieldEncoder, by_column
 from scripts.client.records import line_of
 
 IMPORTANT = {"level": "error", "service.name": "shop", "trace_id": "a" * 32, "spanId": "b" * 16}
@@ -108,22 +107,22 @@ def test_the_logging_handler_keeps_both_ends_too(http):
 
 def test_a_record_has_the_same_bytes_by_column_alone_and_repaired(monkeypatch):
     """A retry may be part of another batch, and idempotency keys compare the bytes."""
-    draw, by_column = random.Random(2), 0
-    monkeypatch.setattr(flattening, "FEWEST_ROWS", 2)
+    draw, flattened = random.Random(2), 0
+    monkeypatch.setattr("facade.ingest.fields.FEWEST_ROWS", 2)
     for _ in range(1_500):
         records, texts = similar_records(draw, 6), draw.choices(["a", "é", "\ud800", "x" * 99], [50, 9, 1, 1], k=6)
         limits = draw.choice([Limits(), Limits(fields=5, fields_bytes=400, message_bytes=60)])
         encoder = FieldEncoder(limits, draw.choice([None, {"host": "h"}, {"a": {"b": 1}}]))
-        by_column += flattening.by_column(records) is not None
+        flattened += by_column(records) is not None
         together = list(zip(*encoder.encode(texts, records), strict=True))
 
         assert together == list(map(encoder.encode_one, texts, records))
         with monkeypatch.context() as patch:
-            patch.setattr(flattening, "by_record", refuse)
+            patch.setattr("facade.ingest.fields.by_record", refuse)
             assert together == list(map(encoder.encode_one, texts, records))
-    assert 400 < by_column < 1_400
+    assert 400 < flattened < 1_400
 
 
 def test_a_name_that_is_too_long_gets_no_column():
     """The names of columns are cached, outside of any request's memory limit."""
-    assert flattening.by_column([{"n" * 1_000: 1}] * flattening.FEWEST_ROWS) is None
+    assert by_column([{"n" * 1_000: 1}] * FEWEST_ROWS) is None

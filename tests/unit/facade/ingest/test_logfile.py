@@ -6,7 +6,7 @@ import pytest
 
 from common.formats.traces import FLAT_LINES
 from common.query.levels import level_of
-from facade.ingest.formats import delimited as tables
+from facade.ingest.formats import delimited
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.logfile import LineCounts, LogFile
 from tests.support.ingest import stored
@@ -178,7 +178,7 @@ def test_tables_with_other_columns(http, table, query, expected):
 @pytest.mark.parametrize("last", ["c", 'c "d" e'])
 def test_a_stray_quote_swallows_no_rows(http, monkeypatch, limit, last):
     """Many tools write TSV without quoting."""
-    monkeypatch.setattr(tables, "ROW_CHARACTERS", limit)
+    monkeypatch.setattr(delimited, "ROW_CHARACTERS", limit)
     post(http, "time\tmessage", *(f"{TIME}\t{text}" for text in ('"a', "b", last)))
 
     assert ['"a', "b", last] == texts(http)

@@ -10,8 +10,8 @@ from common.protocol.content import content_bytes
 from common.protocol.messages import Append
 from facade.client.posts import BATCH_BYTES
 from facade.coding import NDJSON, PROTOBUF
-from facade.ingest import memory, turns
-from facade.ingest import sink as pipeline
+from facade.ingest import memory, sink, turns
+from facade.ingest.batch import CHUNK_BYTES
 from facade.ingest.memory import MemoryBudget, Reservation
 from tests.support.ingest import otlp_record, otlp_request
 
@@ -34,7 +34,7 @@ def test_large_requests_wait_for_each_other_and_smaller_ones_pass(system):
 
 @pytest.mark.parametrize(
     ("module", "limit", "value"),
-    [(memory, "LARGE_BYTES", 5_000_000), (pipeline, "RECORDS", 1_999), (turns, "CHECKPOINTS", 100)],
+    [(memory, "LARGE_BYTES", 5_000_000), (sink, "RECORDS", 1_999), (turns, "CHECKPOINTS", 100)],
 )
 def test_a_body_over_a_limit_stores_nothing(system, monkeypatch, module, limit, value):
     """The response names the limit, and the memory is free for the next request."""
@@ -50,7 +50,7 @@ def test_a_body_over_a_limit_stores_nothing(system, monkeypatch, module, limit, 
 @pytest.mark.parametrize(("has_neighbour", "parts"), [(False, [2_500, 200]), (True, [1, 625, 625, 625, 625, 200])])
 def test_a_single_post_overtakes_a_large_batch(system, http, monkeypatch, has_neighbour, parts):
     """It is stored while the batch is decoded, and the batch then leaves room at the nodes for more."""
-    monkeypatch.setattr(pipeline, "MEDIUM_BYTES", 100_000)
+    monkeypatch.setattr(sink, "MEDIUM_BYTES", 100_000)
     monkeypatch.setattr(turns, "SHORT_TURN_S", 0)
     batch = partial(http.simulate_post, "/v1/messages", body='{"msg":"x"}\n' * 2_700, content_type=NDJSON)
     single = partial(http.simulate_post, "/v1/messages", json={"msg": "y"})
@@ -59,7 +59,7 @@ def test_a_single_post_overtakes_a_large_batch(system, http, monkeypatch, has_ne
     assert parts == [len(request.messages) for _, request in system.transport.called if isinstance(request, Append)]
 
 
-@pytest.mark.parametrize(("key", "limit"), [("id", BATCH_BYTES), ("none", pipeline.PACKED_PART_BYTES)])
+@pytest.mark.parametrize(("key", "limit"), [("id", BATCH_BYTES), ("none", CHUNK_BYTES)])
 def test_long_messages_travel_in_smaller_parts(system, http, key, limit):
     """Their bytes count, not their characters, and the order is kept. Messages with keys are not packed."""
     texts = [f"{number}" + "é" * 600 * (number > 700) for number in range(1_500)]

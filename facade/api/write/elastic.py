@@ -1,0 +1,211 @@
+"""The part of Elasticsearch's API that shippers use: bulk requests, single documents, and the checks before them.
+
+Most clients read the result of each action, and send the unconfirmed ones again. Three do not, so the response to a
+bulk request depends on its User-Agent:
+
+- Fluent Bit sends everything again if the response exceeds 512,000 bytes or has no successful item, and otherwise
+  nothing. It gets one item of each status, and a 503 if anything is unconfirmed.
+- Vector by default sends nothing again after a 200. It gets a 503 if anything is unconfirmed.
+- rsyslog, which has no User-Agent, ignores the HTTP status and retries only items. Its 503 has them, too.
+"""
+
+import io
+import json
+import re
+import time
+from collections.abc import Iterable, Iterator
+from http import HTTPStatus
+from typing import Annotated, Any
+
+import falcon
+import msgspec
+from msgspec import Meta, Struct
+
+from common.errors import KeyConflictError, MissingError, RequestError, ServiceError
+from facade.api import middleware
+from facade.api.services import Services
+from facade.api.write.upload import name_nodes, open_upload, reads_lines
+from facade.client.posts import Acknowledgement, Outcome
+from facade.coding import JSON
+from facade.ingest.batch import BatchOutcome
+from facade.ingest.formats import table
+from facade.ingest.formats.elastic import BulkAction, action_of
+from facade.ingest.formats.table import FormatOptions
+from facade.ingest.turns import checkpoint
+
+VERSION = "8.19.0"  # clients choose their request format by it
+INGESTION_ONLY = "Threefold supports only ingestion by Elasticsearch's API, such as POST /elastic/_bulk"
+
+_CHECKS = {  # what shippers request before they send, by path
+    "": {
+        "name": "threefold",
+        "cluster_name": "threefold",
+        "cluster_uuid": "threefold",
+        "version": {"number": VERSION, "build_flavor": "default"},
+        "tagline": "You Know, for Search",  # older clients compare it
+    },
+    "_license": {"license": {"uid": "threefold", "type": "basic", "status": "active"}},
+    "_xpack": {"features": {"ilm": {"available": False, "enabled": False}}},
+    "_nodes/ingest": {"nodes": {}},  # Filebeat looks for a node that lacks a processor of its modules
+}
+# What shippers install before they send, and do not start without. The last is the first index of a rollover alias.
+_SETUP = re.compile(
+    r"(?:_ingest/pipeline|_ilm/policy|_(?:index_|component_)?template|_data_stream|_alias)/(?P<name>[^/]+)|<[^<>]+>"
+)
+_IGNORED = '299 threefold "Threefold ignores templates, lifecycle policies and ingest pipelines"'
+_HEALTH = ("_cluster/health", "_cat/health")
+_ERROR_TYPES = {
+    401: "security_exception",
+    403: "security_exception",
+    404: "resource_not_found_exception",
+    409: "version_conflict_engine_exception",
+    429: "es_rejected_execution_exception",
+    503: "unavailable_shards_exception",
+}
+_SHARDS = {"total": 1, "successful": 1, "failed": 0}  # typed clients require it
+# Before version 7 the name of a type stood in the place of `_doc`, and rsyslog still sends one.
+_OTHER_API = "_(?:m?search|count|mappings?|mget|(?:delete|update)_by_query)$"  # other ids may start with an underscore
+_BELOW_INDEX = re.compile(rf"(?P<type>_doc|_create|[^_/][^/]*)(?:/(?P<id>(?!{_OTHER_API})[^/]+))?")
+
+
+class BulkResponse(Struct, frozen=True):
+    """The response to a bulk request of Elasticsearch."""
+
+    errors: Annotated[bool, Meta(description="True if any item has an error")]
+    took: Annotated[int, Meta(description="Duration in milliseconds")]
+    items: Annotated[list[Any], Meta(description="For each action, in order: its `status`, and `_id` or `error`")]
+
+
+def handshake(_services: Services, _request: falcon.Request, response: falcon.Response) -> None:
+    """Answer with the version of Elasticsearch whose protocol is spoken."""
+    _respond(response, _CHECKS[""])
+
+
+def bulk(services: Services, request: falcon.Request, response: falcon.Response, index: str = "") -> None:
+    """Store the documents, and answer with a result for each action."""
+    began_s = time.monotonic()
+    options = FormatOptions(reads_lines=reads_lines(request), index=index)
+    with open_upload(services, request, table.ELASTIC_BULK, options) as (upload, documents):
+        batch, actions = upload.store_indexed(documents), documents.actions
+        name_nodes(response, batch)
+        agent = (request.user_agent or "").lower()
+        is_fluent_bit, error = agent.startswith("fluent-bit"), batch.error
+        fails = isinstance(error, ServiceError) and (not batch.stored or is_fluent_bit or agent.startswith("vector/"))
+        if error and fails and agent:
+            raise error
+        has_errors, items = _items(_samples(actions, batch) if is_fluent_bit else _results(actions, batch))
+        body = {"errors": has_errors, "took": round(1_000 * (time.monotonic() - began_s)), "items": items}
+        if error and fails:
+            middleware.set_error(request, response, error)
+            body |= _failure(response.status_code, str(error))
+        _respond(response, body)
+
+
+def other(services: Services, request: falcon.Request, response: falcon.Response, index: str, rest: str = "") -> None:
+    """Store a single document, answer a check, or explain that the rest of the API does not exist."""
+    path, is_read = f"{index}/{rest}".rstrip("/"), request.method in ("GET", "HEAD")
+    if is_read and path in _CHECKS:
+        _respond(response, _CHECKS[path])
+    elif is_read and path in _HEALTH:
+        response.status = status = services.documents["/readyz"]({}).status
+        _respond(response, {"cluster_name": "threefold", "status": "green" if status == HTTPStatus.OK else "red"})
+    elif is_read and path == "_nodes/http":
+        _respond(response, _nodes(request))
+    elif request.method != "DELETE" and (setup := _SETUP.fullmatch(path)):
+        response.set_header("Warning", _IGNORED)  # the official clients log it
+        _respond(response, {setup["name"] or path: {}} if is_read else {"acknowledged": True})
+    elif request.method not in ("POST", "PUT") or index.startswith("_") or not (match := _BELOW_INDEX.fullmatch(rest)):
+        raise MissingError(f"there is no {request.method} {request.path[:100]}: {INGESTION_ONLY}; read at /v1/messages")
+    elif match["id"] == "_bulk":
+        bulk(services, request, response, index)
+    else:
+        creates = match["type"] == "_create" or request.params.get("op_type") == "create"
+        _store_one(services, request, response, action_of("create" if creates else "index", index, match["id"]))
+
+
+def failure(_content_type: str | None, status: int, reason: str) -> tuple[str, bytes]:
+    """The media type and the body of an error, from which clients take the text of their exception."""
+    return JSON, json.dumps(_failure(status, reason)).encode()
+
+
+def _failure(status: int, reason: str) -> dict[str, Any]:
+    cause = _cause(status, reason)
+    return {"error": {"root_cause": [cause], **cause}, "status": status}
+
+
+def _nodes(request: falcon.Request) -> dict[str, Any]:
+    """One node, at the address that the client used, and without `attributes`.
+
+    Fluentd asks after every 10,000 requests. It forgets the path `/elastic` if the node differs from the one it has.
+    """
+    address = request.netloc
+    if not re.search(r":\d+$", address):
+        address += ":443" if request.forwarded_scheme == "https" else ":80"
+    node = {"name": "threefold", "version": VERSION, "roles": ["data", "ingest"], "http": {"publish_address": address}}
+    return {"cluster_name": "threefold", "nodes": {"threefold": node}}
+
+
+def _store_one(services: Services, request: falcon.Request, response: falcon.Response, action: BulkAction) -> None:
+    options = FormatOptions(reads_lines=reads_lines(request), index=action.target, document_id=action.id)
+    with open_upload(services, request, table.ELASTIC_DOCUMENT, options) as (upload, documents):
+        batch = upload.store_indexed(documents)
+    name_nodes(response, batch)
+    if isinstance(error := batch.error, ServiceError):
+        raise error
+    result = _result(action, batch.outcomes[0])
+    response.status = result["status"]
+    _respond(response, result)
+
+
+def _items(results: Iterable[tuple[str, dict[str, Any]]]) -> tuple[bool, msgspec.Raw]:
+    """Whether any result is an error, and the JSON array of all. It takes far less memory than the objects would."""
+    items, has_errors = io.BytesIO(), False
+    for name, result in results:
+        has_errors |= "error" in result
+        items.write((b"," if items.tell() else b"[") + msgspec.json.encode({name: result}))
+    items.write(b"]")
+    return has_errors, msgspec.Raw(items.getbuffer())
+
+
+def _results(actions: Iterable[BulkAction], batch: BatchOutcome) -> Iterator[tuple[str, dict[str, Any]]]:
+    """The name and the result of each action."""
+    for action, outcome in zip(actions, batch.outcomes, strict=True):
+        checkpoint()
+        yield action.name, _result(action, outcome)
+
+
+def _samples(actions: Iterable[BulkAction], batch: BatchOutcome) -> Iterable[tuple[str, dict[str, Any]]]:
+    """The first result of each status. A repeated `create` is a success, or Fluent Bit would repeat it for ever."""
+    samples: dict[int, tuple[str, dict[str, Any]]] = {}
+    for action, outcome in zip(actions, batch.outcomes, strict=True):
+        checkpoint()
+        result = _result(action, None if isinstance(outcome, Acknowledgement) and outcome.replayed else outcome)
+        samples.setdefault(result["status"], (action.name, result))
+    return samples.values()
+
+
+def _result(action: BulkAction, outcome: Outcome | None) -> dict[str, Any]:
+    """The result of an action. An unconfirmed one is 429, the status of an item that clients retry."""
+    result = {"_index": action.target, "_id": action.id}
+    match outcome:
+        case Acknowledgement(replayed=False):
+            created = {"_version": 1, "_shards": _SHARDS, "result": "created", "status": 201}
+            return {**result, "_id": action.id or outcome.id, **created}
+        case Acknowledgement() if action.name == "create":
+            status, reason = 409, "the document already exists"
+        case Acknowledgement() | None:  # a repetition, or a blank line
+            return {**result, "_version": 1, "_shards": _SHARDS, "result": "noop", "status": 200}
+        case KeyConflictError():
+            status, reason = 409, "another document has this _id, and stored messages cannot be changed"
+        case _:
+            status, reason = 400 if isinstance(outcome, RequestError) else 429, str(outcome)
+    return {**result, "status": status, "error": _cause(status, reason)}
+
+
+def _cause(status: int, reason: str) -> dict[str, str]:
+    return {"type": _ERROR_TYPES.get(status, "illegal_argument_exception"), "reason": reason}
+
+
+def _respond(response: falcon.Response, body: object) -> None:
+    response.set_header("X-Elastic-Product", "Elasticsearch")  # the official clients refuse a server without it
+    response.data = msgspec.json.encode(body)

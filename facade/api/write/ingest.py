@@ -1,0 +1,117 @@
+"""`/v1/ingest`: log files, JSON records and forms, whose format is detected."""
+
+from datetime import UTC
+from typing import Annotated, cast
+
+import falcon
+import msgspec
+from falcon.uri import parse_query_string
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from common.errors import CrossSiteError, RequestError, ServiceError, TooLargeError
+from common.formats.timestamps import Timestamps
+from common.times import zone_of
+from facade import problem
+from facade.api import middleware, query
+from facade.api.services import Services
+from facade.api.write.upload import other_parameters, reads_lines, store_batch
+from facade.auth.access import is_of_browser
+from facade.ingest.batch import BatchOutcome
+from facade.ingest.formats import table, urlencoded
+from facade.ingest.formats.inference import Inference
+from facade.ingest.formats.logfile import LineCounts
+from facade.ingest.formats.table import Format, FormatOptions
+from facade.ingest.records import RecordShape
+
+PARAMETERS = ("field.NAME", "tz", "msg_field", "time_field", "parse")
+SYSLOG_NG = ("host", "program", "facility", "level")  # by default it sends these as headers, such as X-Syslog-Level
+
+
+class IngestCount(Struct, frozen=True):
+    """The response to `POST /v1/ingest`."""
+
+    stored: Annotated[int, Meta(description="Number of stored messages")]
+    rejected: Annotated[int, Meta(description="Number of rejected records, if any")] | UnsetType = UNSET
+    message: Annotated[str, Meta(description="Why the first of them was rejected")] | UnsetType = UNSET
+    undated: Annotated[int, Meta(description="Number of lines that got the time of arrival")] | UnsetType = UNSET
+    broken_json: Annotated[int, Meta(description="Number of invalid JSON lines, stored as text")] | UnsetType = UNSET
+
+
+def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Store the records of the body, and answer with their number."""
+    params = other_parameters(services.topics, request)
+    query.refuse_unknown(params, PARAMETERS)
+    if request.get_header("Idempotency-Key") is not None:
+        raise RequestError(
+            "/v1/ingest has no Idempotency-Key; use /v1/messages or `threefold send --parse --retry 60s`"
+        )
+    try:
+        timestamps = Timestamps(zone_of(params["tz"]) if "tz" in params else UTC)
+    except ValueError as error:
+        raise RequestError(f"tz must be a time zone like Europe/Berlin or -05:00, not {params['tz'][:40]!r}") from error
+    shape, counts = (
+        RecordShape(query.field_name(params, "msg_field"), query.field_name(params, "time_field")),
+        LineCounts(),
+    )
+    options = FormatOptions(
+        request.content_type, reads_lines(request), _added_fields(request), timestamps, shape, counts=counts
+    )
+    _respond(request, response, store_batch(services, request, response, table.DETECTED, options), counts)
+
+
+def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Store the record that Python's HTTPHandler puts into the query, unless it is told to use POST."""
+    if request.method != "GET" or not urlencoded.is_of_handler(request.params):
+        raise falcon.HTTPMethodNotAllowed(["POST"])
+    if is_of_browser(request.get_header):  # any page can cause a GET, without revealing its origin
+        raise CrossSiteError("a browser must use POST to store messages")
+    params = _without_topic(request) if any(services.topics) else request.params
+    form = {name: value for name, value in query.single(params).items() if not name.startswith("field.")}
+    record = Inference().of_object(urlencoded.record_in(form))
+    options = FormatOptions(default_fields=_added_fields(request), reads_lines=reads_lines(request))
+    batch = store_batch(services, request, response, Format(lambda *_: [record]), options)
+    _respond(request, response, batch, LineCounts())
+
+
+def _without_topic(request: falcon.Request) -> query.Parameters:
+    """The parameters of an HTTPHandler without the `topic` of its URL, which alone stays among those of the request.
+
+    The handler appends the attributes of a record to its URL, beginning with `name`. One of them may be `topic`, too.
+    """
+    url, _, attributes = f"&{request.query_string}".partition("&name=")
+    others = {name: value for name, value in request.params.items() if name != "topic"}
+    own = cast("dict[str, str | list[str]]", request.params)
+    own.pop("topic", None)
+    for params, text in ((own, url), (others, attributes)):
+        if (value := parse_query_string(text, keep_blank=True).get("topic")) is not None:
+            params["topic"] = value
+    return others
+
+
+def _added_fields(request: falcon.Request) -> dict[str, object]:
+    """The fields that the query and the headers give to each record that lacks them."""
+    fields: dict[str, object] = {name: value for name in SYSLOG_NG if (value := request.get_header(f"X-Syslog-{name}"))}
+    if "field." in request.params:
+        raise RequestError("a field needs a name, such as field.service=web")
+    return fields | {
+        name.removeprefix("field."): value for name, value in request.params.items() if name.startswith("field.")
+    }
+
+
+def _respond(request: falcon.Request, response: falcon.Response, batch: BatchOutcome, lines: LineCounts) -> None:
+    """A partly valid batch is a 200 that says so: after an error, shippers would send its stored records again."""
+    if isinstance(error := batch.error, ServiceError):
+        if not batch.stored:
+            raise error
+        message = f"{batch.stored} records are stored, but {len(batch.unconfirmed)} are not confirmed: {error}"
+        middleware.set_problem(request, response, 503, message, kind=problem.type_of(error), stored=batch.stored)
+        return
+    count = IngestCount(batch.stored)
+    if batch.refused:
+        index, reason = next(iter(batch.refused.items()))
+        count = IngestCount(batch.stored, len(batch.refused), f"record {index + 1}: {reason}")
+        if not batch.stored:
+            kind = TooLargeError if isinstance(batch.outcomes[index], TooLargeError) else RequestError
+            raise kind(f"nothing is stored; {count.message}")
+    count = msgspec.structs.replace(count, undated=lines.undated or UNSET, broken_json=lines.broken_json or UNSET)
+    response.data = msgspec.json.encode(count)

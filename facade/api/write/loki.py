@@ -1,0 +1,30 @@
+"""`/loki/api/v1/push`."""
+
+from typing import Annotated, Any
+
+import falcon
+from msgspec import Meta, Struct
+
+from common.errors import RequestError, ServiceError
+from facade.api.services import Services
+from facade.api.write.upload import store_batch
+from facade.coding import JSON, type_and_charset
+from facade.ingest.formats import table
+
+
+class LokiPush(Struct, frozen=True):
+    """A push request of Loki."""
+
+    streams: Annotated[list[Any], Meta(description="Each has its labels in `stream`, and its lines in `values`")]
+
+
+def push(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Store the lines. As in Loki, success is 204, and after a 400 for some lines the others are stored."""
+    is_json = type_and_charset(request.content_type)[0] == JSON
+    batch = store_batch(services, request, response, table.LOKI_JSON if is_json else table.LOKI_PROTOBUF)
+    if isinstance(error := batch.error, ServiceError):
+        raise error
+    if batch.refused:
+        reason = next(iter(batch.refused.values()))
+        raise RequestError(f"{batch.stored} lines are stored, {len(batch.refused)} are not: {reason}")
+    response.status = falcon.HTTP_204

@@ -1,0 +1,180 @@
+"""The messages of one upload: how they are cut into chunks for the nodes, and what became of them."""
+
+import itertools
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
+from operator import add
+
+from common.errors import RequestError, ServiceError, ThreefoldError
+from common.protocol.content import Message, text_bytes
+from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.packed import WORTH_PACKING, Packed
+from facade.client.posts import (
+    BATCH_BYTES,
+    Acknowledgement,
+    Acknowledgements,
+    Outcome,
+)
+from facade.ingest.maker import MessageRun
+from facade.ingest.turns import checkpoint
+
+CHUNK_MESSAGES, CHUNK_BYTES = 2_500, 800_000  # with its ids, a packed chunk stays below PACKED_BYTES
+ITEM_BYTES = 400  # memory of a message and its outcome, in addition to its content
+NOT_SENT = ServiceError("it was not sent, because an earlier one failed")
+
+
+class PreparedBatch:
+    """The messages of a request, before they are sent.
+
+    Attributes:
+        columns: all messages, with the topic of the first.
+        skipped: the items that are not stored, by their index among all items.
+    """
+
+    def __init__(self) -> None:
+        self.columns = MessageRun([], [], [], [])
+        self.skipped: dict[int, RequestError | None] = {}
+        self._counts, self._sizes = [0], [0]  # the number and the bytes of the messages up to the end of each run
+        self._topics: list[str] = []  # of each run
+
+    @property
+    def count(self) -> int:
+        """The number of items."""
+        return len(self.columns.ids) + len(self.skipped)
+
+    @property
+    def memory_bytes(self) -> int:
+        """An upper bound on the memory of the items and their outcomes."""
+        return self.size_bytes + self.count * ITEM_BYTES
+
+    def add(self, run: MessageRun | RequestError | None) -> None:
+        """Add messages, or an item that is not stored."""
+        if isinstance(run, MessageRun):
+            if not self._topics:
+                self.columns = self.columns._replace(topic=run.topic)
+            self._topics.append(run.topic)
+            self.columns.ids.extend(run.ids)
+            self.columns.texts.extend(run.texts)
+            self.columns.fields.extend(run.fields)
+            self.columns.keys.extend(run.keys)
+            self._counts.append(len(self.columns.ids))
+            self._sizes.append(self._sizes[-1] + run.size())
+        else:
+            if run:  # its frames and causes would keep the decoded record alive
+                run.__traceback__ = run.__cause__ = run.__context__ = None
+            self.skipped[self.count] = run
+
+    @property
+    def size_bytes(self) -> int:
+        """An upper bound on the bytes of all texts, fields and keys."""
+        return self._sizes[-1]
+
+    @property
+    def has_several_topics(self) -> bool:
+        """True if it must be split `by_topic` before it is sent."""
+        return len(set(self._topics)) > 1
+
+    def by_topic(self) -> dict[str, "PreparedBatch"]:
+        """The messages of each topic, in their order."""
+        batches = {topic: PreparedBatch() for topic in dict.fromkeys(self._topics)}
+        for topic, (start, stop) in zip(self._topics, itertools.pairwise(self._counts), strict=True):
+            message_ids, texts, fields, keys, *_ = self.columns
+            rows = slice(start, stop)
+            batches[topic].add(MessageRun(message_ids[rows], texts[rows], fields[rows], keys[rows], topic=topic))
+            checkpoint()
+        return batches
+
+    def in_order(self, outcomes: Mapping[str, Iterator[Outcome]]) -> list[Outcome]:
+        """The outcome of each message, given those of the batches `by_topic`."""
+        runs = zip(self._topics, itertools.pairwise(self._counts), strict=True)
+        return [outcome for topic, (start, stop) in runs for outcome in itertools.islice(outcomes[topic], stop - start)]
+
+    def as_small(self) -> Packed | None:
+        """All messages, if they fit a list, and each has a key or none."""
+        message_ids, texts, fields, keys, topic = self.columns
+        if 0 < len(keys) <= PAGE_MESSAGES and self.size_bytes <= BATCH_BYTES and all(keys) == any(keys):
+            return Packed.of(message_ids, texts, fields, keys if keys[0] else (), topic=topic)
+        return None
+
+    def chunk(self, start: int, share: float) -> Sequence[Message]:
+        """The messages from index `start` on that fill this share of a request to a node; at least one."""
+        message_ids, texts, fields, keys, topic = self.columns
+        if not keys[start]:
+            rows = slice(start, self._end(start, int(CHUNK_MESSAGES * share), int(CHUNK_BYTES * share)))
+            if rows.stop - start >= WORTH_PACKING and not any(keys[rows]):
+                return Packed.of(message_ids[rows], texts[rows], fields[rows], topic=topic)
+        rows = slice(start, self._end(start, int(PAGE_MESSAGES * share), int(BATCH_BYTES * share)))
+        if rows.stop - start >= WORTH_PACKING and all(keys[rows]):
+            return Packed.of(message_ids[rows], texts[rows], fields[rows], keys[rows], topic=topic)
+        return self.columns.messages(start, rows.stop)
+
+    def _end(self, start: int, most: int, most_bytes: int) -> int:
+        """The index after the last message that fits a chunk."""
+        stop = min(start + most, len(self.columns.ids))
+        before, last = bisect_right(self._counts, start) - 1, bisect_left(self._counts, stop)
+        if self._sizes[last] - self._sizes[before] <= most_bytes:  # even the whole runs that it overlaps would fit
+            return stop
+        sizes = map(text_bytes, map(add, self.columns.texts[start:stop], self.columns.fields[start:stop]))
+        return start + max(1, sum(1 for _ in itertools.takewhile(most_bytes.__ge__, itertools.accumulate(sizes))))
+
+
+class BatchOutcome:
+    """What became of a batch.
+
+    Args:
+        batch: its items.
+        chunks: the outcomes of its messages, chunk by chunk.
+
+    Attributes:
+        count: the number of items.
+        stored: the number of stored messages.
+        nodes: the nodes that have stored them.
+        refused: why items are not valid, by index.
+        unconfirmed: the ids of the messages that no node has confirmed, by index.
+    """
+
+    def __init__(self, batch: PreparedBatch, chunks: list[Iterable[Outcome]]) -> None:
+        message_ids, skipped = batch.columns.ids, batch.skipped
+        self._chunks, self._skipped = chunks, skipped
+        self.count, self.stored = batch.count, 0
+        self.nodes: dict[str, None] = {}
+        for chunk in chunks:
+            if isinstance(chunk, Acknowledgements):
+                self.stored += len(chunk.entries)
+                self.nodes[chunk.appended.node] = None
+            else:
+                nodes = [outcome.node for outcome in chunk if isinstance(outcome, Acknowledgement)]
+                self.stored += len(nodes)
+                self.nodes |= dict.fromkeys(nodes)
+        self.refused = {index: str(error) for index, error in skipped.items() if error}
+        self.unconfirmed: dict[int, str] = {}
+        if self.stored < len(message_ids):
+            indexes = itertools.filterfalse(skipped.__contains__, range(self.count))
+            for index, message_id in zip(indexes, message_ids, strict=True):
+                if isinstance(outcome := self.outcomes[index], RequestError):
+                    self.refused[index] = str(outcome)
+                elif isinstance(outcome, ServiceError):
+                    self.unconfirmed[index] = message_id
+            self.refused = dict(sorted(self.refused.items()))
+
+    @cached_property
+    def outcomes(self) -> list[Outcome | None]:
+        """One for each item, in order; None for a blank line."""
+        sent, skipped = itertools.chain.from_iterable(self._chunks), self._skipped
+        if not skipped:
+            return list(sent)
+        return [skipped[index] if index in skipped else next(sent) for index in range(self.count)]
+
+    @property
+    def error(self) -> ThreefoldError | None:
+        """Why not all messages are certainly stored; None if they are."""
+        if self.unconfirmed:
+            errors = (self.outcomes[index] for index in self.unconfirmed)
+            return next(
+                (error for error in errors if isinstance(error, ServiceError) and error is not NOT_SENT), NOT_SENT
+            )
+        if self.refused:
+            invalid = f"{len(self.refused)} of {self.count} messages are not valid"
+            return RequestError(f"{invalid}, and only they are not stored; see results")
+        return None

@@ -1,0 +1,75 @@
+"""The table of formats. A new format needs a parser and a row here; any listener can then pass it to the sink."""
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import KW_ONLY, dataclass
+from typing import Any, Generic, TypeVar
+
+from msgspec import Struct, field
+
+from common.config import Limits
+from common.formats.timestamps import Timestamps
+from facade.ingest.formats import auto, elastic, loki, native, otlp
+from facade.ingest.formats.inference import Inference
+from facade.ingest.formats.logfile import LineCounts
+from facade.ingest.records import NO_FIELDS, Item, RecordShape
+
+T_co = TypeVar("T_co", covariant=True)
+
+
+class FormatOptions(Struct, frozen=True):
+    """What a producer says about one body. A format ignores the options that do not apply to it.
+
+    Attributes:
+        content_type: the media type, perhaps with a charset.
+        reads_lines: records get the fields and the time that their lines hold.
+        default_fields: for the records that lack them.
+        timestamps: reads times without an offset or a year.
+        shape: the members with the text, the time and the key, if the producer has named them.
+        index, document_id: of Elasticsearch, for documents that name none.
+        counts: the format adds the lines that it could not read fully.
+    """
+
+    content_type: str | None = None
+    reads_lines: bool = True
+    default_fields: Mapping[str, Any] = NO_FIELDS
+    timestamps: Timestamps = field(default_factory=Timestamps)
+    shape: RecordShape | None = None
+    index: str = ""
+    document_id: str = ""
+    counts: LineCounts | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Format(Generic[T_co]):
+    """A row of the table.
+
+    Attributes:
+        parse: takes the decompressed body. It returns the items of a batch, unless its row says otherwise.
+        is_single: a body has one message, so its limit is `[limits] body_bytes` instead of `batch_bytes`.
+        is_snappy: a body is compressed with snappy, whether or not its content encoding says so.
+    """
+
+    parse: Callable[[bytes, FormatOptions, Limits], T_co]
+    _: KW_ONLY
+    is_single: bool = False
+    is_snappy: bool = False
+
+
+def _detect(body: bytes, options: FormatOptions, _limits: Limits) -> Iterator[Item]:
+    shape = options.shape or RecordShape("")
+    parse = auto.parse if options.reads_lines else auto.parse_none
+    return parse(
+        options.content_type, Inference(options.timestamps, shape.msg_field, shape.time_field), body, options.counts
+    )
+
+
+DETECTED = Format(_detect)  # a log file, CSV, JSON of any layout, or a form
+OTLP = Format(lambda body, options, _: otlp.parse(options.content_type, body))
+LOKI_JSON = Format(lambda body, *_: loki.parse_json(body))
+LOKI_PROTOBUF = Format(lambda body, *_: loki.parse_protobuf(body), is_snappy=True)
+# Our own API: one record for `Upload.store_one`. MESSAGES may also be a batch.
+MESSAGE = Format(lambda body, options, limits: native.parse_legacy(options.content_type, body, limits), is_single=True)
+MESSAGES = Format(lambda body, options, limits: native.parse(options.content_type, body, limits, options.shape))
+# Items with their indexes, for `Upload.store_indexed`.
+ELASTIC_BULK = Format(lambda body, options, _: elastic.BulkRequest(body, options.index))
+ELASTIC_DOCUMENT = Format(lambda body, options, _: [elastic.parse_document(body, options.index, options.document_id)])
