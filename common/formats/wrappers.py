@@ -1,10 +1,17 @@
-"""Finds the message inside a line that wraps it: in JSON, behind the prefix of a container runtime, or in logfmt."""
+"""Finds the message inside a line that wraps it: in JSON, behind the prefix of a container runtime, or in logfmt.
 
+`layers` is the parser. Ingestion takes fields and times from its result, and `unwrapped` takes the message. Scans work
+on whole columns, so the end of this module spells the usual wrappers as RE2 expressions.
+"""
+
+import enum
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
+
+from msgspec import Struct
 
 from common.formats.plain import logfmt_line
 
@@ -46,29 +53,72 @@ _may_wrap = re.compile(MAY_WRAP, re.ASCII).match
 _decode = json.JSONDecoder(strict=False).decode
 
 
+class Syntax(enum.Enum):
+    """How a layer of a line is written."""
+
+    CRI = enum.auto()  # the prefix of a container runtime, before any other line
+    JSON = enum.auto()
+    LOGFMT = enum.auto()  # only its first line; a stack trace may follow
+    PLAIN = enum.auto()  # it wraps nothing
+
+
+class Layer(Struct, gc=False):
+    """One wrapper of a line, or the plain text at its core.
+
+    Attributes:
+        prefix: the parts of its PREFIX, by name.
+        source: the text that follows the prefix.
+        members: what the source holds besides its message.
+        message: the text inside; "" if there is none.
+    """
+
+    syntax: Syntax
+    prefix: dict[str, str]
+    source: str
+    members: dict[str, Any]
+    message: str
+
+
+CRI, JSON, LOGFMT, PLAIN = Syntax
+
+
+def layers(line: str, decode_json: Callable[[str], object]) -> list[Layer]:
+    """The layers of a line from the outside in. `decode_json` returns a dict if a text is a JSON object."""
+    result = []
+    for _ in range(LAYERS):
+        source, prefix = split_prefix(line)
+        if "stream" in prefix and source.strip():
+            result.append(Layer(CRI, prefix, source, {}, line := source))
+        elif "{" in source and isinstance(members := decode_json(source), dict):
+            name = text_name(hoisted(members))
+            line = members.pop(name).removesuffix("\n").removesuffix("\r") if name and members[name].strip() else ""
+            result.append(Layer(JSON, prefix, source, members, line))
+            if not line or name in DATA_NAMES:
+                break
+        elif "=" in source and (pairs := logfmt_line(source.partition("\n")[0])):
+            result.append(Layer(LOGFMT, prefix, source, pairs, pop_logfmt_text(pairs)))
+            break
+        else:
+            result.append(Layer(PLAIN, prefix, source, {}, ""))
+            break
+    return result
+
+
 def unwrapped(line: str) -> tuple[str, dict[str, Any]]:
     """The innermost message of a line, and the other members of its wrappers. Any other line is its own message."""
     if not _may_wrap(line):
         return line, {}
-    text, others = line, dict[str, Any]()
-    for _ in range(LAYERS):
-        rest, prefix = split_prefix(text)
-        if "stream" in prefix and rest.strip():
-            text = rest
-        elif members := _object_in(rest):
-            name = text_name(members := hoisted(members))
-            if not name or not members[name].strip():
-                break
-            text = members.pop(name).removesuffix("\n").removesuffix("\r")
-            others = prefix | members | others
-            if name in DATA_NAMES:
-                break
-        else:
-            first, newline, trace = rest.partition("\n")
-            if (pairs := logfmt_line(first)) and (name := logfmt_text_name(pairs)):
-                text, others = pairs.pop(name) + newline + trace, prefix | pairs | others
+    others: dict[str, Any] = {}
+    for layer in layers(line, _object_in):
+        if not layer.message:
             break
-    return _encodable(text), others
+        line = layer.message
+        if layer.syntax is LOGFMT:
+            _, newline, trace = layer.source.partition("\n")
+            line += newline + trace
+        if layer.syntax is not CRI:
+            others = layer.prefix | layer.members | others
+    return _encodable(line), others
 
 
 def split_prefix(line: str) -> tuple[str, dict[str, str]]:
@@ -89,11 +139,12 @@ def text_name(members: Mapping[str, object]) -> str:
     return ""
 
 
-def logfmt_text_name(pairs: Mapping[str, object]) -> str:
-    """The same for logfmt, where names like `line` and `event` have other meanings."""
+def pop_logfmt_text(pairs: dict[str, Any]) -> str:
+    """Remove and return the text of logfmt, or "". There, names like `line` and `event` have other meanings."""
     for name in ("msg", "message"):
         if isinstance(text := pairs.get(name), str) and text.strip():
-            return name
+            del pairs[name]
+            return text
     return ""
 
 
@@ -118,3 +169,43 @@ def _object_in(text: str) -> dict[str, Any] | None:
             members: dict[str, Any] = _decode(text)
             return members
     return None
+
+
+# Expressions for whole columns
+
+_STRING = r'"(?:[^"\\\n]|\\["\\/nrt])*"'
+_TEXT = r'[!#-\[\]-~][^"\\\r\n]*'  # not blank, and without escapes
+_MEMBER = rf'"[^"\\]*": ?(?:{_STRING}|-?(?:0|[1-9]\d{{0,19}})(?:\.\d+)?|true|false|null)'
+_TEXT_MEMBER = f'"(?:{"|".join(TEXT_NAMES)})":'
+_PAIR = rf"[A-Za-z_@][\w.@/-]{{0,40}}=(?:{_STRING}|[!#-~]*)"
+
+
+class PlainWrapper(NamedTuple):
+    """RE2 expressions: `text` finds the message in a line that matches `line`, but not `unless`."""
+
+    line: str
+    unless: str
+    text: str
+
+
+# The plainest JSON and logfmt. For these lines, the expressions give the same message as `unwrapped`.
+PLAIN_WRAPPERS = (
+    PlainWrapper(
+        rf"^\{{{_MEMBER}(?:, ?{_MEMBER})*\}}$",
+        f"(?s){_TEXT_MEMBER}.*{_TEXT_MEMBER}",
+        rf'[{{,] ?{_TEXT_MEMBER} ?"(?P<text>{_TEXT})(?:\\n)?"',
+    ),
+    PlainWrapper(
+        f'^(?:{_PAIR} +)*msg="{_TEXT}"(?: +{_PAIR})*$', 'msg=.*msg=|^msg="[^"]*"$', f'msg="(?P<text>{_TEXT})"'
+    ),
+)
+
+# Patterns are computed from the shapes in an index: texts in lower case, with 0 for each number. `layers` cannot read
+# those, because their times and escapes are no longer valid. Saved `@pattern=` queries depend on these expressions.
+SHAPE_OF_CRI_PREFIX = r"^0-0-0t[0:.+z-]+ std(?:out|err) [fp] "
+SHAPES_BEFORE_MESSAGE = (  # each ends before the quoted message
+    r'\s*\{(?:\s*|.*?,\s*)"log"\s*:\s*',  # Docker's, which may have one of the others inside
+    r'\s*\{(?:\s*|.*?,\s*)"(?:[@_]?message|_?msg|renderedmessage|@mt?)"\s*:\s*',
+    r'\s*\{(?:\s*|.*?,\s*)"(?:event|body|text)"\s*:\s*',
+    r'(?:[\w.-]+=(?:"(?:[^"\\]|\\.)*"|[^\s"]*) +)*(?:msg|message)=',
+)

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 import re2
 
+from common.formats.wrappers import SHAPE_OF_CRI_PREFIX, SHAPES_BEFORE_MESSAGE
 from common.query.text import FieldValue, as_text, folded
 
 VALUE, ANY_WORD = "0", "1"
@@ -51,14 +52,7 @@ def _wrapper(before: str) -> Wrapper:
     return Wrapper(expression, (Step(expression, r"\1"), *escapes))
 
 
-_CRI = r"^0-0-0t[0:.+z-]+ std(?:out|err) [fp] "
-WRAPPERS = (
-    Wrapper(_CRI, (Step(_CRI, ""),)),
-    _wrapper(r'\s*\{(?:\s*|.*?,\s*)"log"\s*:\s*'),  # Docker's, which may have one of the others inside
-    _wrapper(r'\s*\{(?:\s*|.*?,\s*)"(?:[@_]?message|_?msg|renderedmessage|@mt?)"\s*:\s*'),
-    _wrapper(r'\s*\{(?:\s*|.*?,\s*)"(?:event|body|text)"\s*:\s*'),
-    _wrapper(r'(?:[\w.-]+=(?:"(?:[^"\\]|\\.)*"|[^\s"]*) +)*(?:msg|message)='),
-)
+WRAPPERS = (Wrapper(SHAPE_OF_CRI_PREFIX, (Step(SHAPE_OF_CRI_PREFIX, ""),)), *map(_wrapper, SHAPES_BEFORE_MESSAGE))
 CLEANING = (
     Step(r"\x1b\[[0;]*m|^\s+", ""),  # colours
     Step(r"([^\s{\[])\r?(?:\n[ \t][^\n]*)+", r"\1"),  # the frames of a stack trace

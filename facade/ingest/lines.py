@@ -15,17 +15,7 @@ from typing import Any
 from common.config import Limits
 from common.formats.plain import STARTS_WITH_PAIR, access_line, logfmt_line
 from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
-from common.formats.wrappers import (
-    DATA_NAMES,
-    LAYERS,
-    LOGFMT_TIME_NAMES,
-    PREFIX,
-    TIME_NAMES,
-    hoisted,
-    logfmt_text_name,
-    split_prefix,
-    text_name,
-)
+from common.formats.wrappers import CRI, JSON, LOGFMT, LOGFMT_TIME_NAMES, PREFIX, TIME_NAMES, layers, pop_logfmt_text
 from common.protocol.search import NAME_CHARACTERS
 from common.query import levels
 from facade.ingest.fields import FEWEST_ROWS
@@ -73,14 +63,14 @@ class LineReader:
             yield item
 
     def in_runs(self, lines: list[str]) -> Iterator[list[str] | RecordRun]:
-        """The lines of a file, but long stretches of dated access lines or logfmt as records that are already read.
+        """The lines of a file, but long sequences of dated access lines or logfmt as records that are already read.
 
         That takes a fraction of the time of `read`, and gives the same records. The first and the last line of a
-        stretch remain lines, because their undated neighbours may belong to them.
+        sequence remain lines, because their undated neighbours may belong to them.
         """
         start = end = 0
-        for is_dated, stretch in groupby(map(self._dated_line, lines), bool):
-            rows: list[Any] = list(stretch)
+        for is_dated, sequence in groupby(map(self._dated_line, lines), bool):
+            rows: list[Any] = list(sequence)
             end += len(rows)
             if is_dated and (count := len(rows) - 2) >= FEWEST_ROWS:
                 yield lines[start : end - count - 1]
@@ -96,8 +86,7 @@ class LineReader:
             time = logged if type(logged) is int else as_time(logged, self._timestamps)
             return (fields, time, "time") if time and not _may_have_level(fields) else None
         if pairs := logfmt_line(line):
-            if name := logfmt_text_name(pairs):
-                del pairs[name]
+            pop_logfmt_text(pairs)
             names, time, written = time_in(pairs, self._timestamps, LOGFMT_TIME_NAMES)
             if len(names) == 1 and not _may_have_level(pairs) and (written is time or not says_more(written)):
                 del pairs[names[0]]
@@ -108,7 +97,7 @@ class LineReader:
         """Change a record by what its line holds, and return it."""
         text = record.text
         if record.reading is not Reading.VERBATIM and _MAY_HAVE_FIELDS.match(text):
-            text = self._unwrap(record)
+            text = self._take_layers(record)
             if len(record.text) > CHECKPOINT_CHARACTERS:
                 checkpoint()
         if not record.time:
@@ -119,36 +108,29 @@ class LineReader:
             record.fields = {**record.fields, "level": level}
         return record
 
-    def _unwrap(self, record: LogRecord) -> str:
+    def _take_layers(self, record: LogRecord) -> str:
         """Take the fields and the time of each layer, and return the innermost text."""
-        text, reading = record.text, record.reading
-        for _ in range(LAYERS):
-            rest, prefix = split_prefix(text)
+        line = text = record.text
+        for layer in layers(line, json_in):
+            prefix, syntax = layer.prefix, layer.syntax
             if written := prefix.pop("time", ""):
                 self._take_time(record, as_time(written, self._timestamps), written, Dated.LOGGED)
-            if "stream" in prefix and rest.strip():
+            if syntax is CRI:
                 self._add(record, prefix)
-                text, reading = rest, Reading.KEEP
-                continue
-            first = rest.partition("\n")[0]
-            if access := access_line(first):
+            elif syntax is LOGFMT:
+                self._take_members(record, prefix | layer.members, LOGFMT_TIME_NAMES)
+            elif syntax is JSON:
+                if layer.source is line and record.reading is not Reading.KEEP:  # the whole line is this object
+                    record.text = layer.message or (
+                        line_of(json_in(line)) if record.reading is Reading.DOCKER else line
+                    )
+                self._take_members(record, prefix | layer.members, TIME_NAMES)
+            elif access := access_line(layer.source.partition("\n")[0]):
                 fields, logged = access
                 time = logged if type(logged) is int else as_time(logged, self._timestamps)
                 self._take_time(record, time, logged, Dated.LOGGED)
                 self._add(record, prefix | fields)
-            elif pairs := logfmt_line(first):
-                text = pairs.pop(name) if (name := logfmt_text_name(pairs)) else text
-                self._take_members(record, prefix | pairs, LOGFMT_TIME_NAMES)
-            elif isinstance(members := json_in(rest), dict):
-                name = text_name(hoisted(members))
-                inner = line_of(members.pop(name)) if name and members[name].strip() else ""
-                if reading in (Reading.SPLIT, Reading.DOCKER) and rest is text:
-                    record.text = inner or (line_of(json_in(rest)) if reading is Reading.DOCKER else text)
-                self._take_members(record, prefix | members, TIME_NAMES)
-                text, reading = inner or text, Reading.KEEP
-                if inner and name not in DATA_NAMES:
-                    continue
-            break
+            text = layer.message or text
         return text
 
     def _take_members(self, record: LogRecord, members: dict[str, Any], time_names: tuple[str, ...]) -> None:

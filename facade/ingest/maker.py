@@ -63,7 +63,7 @@ class MessageMaker:
     """Makes the messages of a facade.
 
     Args:
-        limits: the limits on their parts.
+        limits: the limits on their texts and fields.
         new_id: makes ids, which sort by the time at which they were made.
         retention_days: days after which nodes remove messages of the topic `default`; 0: never.
         topics: the settings of the other topics.
@@ -117,7 +117,7 @@ class MessageMaker:
                     encoder = FieldEncoder(self.limits, {**defaults, **shared})
                 step = SHARED_CHARACTERS // (len(encoder.shared_json) + 1)
                 for start in range(0, len(group.texts), step):
-                    yield from self._of_records(group.part(start, start + step), encoder, new_ids, client, topic)
+                    yield from self._of_records(group.between(start, start + step), encoder, new_ids, client, topic)
                     checkpoint()
             elif isinstance(group, ExactRun):
                 made = [*islice(new_ids, len(group.texts))]
@@ -149,7 +149,7 @@ class MessageMaker:
         for kind, group in [(lowest, times_ns)] if is_uniform else groupby(times_ns, range_of):
             times_of_run = list(group)
             count = len(times_of_run)
-            run = records.part(end, end := end + count)
+            run = records.between(end, end := end + count)
             if kind == _EXPIRED:
                 reason = f"the record is older than the {self._retention_days[topic]:g} days of retention"
                 yield from repeat(RequestError(reason), count)

@@ -113,7 +113,7 @@ class RecordRun(Struct, gc=False):
         """Each record on its own."""
         return map(LogRecord, self.texts, self.fields, self.times, self.time_fields, self.keys, repeat(self.shared))
 
-    def part(self, start: int, end: int) -> "RecordRun":
+    def between(self, start: int, end: int) -> "RecordRun":
         """The records from index `start` to before `end`."""
         if end - start >= len(self.texts) and not start:
             return self

@@ -3,41 +3,13 @@
 `unwrapped` takes 5 µs for a line. So RE2 reads the plainest JSON and logfmt, with the same result.
 """
 
-from typing import NamedTuple
-
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.formats.plain import LINE_CHARACTERS
-from common.formats.wrappers import MAY_WRAP, TEXT_NAMES, unwrapped
+from common.formats.wrappers import MAY_WRAP, PLAIN_WRAPPERS, PlainWrapper, unwrapped
 
 FEW_LINES = 200  # are unwrapped one by one in the time that compiling the expressions takes
-
-_STRING = r'"(?:[^"\\\n]|\\["\\/nrt])*"'
-_TEXT = r'[!#-\[\]-~][^"\\\r\n]*'  # not blank, and without escapes
-_MEMBER = rf'"[^"\\]*": ?(?:{_STRING}|-?(?:0|[1-9]\d{{0,19}})(?:\.\d+)?|true|false|null)'
-_TEXT_MEMBER = f'"(?:{"|".join(TEXT_NAMES)})":'
-_PAIR = rf"[A-Za-z_@][\w.@/-]{{0,40}}=(?:{_STRING}|[!#-~]*)"
-
-
-class _PlainWrapper(NamedTuple):
-    """RE2 expressions: `text` finds the message in a line that matches `line`, but not `unless`."""
-
-    line: str
-    unless: str
-    text: str
-
-
-_PLAIN_WRAPPERS = (
-    _PlainWrapper(
-        rf"^\{{{_MEMBER}(?:, ?{_MEMBER})*\}}$",
-        f"(?s){_TEXT_MEMBER}.*{_TEXT_MEMBER}",
-        rf'[{{,] ?{_TEXT_MEMBER} ?"(?P<text>{_TEXT})(?:\\n)?"',
-    ),
-    _PlainWrapper(
-        f'^(?:{_PAIR} +)*msg="{_TEXT}"(?: +{_PAIR})*$', 'msg=.*msg=|^msg="[^"]*"$', f'msg="(?P<text>{_TEXT})"'
-    ),
-)
 
 
 def inner_texts(lines: pa.Array) -> pa.Array:
@@ -56,13 +28,13 @@ def _one_by_one(lines: pa.Array) -> pa.Array:
 
 
 def _by_column(lines: pa.Array) -> pa.Array:
-    texts = pc.coalesce(*(_inside(wrapper, lines) for wrapper in _PLAIN_WRAPPERS))
+    texts = pc.coalesce(*(_inside(wrapper, lines) for wrapper in PLAIN_WRAPPERS))
     is_left = pc.match_substring_regex(texts, MAY_WRAP).fill_null(fill_value=True)  # not plain, or wrapped again
     is_left = pc.or_(is_left, pc.greater(pc.binary_length(lines), LINE_CHARACTERS))
     return pc.replace_with_mask(texts, is_left, _one_by_one(lines.filter(is_left)))
 
 
-def _inside(wrapper: _PlainWrapper, lines: pa.Array) -> pa.Array:
+def _inside(wrapper: PlainWrapper, lines: pa.Array) -> pa.Array:
     """The message inside each line; null if it has no such wrapper."""
     plain = pc.if_else(pc.match_substring_regex(lines, wrapper.line), lines, None)
     plain = pc.if_else(pc.match_substring_regex(plain, wrapper.unless), None, plain)
