@@ -165,18 +165,19 @@ class Upload:
         return batch
 
     def _send(self, batch: PreparedBatch) -> BatchOutcome:
-        """Send the topics of a batch side by side."""
+        """Send the topics of a batch side by side, and `default` last: it gets nothing if another topic fails."""
         if not batch.has_several_topics:
             return BatchOutcome(batch, self._send_topic(batch))
-        unsent, context = iter(batch.by_topic().items()), request_context.current()
+        batches, context = batch.by_topic(), request_context.current()
         outcomes: dict[str, Iterator[Outcome]] = {}
 
-        def send_topics() -> None:
+        def send_topics(topics: Iterable[str]) -> None:
             with request_context.use(context):
-                for topic, messages in unsent:
-                    outcomes[topic] = itertools.chain.from_iterable(self._send_topic(messages))
+                for topic in topics:
+                    outcomes[topic] = itertools.chain.from_iterable(self._send_topic(batches[topic]))
 
-        self._client.scheduler.all([send_topics] * TOPICS_AT_ONCE)
+        self._client.scheduler.all([partial(send_topics, filter(None, batches))] * TOPICS_AT_ONCE)
+        send_topics(batches.keys() & {""})
         return BatchOutcome(batch, [batch.in_order(outcomes)])
 
     def _send_topic(self, batch: PreparedBatch) -> list[Iterable[Outcome]]:
