@@ -6,6 +6,7 @@ from functools import partial
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from common import config, hostport
+from common.client.log import RetryPolicy
 from common.cluster.gate import PROFILE_S, BlockingGate, Gate
 from common.cluster.identity import IdFollower
 from common.cluster.registry_client import Registration
@@ -18,7 +19,7 @@ from facade.api.page import page_documents
 from facade.api.responses import StreamSemaphore
 from facade.app import create_app
 from facade.auth.access import Access, Origins
-from facade.client.client import LATE_S, PROBE_INTERVAL_S, Client, RetryPolicy
+from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions
 from facade.ingest.maker import MessageMaker
 from facade.ingest.sink import Sink
@@ -96,9 +97,7 @@ class Assembly:
             destinations={name: destination.kind for name, destination in settings.notify.items()},
         )
         metrics.add(partial(_open_streams, streams))
-        scheduler.repeat(PROBE_INTERVAL_S, client.probe_suspects, stop, needed=client.has_suspects)
-        scheduler.repeat(PROBE_INTERVAL_S, client.probe_session, stop)
-        scheduler.repeat(LATE_S, client.look_again, stop, needed=client.is_waiting)
+        client.connection.watch(stop)
         scheduler.repeat(INTERVAL_S, collector.watch, stop)
         registration = None
         if own and hostport.split(name)[0] not in hostport.EVERYWHERE:  # else it has no address to register
@@ -108,7 +107,7 @@ class Assembly:
 
         def use_roster(roster: Roster) -> None:
             identity.use_roster(roster)
-            client.use_roster(roster)
+            client.connection.discovery.use_roster(roster)
             if registration:
                 registration.use_registries(roster.registries)
 

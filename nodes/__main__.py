@@ -14,6 +14,7 @@ import structlog
 import uvloop
 
 from common import config, hostport, process, processor
+from common.client.discovery import Discovery
 from common.cluster.gate import NetworkGate
 from common.cluster.identity import IdFollower, profile_of
 from common.cluster.registry_client import Registration
@@ -28,7 +29,6 @@ from common.security import keyring
 from nodes import archiving, upkeep
 from nodes.agreement import Agreement
 from nodes.alerts.destinations import Destinations
-from nodes.alerts.log_client import LogClient
 from nodes.alerts.service import AlertService
 from nodes.cluster_id import IdKeeper
 from nodes.hazelcast.client import MapClient
@@ -162,10 +162,10 @@ async def _run_messages(
     transport = PipelinedTransport(keys)
     network = NetworkGate(identity, transport)
     registries = settings.registry.addresses
-    client = LogClient(network, registries)
+    discovery = Discovery(network, registries)
     heartbeat_s = settings.alerts.heartbeat_s if settings.alerts.has_heartbeat else None
-    alerts = AlertService(address, client, destinations, heartbeat_s=heartbeat_s)
-    node = MessagesNode(network, registries, alerts=alerts)
+    alerts = AlertService(address, discovery, destinations, heartbeat_s=heartbeat_s)
+    node = MessagesNode(discovery, alerts=alerts)
     serving = asyncio.create_task(Server(address, network.guard(node.handle), keys).serve(stop))
     registration = Registration(
         asyncio.get_running_loop(), network, registries, name="messages-service", address=address
@@ -173,8 +173,7 @@ async def _run_messages(
 
     def use_roster(roster: Roster) -> None:
         identity.use_roster(roster)
-        node.use_registries(roster.registries)
-        client.use_registries(roster.registries)
+        discovery.use_roster(roster)
         registration.use_registries(roster.registries)
 
     registration.renew()

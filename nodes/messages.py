@@ -1,13 +1,13 @@
 """The messages node: counts messages and evaluates alert rules, reading the logging nodes like any other client."""
 
-import random
-from collections.abc import Callable, Sequence
-from typing import TypeVar
+from collections.abc import Callable
 
 from msgspec import structs
 
 from common import ids
-from common.errors import InvalidMessageError, PeerError
+from common.client.discovery import Discovery
+from common.client.log import LogClient, RetryPolicy
+from common.errors import Cause, CostlyQueryError, InvalidMessageError, UnavailableError
 from common.protocol.admin import Inspect, report
 from common.protocol.alerts import InspectAlerts, SendTest
 from common.protocol.codec import Reply, Request
@@ -17,53 +17,41 @@ from common.protocol.messages import (
     Counted,
     Describe,
     Description,
-    Failure,
-    Lookup,
-    LookupResult,
     Page,
     Ping,
     Read,
     State,
     Status,
-    WireMessage,
+    failure,
 )
-from common.protocol.versions import older_form
+from common.protocol.search import TOO_COSTLY
 from common.query.steps import ALL_MS
-from common.rpc.client import Network, expected
 from nodes.alerts.service import AlertService
 
-ANSWER_S = 0.4  # timeout of one node: a facade waits for half a second, and then asks another way
+# A facade waits for half a second, and then asks another way.
+PROXY_POLICY = RetryPolicy(attempt_timeout_s=0.4, deadline_s=5.0, rounds=1)
 _UNITS = ((86_400, "day"), (3_600, "hour"), (60, "minute"))
-
-ReplyType = TypeVar("ReplyType", bound=WireMessage)
 
 
 class MessagesNode:
     """Answers how many messages there are, and passes on requests about alerts.
 
     Args:
-        network: sends requests.
-        registries: host:port of each registry.
+        discovery: finds the logging nodes.
         now_ms: milliseconds since 1970.
-        alerts: without it, the node answers like a version without alerts.
+        alerts: without it, the node refuses requests about alerts.
     """
 
     def __init__(
         self,
-        network: Network,
-        registries: Sequence[str],
+        discovery: Discovery,
         now_ms: Callable[[], int] = ids.now_ms,
         *,
         alerts: AlertService | None = None,
     ) -> None:
         self._alerts = alerts
-        self._network = network
-        self._registries = registries
+        self._client = LogClient(discovery, PROXY_POLICY, session=None)  # each request brings its sender's session
         self._now_ms = now_ms
-
-    def use_registries(self, registries: Sequence[str]) -> None:
-        """Ask these registries from now on."""
-        self._registries = registries
 
     async def handle(self, request: Request) -> Reply:
         """Answer one request.
@@ -71,6 +59,14 @@ class MessagesNode:
         Raises:
             InvalidMessageError: the request is not for the messages node.
         """
+        try:
+            return await self._answer(request)
+        except UnavailableError as error:
+            return failure(Code.STARTING, error.reason)
+        except CostlyQueryError:
+            return failure(Code.INVALID, TOO_COSTLY, Cause.COSTLY_SEARCH)
+
+    async def _answer(self, request: Request) -> Reply:
         match request:
             case Ping():
                 return Status(service="messages-service", state=State.READY)
@@ -79,7 +75,7 @@ class MessagesNode:
             case Describe():
                 return await self._describe(request)
             case Count():  # this node does not wait for a slow count: the facade then asks a logging node itself
-                return await self._ask_any(structs.replace(request, ticket=0), Counted)
+                return await self._client.ask(structs.replace(request, ticket=0), Counted)
             case InspectAlerts(name=name) if self._alerts:
                 return self._alerts.report(name)
             case SendTest(name=name) if self._alerts:
@@ -87,41 +83,16 @@ class MessagesNode:
             case _:
                 raise InvalidMessageError(f"the messages node does not answer {type(request).__name__}")
 
-    async def _describe(self, request: Describe) -> Description | Failure:
-        newest = await self._ask_any(
+    async def _describe(self, request: Describe) -> Description:
+        newest = await self._client.ask(
             Read(after="", limit=1, newest_first=True, session=request.session, topics=request.topics), Page
         )
-        if isinstance(newest, Failure) or not newest.entries:
-            return newest if isinstance(newest, Failure) else Description(text="no messages yet")
-        counted = await self._ask_any(Count(step_ms=ALL_MS, session=request.session, topics=request.topics), Counted)
-        if isinstance(counted, Failure):
-            return counted
+        if not newest.entries:
+            return Description(text="no messages yet")
+        counted = await self._client.ask(Count(step_ms=ALL_MS, session=request.session, topics=request.topics), Counted)
         messages = sum(step.messages for step in counted.steps)
         age_s = max(self._now_ms() - ids.time_ms(newest.entries[0].id), 0) // 1_000
         return Description(text=f"{messages:,} message{'s'[: messages - 1]}, the last one {ago(age_s)}")
-
-    async def _ask_any(self, request: Request, expect: type[ReplyType]) -> ReplyType | Failure:
-        """The answer of any logging node that the registries list, or why there is none."""
-        reason = "no registry answers"
-        for registry in self._registries:
-            try:
-                found = await self._ask(registry, Lookup(name="logging-service"), LookupResult)
-            except PeerError as error:
-                reason = str(error)
-                continue
-            reason = "no logging node is listed"
-            for node in random.sample(found.values, len(found.values)):
-                try:
-                    return await self._ask(node, request, expect)
-                except PeerError as error:
-                    reason = str(error)
-        return Failure(code=Code.STARTING, reason=reason)
-
-    async def _ask(self, address: str, request: Request, expect: type[ReplyType]) -> ReplyType:
-        reply = await self._network.call(address, request, timeout_s=ANSWER_S)
-        if isinstance(reply, Failure) and (older := older_form(request, reply.reason)):
-            reply = await self._network.call(address, older, timeout_s=ANSWER_S)
-        return expected(address, reply, expect)
 
 
 def ago(seconds: int) -> str:

@@ -20,6 +20,7 @@ import msgspec
 
 from common import config, ids, process
 from common.batches import batched
+from common.client.log import RetryPolicy
 from common.cluster.gate import BlockingGate
 from common.cluster.identity import IdFollower
 from common.cluster.roster import RosterFile
@@ -31,7 +32,7 @@ from common.protocol.search import fields_of
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.security import keyring
 from common.topics import DEFAULT, NAME, NAME_RULE, shown_name, stored_name
-from facade.client.client import Client, RetryPolicy
+from facade.client.client import Client
 from facade.client.posts import Outcome
 from facade.scheduler import Scheduler
 from scripts.shared import output

@@ -1,14 +1,12 @@
-"""The client of the registries: looks up names, keeps addresses registered, and asks for changes of the in-sync set."""
+"""The client of the registries: keeps addresses registered, and asks for changes of the in-sync set."""
 
 import asyncio
-import enum
-from collections.abc import Callable, Container, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Sequence
 
 import structlog
 from msgspec import structs
 
-from common.errors import PeerError, RefusedError, UnavailableError, UnreachableError
+from common.errors import PeerError, UnreachableError
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import (
     LEASE_S,
@@ -18,7 +16,6 @@ from common.protocol.messages import (
     Code,
     Deregister,
     Failure,
-    LookupResult,
     Register,
 )
 from common.protocol.replication import Identity, InSyncSet, RegistryRequest, Renew, Renewed, Standing
@@ -29,68 +26,6 @@ log = structlog.get_logger()
 ANSWER_S = 0.5  # timeout of any request to one registry; then the next registry is asked
 PUBLISH_PAUSE_S = 0.05  # between two attempts to send a new in-sync set to one registry
 PUBLISH_S = LEASE_S  # limit for all attempts; after it the leases that the registry granted have lapsed
-
-
-class LookupOutcome(enum.StrEnum):
-    """How a lookup ended."""
-
-    ANSWERED = "answered"
-    STALE = "stale"  # no registry answered; the last good answer was used
-    FAILED = "failed"  # no registry could answer, and no earlier answer can be used
-
-
-class Found(NamedTuple):
-    """The values that are registered under a name, and how the lookup ended."""
-
-    values: tuple[str, ...]
-    outcome: LookupOutcome
-
-
-class RegistryLookup:
-    """Decides which registries to ask for a name, and keeps the last good answer for each name.
-
-    The caller asks those of `registries` in their order until one answers, and passes the result to `answered`, or all
-    errors to `unanswered`. So it may block, or wait in an event loop.
-
-    Args:
-        registries: host:port of each registry, in the order in which they are asked.
-    """
-
-    def __init__(self, registries: Sequence[str]) -> None:
-        self._registries = tuple(registries)
-        self._last: dict[str, tuple[str, ...]] = {}
-
-    def use_registries(self, registries: Sequence[str]) -> None:
-        """Ask these registries from now on."""
-        self._registries = tuple(registries)
-
-    def registries(self, name: str, suspects: Container[str] = ()) -> list[str]:
-        """The registries to ask for a name.
-
-        Those in `suspects` are left out if there is an earlier answer, so that a hung registry does not delay every
-        request.
-        """
-        return [one for one in self._registries if one not in suspects or name not in self._last]
-
-    def answered(self, name: str, answer: LookupResult) -> Found:
-        """The result of a lookup that a registry has answered."""
-        self._last[name] = answer.values
-        return Found(answer.values, LookupOutcome.ANSWERED)
-
-    def unanswered(self, name: str, errors: Sequence[PeerError]) -> Found:
-        """The result of a lookup that no registry has answered.
-
-        A registry that has just started does not have the in-sync set yet. Then the result is empty: an earlier answer
-        may contain a replica that has been fenced since.
-
-        Raises:
-            UnavailableError: there is no earlier answer.
-        """
-        if any(isinstance(error, RefusedError) and error.code == Code.STARTING for error in errors):
-            return Found((), LookupOutcome.FAILED)
-        if name in self._last:
-            return Found(self._last[name], LookupOutcome.STALE)
-        raise UnavailableError(name, f"no registry answers ({errors[-1] if errors else None})")
 
 
 class Registration:

@@ -1,1 +1,1 @@
-"""The client of registries and nodes: discovery, retries, failure detection and batching."""
+"""What a facade adds to `common.client`: blocking calls, batching, divided scans and shared followers."""

@@ -2,10 +2,10 @@
 
 import contextlib
 
+from common.client.discovery import MESSAGES
 from common.errors import PeerError, UnavailableError
 from common.protocol.alerts import AlertReport, Delivery, InspectAlerts, SendTest, SentTest
 from common.rpc.client import ask
-from common.telemetry.metrics import Timing
 from facade.client.client import Client
 
 REPORT_S = 2.0  # timeout of a report, which a node makes from memory
@@ -21,10 +21,7 @@ def report(client: Client, name: str = "") -> AlertReport | None:
 
 def evaluator(client: Client, name: str = "") -> tuple[str, AlertReport] | None:
     """The address of the evaluating node, and its `report`. All nodes are asked at once, because some may hang."""
-    try:
-        addresses = client.addresses("messages-service", Timing())
-    except UnavailableError:
-        return None
+    addresses = client.connection.addresses(MESSAGES)
     answers: list[tuple[str, AlertReport]] = []
     waiting, is_decided = set(addresses), client.scheduler.event()
 
@@ -52,6 +49,6 @@ def send_test(client: Client, name: str) -> tuple[Delivery, ...]:
             try:
                 return ask(client.transport, answer[0], SendTest(name=name), SentTest, timeout_s=TEST_S).deliveries
             except PeerError as error:
-                raise UnavailableError("messages-service", str(error)) from error
+                raise UnavailableError(MESSAGES, str(error)) from error
         client.scheduler.sleep(TEST_PAUSE_S)
-    raise UnavailableError("messages-service", f"it has not read the rule {name} yet" if answer else NO_EVALUATOR)
+    raise UnavailableError(MESSAGES, f"it has not read the rule {name} yet" if answer else NO_EVALUATOR)

@@ -1,24 +1,23 @@
 """Stores messages at the logging nodes. Those that several clients post at the same time travel as one request.
 
-A batch costs three nodes about 3 ms of work, and each message in it another 0.05 ms. So a batch leaves when the loop
-has nothing else to do: when it has read all requests that arrived, and sent all answers that let clients post again. A
-single client does not wait, and the messages of 32 busy clients share a batch.
+A request costs three nodes about 3 ms of work, and each message in it another 0.05 ms; only a long one is stored as a
+block. So single posts share requests, and so do small batches, also those of different topics.
 
 After a failure it is safe to send a message to the next node, because a node ignores a message whose id it already has.
 It looks for a `fresh` id only among recent arrivals. Only `append_all` takes ids that this process has not just made.
 """
 
-import asyncio
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
-from itertools import islice, repeat
+from itertools import chain, islice, repeat
 from operator import attrgetter, ne
 
 import structlog
 from msgspec import Struct, structs
 
 from common import ids
-from common.batches import batched
+from common.client.discovery import LOGGING
+from common.client.log import AHEAD_S, REFUSAL_S, AheadError, RetryPolicy
 from common.errors import (
     AttemptUnknownError,
     KeyConflictError,
@@ -26,79 +25,32 @@ from common.errors import (
     PeerError,
     RequestError,
     ServiceError,
-    TooLargeError,
     UnavailableError,
 )
-from common.protocol.codec import Request
-from common.protocol.content import Message, content_bytes, has_large_fields
+from common.protocol.content import Message, content_bytes
 from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, Append, Appended
 from common.protocol.packed import WORTH_PACKING, Packed, ids_of, wire_fields
-from common.protocol.versions import (
-    OLD_FIELDS_LIMIT,
-    refuses_keys,
-    refuses_large_fields,
-    refuses_packed,
-    refuses_topics,
-)
-from common.telemetry import request_context
 from common.telemetry.metrics import Timing
 from common.telemetry.request_context import RequestContext
-from common.topics import NOT_USABLE
-from facade.client.gathering import GROUP_MESSAGES, Gathering
+from facade.client.batcher import Batcher, BatchLimits, Submission
+from facade.client.throttle import Throttle
 from facade.scheduler import Scheduler
 
 log = structlog.get_logger()
 
-BATCHES_IN_FLIGHT = 2  # limit on batches in flight; the next one fills meanwhile
-BATCH_MESSAGES = 200  # limit on the posts in a batch: some milliseconds of work for a node
+# 200 single posts are some milliseconds of work for a node.
+SINGLE_POSTS = BatchLimits(messages=200, in_flight=2, idle_s=0.01)
+# With their ids, 2,500 messages stay far below PACKED_BYTES, and a facade parses them in about 25 ms.
+SMALL_BATCHES = BatchLimits(messages=2_500, in_flight=1, idle_s=0.025, hold_s=0.1)
+KEYED_BATCHES = SMALL_BATCHES._replace(messages=PAGE_MESSAGES)  # a request has no more keys
+BATCH_SHARE = 0.8  # of the deadline is the timeout of one attempt with a batch
 BATCH_BYTES = LIST_BYTES  # of texts and fields in one request to a node, unless it is packed
-UNPACKED_S = 30.0  # how long batches are sent as lists after a node has refused a packed one
-MAX_WAIT_S = 0.01  # for the loop to become idle
 RECENT_S = 0.5  # for this long after a single post, another one is expected
-AHEAD_S = ids.AHEAD_MS // 1_000  # nodes refuse a message whose time is later than that
 CLOCKS_MS = 5_000  # clocks that differ by more are wrong: the order of messages of several facades depends on them
-REFUSAL_S = 10.0  # for which a refusal by a clock is remembered: load balancers notice it, and clocks are set again
 FLOOD_S = 60.0  # how long a topic counts as flooded after a node has said so
-EXPIRED = "the time of the message is older than what retention has removed"
 KEY_CONFLICT = "the idempotency key was sent with another message before"
 
 _key = attrgetter("key")
-
-# Sends messages to any logging node within some seconds. Appends failed attempts to the list, and raises AheadError if
-# the clocks of all nodes are behind a message, UnavailableError if none gives a good answer.
-Send = Callable[[Append, float, list[PeerError], Timing], Appended]
-
-
-class AheadError(UnavailableError):
-    """Raised when every listed node refuses a request, because the time of a message is too far ahead of its clock.
-
-    Attributes:
-        nodes: host:port of these nodes.
-    """
-
-    def __init__(self, service: str, nodes: Sequence[str]) -> None:
-        super().__init__(service, f"a message is over {AHEAD_S} s ahead of the clocks of {', '.join(nodes)}")
-        self.nodes = nodes
-
-
-class OldLimitError(TooLargeError):
-    """Raised for fields that are too large for a process of an earlier release."""
-
-    def __init__(self) -> None:
-        super().__init__(OLD_FIELDS_LIMIT)
-
-
-class PackingRefusedError(ServiceError):
-    """Raised when a node of an earlier release refuses a packed batch."""
-
-
-class TopicsRefusedError(UnavailableError):
-    """Raised for messages with a topic while a process of an earlier release runs."""
-
-    def __init__(self, refusal: PeerError) -> None:
-        is_older = NOT_USABLE not in refusal.reason
-        reason = f"{NOT_USABLE}: {refusal.address} runs an earlier release" if is_older else refusal.reason
-        super().__init__("logging-service", reason)
 
 
 class KeyTakenError(KeyConflictError):
@@ -136,24 +88,13 @@ class Acknowledgements(Struct, frozen=True):
         return map(Acknowledgement, stored_as, repeat(self.appended.node), map(ne, stored_as, sent_as))
 
 
-@dataclass(slots=True, eq=False)
-class _Post:
-    """A message that waits for its batch since `began_s`, with the context of its client request."""
-
-    entry: Message
-    context: RequestContext
-    timing: Timing
-    began_s: float
-    outcome: "asyncio.Future[Outcome]"
-
-
 class Posts:
     """Stores messages for all requests of a facade.
 
     Args:
         scheduler: runs the requests.
-        send: sends messages to any logging node.
-        deadline_s: seconds for one message, including its wait for a batch.
+        ask: `ClusterConnection.ask`.
+        policy: the time limits for one message, including its wait for a batch.
         clock: seconds from any start.
         now_ms: milliseconds since 1970.
     """
@@ -161,22 +102,22 @@ class Posts:
     def __init__(
         self,
         scheduler: Scheduler,
-        send: Send,
-        deadline_s: float,
+        ask: Callable[..., Appended],
+        policy: RetryPolicy,
         clock: Callable[[], float],
         now_ms: Callable[[], int],
     ) -> None:
         self._scheduler = scheduler
-        self._send = send
-        self._deadline_s = deadline_s
+        self._ask = ask
+        self._policy = policy
         self._clock = clock
         self._now_ms = now_ms
-        self._waiting: list[_Post] = []
-        self._free = BATCHES_IN_FLIGHT
-        self._scheduled = False
         self._refusal, self._refusal_ends_s = "", 0.0
-        self._single_s = self._packing_refused_s = self._keys_refused_s = float("-inf")
-        self._gatherings: dict[tuple[str, bool] | None, Gathering[Iterable[Outcome]]] = {}
+        self._single_s = float("-inf")
+        self._single_posts = Batcher(scheduler, self._store_single_posts, SINGLE_POSTS, clock)
+        self._small_batches: dict[tuple[str, bool] | None, Batcher[Packed, Iterable[Outcome]]] = {}
+        self._throttle = Throttle(scheduler, policy.deadline_s, clock)
+        self._flood_throttle = Throttle(scheduler, policy.deadline_s, clock)
         self._flood_ends_s: dict[str, float] = {}  # by topic
 
     @property
@@ -195,10 +136,6 @@ class Posts:
         """True if nodes may hold back the batches of a topic for retention, so other topics must not queue behind."""
         return topic in self._flood_ends_s and self._clock() < self._flood_ends_s[topic]
 
-    def may_pack(self, *, with_keys: bool = False) -> bool:
-        """False if a node has recently refused such a packed batch."""
-        return self._clock() - (self._keys_refused_s if with_keys else self._packing_refused_s) >= UNPACKED_S
-
     def append(self, entry: Message, timing: Timing | None = None) -> Acknowledgement:
         """Store a message at any logging node; its new id makes it safe to try the next node after a failure.
 
@@ -206,7 +143,7 @@ class Posts:
 
         Raises:
             KeyConflictError: the key was used with another message before.
-            RequestError: the message is from the future, or too old for a node of an earlier version.
+            RequestError: the message is from the future.
             UnavailableError: the message is certainly not stored.
             OutcomeUnknownError: the message was sent, and no node confirmed it before the deadline.
         """
@@ -215,11 +152,13 @@ class Posts:
     def outcome_of(self, entry: Message, timing: Timing) -> Outcome:
         """Like `append`, but a refusal is returned."""
         self._single_s = self._clock()
-        if entry.key:
-            (outcome,) = self.outcomes_of([entry], timing, fresh=True)
-        else:
-            outcome = self._in_batch(entry, timing)
-        if entry.key and isinstance(outcome, Acknowledgement):
+        if not entry.key:
+            try:
+                return self._single_posts.submit(entry, 1, content_bytes(entry), timing, self._policy.deadline_s)
+            except TimeoutError as error:
+                raise OutcomeUnknownError(entry.id, "its batch was not confirmed before its deadline") from error
+        (outcome,) = self.outcomes_of([entry], timing, fresh=True)
+        if isinstance(outcome, Acknowledgement):
             log.info("stored", node=outcome.node, ids=[outcome.id])
         return outcome
 
@@ -251,156 +190,102 @@ class Posts:
         A batch that nodes may refuse for its times goes alone, because they refuse a request as a whole.
         """
         if self.refusal or ids.time_ms(max(batch.columns.ids)) - self._now_ms() > CLOCKS_MS:
-            return self._store_group(batch, (), timing)
-        outcomes, rows = self._gathering_of(batch).store(batch, size_bytes, timing)
-        if isinstance(outcomes, Acknowledgements):
-            stored_as = outcomes.appended.stored_as[rows]
-            return Acknowledgements(batch, structs.replace(outcomes.appended, stored_as=stored_as))
-        return list(islice(outcomes, rows.start, rows.stop))
-
-    def _gathering_of(self, batch: Packed) -> Gathering[Iterable[Outcome]]:
-        """Batches that may wait, for the owners of their keys or in a flood, go topic by topic and delay no others."""
-        kind = (batch.topic, bool(batch.keys)) if batch.keys or self.is_flooded(batch.topic) else None
-        if kind not in self._gatherings:
-            most = PAGE_MESSAGES if batch.keys else GROUP_MESSAGES
-            self._gatherings[kind] = Gathering(self._scheduler, self._store_group, self._clock, most)
-        return self._gatherings[kind]
-
-    def _store_group(self, group: Packed, contexts: Sequence[RequestContext], timing: Timing) -> Iterable[Outcome]:
-        outcomes = self.outcomes_of(group if len(group) >= WORTH_PACKING else list(group), timing, fresh=True)
-        if len(contexts) > 1:  # the node knows only the first request
-            log.info(
-                "sent together",
-                messages=len(group),
-                request_ids=[context.request_id for context in contexts],
-                traceparents=[context.traceparent for context in contexts],
-            )
-        return outcomes
+            return self.outcomes_of(_packed_if_long(batch), timing, fresh=True)
+        # Batches that may wait, for the owners of their keys or in a flood, go topic by topic and delay no others.
+        queue = (batch.topic, bool(batch.keys)) if batch.keys or self.is_flooded(batch.topic) else None
+        if queue not in self._small_batches:
+            limits = KEYED_BATCHES if batch.keys else SMALL_BATCHES
+            self._small_batches[queue] = Batcher(self._scheduler, self._store_small_batches, limits, self._clock)
+        return self._small_batches[queue].submit(batch, len(batch), size_bytes, timing)
 
     def _arrived_ms(self, keyed_ids: Sequence[str]) -> int:
         """The time from which keys count, if that is not about the time in their ids; else 0."""
         now_ms = self._now_ms()
         return now_ms if keyed_ids and now_ms - ids.time_ms(min(keyed_ids)) > CLOCKS_MS else 0
 
-    # Batches of single posts
-
-    def _in_batch(self, entry: Message, timing: Timing) -> Outcome:
-        """Wait until a batch has taken the message, and for its outcome."""
-        context = request_context.current() or request_context.from_headers(None, None)
-        post = _Post(entry, context, timing, self._clock(), self._scheduler.create_future())
-        self._waiting.append(post)
-        self._send_when_idle()
-        try:
-            return self._scheduler.wait(post.outcome, self._deadline_s)
-        except TimeoutError as error:
-            if post not in self._waiting:
-                raise OutcomeUnknownError(entry.id, "its batch was not confirmed before its deadline") from error
-            self._waiting.remove(post)
-            raise UnavailableError("logging-service", "the message was not sent in time") from error
-
-    def _send_when_idle(self) -> None:
-        if self._waiting and self._free and not self._scheduled:
-            self._scheduled = True
-            self._scheduler.when_idle(self._send_waiting, MAX_WAIT_S)
-
-    def _send_waiting(self) -> None:
-        """Send the waiting messages in batches, up to the limit of batches in flight."""
-        self._scheduled = False
-        while self._free and self._waiting:
-            batches = batched(
-                self._waiting, lambda post: content_bytes(post.entry), max_bytes=BATCH_BYTES, max_items=BATCH_MESSAGES
-            )
-            batch = next(batches)
-            del self._waiting[: len(batch)]
-            self._free -= 1
-            self._scheduler.begin(self._send_batch, batch)
-
-    def _send_batch(self, batch: list[_Post]) -> None:
-        """Store a batch, and tell each client its outcome."""
-        timing, now_s = Timing(), self._clock()
-        entries, contexts = tuple(post.entry for post in batch), tuple(post.context for post in batch)
+    def _store_single_posts(self, posts: Sequence[Submission[Message]], timing: Timing) -> Iterable[Outcome]:
+        entries, contexts = tuple([post.item for post in posts]), tuple([post.context for post in posts])
         request = Append(entries=entries, contexts=contexts, fresh=True)
-        youngest_s = max(post.began_s for post in batch)  # whose deadline is the last
-        try:
-            with request_context.use(batch[0].context):
-                outcomes = self._store(request, youngest_s, timing)
-            for post, outcome in zip(batch, outcomes, strict=True):
-                post.timing.add("queue", max(now_s - post.began_s, 0.0))
-                post.timing.include(timing)
-                post.outcome.set_result(outcome)
-        except Exception as error:  # a defect, which each client reads
-            for post in [post for post in batch if not post.outcome.done()]:
-                post.outcome.set_exception(error)
-                post.outcome.exception()  # mark it as retrieved: a client whose deadline has passed has gone
-        finally:
-            self._free += 1
-            self._send_when_idle()
+        return self._store(request, posts[-1].began_s, timing)  # the youngest post has the last deadline
 
-    # Requests
+    def _store_small_batches(self, posts: Sequence[Submission[Packed]], timing: Timing) -> list[Iterable[Outcome]]:
+        """Send batches as one, in which those of a topic are neighbours. Returns the outcomes of each batch."""
+        topics = [*dict.fromkeys(post.item.topic for post in posts)]
+        ordered = sorted(posts, key=lambda post: topics.index(post.item.topic))
+        joined = _joined([post.item for post in ordered])
+        outcomes = self.outcomes_of(_packed_if_long(joined), timing, fresh=True)
+        if len(posts) > 1:  # the node knows only the first request
+            log.info("sent together", messages=len(joined), **_log_fields([post.context for post in posts]))
+        starts, start = {}, 0
+        for post in ordered:
+            starts[post], start = start, start + len(post.item)
+        return [_outcomes_from(starts[post], post.item, outcomes) for post in posts]
 
     def _store(self, request: Append, began_s: float, timing: Timing) -> Iterable[Outcome]:
-        """Store the messages of a request that began at `began_s`; returns the outcome of each.
+        """Store the messages of a request that began at `began_s`; returns the outcome of each."""
+        entries, failures = request.messages, list[PeerError]()
+        try:
+            appended = self._send(request, began_s, failures, timing)
+        except AheadError as error:
+            return self._store_oldest(request, error, began_s, failures, timing)
+        except UnavailableError as error:
+            return [_write_error(message_id, failures, error) for message_id in ids_of(entries)]
+        return _outcomes(entries, appended)
 
-        A node refuses a request as a whole if one of its messages is ahead of its clock. If all nodes do, the older
-        half is sent alone, and so on, until only messages are left that no node accepts.
+    def _store_oldest(
+        self, request: Append, refusal: AheadError, began_s: float, failures: list[PeerError], timing: Timing
+    ) -> list[Outcome]:
+        """Store the rest of a request that all nodes have refused, because a message is ahead of their clocks.
+
+        A node does not say which message that is, so this is a binary search: the older half is sent alone, and so on.
         """
         entries = request.messages
+        by_time = sorted(range(len(entries)), key=ids_of(entries).__getitem__)
         outcomes: dict[int, Outcome] = {}
-        failures: list[PeerError] = []
-        left: Sequence[int] = range(len(entries))
-        count = len(entries)
-        while left:
-            part, sent = self._part(request, left[:count])
+        stored, refused = 0, len(entries)  # so many of the oldest messages are stored, and include one that is ahead
+        while (middle := (stored + refused) // 2) > stored:
+            indices = sorted(by_time[stored:middle])
+            half = _with_only(request, indices)
             try:
-                appended = self._send(part, began_s + self._deadline_s - self._clock(), failures, timing)
-            except PackingRefusedError as error:
-                self._keys_refused_s = self._clock()
-                self._packing_refused_s = self._packing_refused_s if refuses_keys(str(error)) else self._clock()
-                continue
-            except (OldLimitError, TopicsRefusedError) as error:
-                outcomes |= _too_new(entries, left, failures, error)
-                left = [place for place in left if place not in outcomes]
-                continue
-            except AheadError as error:
-                if len(sent) > 1:
-                    left = sorted(left, key=lambda place: entries[place].id)
-                    count = len(sent) // 2
-                    continue
-                outcomes |= {place: self._refused(entries[place], failures, error) for place in left}
-                break
+                appended = self._send(half, began_s, failures, timing)
+            except AheadError:
+                refused = middle
             except UnavailableError as error:
-                outcomes |= {place: _write_error(entries[place].id, failures, error) for place in left}
+                outcomes |= {index: _write_error(entries[index].id, failures, error) for index in by_time[stored:]}
                 break
-            self._flood_ends_s |= dict.fromkeys(appended.flooded, self._clock() + FLOOD_S)
-            if self._refusal and self._now_ms() - ids.time_ms(max(ids_of(part.messages))) < CLOCKS_MS:
-                self._refusal = ""  # not for old records, which say nothing about the clock
-            if part.contexts:  # it has the messages of several clients
-                log.info(
-                    "stored",
-                    node=appended.node,
-                    ids=[entry.id for entry in part.entries],
-                    request_ids=[context.request_id for context in part.contexts],
-                    traceparents=[context.traceparent for context in part.contexts],
-                )
-            if part is request:
-                return _outcomes(entries, appended)
-            outcomes.update(zip(sent, _outcomes(part.messages, appended), strict=True))
-            left = left[len(sent) :]
-        return [outcomes[place] for place in range(len(entries))]
+            else:
+                outcomes.update(zip(indices, _outcomes(half.messages, appended), strict=True))
+                stored = middle
+        return [outcomes.get(index) or self._refused(entry, failures, refusal) for index, entry in enumerate(entries)]
 
-    def _part(self, request: Append, places: Sequence[int]) -> tuple[Append, Sequence[int]]:
-        """The next request for the messages at some indices, and the indices that fit into it."""
-        entries = request.messages
-        if len(places) == len(entries) and (not request.packed or self.may_pack(with_keys=bool(request.keys))):
-            return request, places
-        if request.packed:
-            lists = batched(
-                places, lambda at: content_bytes(entries[at]), max_bytes=LIST_BYTES, max_items=PAGE_MESSAGES
-            )
-            places = next(lists)
-        contexts = tuple(request.contexts[place] for place in places) if request.contexts else ()
-        listed = tuple(entries[place] for place in places)
-        return structs.replace(request, entries=listed, contexts=contexts, **wire_fields(None)), places
+    def _send(self, request: Append, began_s: float, failures: list[PeerError], timing: Timing) -> Appended:
+        """Send messages to any logging node before the deadline; there is always time for one attempt.
+
+        Failed attempts are appended to `failures`. Raises as `LogClient.ask`.
+        """
+        attempt_s, rounds = self._policy.attempt_timeout_s, self._policy.rounds
+        left_s = began_s + self._policy.deadline_s - self._clock()
+        if request.is_batch:
+            # A slow node keeps a batch, because the next node would repeat the same work. A node that hangs or is cut
+            # off loses it long before this timeout: its connection breaks, or it is no longer listed.
+            timeout_s = max(attempt_s, BATCH_SHARE * self._policy.deadline_s)
+            throttle = self._flood_throttle if any(map(self.is_flooded, request.topics_written)) else self._throttle
+            try:
+                with throttle.turn(_fullness(request)) as stalled_s:
+                    policy = RetryPolicy(timeout_s, max(left_s - stalled_s, attempt_s), rounds)
+                    appended = self._ask(request, Appended, policy=policy, failures=failures, timing=timing)
+            except TimeoutError as error:
+                raise UnavailableError(LOGGING, "earlier batches still wait for a logging node") from error
+        else:
+            policy = RetryPolicy(attempt_s, max(left_s, attempt_s), rounds)
+            appended = self._ask(request, Appended, policy=policy, failures=failures, timing=timing)
+        for topic in appended.flooded:
+            self._flood_ends_s[topic] = self._clock() + FLOOD_S
+        if self._refusal and self._now_ms() - ids.time_ms(max(ids_of(request.messages))) < CLOCKS_MS:
+            self._refusal = ""  # not for old records, which say nothing about the clock
+        if request.contexts:  # it has the messages of several clients
+            log.info("stored", node=appended.node, ids=ids_of(request.entries), **_log_fields(request.contexts))
+        return appended
 
     def _refused(self, entry: Message, failures: Sequence[PeerError], error: AheadError) -> RequestError | ServiceError:
         """The error of a message that is ahead of the clocks of all nodes.
@@ -419,54 +304,71 @@ class Posts:
         return outcome
 
 
-def raise_if_too_new(request: Request, refusal: PeerError) -> None:
-    """Raise an error for a node's refusal of messages that must be sent in another form, or after the upgrade.
-
-    Raises:
-        OldLimitError: it refused large fields, because an earlier release runs.
-        TopicsRefusedError: it refused a topic for that reason.
-        PackingRefusedError: it is of an earlier release, and refused a packed batch.
-    """
-    if isinstance(request, Append) and refuses_large_fields(refusal.reason):
-        raise OldLimitError from refusal
-    if refuses_topics(request, refusal.reason):
-        raise TopicsRefusedError(refusal) from refusal
-    if refuses_packed(request, refusal.reason):
-        raise PackingRefusedError(refusal.reason) from refusal
-
-
 def acknowledged(outcome: Outcome) -> Acknowledgement:
     """Return an acknowledgement, and raise any other outcome as the error that clients know."""
     if isinstance(outcome, Acknowledgement):
         return outcome
-    if isinstance(outcome, OldLimitError):
-        raise TooLargeError(OLD_FIELDS_LIMIT)
     raise KeyConflictError(KEY_CONFLICT) if isinstance(outcome, KeyTakenError) else outcome
 
 
 def _outcomes(entries: Sequence[Message], appended: Appended) -> Iterable[Outcome]:
     """What a node answered about each message of a request."""
-    if not appended.expired and not appended.conflicts:
+    if not appended.conflicts:
         return Acknowledgements(entries, appended)
     outcomes: list[Outcome] = list(Acknowledgements(entries, appended))
-    for index in appended.expired:
-        outcomes[index] = RequestError(EXPIRED)
     for index in appended.conflicts:
         outcomes[index] = KeyTakenError(appended.stored_as[index] if appended.stored_as else entries[index].id)
     return outcomes
 
 
-def _too_new(
-    entries: Sequence[Message],
-    places: Sequence[int],
-    failures: Sequence[PeerError],
-    error: OldLimitError | TopicsRefusedError,
-) -> dict[int, Outcome]:
-    """The errors, by index, of the messages among `places` that caused a refusal; there is at least one."""
-    if isinstance(error, TopicsRefusedError):
-        return {place: _write_error(entries[place].id, failures, error) for place in places if entries[place].topic}
-    large = [place for place in places if has_large_fields(entries[place])]
-    return dict.fromkeys(large or places, OldLimitError())
+def _outcomes_from(start: int, batch: Packed, outcomes: Iterable[Outcome]) -> Iterable[Outcome]:
+    """The outcomes of a batch that begins at the index `start` of a request."""
+    if isinstance(outcomes, Acknowledgements):
+        stored_as = outcomes.appended.stored_as[start : start + len(batch)]
+        return Acknowledgements(batch, structs.replace(outcomes.appended, stored_as=stored_as))
+    return list(islice(outcomes, start, start + len(batch)))
+
+
+def _joined(batches: Sequence[Packed]) -> Packed:
+    """The messages of batches that are sorted by topic. None has keys, or all have keys and the same topic."""
+    if len(batches) == 1:
+        return batches[0]
+    columns = zip(*((*batch.columns, batch.keys) for batch in batches), strict=True)
+    joined = Packed.of(*(list(chain.from_iterable(column)) for column in columns))
+    runs: Counter[str] = Counter()
+    for batch in batches:
+        runs[batch.topic] += len(batch)
+    return joined.in_topic("", tuple(runs.items())) if len(runs) > 1 else joined.in_topic(batches[0].topic)
+
+
+def _packed_if_long(batch: Packed) -> Sequence[Message]:
+    return batch if len(batch) >= WORTH_PACKING else list(batch)
+
+
+def _with_only(request: Append, indices: Sequence[int]) -> Append:
+    """The request for the messages at some indices."""
+    entries = request.messages
+    if type(entries) is Packed:
+        return structs.replace(request, **wire_fields(entries.at(indices)))
+    contexts = tuple(request.contexts[index] for index in indices) if request.contexts else ()
+    return structs.replace(request, entries=tuple(entries[index] for index in indices), contexts=contexts)
+
+
+def _log_fields(contexts: Sequence[RequestContext]) -> dict[str, list[str]]:
+    return {
+        "request_ids": [context.request_id for context in contexts],
+        "traceparents": [context.traceparent for context in contexts],
+    }
+
+
+def _fullness(request: Append) -> float:
+    """The size of a request as a multiple of the largest list, by messages or by text."""
+    if request.packed:
+        return max(len(request.packed) / PAGE_MESSAGES, request.packed.content_bytes / BATCH_BYTES)
+    if len(request.entries) == PAGE_MESSAGES:
+        return 1.0
+    characters = sum(len(entry.msg) + len(entry.fields) for entry in request.entries)
+    return max(len(request.entries) / PAGE_MESSAGES, characters / BATCH_BYTES)
 
 
 def _write_error(message_id: str, failures: Sequence[PeerError], error: UnavailableError) -> ServiceError:

@@ -15,15 +15,12 @@ from itertools import compress
 from typing import TypeVar
 
 import structlog
-from msgspec.structs import replace
 
 from common.errors import ServiceError
 from common.protocol.content import Message, content_bytes
-from common.protocol.messages import PAGE_MESSAGES, Tailed
 from common.protocol.position import NOW, Position
-from common.protocol.search import NO_SEARCH, Search, staged_of
+from common.protocol.search import Search, staged_of
 from common.query.message import DecodedMessage
-from common.telemetry.metrics import Timing
 from common.topics import Topics, intersection
 from facade.client.client import Client
 from facade.scheduler import Event, Scheduler
@@ -252,7 +249,7 @@ class Subscriptions:
         journal, arrival, node = "", 0, ""  # without a journal, a poll is answered at once
         while self._open:
             try:
-                page = self._poll(journal, arrival, node, position)
+                page = self._client.tail(journal, arrival, node, prefetch=position)
                 if resets != self._client.session.resets:  # the position may cover records that new followers lack
                     position, resets, journal = NOW, self._client.session.resets, ""
                     continue
@@ -272,15 +269,6 @@ class Subscriptions:
                 log.exception("unexpected exception while following")  # a defect of ours; the next read may succeed
                 self._scheduler.sleep(self._retry_s)
         self._is_reading = False
-
-    def _poll(self, journal: str, arrival: int, node: str, position: str) -> Tailed:
-        """Wait for an arrival, and read from the position. Nodes of earlier releases need a second request for that."""
-        tailed = self._client.tail(journal, arrival, node, prefetch=position)
-        if tailed.position:
-            return tailed
-        page = self._client.since(position, PAGE_MESSAGES, NO_SEARCH, each=True, timing=Timing(), first=tailed.node)
-        tailed = replace(tailed, entries=page.entries, more=page.more, truncated=page.truncated)
-        return replace(tailed, position=page.next, positions=page.positions)
 
     def _deliver(self, batch: FeedDelivery) -> None:
         """Pass on a batch. After a jump of the shared position, each follower must find out what it lacks."""

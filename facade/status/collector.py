@@ -12,12 +12,12 @@ from typing import Any
 import msgspec
 
 from common import VERSION, ids
+from common.client.health import NodeCounts
 from common.protocol.admin import HEALTH, Health, Inspect, LeaseInfo, Leases, ListLeases, Report, TopicReport
 from common.protocol.alerts import AlertReport, InspectAlerts
 from common.protocol.messages import Lookup, LookupResult
 from common.telemetry.metrics import quantile
 from facade.client.client import Client
-from facade.client.health import NodeCounts
 from facade.scheduler import SingleFlight
 from facade.status import topics
 from facade.status.agreement import agreement_warnings, disagreements, listed_elsewhere, token_warnings

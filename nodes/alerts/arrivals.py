@@ -2,8 +2,8 @@
 
 import asyncio
 
+from common.client.log import LogClient
 from common.protocol.messages import Tail, Tailed
-from nodes.alerts.log_client import LogClient
 
 RATE_S = 1.0  # least time over which the rate of arrivals is measured
 FAST_RATE = 2_000  # records a second; at a higher rate the evaluator leaves the processor to the writers

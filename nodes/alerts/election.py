@@ -7,10 +7,10 @@ import asyncio
 import contextlib
 
 from common import hostport
-from common.errors import PeerError
+from common.client.discovery import MESSAGES, Discovery
+from common.errors import PeerError, UnavailableError
 from common.protocol.alerts import AlertReport, InspectAlerts
 from common.rpc.client import expected
-from nodes.alerts.log_client import LogClient
 
 ASK_S = 1.0  # timeout of one node
 SILENT_S = 5.0  # a listed node that does not answer keeps its rank for this long, because it may only be busy
@@ -22,9 +22,9 @@ NO_RULE = "-"  # no rule has this name, so the report is short
 class Election:
     """The view that the node at `address` has of the other messages nodes."""
 
-    def __init__(self, address: str, client: LogClient) -> None:
+    def __init__(self, address: str, discovery: Discovery) -> None:
         self._address = address
-        self._client = client
+        self._discovery = discovery
         self._answers: dict[str, tuple[float, AlertReport]] = {}  # the last one of each node, with its time
         self._best_since_s: float | None = None
         self._started_s = asyncio.get_running_loop().time()
@@ -36,7 +36,9 @@ class Election:
 
     async def should_evaluate(self, *, is_evaluating: bool, has_problem: bool) -> bool:
         """Ask the other nodes, and return whether this one should evaluate now."""
-        listed = {*await self._client.addresses("messages-service")} - {self._address}
+        listed: set[str] = set()
+        with contextlib.suppress(UnavailableError):
+            listed = {*await self._discovery.addresses(MESSAGES)} - {self._address}
         loop = asyncio.get_running_loop()
         asked_s = loop.time()
         await asyncio.gather(*map(self._ask, listed | self._answers.keys()))
@@ -53,12 +55,12 @@ class Election:
             return False
         if self._best_since_s is None:
             self._best_since_s = now_s
-        may_have_missed = len(reports) + 1 < self._client.registry_count and now_s - self._started_s < START_S
+        may_have_missed = len(reports) + 1 < len(self._discovery.registries) and now_s - self._started_s < START_S
         is_taken = may_have_missed or any(report.is_evaluating for report in reports.values())
         return is_evaluating or not is_taken or now_s - self._best_since_s >= HANDOVER_S
 
     async def _ask(self, address: str) -> None:
-        """Note the report of a node. One of an earlier release refuses the request, and so is never elected."""
+        """Note the report of a node, if it answers."""
         with contextlib.suppress(PeerError):
-            reply = await self._client.transport.call(address, InspectAlerts(name=NO_RULE), timeout_s=ASK_S)
+            reply = await self._discovery.transport.call(address, InspectAlerts(name=NO_RULE), timeout_s=ASK_S)
             self._answers[address] = asyncio.get_running_loop().time(), expected(address, reply, AlertReport)

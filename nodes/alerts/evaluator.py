@@ -17,7 +17,8 @@ from msgspec.structs import replace
 
 from common import process
 from common.batches import batched
-from common.errors import UnavailableError
+from common.client.log import LogClient
+from common.errors import CostlyQueryError, UnavailableError
 from common.protocol.alert_rules import Rule, RuleEntry
 from common.protocol.alerts import WATCHES, Match, Matched, RuleReport, Watched
 from common.protocol.content import Message
@@ -27,7 +28,6 @@ from nodes.alerts import conditions
 from nodes.alerts.active_rule import CHANGE_ATTEMPTS, ActiveRule
 from nodes.alerts.arrivals import RATE_S, Arrivals
 from nodes.alerts.destinations import DeliveryError, Destinations, Letter
-from nodes.alerts.log_client import LogClient
 from nodes.alerts.outbox import Outbox, history, latest
 from nodes.alerts.recount import count_windows, with_lines
 from nodes.alerts.store import AlertStore, Parcel, RuleProgress
@@ -337,7 +337,7 @@ class RuleEvaluator:
                     if self._arrivals.is_fast:
                         await asyncio.sleep(min(REST_FACTOR * (loop.time() - began_s), LONGEST_REST_S))
             active.error = ""
-        except UnavailableError as error:
+        except (UnavailableError, CostlyQueryError) as error:
             active.fail(f"cannot recount a window: {error}", self._now_ms())
         except Exception:
             log.exception("a recount has crashed", rule=rule.name)

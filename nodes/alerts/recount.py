@@ -5,6 +5,7 @@ from collections import Counter, defaultdict
 from msgspec import structs
 
 from common import ids
+from common.client.log import LogClient
 from common.errors import QueryError
 from common.protocol.alert_rules import Rule
 from common.protocol.messages import PAGE_MESSAGES, Count, Counted, Page, Read
@@ -13,7 +14,6 @@ from common.protocol.search import Search
 from common.query.dimensions import PATTERN, values_of
 from common.query.parser import parse
 from nodes.alerts.destinations.links import group_query
-from nodes.alerts.log_client import LogClient
 from nodes.alerts.windows import COUNTED_GROUPS, RECOUNTED_GROUPS, Span, WindowCount, Windows
 
 SAMPLED_BURSTS = COUNTED_GROUPS  # limit on the bursts of one recount whose lines are searched for

@@ -8,6 +8,9 @@ from collections.abc import Callable
 import structlog
 
 from common import ids
+from common.client.discovery import Discovery
+from common.client.log import LogClient, RetryPolicy, loop_time
+from common.client.session import Session
 from common.errors import UnavailableError
 from common.protocol.alert_rules import TOPIC
 from common.protocol.alerts import AlertReport, Delivery, SentTest
@@ -16,11 +19,13 @@ from common.protocol.notifications import Notification, Occasion
 from nodes.alerts.destinations import DeliveryError, Destinations, Letter
 from nodes.alerts.election import Election
 from nodes.alerts.evaluator import DEFECT, RuleEvaluator, missing_destination
-from nodes.alerts.log_client import LogClient
 from nodes.alerts.store import AlertStore
 
 log = structlog.get_logger()
 
+# A node holds a Tail for 1 s, and a recount may stay pending for long. The evaluator repeats a whole round after a
+# failure. It keeps its node, because Tail follows the journal of one node.
+POLICY = RetryPolicy(attempt_timeout_s=2.5, deadline_s=30.0, rounds=1, is_sticky=True)
 ELECTION_S = 2.0  # between two looks at the other nodes
 RETRY_S = 0.25  # after a round that no logging node has served, and while waiting for a handover
 PROBLEM_RETRY_S = 1.0  # after such a round, once the failures have lasted
@@ -39,14 +44,16 @@ class AlertService:
     def __init__(
         self,
         address: str,
-        client: LogClient,
+        discovery: Discovery,
         destinations: Destinations,
         *,
         heartbeat_s: float | None = None,
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
         self._address = address
-        self._client = client
+        self._discovery = discovery
+        self._session = Session(clock=loop_time)
+        self._client = LogClient(discovery, POLICY, self._session)
         self._destinations = destinations
         self._heartbeat_s = heartbeat_s
         self._heartbeat_error = ""  # of the last one
@@ -58,9 +65,9 @@ class AlertService:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        election = Election(self._address, self._client)
+        election = Election(self._address, self._discovery)
         term: asyncio.Task[None] | None = None
-        beating = asyncio.create_task(self._beat())
+        background = [asyncio.create_task(self._beat()), asyncio.create_task(self._discovery.keep_probing())]
         try:
             while True:
                 if not term:
@@ -76,7 +83,7 @@ class AlertService:
                     term = None
                 await asyncio.sleep(RETRY_S if election.is_next and not term else ELECTION_S)
         finally:
-            tasks = [beating, term] if term else [beating]
+            tasks = [*background, term] if term else background
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
@@ -126,10 +133,10 @@ class AlertService:
     async def _evaluate(self) -> None:
         """Evaluate until cancelled. After a defect or a reset of the session, start again from the topic."""
         while True:
-            evaluator, resets = RuleEvaluator(self._client, self._destinations, self._now_ms), self._client.resets
+            evaluator, resets = RuleEvaluator(self._client, self._destinations, self._now_ms), self._session.resets
             self._evaluator = evaluator
             try:
-                while self._client.resets == resets:
+                while self._session.resets == resets:
                     await self._round(evaluator)
             except asyncio.CancelledError:
                 await evaluator.close(saves=True)

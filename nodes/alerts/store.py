@@ -13,6 +13,7 @@ from msgspec import Raw, Struct
 
 from common import alert_entries, ids
 from common.batches import batched
+from common.client.log import LogClient
 from common.protocol.alert_rules import TOPIC, Rule, RuleEntry
 from common.protocol.alerts import JOINED, Forget
 from common.protocol.content import Message
@@ -20,7 +21,6 @@ from common.protocol.messages import PAGE_MESSAGES, Append, Appended, Arrived, E
 from common.protocol.notifications import Notification
 from common.protocol.position import BEGINNING
 from nodes.alerts import conditions
-from nodes.alerts.log_client import LogClient
 from nodes.alerts.witnesses import Witness
 
 PART_CHARACTERS = 16_000  # of a commit in one message; a character has up to four bytes

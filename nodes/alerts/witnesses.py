@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable
 
+from common.client.log import LogClient
 from common.protocol.alerts import FindErased, FoundErased
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.notifications import Group
-from nodes.alerts.log_client import LogClient
 
 RuleGroup = tuple[str, Group]  # the name of a rule, and the values of one of its groups
 Witness = tuple[RuleGroup, str]  # with the id of a message that has these values

@@ -14,58 +14,36 @@ from typing import ClassVar
 from msgspec import structs
 
 from common import ids
+from common.client.discovery import Discovery
+from common.client.log import LogClient, RetryPolicy
+from common.client.session import Session
 from common.cluster import ids as cluster_ids
 from common.cluster.gate import Gate, NetworkGate
 from common.cluster.identity import IdFollower, with_hosts
-from common.cluster.registry_client import ANSWER_S, RegistryLookup
 from common.config import TopicSettings
 from common.errors import (
     AttemptUnknownError,
-    DisconnectedError,
-    NotErasableError,
-    PeerError,
-    RefusedError,
     StoreError,
-    TimedOutError,
     UnavailableError,
-    UnreachableError,
 )
 from common.protocol import codec
 from common.protocol.admin import Compact
 from common.protocol.content import Message, content_bytes
 from common.protocol.identity import Profile
 from common.protocol.messages import (
-    NOT_ERASABLE,
     WIRE,
     Append,
     Appended,
     Arrived,
     Code,
     Failure,
-    Lookup,
-    LookupResult,
     Page,
-    Ping,
     Read,
     ReadSince,
-    State,
-    Status,
 )
 from common.protocol.packed import Packed
-from common.rpc.client import expected
 from common.rpc.server import answer_request
 from common.topics import includes, key_prefix
-from facade.client.client import (
-    PING_TIMEOUT_S,
-    PROBE_INTERVAL_S,
-    RESUME_S,
-    Pause,
-    RetryPolicy,
-    Session,
-    attempts,
-    with_ticket,
-)
-from facade.client.health import FailureDetector
 from nodes import archiving, retention, upkeep
 from nodes.agreement import Agreement
 from nodes.cluster_id import IdKeeper
@@ -532,10 +510,17 @@ class History:
                 self.misplaced.append(f"a read of {topics} showed {message.msg} in the topic {message.topic!r}")
 
 
-class Facade(Host):
-    """A client that asks the registries before every access, and tries one node after the other, as a facade does.
+class PatientDiscovery(Discovery):
+    """Lets a request wait for the first registry, because simulated clients start together with the cluster."""
 
-    It has the facade's own rules (retries, lookups, failure detection, session), and sends each message alone.
+    async def addresses(self, service):
+        with suppress(UnavailableError):
+            return await super().addresses(service)
+        return ()
+
+
+class Facade(Host):
+    """The client of the log that facades use. It sends each message alone.
 
     Attributes:
         waiting: the number of writes and reads that have not ended.
@@ -552,14 +537,20 @@ class Facade(Host):
         self.process = Process(self.world)
         self.identity = IdFollower(self.profile(), clock=self.process.time)
         self._wire = Gate(self.identity, Wire(self.network, self.process, self.address))
-        self._lookup = RegistryLookup([one.address for one in self.simulation.registries])
+        self._discovery = PatientDiscovery(self, [registry.address for registry in self.simulation.registries])
         self._session = Session(clock=self.process.time)
-        self._detector = FailureDetector()
-        self.process.run(lambda: self.process.create_task(self._probe()))
+        self._client = LogClient(
+            self._discovery,
+            POLICY,
+            self._session,
+            shuffled=lambda addresses: self.world.random.sample(addresses, len(addresses)),
+            new_ticket=self._tickets.__next__,
+        )
+        self.process.run(lambda: self.process.create_task(self._discovery.keep_probing()))
 
     def use_roster(self, roster):
         """Ask the registries of these hosts from now on."""
-        self._lookup.use_registries(roster.registries)
+        self._discovery.use_roster(roster)
         self.identity.profile = with_hosts(self.identity.profile, roster)  # it is on none of these hosts
 
     def begin(self, work, done):
@@ -638,89 +629,17 @@ class Facade(Host):
         history.reads.append(FullRead(texts, began_s, self.world.now_s))
 
     async def ask(self, request, expect, failures=None):
-        """The first good answer of a logging node; see facade.client.client.Client.ask."""
-        addresses, behind = await self._addresses(), ""
-        failures = [] if failures is None else failures
-        ends_s = self.process.time() + POLICY.deadline_s
-        request = with_ticket(request, self._tickets.__next__)
-        steps = attempts(
-            lambda: addresses,
-            POLICY,
-            clock=self.process.time,
-            ordered=lambda found: self._detector.suspects_last(self.world.random.sample(found, len(found))),
-        )
-        for step in steps:
-            if isinstance(step, Pause):
-                if behind:
-                    self._session.behind(behind)
-                behind = ""
-                await asyncio.sleep(step.seconds)
-                addresses = await self._addresses()
-                continue
-            if is_read := hasattr(request, "session"):
-                request = structs.replace(request, session=self._session.vector)
-            try:
-                reply = await self._try_while_pending(step, request, expect, ends_s)
-            except PeerError as error:
-                failures.append(error)
-                if isinstance(error, RefusedError) and error.code == Code.BEHIND:
-                    behind = error.address
-            else:
-                if is_read:
-                    self._session.caught_up()
-                self._session.observe(getattr(reply, "vector", ()))
-                return reply
-        raise UnavailableError("logging-service", "no node gave a good answer")
+        """The first good answer of a logging node."""
+        return await self._client.ask(request, expect, failures=failures)
 
-    async def _addresses(self):
-        name, errors = "logging-service", []
-        for registry in self._lookup.registries(name, self._detector):
-            try:
-                answer = await self._try(registry, Lookup(name=name), LookupResult, ANSWER_S)
-                return self._lookup.answered(name, answer).values
-            except PeerError as error:
-                errors.append(error)
-        try:
-            return self._lookup.unanswered(name, errors).values
-        except UnavailableError:
-            return ()
-
-    async def _try_while_pending(self, attempt, request, expect, ends_s):
-        while True:
-            try:
-                return await self._try(attempt.address, request, expect, attempt.timeout_s)
-            except RefusedError as error:
-                if NOT_ERASABLE in error.reason:
-                    raise NotErasableError(error.reason) from error
-                if error.code != Code.PENDING:
-                    raise
-                if ends_s - self.process.time() < RESUME_S:
-                    raise UnavailableError("logging-service", error.reason) from error
-
-    async def _try(self, address, request, expect, timeout_s):
+    async def call(self, address, request, *, timeout_s):
+        """The client's transport, which records what is sent and shown."""
         if isinstance(request, Append):
             self.simulation.history.note_sent(request.messages, self.world.now_s)
-        try:
-            reply = expected(address, await self._wire.call(address, request, timeout_s=timeout_s), expect)
-        except (UnreachableError, TimedOutError, DisconnectedError):
-            self._detector.suspect(address)
-            raise
-        self._detector.clear(address)
+        reply = await self._wire.call(address, request, timeout_s=timeout_s)
         if isinstance(reply, Page | Arrived):
             self.simulation.history.check_topics(reply.entries, request.topics)
         return reply
-
-    async def _probe(self):
-        """Ping the suspected addresses; see facade.client.health."""
-        while True:
-            await asyncio.sleep(PROBE_INTERVAL_S)
-            for address in sorted(self._detector.suspects()):
-                try:
-                    reply = await self._wire.call(address, Ping(), timeout_s=PING_TIMEOUT_S)
-                except PeerError:
-                    continue
-                if isinstance(reply, Status) and (reply.state is State.READY or reply.service == "registry"):
-                    self._detector.clear(address)
 
 
 class Simulation:

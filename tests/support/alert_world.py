@@ -7,6 +7,7 @@ import random
 from collections import Counter, defaultdict
 
 from common import alert_entries, ids
+from common.client.discovery import Discovery
 from common.errors import DeliveryError, TimedOutError
 from common.protocol.alert_rules import TOPIC, Rule, RuleEntry
 from common.protocol.alerts import FindErased, Forget, FoundErased, Match, Matched, MatchTally, Watched
@@ -20,11 +21,13 @@ from common.protocol.messages import (
     Counted,
     Erased,
     Failure,
-    Lookup,
     LookupResult,
     Page,
+    Ping,
     Read,
     ReadSince,
+    State,
+    Status,
     StepCount,
     Tail,
     Tailed,
@@ -33,7 +36,6 @@ from common.protocol.search import Search
 from common.protocol.summaries import SentSummary
 from common.protocol.versions import for_sender
 from common.query.dimensions import key_of
-from nodes.alerts.log_client import LogClient
 from nodes.alerts.service import AlertService
 from nodes.messages import MessagesNode
 from tests.support.memory_transport import AsyncMemoryTransport
@@ -93,6 +95,8 @@ class ModelLog:
         await asyncio.sleep(0.002)
         if any(len(self.records[origin]) < upto for origin, upto in getattr(request, "session", ())):
             return Failure(code=Code.BEHIND, reason="behind")
+        if isinstance(request, Ping):
+            return Status(service="logging-service", state=State.READY)
         if isinstance(request, Append | Forget):
             self.append(request.entries if isinstance(request, Append) else [request])
         if isinstance(request, Tail) and (request.journal, request.after) == (self.host, self._arrivals()):
@@ -257,15 +261,19 @@ class AlertWorld:
     def start(self, host):
         """Start a host, whose messages node remembers nothing."""
 
-        async def registry(request: Lookup):
+        async def registry(request):
+            if isinstance(request, Ping):
+                return Status(service="registry", state=State.READY)
             port = 2 if request.name == "logging-service" else 3
             listed = tuple(f"{other}:{port}" for other in HOSTS if self.reaches(host, other))
             return LookupResult(name=request.name, values=listed)
 
         transport = _HostTransport(self, host)
-        client = LogClient(transport, [f"{other}:1" for other in HOSTS])
-        service = self.services[host] = AlertService(f"{host}:3", client, self.receivers, heartbeat_s=10, now_ms=now_ms)
-        node = MessagesNode(transport, (), alerts=service)
+        discovery = Discovery(transport, [f"{other}:1" for other in HOSTS])
+        service = self.services[host] = AlertService(
+            f"{host}:3", discovery, self.receivers, heartbeat_s=10, now_ms=now_ms
+        )
+        node = MessagesNode(discovery, alerts=service)
         self.handlers |= {f"{host}:1": registry, f"{host}:2": self.logs[host].handle, f"{host}:3": node.handle}
         self._tasks.append(asyncio.create_task(service.run()))
         self._running[host] = transport, self._tasks[-1]

@@ -9,12 +9,14 @@ import msgspec
 from falcon import testing
 
 from common import config, ids
+from common.client.discovery import Discovery
+from common.client.log import RetryPolicy
 from common.protocol.content import Message
 from common.protocol.messages import Lookup
 from facade.api.documents import client_limits, facade_documents
 from facade.api.responses import StreamSemaphore
 from facade.app import create_app
-from facade.client.client import Client, RetryPolicy
+from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions
 from facade.scheduler import Scheduler
 from facade.status.collector import StatusCollector
@@ -84,7 +86,7 @@ class MemorySystem:
         asyncio.run(register_nodes(registry, NODES))
         handlers = {address: node.handle for address, node in self.nodes.items()}
         handlers |= {REGISTRY: registry.handle, OTHER_REGISTRY: registry.handle}
-        handlers[MESSAGES] = MessagesNode(AsyncMemoryTransport(handlers), (REGISTRY,)).handle
+        handlers[MESSAGES] = MessagesNode(Discovery(AsyncMemoryTransport(handlers), (REGISTRY,))).handle
         self.scheduler = InstantScheduler(self.advance)
         self.transport = MemoryTransport(handlers, sleep=self.advance)
         self._threaded = threaded

@@ -19,7 +19,6 @@ from common.protocol.messages import (
     Failure,
     Lookup,
     Ping,
-    Read,
     ReadSince,
     State,
     Tail,
@@ -171,6 +170,13 @@ class MemoryNode:
         else:
             after = self.journal.last_arrival()
         last = max(after, self.journal.last_arrival())
+        if request.prefetch:
+            wanted = ReadSince(position=request.prefetch, limit=PAGE_MESSAGES, each=True, topics=request.topics)
+            page = await self.readsince(wanted)
+            shared = {
+                key: getattr(page, key) for key in ("entries", "more", "node", "vector", "positions", "truncated")
+            }
+            return messages.Tailed(journal=name, next=last, position=page.next, **shared)
         entries, reached = await self.journal.arrivals(after, min(last, after + PAGE_MESSAGES), request.topics)
         return messages.Tailed(
             journal=name, entries=tuple(entries), next=reached, more=reached < last, node=self.address

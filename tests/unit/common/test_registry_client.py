@@ -1,20 +1,15 @@
-"""Tests of common.cluster.registry_client: which registry is asked, what counts when none answers, registrations."""
+"""Tests of common.cluster.registry_client: registrations, and which registry decides."""
 
 import asyncio
 import contextlib
 
-import pytest
-
 from common.cluster.registry_client import (
     ANSWER_S,
-    Found,
     InSyncRegistries,
-    LookupOutcome,
     Registration,
-    RegistryLookup,
 )
-from common.errors import RefusedError, TimedOutError, UnavailableError, UnreachableError
-from common.protocol.messages import Code, Lookup, LookupResult
+from common.errors import TimedOutError, UnreachableError
+from common.protocol.messages import Lookup, LookupResult
 from common.protocol.replication import Fence, Identity, InSyncSet, Member, Renew, Renewed, Standing
 from common.rpc.client import PipelinedTransport
 from registry.directory import Directory
@@ -24,36 +19,6 @@ from tests.support.waiting import becomes
 
 NAME = "logging-service"
 FIRST, SECOND = "first:1", "second:1"
-ANSWER = LookupResult(name=NAME, values=("n:1", "n:2"))
-GONE = UnreachableError(FIRST, "no connection")
-
-
-def test_the_last_answer_is_used_when_no_registry_answers():
-    """Without an earlier answer the lookup fails, with the last reason."""
-    lookup = RegistryLookup([FIRST])
-    with pytest.raises(UnavailableError, match=r"no registry answers .*no connection"):
-        lookup.unanswered(NAME, [GONE])
-
-    assert Found(ANSWER.values, LookupOutcome.ANSWERED) == lookup.answered(NAME, ANSWER)
-    assert Found(ANSWER.values, LookupOutcome.STALE) == lookup.unanswered(NAME, [GONE])
-
-
-def test_no_earlier_answer_is_used_while_a_registry_starts():
-    """It may contain a replica that has been fenced since."""
-    lookup = RegistryLookup([FIRST, SECOND])
-    lookup.answered(NAME, ANSWER)
-
-    starting = RefusedError(FIRST, "starting", Code.STARTING)
-    assert Found((), LookupOutcome.FAILED) == lookup.unanswered(NAME, [starting, GONE])
-
-
-def test_a_suspected_registry_is_asked_only_without_an_earlier_answer():
-    """So that a hung registry does not delay every request."""
-    lookup = RegistryLookup([FIRST, SECOND])
-
-    assert [FIRST, SECOND] == lookup.registries(NAME, suspects={FIRST})
-    lookup.answered(NAME, ANSWER)
-    assert [SECOND] == lookup.registries(NAME, suspects={FIRST})
 
 
 async def test_an_address_is_registered_at_all_registries_until_it_leaves():

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from common import ids
+from common.client.discovery import Discovery
 from common.errors import InvalidMessageError
 from common.protocol.admin import Inspect, Report
 from common.protocol.content import Message
@@ -28,7 +29,7 @@ def ask(request, entries=(), dead=()):
     network = AsyncMemoryTransport({"a:1": node.handle, "b:1": node.handle, "r:1": list_nodes, "r:2": list_nodes})
     for address in dead:
         network.kill(address)
-    return asyncio.run(MessagesNode(network, ("r:1", "r:2"), lambda: NOW_MS).handle(request))
+    return asyncio.run(MessagesNode(Discovery(network, ("r:1", "r:2")), lambda: NOW_MS).handle(request))
 
 
 @pytest.mark.parametrize(
@@ -88,9 +89,9 @@ def test_an_age_has_the_largest_unit(seconds, text):
 
 
 def test_a_count_is_forwarded_without_its_ticket():
-    """The messages node cannot resume a read, and an older logging node would refuse the field."""
+    """The messages node cannot resume a read."""
     node = MemoryNode("a:1")
     network = AsyncMemoryTransport({"a:1": node.handle, "b:1": node.handle, "r:1": list_nodes})
-    reply = asyncio.run(MessagesNode(network, ("r:1",)).handle(Count(step_ms=60_000, ticket=7)))
+    reply = asyncio.run(MessagesNode(Discovery(network, ("r:1",))).handle(Count(step_ms=60_000, ticket=7)))
 
     assert ((), Count(step_ms=60_000)) == (reply.steps, network.called[-1][1])

@@ -7,10 +7,11 @@ import random
 import pytest
 
 from common import ids
+from common.client.log import RetryPolicy
 from common.errors import FatalError
 from common.protocol.content import MESSAGE_BYTES, Message
 from common.protocol.messages import PAGE_MESSAGES
-from facade.client.client import Client, RetryPolicy
+from facade.client.client import Client
 from facade.scheduler import Scheduler
 from registry.directory import Directory
 from scripts import export

@@ -16,12 +16,13 @@ from opentelemetry import trace
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
+from common.client.log import RetryPolicy
 from common.errors import FatalError
 from common.rpc.client import PipelinedTransport, WaitingTransport
 from common.telemetry import request_context, tracing
 from facade.api.responses import StreamSemaphore
 from facade.app import create_app
-from facade.client.client import Client, RetryPolicy
+from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions
 from facade.scheduler import Scheduler
 from facade.status.collector import StatusCollector

@@ -6,27 +6,16 @@ from functools import partial
 import pytest
 
 from common import ids
+from common.client.log import RetryPolicy
+from common.client.session import RESET_AFTER_S
 from common.errors import UnavailableError
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import Append, Code, Failure, Lookup, LookupResult, Read
-from common.telemetry.metrics import Timing
-from facade.client.client import (
-    FIRST_PAUSE_S,
-    LONGEST_PAUSE_S,
-    RESET_AFTER_S,
-    SESSION_ORIGINS,
-    Attempt,
-    Client,
-    Pause,
-    RetryPolicy,
-    Session,
-    attempts,
-)
+from facade.client.client import Client
 from facade.scheduler import Scheduler
 from tests.support.facade import MESSAGES, NODES, OTHER_REGISTRY, REGISTRY, MemorySystem
 from tests.support.memory_node import MemoryNode, incarnation_of
 from tests.support.memory_transport import MemoryTransport
-from tests.support.waiting import ManualClock
 
 POLICY = RetryPolicy(attempt_timeout_s=1.0, deadline_s=10.0)
 STARTING = Failure(code=Code.STARTING, reason="it has just started")
@@ -71,7 +60,7 @@ def test_without_registries_their_last_answer_is_used(system):
     with pytest.raises(UnavailableError, match="messages-service is not available: no registry answers"):
         system.client.description()
     system.transport.revive(REGISTRY)
-    system.client.probe_suspects()
+    system.client.connection.probe_suspects()
     assert "the last one 0 s ago" in system.client.description()
 
 
@@ -118,7 +107,7 @@ class SlowRegistry:
 
     def look_up(self):
         """The addresses of the service."""
-        return self.client.addresses("logging-service", Timing())
+        return self.client.connection.addresses("logging-service")
 
 
 def test_callers_of_one_turn_share_one_lookup():
@@ -187,10 +176,10 @@ def test_a_hung_node_costs_only_one_timeout_until_it_answers_a_probe(system):
     """The first request waits for the hung node; later ones try it last, until a probe clears it."""
     system.transport.hang(NODES[0])
     assert [(NODES[1], 1.0)] * 10 == [(post(system).node, system.now_s) for _ in range(10)]
-    system.client.probe_suspects()
+    system.client.connection.probe_suspects()
     assert (NODES[0],) == system.client.detector.suspects()
     system.transport.revive(NODES[0])
-    system.client.probe_suspects()
+    system.client.connection.probe_suspects()
 
     assert ((), NODES[0]) == (system.client.detector.suspects(), post(system).node)
 
@@ -235,47 +224,6 @@ def test_a_message_is_looked_for_at_one_node(system):
 
     assert (None, NODES[0]) == system.client.find(ids.new_id())
     assert [NODES[0]] == system.attempts()[begin:]
-
-
-# Retries
-
-
-def follow(addresses, attempt_s=0.0, policy=POLICY):
-    """The steps of a request whose attempts fail after `attempt_s` or their timeout, and how long they take."""
-    clock = ManualClock(100.0)
-    taken = []
-    for step in attempts(addresses, policy, clock=clock, ordered=lambda found: list(reversed(found))):
-        taken.append(step)
-        clock.now_s += step.seconds if isinstance(step, Pause) else min(attempt_s, step.timeout_s)
-    return taken, clock.now_s - 100.0
-
-
-def test_each_round_tries_the_current_addresses_once_in_their_order():
-    """A pause follows each round, twice as long as the one before, up to a limit."""
-    listed = [("a", "b"), (), ("c",)]
-    steps, _ = follow(lambda: listed.pop(0) if listed else ())
-    pauses = [step.seconds for step in steps if isinstance(step, Pause)]
-
-    assert [Attempt("b", 1.0), Attempt("a", 1.0), Pause(FIRST_PAUSE_S), Pause(2 * FIRST_PAUSE_S)] == steps[:4]
-    assert [Attempt("c", 1.0), Pause(4 * FIRST_PAUSE_S)] == steps[4:6]
-    assert LONGEST_PAUSE_S == max(pauses)
-    assert len(steps) < 100
-
-
-def test_a_policy_of_one_round_ends_after_it():
-    """Each address is tried once."""
-    steps, _ = follow(lambda: ("a", "b"), policy=RetryPolicy(1.0, 10.0, rounds=1))
-
-    assert [Attempt("b", 1.0), Attempt("a", 1.0), Pause(FIRST_PAUSE_S)] == steps
-
-
-@pytest.mark.parametrize("addresses", ["", "a", "ab", "abcdefghijklm"])
-@pytest.mark.parametrize("attempt_s", [0.0, 0.3, 1.0])
-def test_no_step_ends_after_the_deadline(addresses, attempt_s):
-    """With dead or hung nodes, many or none, the steps end within the deadline, and not much before."""
-    _, took_s = follow(lambda: addresses, attempt_s)
-
-    assert POLICY.deadline_s - LONGEST_PAUSE_S <= took_s <= POLICY.deadline_s + 1e-9
 
 
 # Sessions
@@ -325,51 +273,9 @@ def test_a_restore_is_noticed_while_no_client_reads(is_lost):
     post(system)
     system.transport.kill(NODES[0 if is_lost else 1])
     while system.now_s < RESET_AFTER_S:
-        system.client.probe_session()
+        system.client.connection.probe_session()
         system.client.scheduler.sleep(0.3)
     began_s = system.now_s
 
     assert is_lost == system.client.session.resets
     assert (0 if is_lost else 1, began_s) == (len(system.client.page("").entries), system.now_s)
-
-
-def test_a_session_keeps_the_highest_number_of_each_origin():
-    """Replies may come in any order; one without a record has origin 0. Those not seen for longest are dropped."""
-    session = Session()
-    session.observe([(0, 5)])
-    assert () == session.vector
-    session.observe([(1, 5), (2, 7)])
-    session.observe([(1, 4), (2, 8)])
-    assert {(1, 5), (2, 8)} == set(session.vector)
-    for origin in range(3, SESSION_ORIGINS + 1):
-        session.observe([(origin, 1)])
-    session.observe([(1, 6)])
-    session.observe([(SESSION_ORIGINS + 1, 1)])
-
-    seen = dict(session.vector)
-    assert (SESSION_ORIGINS, 6, None, 1) == (len(seen), seen[1], seen.get(2), seen[SESSION_ORIGINS + 1])
-
-
-@pytest.mark.parametrize(
-    ("interval_s", "count", "caught_up", "resets"),
-    [
-        (1.0, 9, False, 0),
-        (1.0, 10, False, 1),
-        (RESET_AFTER_S, 2, False, 1),
-        (1.0, 50, True, 0),
-    ],
-)
-def test_a_session_is_reset_when_replicas_have_been_behind_without_a_break(interval_s, count, caught_up, resets):
-    """Later records are in it as before."""
-    clock = ManualClock()
-    session = Session(clock=clock)
-    session.observe([(1, 5)])
-    for _ in range(count):
-        session.behind(NODES[0])
-        clock.now_s += interval_s
-        if caught_up:
-            session.caught_up()
-    session.observe([(2, 1)])
-
-    assert (resets, resets == 0) == (session.resets, (1, 5) in session.vector)
-    assert (2, 1) in session.vector

@@ -8,7 +8,6 @@ from common import ids
 from common.errors import UnavailableError
 from common.protocol.content import Message
 from common.protocol.messages import PENDING_S, Append, Classify, Code, Count, Failure, Read, ReadSince, Survey
-from facade.client.client import OLDER_S
 from tests.support.facade import NODES, MemorySystem
 from tests.support.memory_node import MemoryNode
 
@@ -25,16 +24,6 @@ class SlowNode(MemoryNode):
             self.pending -= 1
             self.wait(PENDING_S)
             return Failure(code=Code.PENDING, reason="still reading")
-        return await super().handle(request)
-
-
-class OlderNode(MemoryNode):
-    """Refuses the fields of wire version 7."""
-
-    async def handle(self, request):
-        for name in ("fresh", "ticket"):
-            if getattr(request, name, None):
-                return Failure(code=Code.INVALID, reason=f"Object contains unknown field `{name}`")
         return await super().handle(request)
 
 
@@ -87,17 +76,6 @@ def test_an_import_that_is_pending_at_the_deadline_is_certainly_not_stored():
     assert ({NODES[0]}, ()) == (set(system.attempts()), system.client.detector.suspects())
 
 
-def test_an_older_node_refuses_one_request_in_a_while():
-    """Further batches are sent once, until the node may have been upgraded."""
-    system = MemorySystem(OlderNode)
-    for pause_s in (0, 0, 0, OLDER_S):
-        system.advance(pause_s)
-        system.client.append(Message(ids.new_id(), "x"))
-
-    assert [True, False, False, False, True, False] == [request.fresh for _, request in sent(system, Append)]
-    assert 4 == len(system.client.page("").entries)
-
-
 @pytest.mark.parametrize(
     ("path", "kind", "headers"),
     [
@@ -115,7 +93,7 @@ def test_a_scan_continues_at_the_node_that_began_it(system, path, kind, headers)
     for node in system.nodes.values():
         node.journal.scan_s = 0.0
     turns = itertools.count()
-    system.client._shuffled = lambda addresses: [addresses[next(turns) % len(addresses)], *addresses]
+    system.client.connection.log.shuffled = lambda addresses: [addresses[next(turns) % len(addresses)], *addresses]
 
     assert 200 == system.http().simulate_get(f"/v1/{path}", headers=headers).status_code
     first, *following = [address for address, _ in sent(system, kind)]

@@ -6,18 +6,11 @@ from functools import partial
 import pytest
 
 from common import ids
+from common.client.log import REFUSAL_S, RetryPolicy
 from common.errors import OutcomeUnknownError, PeerError, RequestError, UnavailableError
 from common.protocol.content import Message
 from common.protocol.messages import Appended
-from facade.client.posts import (
-    BATCH_BYTES,
-    BATCH_MESSAGES,
-    BATCHES_IN_FLIGHT,
-    MAX_WAIT_S,
-    REFUSAL_S,
-    Acknowledgement,
-    Posts,
-)
+from facade.client.posts import BATCH_BYTES, SINGLE_POSTS, Acknowledgement, Posts
 from tests.support.facade import NODES, ManualScheduler
 
 
@@ -33,7 +26,7 @@ class Node:
         self.scheduler = ManualScheduler()
         self.sent = []
         self.answered = self.scheduler.event()
-        self.posts = Posts(self.scheduler, self._send, deadline_s, self.scheduler.time, ids.now_ms)
+        self.posts = Posts(self.scheduler, self._send, RetryPolicy(1.0, deadline_s), self.scheduler.time, ids.now_ms)
 
     def post(self, *texts):
         """The acknowledgements of these messages, which are posted in one turn of the loop, as futures."""
@@ -51,7 +44,7 @@ class Node:
         self.answered.set()
         self.turn()
 
-    def _send(self, request, _left_s, failures, _timing):
+    def _send(self, request, _expect, failures, **_):
         self.sent.append([entry.msg for entry in request.entries])
         self.answered.wait()
         if "defect" in self.sent[-1]:
@@ -73,7 +66,7 @@ def test_posts_of_one_turn_are_one_batch():
 
 
 def test_a_batch_waits_until_the_loop_is_idle():
-    """Posts of later turns travel with it; in a loop that is always busy it waits for MAX_WAIT_S."""
+    """Posts of later turns travel with it; in a loop that is always busy it waits for SINGLE_POSTS.idle_s."""
     node = Node()
 
     def stay_busy():
@@ -84,7 +77,7 @@ def test_a_batch_waits_until_the_loop_is_idle():
     node.post("a")
     node.post("b")
     assert [] == node.sent
-    node.scheduler.now_s = 1.1 * MAX_WAIT_S
+    node.scheduler.now_s = 1.1 * SINGLE_POSTS.idle_s
     node.turn()
     assert [["a", "b"]] == node.sent
 
@@ -92,12 +85,12 @@ def test_a_batch_waits_until_the_loop_is_idle():
 def test_posts_wait_while_all_batches_are_in_flight():
     """The next batch fills meanwhile, up to its limits, and no message is left out."""
     node = Node()
-    texts = [str(number) for number in range(BATCHES_IN_FLIGHT * BATCH_MESSAGES + 3)]
+    texts = [str(number) for number in range(SINGLE_POSTS.in_flight * SINGLE_POSTS.messages + 3)]
     found = node.post(*texts)
-    assert [BATCH_MESSAGES] * BATCHES_IN_FLIGHT == [len(batch) for batch in node.sent]
+    assert [SINGLE_POSTS.messages] * SINGLE_POSTS.in_flight == [len(batch) for batch in node.sent]
     node.answer()
 
-    assert [3] == [len(batch) for batch in node.sent[BATCHES_IN_FLIGHT:]]
+    assert [3] == [len(batch) for batch in node.sent[SINGLE_POSTS.in_flight :]]
     assert texts == [text for batch in node.sent for text in batch]
     assert all(one.result() for one in found)
 

@@ -9,9 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
-from common.errors import UnavailableError
 from common.protocol.content import Message
-from common.protocol.messages import Code, Failure, ReadSince
 from common.protocol.position import Position
 from common.protocol.search import NO_SEARCH, Search
 from common.telemetry.metrics import Timing
@@ -35,9 +33,9 @@ def system(edits):
     """A whole system in memory with short long polls."""
 
     class Node(MemoryNode):
-        async def handle(self, request):
-            reply = await super().handle(request)
-            for edit in edits if isinstance(request, ReadSince) else ():
+        async def readsince(self, request):
+            reply = await super().readsince(request)
+            for edit in edits:
                 reply = edit(request, reply)
             return reply
 
@@ -182,20 +180,6 @@ def test_a_stop_ends_all_followers(follow, feed, subscriptions):
 
     assert not any(batch.entries for batch in follower)
     assert 1 == len(list(feed().batches(60.0)))
-
-
-def test_nodes_without_positions_still_serve_streams_by_id(system, feed, edits):
-    """A facade may be upgraded first. The stream ends with its node, so that the client resumes by id."""
-    edits.append(lambda *_: Failure(code=Code.INVALID, reason="unknown request"))
-    with pytest.raises(UnavailableError, match="upgrade"):
-        next(events.by_position(feed()))
-    chunks = events.by_id(feed(), after=None, reconnected=False)
-    next(chunks)
-    stored = system.store_message("new")
-
-    assert f"id: {stored.id}" in text_until(chunks, "new")
-    system.transport.kill(NODES[0])
-    assert b"data" not in b"".join(chunks)
 
 
 @pytest.fixture

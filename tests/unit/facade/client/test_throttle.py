@@ -6,11 +6,12 @@ from functools import partial
 import pytest
 
 from common import ids
+from common.client.log import RetryPolicy
 from common.errors import OutcomeUnknownError, TimedOutError, UnavailableError
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Appended, Lookup, LookupResult
 from facade import scheduler
-from facade.client.client import Client, RetryPolicy
+from facade.client.client import Client
 from facade.client.posts import Acknowledgement
 from facade.client.throttle import LARGEST_WINDOW
 from tests.support.facade import NODES, REGISTRY

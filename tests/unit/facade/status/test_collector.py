@@ -8,11 +8,12 @@ import msgspec
 import pytest
 
 from common import VERSION
+from common.client.log import RetryPolicy
 from common.errors import InvalidMessageError
 from common.protocol.admin import HazelcastMember, Health, Inspect, LeaseInfo, Leases, Report
 from common.protocol.messages import Lookup, State
 from common.rpc.client import PooledTransport, WaitingTransport
-from facade.client.client import Client, RetryPolicy
+from facade.client.client import Client
 from facade.scheduler import Scheduler
 from facade.status.collector import (
     EVENTS,

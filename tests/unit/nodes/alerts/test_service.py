@@ -8,12 +8,14 @@ import pytest
 from msgspec import Raw
 from structlog.testing import capture_logs
 
+from common.client.discovery import Discovery
+from common.client.log import LogClient
 from common.protocol.alerts import Forget, Match, SendTest
 from common.protocol.messages import Append, Code, Count, Failure, LookupResult, Read
 from common.protocol.notifications import Occasion
 from nodes.alerts import conditions, outbox, store
 from nodes.alerts.election import START_S
-from nodes.alerts.log_client import LogClient
+from nodes.alerts.service import POLICY
 from nodes.messages import MessagesNode
 from tests.support.alert_world import HOSTS, AlertWorld, ModelLog, now_ms
 from tests.support.memory_transport import AsyncMemoryTransport
@@ -112,12 +114,12 @@ async def test_a_host_that_starts_does_not_evaluate_beside_another():
 
 @in_virtual_time
 async def test_a_node_that_cannot_evaluate_blocks_no_other():
-    """One node is of an earlier release, and one reaches no logging node until later."""
+    """One node refuses to report, and one reaches no logging node until later."""
     async with AlertWorld() as world:
         world.kill("a")
         world.start("a")
         world.services.pop("a")
-        world.handlers["a:3"] = MessagesNode(None, ()).handle
+        world.handlers["a:3"] = MessagesNode(None).handle
         world.blocked = {("a", f"{host}:2") for host in HOSTS}
         world.put("r")
         await sleep(8)
@@ -273,7 +275,7 @@ async def test_nothing_is_sent_before_it_is_stored():
     """While no commit is confirmed, nothing is delivered."""
     async with AlertWorld() as world:
         for host in "bc":
-            world.handlers[f"{host}:3"] = MessagesNode(None, ()).handle
+            world.handlers[f"{host}:3"] = MessagesNode(None).handle
         await sleep(START_S + 1)
         world.put("r")
         world.lost_replies = 1_000
@@ -515,7 +517,7 @@ async def test_a_commit_counts_when_it_is_complete_also_across_a_compaction(monk
             return LookupResult(name=request.name, values=("log:2",))
 
         transport = AsyncMemoryTransport({"registry:1": registry, "log:2": logs[host].handle})
-        return store.AlertStore(LogClient(transport, ["registry:1"]), now_ms)
+        return store.AlertStore(LogClient(Discovery(transport, ["registry:1"]), POLICY, None), now_ms)
 
     async def read():
         reader = store_at("c")

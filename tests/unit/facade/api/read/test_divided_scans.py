@@ -70,8 +70,8 @@ class Network:
 @pytest.fixture
 def network(system):
     """The network of a facade that knows its nodes."""
-    system.client.transport = Network(system, random.Random(0))
-    system.client.addresses("logging-service", Timing())
+    system.client.connection.transport = Network(system, random.Random(0))
+    system.client.connection.addresses("logging-service")
     return system.client.transport
 
 
@@ -157,7 +157,7 @@ def test_divided_scans_equal_the_plain_one(system, http, network, journal_of, mo
         response = http.simulate_get(f"/v1/{path}", params=params, headers=headers)
         assert 200 == response.status_code, response.text
         network.assert_idle()
-        system.client.probe_suspects()
+        system.client.connection.probe_suspects()
         return [json.loads(line) for line in response.content.split(b"\n") if line]
 
     divided = 0

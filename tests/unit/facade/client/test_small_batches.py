@@ -1,16 +1,17 @@
-"""Tests of facade.client.gathering, through Posts: which batches travel together, and what each client learns."""
+"""Tests of facade.client.posts: which small batches travel together, and what each client learns."""
 
 from functools import partial
 
 import pytest
 
 from common import ids
-from common.errors import AttemptUnknownError, OutcomeUnknownError, PeerError, UnavailableError
+from common.client.log import AheadError, RetryPolicy
+from common.errors import AttemptUnknownError, OutcomeUnknownError, UnavailableError
 from common.protocol.messages import LIST_BYTES, Appended
 from common.protocol.packed import Packed
 from common.telemetry.metrics import Timing
-from facade.client.gathering import HOLD_S
-from facade.client.posts import Acknowledgement, AheadError, KeyTakenError, PackingRefusedError, Posts, raise_if_too_new
+from facade.client import throttle
+from facade.client.posts import SMALL_BATCHES, Acknowledgement, KeyTakenError, Posts
 from tests.support.facade import ManualScheduler
 
 OWNER_ID = "01900000-0000-7000-8000-00000000000a"
@@ -33,7 +34,7 @@ class Node:
     def __init__(self, reply=lambda _request, _failures: Appended(node="n:1")):
         self.scheduler, self.requests, self._reply = ManualScheduler(), [], reply
         self.answered = self.scheduler.event()
-        self.posts = Posts(self.scheduler, self._send, 10.0, self.scheduler.time, ids.now_ms)
+        self.posts = Posts(self.scheduler, self._send, RetryPolicy(1.0, 10.0), self.scheduler.time, ids.now_ms)
 
     @property
     def sizes(self):
@@ -58,7 +59,7 @@ class Node:
         self.turn()
         return [list(future.result()) for future in futures]
 
-    def _send(self, request, _left_s, failures, _timing):
+    def _send(self, request, _expect, failures, **_):
         self.requests.append(request)
         self.answered.wait()
         return self._reply(request, failures)
@@ -75,16 +76,17 @@ def test_a_lone_batch_leaves_at_once_and_the_next_ones_together():
     assert [message for messages in batches[1:] for message in messages] == list(node.requests[1].packed)
 
 
-def test_a_group_leaves_when_it_is_full_or_has_waited_for_a_hung_node():
+def test_a_group_leaves_when_it_is_full_or_has_waited_for_a_hung_node(monkeypatch):
     """It has limits on messages and on bytes."""
+    monkeypatch.setattr(throttle, "LARGEST_WINDOW", 100.0)
     node = Node()
     node.post(batch(1))
     node.post(*map(batch, (1_000, 1_000, 500, 1_000, 1_000, 501)))
     assert [1, 2_500, 2_000] == node.sizes
     node.post(batch(2), size_bytes=LIST_BYTES)
     assert [1, 2_500, 2_000, 501] == node.sizes
-    node.scheduler.now_s += 1.1 * HOLD_S
-    node.scheduler.sleep(1.1 * HOLD_S)
+    node.scheduler.now_s += 1.1 * SMALL_BATCHES.hold_s
+    node.scheduler.sleep(1.1 * SMALL_BATCHES.hold_s)
     node.turn()
     assert [1, 2_500, 2_000, 501, 2] == node.sizes
 
@@ -138,21 +140,6 @@ def test_each_client_of_a_failed_group_learns_whether_it_may_be_stored(was_sent,
     assert ([expected] * 200, stored(later)) == (list(map(type, first + second)), third)
 
 
-def test_a_node_that_refuses_packed_keys_gets_lists_but_packed_batches_without_keys():
-    """That is a node of wire version 6."""
-
-    def reply(request, _failures):
-        if request.keys:
-            raise PackingRefusedError("Append: Object contains unknown field `keys`")
-        return Appended(node="n:1")
-
-    node, batches = Node(reply), [batch(200, key="a"), batch(200, key="b"), batch(200)]
-    for messages in batches:
-        assert [stored(messages)] == node.outcomes(node.post(messages))
-
-    assert [(), *map(tuple, batches[:2]), ()] == [request.entries for request in node.requests]
-
-
 def test_topics_share_a_request():
     """Each topic is one run of it, and each client gets the outcomes of its own messages."""
     node = Node(lambda request, _: Appended(node="n:1", stored_as=tuple(one.id for one in request.messages)))
@@ -163,20 +150,6 @@ def test_topics_share_a_request():
     assert (("audit", 170), ("", 30), ("debug", 5)) == request.runs
     assert [message for at in (0, 2, 1, 3) for message in batches[at]] == list(request.messages)
     assert [batches[0][0], batches[3][0]] == list(request.messages.at([0, 200]))
-
-
-def test_a_refusal_of_topics_does_not_fail_the_other_batches_of_a_group():
-    """As during a rolling upgrade."""
-
-    def reply(request, _failures):
-        if request.has_topic:
-            raise_if_too_new(request, PeerError("n:1", "Object contains unknown field `runs`"))
-        return Appended(node="n:1")
-
-    node, batches = Node(reply), [batch().in_topic("audit"), batch()]
-    refused, accepted = node.outcomes(node.post(*batches))
-
-    assert ({UnavailableError}, stored(batches[1])) == (set(map(type, refused)), accepted)
 
 
 def test_batches_of_a_flooded_topic_travel_apart():

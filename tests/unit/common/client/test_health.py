@@ -1,6 +1,6 @@
-"""Tests of facade.client.health."""
+"""Tests of common.client.health."""
 
-from facade.client.health import RECENT_ANSWERS, FailureDetector, NodeStatistics
+from common.client.health import RECENT_ANSWERS, FailureDetector, NodeStatistics
 
 
 def test_suspects_are_tried_last_until_they_answer():

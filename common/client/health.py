@@ -1,10 +1,10 @@
-"""What a facade knows about the other processes: who did not answer, who failed, and how long answers took."""
+"""What a client knows about the other processes: who did not answer, who failed, and how long answers took."""
 
+import enum
 from collections import Counter, deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from common.cluster.registry_client import LookupOutcome
 from common.telemetry.metrics import quantile
 
 SUSPECTS = 1_000  # most suspected addresses: as many as one answer of a registry can have
@@ -13,7 +13,7 @@ NODES = 200  # most addresses that are counted; further addresses are ignored
 
 
 class FailureDetector:
-    """The suspected addresses, shared by the requests of a facade. No I/O.
+    """The suspected addresses, shared by the requests of a process. No I/O.
 
     A suspected address is tried last. So a hanging node costs one attempt timeout, and nothing more until it answers a
     probe.
@@ -36,12 +36,10 @@ class FailureDetector:
         return suspected
 
     def __contains__(self, address: object) -> bool:
-        """True if the address is suspected."""
         return address in self._addresses
 
     def suspects(self) -> tuple[str, ...]:
-        """All suspected addresses."""
-        return tuple(self._addresses)
+        return tuple(sorted(self._addresses))
 
     def suspects_last(self, addresses: Sequence[str]) -> list[str]:
         """The same addresses in the same order, but with the suspected ones after the others."""
@@ -49,17 +47,12 @@ class FailureDetector:
         return sorted(addresses, key=suspects.__contains__) if suspects else list(addresses)
 
 
-@dataclass(slots=True)
-class ScanLoad:
-    """What the scans of a facade occupy; see `facade.client.scans`.
+class LookupOutcome(enum.StrEnum):
+    """How a lookup ended."""
 
-    Attributes:
-        running: the number of unanswered requests by the address of their node.
-        ahead: the number of parts that run ahead, or whose replies wait for their turn.
-    """
-
-    running: Counter[str] = field(default_factory=Counter)
-    ahead: int = 0
+    ANSWERED = "answered"
+    STALE = "stale"  # no registry answered; the last good answer was used
+    FAILED = "failed"  # no registry could answer, and no earlier answer can be used
 
 
 @dataclass(slots=True)
@@ -82,7 +75,7 @@ class NodeCounts:
 
 
 class NodeStatistics:
-    """What this facade has counted; shared by its requests.
+    """What this process has counted; shared by its requests.
 
     Attributes:
         nodes: the counts of each node by its address.

@@ -1,0 +1,125 @@
+"""Service discovery and failure detection: which addresses a service has, and which of them answer."""
+
+import asyncio
+import logging
+from collections.abc import Callable, Collection, Sequence
+from typing import TypeVar
+
+import structlog
+
+from common.client.health import FailureDetector, LookupOutcome, NodeStatistics
+from common.cluster.registry_client import ANSWER_S
+from common.cluster.roster import Roster
+from common.errors import DisconnectedError, PeerError, RefusedError, TimedOutError, UnavailableError, UnreachableError
+from common.protocol.codec import Request
+from common.protocol.messages import Code, Lookup, LookupResult, Ping, State, Status, WireMessage
+from common.rpc.client import AsyncTransport, expected
+from common.telemetry import tracing
+
+log = structlog.get_logger()
+
+LOGGING, MESSAGES = "logging-service", "messages-service"
+PROBE_INTERVAL_S = 0.3  # a recovered node gets requests again within this time and one ping
+PING_TIMEOUT_S = 0.25  # many times the answer of a busy node, and less than the pause before the next probe
+
+ReplyType = TypeVar("ReplyType", bound=WireMessage)
+
+
+class Discovery:
+    """What one process knows about the others. Its owner must call `probe_suspects` regularly.
+
+    Args:
+        transport: sends the requests.
+        registries: host:port of each registry, in the order in which they are asked.
+        on_suspect: called when an address stops answering.
+        log_level: of the lines about failed attempts. Background work retries all the time, and would flood the log.
+    """
+
+    def __init__(
+        self,
+        transport: AsyncTransport,
+        registries: Sequence[str],
+        *,
+        on_suspect: Callable[[], None] = lambda: None,
+        log_level: int = logging.DEBUG,
+    ) -> None:
+        self.transport = transport
+        self.registries = tuple(registries)
+        self.detector = FailureDetector()
+        self.statistics = NodeStatistics()
+        self.log_level = log_level
+        self._on_suspect = on_suspect
+        self._last_answers: dict[str, tuple[str, ...]] = {}  # by service
+        self._removed: Collection[str] = ()  # the addresses of removed hosts
+
+    def use_roster(self, roster: Roster) -> None:
+        """Ask the registries of these hosts from now on, and stop probing the hosts that were removed."""
+        self.registries = roster.registries
+        self._removed = {address for host in roster.removed for address in host}
+
+    async def addresses(self, service: str) -> tuple[str, ...]:
+        """The addresses of a service at the first registry that lists any. If none answers, the last answer is used.
+
+        Raises:
+            UnavailableError: no registry answers, and no earlier answer is known.
+        """
+        answer, errors = None, list[PeerError]()
+        for registry in self.registries:
+            if registry in self.detector and service in self._last_answers:
+                continue  # a hung registry must not delay every request
+            try:
+                answer = await self.call(registry, Lookup(name=service), LookupResult, ANSWER_S)
+            except PeerError as error:
+                errors.append(error)
+                log.log(
+                    self.log_level, "registry does not answer", service=service, registry=registry, reason=error.reason
+                )
+            if answer and answer.values:
+                break
+        lookups = self.statistics.lookups
+        if answer:
+            lookups[LookupOutcome.ANSWERED] += 1
+            self._last_answers[service] = answer.values
+            return answer.values
+        if any(isinstance(error, RefusedError) and error.code == Code.STARTING for error in errors):
+            # It lacks the in-sync set so far, and the last answer may have a replica that has been fenced since.
+            lookups[LookupOutcome.FAILED] += 1
+            return ()
+        if service in self._last_answers:
+            lookups[LookupOutcome.STALE] += 1
+            return self._last_answers[service]
+        lookups[LookupOutcome.FAILED] += 1
+        raise UnavailableError(service, f"no registry answers ({errors[-1] if errors else None})")
+
+    async def call(self, address: str, request: Request, expect: type[ReplyType], timeout_s: float) -> ReplyType:
+        """Send one request, and tell the failure detector whether the address answered; raises PeerError."""
+        try:
+            with tracing.client_span(type(request).__name__, address):
+                answer = await self.transport.call(address, request, timeout_s=timeout_s)
+        except (UnreachableError, TimedOutError, DisconnectedError):
+            if self.detector.suspect(address):
+                self._on_suspect()
+                log.log(self.log_level, "address is suspected", node=address)
+            raise
+        reply = expected(address, answer, expect)
+        self.detector.clear(address)
+        return reply
+
+    async def probe_suspects(self) -> None:
+        """Ping each suspected address once, and clear those that report to be ready."""
+        for address in self.detector.suspects():
+            if address in self._removed:
+                self.detector.clear(address)
+                continue
+            try:
+                status = expected(address, await self.transport.call(address, Ping(), timeout_s=PING_TIMEOUT_S), Status)
+            except PeerError:
+                continue
+            if (status.state is State.READY or status.service == "registry") and self.detector.clear(address):
+                log.log(min(self.log_level, logging.INFO), "address answers again", node=address)
+
+    async def keep_probing(self) -> None:
+        """Probe the suspects until cancelled."""
+        while True:
+            await asyncio.sleep(PROBE_INTERVAL_S)
+            await self.probe_suspects()

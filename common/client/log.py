@@ -1,0 +1,276 @@
+"""The client of the log: sends a request to any node of a service, and fails over to the next one.
+
+`LogClient.ask` is the only loop that sends a request again. In each round it asks a registry for the addresses, and
+tries them in random order, each with a timeout. It is a coroutine that waits only through the functions it is given, so
+the same code runs in a facade's greenlets, in the messages node and in the simulator.
+"""
+
+import asyncio
+import random
+import secrets
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Generic
+
+import structlog
+from msgspec import structs
+
+from common import ids
+from common.client.discovery import LOGGING, Discovery, ReplyType
+from common.client.session import Session
+from common.errors import (
+    Cause,
+    CostlyQueryError,
+    FailedError,
+    NotErasableError,
+    PeerError,
+    RefusedError,
+    UnavailableError,
+    UnreachableError,
+)
+from common.protocol.codec import Request
+from common.protocol.content import Message
+from common.protocol.messages import PENDING_S, Append, Code, Page, Read, Tail
+from common.protocol.search import TOO_COSTLY
+from common.telemetry.metrics import Timing
+from common.topics import Topics
+
+log = structlog.get_logger()
+
+FIRST_PAUSE_S = 0.05  # after the first round in which every address failed ...
+LONGEST_PAUSE_S = 0.4  # ... doubled after each further round, up to this
+RESUME_S = 1.5 * PENDING_S  # a pending read is not resumed in less time: a timeout would make its node a suspect
+AHEAD_S = ids.AHEAD_MS // 1_000  # nodes refuse a message whose time is later than that
+REFUSAL_S = 10.0  # for which a refusal by a clock is remembered: load balancers notice it, and clocks are set again
+
+
+@dataclass(frozen=True, slots=True)
+class RetryPolicy:
+    """How one request is retried.
+
+    Attributes:
+        attempt_timeout_s: seconds for one attempt at one address.
+        deadline_s: seconds for all attempts together.
+        rounds: how often each address is tried at most.
+        is_sticky: the node that answered last is tried first, before any lookup.
+    """
+
+    attempt_timeout_s: float
+    deadline_s: float
+    rounds: int = 1_000  # practically no limit: the pauses allow about 30 in 10 s
+    is_sticky: bool = False
+
+    def pauses(self) -> Iterator[float]:
+        """Yield the seconds to wait before each round."""
+        pause_s = 0.0
+        for _ in range(self.rounds):
+            yield pause_s
+            pause_s = min(max(2 * pause_s, FIRST_PAUSE_S), LONGEST_PAUSE_S)
+
+
+class AheadError(UnavailableError):
+    """Raised when all listed `nodes` refuse a request, because a message is too far ahead of their clocks."""
+
+    def __init__(self, service: str, nodes: Sequence[str]) -> None:
+        super().__init__(service, f"a message is over {AHEAD_S} s ahead of the clocks of {', '.join(nodes)}")
+        self.nodes = nodes
+
+
+@dataclass(slots=True)
+class _Exchange(Generic[ReplyType]):
+    """What the attempts of one request share."""
+
+    service: str
+    request: Request
+    expect: type[ReplyType]
+    policy: RetryPolicy
+    ends_s: float
+    failures: list[PeerError]
+    timing: Timing
+
+
+def in_random_order(addresses: Sequence[str]) -> Sequence[str]:
+    return sorted(addresses, key=lambda _: random.random())  # faster than random.sample
+
+
+def loop_time() -> float:
+    return asyncio.get_running_loop().time()
+
+
+class LogClient:
+    """Sends requests to services by name; shared by all requests of a process.
+
+    Args:
+        discovery: finds the addresses, and sends to them.
+        policy: for requests that bring none.
+        session: what this client has seen. Without one it is a proxy, which sends each request as it is.
+        clock, sleep: seconds from any start, and a wait for some seconds.
+        shuffled: returns addresses in random order.
+        new_ticket: returns a random number that names a slow read, so that it can be resumed.
+        is_abandoned: True if nobody waits for the current request any more. A search is then not sent again.
+    """
+
+    def __init__(
+        self,
+        discovery: Discovery,
+        policy: RetryPolicy,
+        session: Session | None,
+        *,
+        clock: Callable[[], float] = loop_time,
+        sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
+        shuffled: Callable[[Sequence[str]], Sequence[str]] = in_random_order,
+        new_ticket: Callable[[], int] = lambda: secrets.randbits(63),
+        is_abandoned: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self.shuffled = shuffled
+        self._discovery = discovery
+        self._policy = policy
+        self._session = session
+        self._clock, self._sleep = clock, sleep
+        self._new_ticket = new_ticket
+        self._is_abandoned = is_abandoned
+        self._last_nodes: dict[str, str] = {}  # by service: the node that answered the last attempt
+        self._refused_ends_s: dict[str, float] = {}  # by node: until when it is the last to be asked to store messages
+
+    async def ask(
+        self,
+        request: Request,
+        expect: type[ReplyType],
+        *,
+        service: str = LOGGING,
+        policy: RetryPolicy | None = None,
+        first: str = "",
+        failures: list[PeerError] | None = None,
+        timing: Timing | None = None,
+    ) -> ReplyType:
+        """The first good reply from any node of a service.
+
+        Args:
+            request: gets the session and a ticket, if it has these fields.
+            expect: the type of the reply.
+            service: the name of the service at the registries.
+            policy: instead of this client's.
+            first: an address that is tried before the others, if it is listed.
+            failures: a list to which failed attempts are appended, about 10 per second.
+            timing: records the durations of this request.
+
+        Raises:
+            AheadError: all nodes refused the request in one round, because a message is ahead of their clocks.
+            CostlyQueryError, NotErasableError: a node has refused the request, as any other would.
+            UnavailableError: no node gave a good reply, or one was still reading at the deadline.
+        """
+        policy, failures = policy or self._policy, [] if failures is None else failures
+        if self._session and hasattr(request, "ticket") and not getattr(request, "fresh", False):
+            request = structs.replace(request, ticket=self._new_ticket())
+        ends_s = self._clock() + policy.deadline_s
+        exchange = _Exchange(service, request, expect, policy, ends_s, failures, timing or Timing())
+        for pause_s in policy.pauses():
+            if not self._may_continue(exchange, pause_s):
+                break
+            if pause_s:
+                await self._sleep(pause_s)
+            round_begins = len(failures)
+            last_node = self._last_nodes.get(service) if policy.is_sticky else None
+            if last_node and (reply := await self._attempt(last_node, exchange)):
+                return reply
+            for address in await self._candidates(exchange, first):
+                if not self._may_continue(exchange):
+                    raise _unavailable(exchange)
+                if address != last_node and (reply := await self._attempt(address, exchange)):
+                    return reply
+            _raise_if_all_refuse(exchange, failures[round_begins:])
+            if self._session:
+                self._session.note_failed_round(failures[round_begins:])
+        raise _unavailable(exchange)
+
+    async def messages(self, message_ids: Sequence[str], topics: Topics) -> list[Message]:
+        """The messages with these ids, without those that were removed; raises UnavailableError."""
+        messages: list[Message] = []
+        for message_id in message_ids:
+            request = Read(after=ids.previous(message_id), before=ids.following(message_id), limit=1, topics=topics)
+            messages += (await self.ask(request, Page)).entries
+        return messages
+
+    def _may_continue(self, exchange: _Exchange[ReplyType], needs_s: float = 0.0) -> bool:
+        has_time = exchange.ends_s - self._clock() > needs_s
+        return has_time and not (exchange.failures and self._is_unwanted(exchange.request))
+
+    def _is_unwanted(self, request: Request) -> bool:
+        """True for a read whose result nobody waits for any more. A node cancels what nobody resumes."""
+        return hasattr(request, "search") and self._is_abandoned()
+
+    async def _candidates(self, exchange: _Exchange[ReplyType], first: str) -> Sequence[str]:
+        """The addresses in the order in which they are tried: `first`, and last those that are likely to fail."""
+        with exchange.timing.measured("registry"):
+            order = self.shuffled(await self._discovery.addresses(exchange.service))
+        if self._refused_ends_s and isinstance(exchange.request, Append):
+            now_s = self._clock()
+            order = sorted(order, key=lambda address: self._refused_ends_s.get(address, 0.0) > now_s)
+        if first:
+            order = sorted(order, key=lambda address: address != first)
+        return self._discovery.detector.suspects_last(order)
+
+    async def _attempt(self, address: str, exchange: _Exchange[ReplyType]) -> ReplyType | None:
+        """Try one node, and update the statistics and the session. Returns None if the next node should be tried."""
+        request, timing, session, discovery = exchange.request, exchange.timing, self._session, self._discovery
+        if session and hasattr(request, "session"):  # set for each attempt, because it may have been reset
+            request = structs.replace(request, session=session.vector)
+        began_s = timing.clock()
+        try:
+            reply = await self._call_while_pending(address, request, exchange)
+        except PeerError as error:
+            exchange.failures.append(error)
+            self._last_nodes.pop(exchange.service, None)
+            discovery.statistics.record(address, timing.clock() - began_s, error.kind)
+            if isinstance(error, RefusedError) and error.code == Code.AHEAD:
+                self._refused_ends_s[address] = self._clock() + REFUSAL_S
+            log.log(
+                discovery.log_level, "trying the next node", service=exchange.service, node=address, reason=error.reason
+            )
+            return None
+        finally:
+            timing.add("node", took_s := timing.clock() - began_s)
+        self._last_nodes[exchange.service] = address
+        if not isinstance(request, Tail):  # the wait of a long poll is not latency
+            discovery.statistics.record(address, took_s)
+        timing.add("store", getattr(reply, "took_ms", 0.0) / 1_000)
+        if session:
+            if hasattr(request, "session"):
+                session.caught_up()
+            session.observe(getattr(reply, "vector", ()))
+        return reply
+
+    async def _call_while_pending(self, address: str, request: Request, exchange: _Exchange[ReplyType]) -> ReplyType:
+        """Ask one node, and again at once while it answers PENDING. Raises PeerError, or as `ask`."""
+        while True:
+            timeout_s = min(exchange.policy.attempt_timeout_s, exchange.ends_s - self._clock())
+            try:
+                return await self._discovery.call(address, request, exchange.expect, timeout_s)
+            except RefusedError as error:
+                if error.cause == Cause.COSTLY_SEARCH:
+                    raise CostlyQueryError(TOO_COSTLY) from error
+                if error.cause == Cause.NOT_ERASABLE:
+                    raise NotErasableError(error.explanation) from error
+                if error.code != Code.PENDING:
+                    raise
+                if exchange.ends_s - self._clock() < RESUME_S or self._is_unwanted(request):
+                    self._last_nodes.pop(exchange.service, None)
+                    raise UnavailableError(exchange.service, error.reason) from error  # others would take as long
+
+
+def _raise_if_all_refuse(exchange: _Exchange[ReplyType], failures: Sequence[PeerError]) -> None:
+    """End a request that each reachable node has refused in one round, for a reason that a retry cannot change."""
+    codes = {getattr(error, "code", None) for error in failures if not isinstance(error, UnreachableError)}
+    if codes == {Code.AHEAD}:
+        raise AheadError(exchange.service, [error.address for error in failures])
+    if codes == {Code.INVALID} and not isinstance(exchange.request, Append):  # it is valid in this version
+        reason = f"finish the upgrade, a process of an earlier version runs ({failures[-1]})"
+        raise UnavailableError(exchange.service, reason)
+
+
+def _unavailable(exchange: _Exchange[ReplyType]) -> UnavailableError:
+    """The deadline may cut the last attempt short, so a node's own explanation says more than a timeout."""
+    for kind in (FailedError, RefusedError, PeerError):
+        if causes := [error for error in exchange.failures if isinstance(error, kind)]:
+            return UnavailableError(exchange.service, str(causes[-1]))
+    return UnavailableError(exchange.service, "it has no address")

@@ -1,0 +1,73 @@
+"""Read-your-writes and monotonic reads across nodes: a client asks for no less than what it has seen before."""
+
+import time
+from collections.abc import Callable, Iterable
+
+import structlog
+
+from common.errors import PeerError, RefusedError
+from common.protocol.content import Vector, VectorEntry
+from common.protocol.messages import Code
+
+log = structlog.get_logger()
+
+SESSION_ORIGINS = 256  # most incarnations that a session remembers; each start of a node makes one
+RESET_AFTER_S = 10.0  # the default of `[storage] assemble_s`
+RESET_SHARE = 0.85  # of `reset_after_s` is waited; the rest is for noticing, and for the next attempt of a read
+
+
+class Session:
+    """A version vector that is shared by the requests of a process: what they saw acknowledged or read.
+
+    If every replica stays behind the vector, a backup was restored, or an origin has died with records that only it
+    had. Then the vector is reset, which is counted and logged.
+
+    Args:
+        reset_after_s: seconds within which reads are served again. Use `[storage] assemble_s`, the time for
+            which a starting replica waits for replicas that may have more.
+        clock: seconds from any start.
+
+    Attributes:
+        vector: the version vector that a replica must cover before it answers a read.
+        resets: how often it was reset. What was read before a reset may no longer be in the log.
+        covered_s: when a replica last covered it.
+    """
+
+    def __init__(self, *, reset_after_s: float = RESET_AFTER_S, clock: Callable[[], float] = time.monotonic) -> None:
+        self.resets = 0
+        self._reset_after_s = reset_after_s
+        self._clock = clock
+        self._seen: dict[int, int] = {}
+        self.vector: Vector = ()
+        self._behind_since_s: float | None = None
+        self.covered_s = float("-inf")
+
+    def observe(self, entries: Iterable[tuple[int, int]]) -> None:
+        """Raise the vector to the (origin, sequence) pairs of a reply."""
+        newer = [(origin, upto) for origin, upto in entries if origin and upto > self._seen.get(origin, 0)]
+        if not newer:
+            return
+        for origin, upto in newer:
+            self._seen[origin] = max(upto, self._seen.pop(origin, 0))
+        while len(self._seen) > SESSION_ORIGINS:
+            del self._seen[next(iter(self._seen))]
+        self.vector = tuple(VectorEntry(*entry) for entry in self._seen.items())
+
+    def caught_up(self) -> None:
+        """Note that a replica covered the vector."""
+        self._behind_since_s, self.covered_s = None, self._clock()
+
+    def note_failed_round(self, failures: Iterable[PeerError]) -> None:
+        """Note that every replica has failed. If some have been behind the vector for long enough, reset it."""
+        behind = [error.address for error in failures if isinstance(error, RefusedError) and error.code == Code.BEHIND]
+        if not behind:
+            return
+        now_s = self._clock()
+        if self._behind_since_s is None:
+            self._behind_since_s = now_s
+        if now_s - self._behind_since_s < RESET_SHARE * self._reset_after_s:
+            return
+        self.resets += 1
+        self._behind_since_s = None
+        self._seen, self.vector = {}, ()
+        log.warning("session reset: no replica has what it has seen", node=behind[0], seconds=self._reset_after_s)

@@ -1,0 +1,163 @@
+"""Group commit: what several requests submit at the same time is sent as one batch.
+
+A batch fills while earlier ones are in flight. It leaves when the loop has nothing else to do: when it has read all
+requests that arrived, and sent all responses that let clients post again. So a lone client does not wait.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Generic, NamedTuple, TypeVar
+
+from common.client.discovery import LOGGING
+from common.errors import UnavailableError
+from common.protocol.messages import LIST_BYTES
+from common.telemetry import request_context
+from common.telemetry.metrics import Timing
+from common.telemetry.request_context import RequestContext
+from facade.scheduler import Scheduler
+
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+
+
+class BatchLimits(NamedTuple):
+    """When a batch leaves. It never has over LIST_BYTES.
+
+    Attributes:
+        messages: limit on the messages of a batch.
+        in_flight: a batch waits while this many are unanswered.
+        idle_s: limit on the wait for an idle loop.
+        hold_s: if set, a batch ignores `in_flight` when it is full or has waited this long.
+    """
+
+    messages: int
+    in_flight: int
+    idle_s: float
+    hold_s: float | None = None
+
+
+@dataclass(slots=True, eq=False)
+class Submission(Generic[Item]):
+    """An item that has waited for its batch since `began_s`, with the context of its request."""
+
+    item: Item
+    context: RequestContext
+    began_s: float
+
+
+@dataclass(slots=True, eq=False)
+class _SharedBatch(Generic[Item, Result]):
+    results: "asyncio.Future[dict[Submission[Item], Result]]"
+    submissions: list[Submission[Item]] = field(default_factory=list)
+    timing: Timing = field(default_factory=Timing)
+    messages: int = 0
+    size_bytes: int = 0
+    sent_s: float = 0.0
+    hold: asyncio.TimerHandle | None = None
+
+
+class Batcher(Generic[Item, Result]):
+    """A queue of batches.
+
+    Args:
+        scheduler: runs the requests.
+        send: stores a batch within its own deadline, and returns a result for each submission, in their order.
+        limits: when a batch leaves.
+        clock: seconds from any start.
+    """
+
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        send: Callable[[Sequence[Submission[Item]], Timing], Iterable[Result]],
+        limits: BatchLimits,
+        clock: Callable[[], float],
+    ) -> None:
+        self._scheduler, self._send, self._limits, self._clock = scheduler, send, limits, clock
+        self._queue: deque[_SharedBatch[Item, Result]] = deque()  # the last one is filling
+        # A batch that leaves early displaces the oldest one, so a hung node does not make every later batch wait.
+        self._in_flight: deque[_SharedBatch[Item, Result]] = deque(maxlen=limits.in_flight)
+        self._is_scheduled = False
+
+    def submit(
+        self, item: Item, messages: int, size_bytes: int, timing: Timing, timeout_s: float | None = None
+    ) -> Result:
+        """Add an item of this size to a batch, and wait for its result. An error of `send` is raised to all who wait.
+
+        Raises:
+            UnavailableError: the item was not sent within `timeout_s`, and never will be.
+            TimeoutError: it was sent, and has no result after `timeout_s`.
+        """
+        context = request_context.current() or request_context.from_headers(None, None)
+        submission, batch = Submission(item, context, self._clock()), self._batch_with_room(messages, size_bytes)
+        batch.submissions.append(submission)
+        batch.messages += messages
+        batch.size_bytes += size_bytes
+        if batch.hold and batch.messages == self._limits.messages:
+            self._send_early()
+        self._send_when_idle()
+        try:
+            results = self._scheduler.wait(batch.results, timeout_s)
+        except TimeoutError as error:
+            if batch not in self._queue:
+                raise
+            batch.submissions.remove(submission)
+            if not batch.submissions:
+                self._dequeue(batch)
+            raise UnavailableError(LOGGING, "the message was not sent in time") from error
+        timing.add("queue", batch.sent_s - submission.began_s)
+        timing.include(batch.timing)
+        return results[submission]
+
+    def _batch_with_room(self, messages: int, size_bytes: int) -> _SharedBatch[Item, Result]:
+        if self._queue:
+            batch = self._queue[-1]
+            if batch.messages + messages <= self._limits.messages and batch.size_bytes + size_bytes <= LIST_BYTES:
+                return batch
+            if batch.hold:
+                self._send_early()
+        self._queue.append(batch := _SharedBatch(self._scheduler.create_future()))
+        if self._limits.hold_s:
+            batch.hold = self._scheduler.loop.call_later(self._limits.hold_s, self._send_early)
+        return batch
+
+    def _may_send(self) -> bool:
+        return bool(self._queue) and len(self._in_flight) < self._limits.in_flight
+
+    def _send_when_idle(self) -> None:
+        if not self._is_scheduled and self._may_send():
+            self._is_scheduled = True
+            self._scheduler.when_idle(self._send_queued, self._limits.idle_s)
+
+    def _send_queued(self) -> None:
+        self._is_scheduled = False
+        while self._may_send():
+            self._scheduler.begin(self._send_batch, self._take())
+
+    def _send_early(self) -> None:
+        self._scheduler.spawn(self._send_batch, self._take())
+
+    def _take(self) -> _SharedBatch[Item, Result]:
+        """Move the oldest batch from the queue into flight."""
+        self._dequeue(batch := self._queue[0])
+        self._in_flight.append(batch)
+        batch.sent_s = self._clock()
+        return batch
+
+    def _dequeue(self, batch: _SharedBatch[Item, Result]) -> None:
+        self._queue.remove(batch)
+        if batch.hold:
+            batch.hold.cancel()
+
+    def _send_batch(self, batch: _SharedBatch[Item, Result]) -> None:
+        request_context.set_current(batch.submissions[0].context)  # this greenlet has a context of its own
+        try:
+            results = self._send(batch.submissions, batch.timing)
+            batch.results.set_result(dict(zip(batch.submissions, results, strict=True)))
+        except Exception as error:  # a defect, which each request reports
+            batch.results.set_exception(error)
+        if batch in self._in_flight:
+            self._in_flight.remove(batch)
+        self._send_when_idle()

@@ -1,0 +1,174 @@
+"""Runs the client of the log (`common.client`) in a facade's greenlets, and watches the nodes in the background."""
+
+import contextlib
+import logging
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from functools import partial
+from typing import Any, TypeVar, cast
+
+from common.client.discovery import LOGGING, PING_TIMEOUT_S, PROBE_INTERVAL_S, Discovery, ReplyType
+from common.client.log import LogClient, RetryPolicy
+from common.client.session import Session
+from common.errors import PeerError, UnavailableError
+from common.protocol.codec import Reply, Request
+from common.protocol.messages import Ping, State, Status, Tail
+from common.rpc.client import Transport, ask
+from facade.scheduler import Event, Scheduler, SingleFlight, is_abandoned
+
+LATE_S = 0.1  # the logging nodes are looked up again when an answer takes longer, and at this interval
+SESSION_PROBE_S = 0.5  # without a read for this long, a ping checks that some replica still covers the session
+STATE_TIMEOUT_S = 0.5  # of the ping for a readiness check
+
+T = TypeVar("T")
+
+
+def run(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine of a ClusterConnection's `log`. It never suspends, because its waits block the greenlet."""
+    try:
+        coroutine.send(None)
+    except StopIteration as ended:
+        return cast("T", ended.value)
+    raise RuntimeError("a coroutine in a greenlet must wait through the scheduler")
+
+
+class SharedDiscovery(Discovery):
+    """Requests that need addresses in the same turn of the loop share one lookup.
+
+    Attributes:
+        listed: the addresses of each service, at its last lookup that found any.
+        has_suspects: set while a probe may have something to do.
+    """
+
+    def __init__(
+        self, connection: "ClusterConnection", registries: Sequence[str], abandon: Callable[[str], None]
+    ) -> None:
+        self._scheduler, self._abandon = connection.scheduler, abandon
+        self.listed: dict[str, tuple[str, ...]] = {}
+        self.has_suspects = self._scheduler.event()
+        self._lookups: dict[str, SingleFlight[tuple[str, ...]]] = {}
+        super().__init__(connection, registries, on_suspect=self.has_suspects.set, log_level=logging.WARNING)
+
+    async def addresses(self, service: str) -> tuple[str, ...]:
+        if self._scheduler.turn is None:  # the caller is outside of the loop, and alone
+            return self._look_up(service)
+        if service not in self._lookups:
+            self._lookups[service] = SingleFlight(
+                self._scheduler, partial(self._look_up, service), clock=lambda: self._scheduler.turn or 0
+            )
+        return self._lookups[service].get(max_age=0)
+
+    def _look_up(self, service: str) -> tuple[str, ...]:
+        addresses = run(super().addresses(service))
+        if addresses and addresses != self.listed.get(service):  # without any, no other node could answer instead
+            for address in set(self.listed.get(service, ())) - set(addresses):
+                self._abandon(address)
+            self.listed[service] = addresses
+        return addresses
+
+
+class ClusterConnection:
+    """The blocking form of a LogClient; shared by all requests of a facade. `Client` explains the arguments."""
+
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        transport: Transport,
+        registries: Sequence[str],
+        policy: RetryPolicy,
+        *,
+        session: Session,
+        abandon: Callable[[str], None],
+        clock: Callable[[], float],
+        shuffled: Callable[[Sequence[str]], Sequence[str]],
+    ) -> None:
+        self.scheduler, self.transport = scheduler, transport
+        self.discovery = SharedDiscovery(self, registries, abandon)
+        self.log = LogClient(
+            self.discovery,
+            policy,
+            session,
+            clock=clock,
+            sleep=self._sleep,
+            shuffled=shuffled,
+            is_abandoned=is_abandoned,
+        )
+        self._session, self._clock = session, clock
+        self._waiting_s: dict[object, float] = {}  # since when each request waits for its reply, the oldest first
+        self._is_waiting = scheduler.event()
+
+    def ask(self, request: Request, expect: type[ReplyType], **options: Any) -> ReplyType:
+        """The first good reply from any node; see `LogClient.ask`."""
+        asking = self.log.ask(request, expect, **options)
+        if not isinstance(request, Tail):  # a long poll is never late
+            self._waiting_s[asking] = self._clock()
+            self._is_waiting.set()
+        try:
+            return run(asking)
+        finally:
+            self._waiting_s.pop(asking, None)
+
+    def addresses(self, service: str) -> tuple[str, ...]:
+        """The addresses of a service; none if no registry has ever answered."""
+        with contextlib.suppress(UnavailableError):
+            return run(self.discovery.addresses(service))
+        return ()
+
+    def listed_nodes(self) -> list[str]:
+        """The logging nodes of the last lookup that are not suspected, in random order."""
+        listed, suspects = self.discovery.listed.get(LOGGING), self.discovery.detector
+        return [address for address in self.log.shuffled(listed) if address not in suspects] if listed else []
+
+    def states(self, *, until_ready: bool) -> Iterator[tuple[str, str]]:
+        """The address and state of each logging node, or why it has none; with `until_ready`, stops at a ready node."""
+        for address in self.discovery.detector.suspects_last(self.addresses(LOGGING)):
+            try:
+                state = str(run(self.discovery.call(address, Ping(), Status, STATE_TIMEOUT_S)).state)
+            except PeerError as error:
+                state = error.reason
+            yield address, state
+            if state == State.READY and until_ready:
+                return
+
+    # In the background
+
+    def watch(self, stop: Event) -> None:
+        """Run the probes until `stop` is set."""
+        self.scheduler.repeat(PROBE_INTERVAL_S, self.probe_suspects, stop, needed=self.discovery.has_suspects)
+        self.scheduler.repeat(PROBE_INTERVAL_S, self.probe_session, stop)
+        self.scheduler.repeat(LATE_S, self._look_up_if_late, stop, needed=self._is_waiting)
+
+    def probe_suspects(self) -> None:
+        if not self.discovery.detector.suspects():
+            self.discovery.has_suspects.clear()
+        run(self.discovery.probe_suspects())
+
+    def probe_session(self) -> None:
+        """Check that some replica covers the session, so that a restore is noticed while no client reads."""
+        session = self._session
+        if not session.vector or self._clock() - session.covered_s < SESSION_PROBE_S:
+            return
+        ping, failures = Ping(session=session.vector), list[PeerError]()
+        for address in self.discovery.detector.suspects_last(self.discovery.listed.get(LOGGING, ())):
+            try:
+                if ask(self.transport, address, ping, Status, timeout_s=PING_TIMEOUT_S).state is State.READY:
+                    session.caught_up()
+                    return
+            except PeerError as error:
+                failures.append(error)
+        session.note_failed_round(failures)
+        self.addresses(LOGGING)  # other nodes may be listed by now
+
+    def _look_up_if_late(self) -> None:
+        """The node of a late reply may no longer be listed. A lookup then abandons the attempt."""
+        if not self._waiting_s:
+            self._is_waiting.clear()
+        elif self._clock() - next(iter(self._waiting_s.values())) > LATE_S:
+            self.addresses(LOGGING)
+
+    # How the coroutines wait
+
+    async def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
+        return self.transport.call(address, request, timeout_s=timeout_s)
+
+    async def _sleep(self, seconds: float) -> None:
+        self.scheduler.sleep(seconds)

@@ -1,0 +1,50 @@
+"""Tests of common.client.session."""
+
+import pytest
+
+from common.client.session import RESET_AFTER_S, SESSION_ORIGINS, Session
+from common.errors import RefusedError
+from common.protocol.messages import Code
+from tests.support.waiting import ManualClock
+
+
+def test_a_session_keeps_the_highest_number_of_each_origin():
+    """Replies may come in any order; one without a record has origin 0. Those not seen for longest are dropped."""
+    session = Session()
+    session.observe([(0, 5)])
+    assert () == session.vector
+    session.observe([(1, 5), (2, 7)])
+    session.observe([(1, 4), (2, 8)])
+    assert {(1, 5), (2, 8)} == set(session.vector)
+    for origin in range(3, SESSION_ORIGINS + 1):
+        session.observe([(origin, 1)])
+    session.observe([(1, 6)])
+    session.observe([(SESSION_ORIGINS + 1, 1)])
+
+    seen = dict(session.vector)
+    assert (SESSION_ORIGINS, 6, None, 1) == (len(seen), seen[1], seen.get(2), seen[SESSION_ORIGINS + 1])
+
+
+@pytest.mark.parametrize(
+    ("interval_s", "count", "caught_up", "resets"),
+    [
+        (1.0, 9, False, 0),
+        (1.0, 10, False, 1),
+        (RESET_AFTER_S, 2, False, 1),
+        (1.0, 50, True, 0),
+    ],
+)
+def test_a_session_is_reset_when_replicas_have_been_behind_without_a_break(interval_s, count, caught_up, resets):
+    """Later records are in it as before."""
+    clock = ManualClock()
+    session = Session(clock=clock)
+    session.observe([(1, 5)])
+    for _ in range(count):
+        session.note_failed_round([RefusedError("n:1", "it has less", Code.BEHIND)])
+        clock.now_s += interval_s
+        if caught_up:
+            session.caught_up()
+    session.observe([(2, 1)])
+
+    assert (resets, resets == 0) == (session.resets, (1, 5) in session.vector)
+    assert (2, 1) in session.vector
