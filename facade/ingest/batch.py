@@ -79,7 +79,7 @@ class PreparedBatch:
         """The messages of each topic, in their order."""
         batches = {topic: PreparedBatch() for topic in dict.fromkeys(self._topics)}
         for topic, (start, stop) in zip(self._topics, itertools.pairwise(self._counts), strict=True):
-            message_ids, texts, fields, keys, *_ = self.columns
+            message_ids, texts, fields, keys, _ = self.columns
             rows = slice(start, stop)
             batches[topic].add(MessageRun(message_ids[rows], texts[rows], fields[rows], keys[rows], topic=topic))
             checkpoint()
@@ -90,24 +90,24 @@ class PreparedBatch:
         runs = zip(self._topics, itertools.pairwise(self._counts), strict=True)
         return [outcome for topic, (start, stop) in runs for outcome in itertools.islice(outcomes[topic], stop - start)]
 
-    def as_small(self) -> Packed | None:
-        """All messages, if they fit a list, and each has a key or none."""
-        message_ids, texts, fields, keys, topic = self.columns
-        if 0 < len(keys) <= PAGE_MESSAGES and self.size_bytes <= BATCH_BYTES and all(keys) == any(keys):
-            return Packed.of(message_ids, texts, fields, keys if keys[0] else (), topic=topic)
-        return None
+    @property
+    def is_small(self) -> bool:
+        """True if it is a single chunk that can share its request to a node with other uploads."""
+        return len(self.columns.ids) <= PAGE_MESSAGES and self.size_bytes <= BATCH_BYTES
 
     def chunk(self, start: int, share: float) -> Sequence[Message]:
-        """The messages from index `start` on that fill this share of a request to a node; at least one."""
+        """The messages from index `start` on that fill this share of a request to a node; at least one.
+
+        They are `Packed`, unless only some of them have keys.
+        """
         message_ids, texts, fields, keys, topic = self.columns
-        if not keys[start]:
-            rows = slice(start, self._end(start, int(CHUNK_MESSAGES * share), int(CHUNK_BYTES * share)))
-            if rows.stop - start >= WORTH_PACKING and not any(keys[rows]):
-                return Packed.of(message_ids[rows], texts[rows], fields[rows], topic=topic)
-        rows = slice(start, self._end(start, int(PAGE_MESSAGES * share), int(BATCH_BYTES * share)))
-        if rows.stop - start >= WORTH_PACKING and all(keys[rows]):
-            return Packed.of(message_ids[rows], texts[rows], fields[rows], keys[rows], topic=topic)
-        return self.columns.messages(start, rows.stop)
+        stop = start if keys[start] else self._end(start, int(CHUNK_MESSAGES * share), int(CHUNK_BYTES * share))
+        if stop - start < WORTH_PACKING or any(keys[start:stop]):  # they may travel as a list, which has lower limits
+            stop = self._end(start, int(PAGE_MESSAGES * share), int(BATCH_BYTES * share))
+        rows = slice(start, stop)
+        if any(keys[rows]) != all(keys[rows]):
+            return self.columns.messages(start, stop)
+        return Packed.of(message_ids[rows], texts[rows], fields[rows], keys[rows] if keys[start] else (), topic=topic)
 
     def _end(self, start: int, most: int, most_bytes: int) -> int:
         """The index after the last message that fits a chunk."""

@@ -19,6 +19,7 @@ from msgspec import Struct, field
 
 from common.errors import RequestError, ServiceError, TooLargeError
 from common.protocol.content import Message
+from common.protocol.packed import WORTH_PACKING, Packed
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
 from facade import coding
@@ -182,15 +183,12 @@ class Upload:
 
     def _send_topic(self, batch: PreparedBatch) -> list[Iterable[Outcome]]:
         """Send one topic's messages in chunks. Beside single posts, a large batch sends one small chunk at a time."""
-        posts, timing = self._client.posts, self._producer.timing
-        if not self._has_failed and (small := batch.as_small()):
-            return [self._final(small, posts.outcomes_in_group(small, batch.size_bytes, timing))]
         outcomes: list[Iterable[Outcome]] = []
-        count, is_large = len(batch.columns.ids), batch.memory_bytes > MEDIUM_BYTES
+        count, is_large = len(batch.columns.ids), not batch.is_small and batch.memory_bytes > MEDIUM_BYTES
         context, sent = request_context.current(), 0
 
         def must_throttle() -> bool:
-            return is_large and posts.has_single_posts()
+            return is_large and self._client.posts.has_single_posts()
 
         def send_chunks(*, throttled: bool) -> None:
             nonlocal sent
@@ -199,17 +197,22 @@ class Upload:
                     index, chunk = len(outcomes), batch.chunk(sent, THROTTLED_SHARE if throttled else 1)
                     sent += len(chunk)
                     outcomes.append(())  # keeps its place while others are sent
-                    outcomes[index] = self._final(chunk, posts.outcomes_of(chunk, timing, fresh=True))
+                    outcomes[index] = self._send_chunk(chunk, batch)
 
         while sent < count and not self._has_failed:
-            if must_throttle():
-                send_chunks(throttled=True)
+            if (throttled := must_throttle()) or batch.is_small:
+                send_chunks(throttled=throttled)
             else:
                 self._client.scheduler.all([partial(send_chunks, throttled=False)] * CHUNKS_AT_ONCE)
         return [*outcomes, [NOT_SENT] * (count - sent)]
 
-    def _final(self, chunk: Sequence[Message], outcomes: Iterable[Outcome]) -> Iterable[Outcome]:
-        """The final outcomes of a chunk. If no node has confirmed any of it, the upload has failed."""
+    def _send_chunk(self, chunk: Sequence[Message], batch: PreparedBatch) -> Iterable[Outcome]:
+        """The final outcomes of a chunk. If no node confirms any of it, the upload has failed."""
+        posts, timing = self._client.posts, self._producer.timing
+        if batch.is_small and isinstance(chunk, Packed):
+            outcomes = posts.outcomes_in_group(chunk, batch.size_bytes, timing)
+        else:
+            outcomes = posts.outcomes_of(chunk if len(chunk) >= WORTH_PACKING else list(chunk), timing, fresh=True)
         if isinstance(outcomes, Acknowledgements):
             return outcomes
         self._has_failed |= all(isinstance(outcome, ServiceError) for outcome in outcomes)

@@ -1,12 +1,18 @@
-"""Tests of facade.ingest.sink: many messages in one POST, over HTTP."""
+"""Tests of facade.ingest.sink: many messages in one upload."""
 
+import gzip
 import json
 import time
 
 import pytest
 
 from facade import coding
+from facade.ingest.formats import table
+from facade.ingest.formats.table import FormatOptions
+from facade.ingest.maker import MessageMaker
+from facade.ingest.sink import Body, Producer, Sink
 from tests.support.facade import NODES
+from tests.support.ingest import stored
 
 
 @pytest.mark.parametrize("content_type", [coding.JSON, coding.NDJSON])
@@ -16,21 +22,21 @@ def test_each_message_of_a_batch_has_its_own_result(http, content_type):
     The status is 400, so that a program that reads only the status does not take the batch for stored.
     """
     sent = [{"msg": "a"}, {"msg": ""}, {"msg": "b"}, 5, {"msg": "x" * 70_000}, {"msg": "c"}]
-    lines = [json.dumps(one) for one in sent]
+    lines = [json.dumps(item) for item in sent]
     text = "\n".join(lines) + "\n\n" if content_type == coding.NDJSON else f"[{','.join(lines)}]"
     posted = http.simulate_post("/v1/messages", body=text, content_type=content_type)
     results = posted.json["results"]
 
     assert (400, NODES[0]) == (posted.status_code, posted.headers["x-logging-node"])
     assert "3 of 6 messages are not valid, and only they are not stored; see results" == posted.json["detail"]
-    assert [None, 1, None, 3, 4, None] == [one.get("index") for one in results]
+    assert [None, 1, None, 3, 4, None] == [item.get("index") for item in results]
     assert "No message provided" == results[1]["message"]
     assert "the body must be a JSON object, not a number" == results[3]["message"]
     assert "over the limit of 65536" in results[4]["message"]
-    good = [one["id"] for one in results if "id" in one]
+    good = [item["id"] for item in results if "id" in item]
     assert good == sorted(good)
     messages = http.simulate_get("/v1/messages").json["messages"]
-    assert [("a", good[0]), ("b", good[1]), ("c", good[2])] == [(one["msg"], one["id"]) for one in messages]
+    assert [("a", good[0]), ("b", good[1]), ("c", good[2])] == [(item["msg"], item["id"]) for item in messages]
 
 
 def test_a_batch_has_at_most_ten_thousand_messages(http):
@@ -39,7 +45,7 @@ def test_a_batch_has_at_most_ten_thousand_messages(http):
     posted = http.simulate_post("/v1/messages", body=lines, content_type=coding.NDJSON)
     refused = http.simulate_post("/v1/messages", body=lines + '{"msg":"x"}', content_type=coding.NDJSON)
 
-    assert (200, 10_000) == (posted.status_code, len({one["id"] for one in posted.json["results"]}))
+    assert (200, 10_000) == (posted.status_code, len({item["id"] for item in posted.json["results"]}))
     assert (400, "a batch has 1 to 10000 messages, not more") == (refused.status_code, refused.json["message"])
     assert 10_000 == len(http.simulate_get("/facade").json["logs"])
 
@@ -127,3 +133,12 @@ def test_a_batch_goes_on_after_a_message_that_clocks_refuse(system, http):
 
     assert (503, [7]) == (posted.status_code, [one["index"] for one in posted.json["results"] if "message" in one])
     assert 1_499 == len(http.simulate_get("/facade").json["logs"])
+
+
+def test_a_listener_stores_without_http(system):
+    """Its bytes are decompressed and parsed like those of a request."""
+    sink, body = Sink(system.client, MessageMaker()), Body.of(gzip.compress(b'level=warn msg="disk full"\nstarted\n'))
+    batch = sink.store(table.DETECTED, body, Producer(), FormatOptions(default_fields={"host": "db"}))
+
+    assert (2, None) == (batch.stored, batch.error)
+    assert [{"level": "warn", "host": "db"}, {"host": "db"}] == [fields for *_, fields in stored(system.http())]
