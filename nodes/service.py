@@ -5,7 +5,7 @@ import contextlib
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast, get_args
 
 import structlog
 from msgspec import structs
@@ -26,7 +26,7 @@ from common.protocol.admin import (
 from common.protocol.alert_rules import TOPIC as ALERTS_TOPIC
 from common.protocol.alerts import FindErased, Forget, FoundErased, Match, Matched
 from common.protocol.codec import Reply, Request
-from common.protocol.content import Message, Vector, VectorEntry, check_fields, has_large_fields
+from common.protocol.content import Message, Vector, VectorEntry, check_fields
 from common.protocol.messages import (
     BATCH_S,
     PAGE_MESSAGES,
@@ -35,11 +35,8 @@ from common.protocol.messages import (
     Append,
     Appended,
     Arrived,
-    Classified,
-    Classify,
+    BaseScan,
     Code,
-    Count,
-    Counted,
     Erase,
     Erased,
     Failure,
@@ -49,21 +46,20 @@ from common.protocol.messages import (
     Ping,
     Read,
     ReadSince,
+    ScanReply,
+    ScanRequest,
     State,
     Status,
-    Survey,
-    Surveyed,
     Tail,
     Tailed,
     failure,
 )
 from common.protocol.packed import ids_of, wire_fields
-from common.protocol.replication import CUTOFF_WIRE, Digest, ListEntries, ListErasures, Verify
+from common.protocol.replication import Digest, ListEntries, ListErasures, Verify
 from common.protocol.transfer import FetchRecords, ReadSnapshot, TakeSnapshot
-from common.protocol.versions import LARGE_FIELDS_WIRE, OLD_FIELDS_LIMIT, for_sender
 from common.rpc.server import IN_FLIGHT
 from common.telemetry import logs
-from common.topics import ERASURES_TOPIC, NOT_USABLE, TOPICS_WIRE, is_internal, shown_name
+from common.topics import ERASURES_TOPIC, is_internal, shown_name
 from nodes import erasure, forecast, retention, topic_reports
 from nodes.agreement import Agreement
 from nodes.hazelcast.map import MessageMap
@@ -92,7 +88,7 @@ REPLY_S = 0.1  # a lookup of ids ends this long before the limit of its request,
 LOGGED_CHARACTERS = 200  # logged characters of each text: enough to recognise it
 
 T = TypeVar("T")
-ClientRequest = Append | Erase | FindErased | Forget | Read | ReadSince | Match | Tail | Count | Survey | Classify
+ClientRequest = Append | Erase | FindErased | Forget | BaseScan | ReadSince | Match | Tail
 
 
 def ahead(entries: Sequence[Message], now_ms: int, address: str) -> Failure | None:
@@ -138,9 +134,9 @@ def not_stored(finishes: Iterable[FinishAppend]) -> Failure | None:
 def vector_of(finishes: Iterable[FinishAppend]) -> tuple[VectorEntry, ...]:
     """The version vector that covers the messages that some appends have stored."""
     versions: dict[int, int] = {}
-    for one in finishes:
-        if one.outcome is AppendOutcome.STORED:
-            versions[one.origin] = max(one.upto, versions.get(one.origin, 0))
+    for finish in finishes:
+        if finish.outcome is AppendOutcome.STORED:
+            versions[finish.origin] = max(finish.upto, versions.get(finish.origin, 0))
     return tuple(VectorEntry(*version) for version in versions.items())
 
 
@@ -155,7 +151,6 @@ def appended(node: str, entries: Sequence[Message], parts: Sequence[Part]) -> Ap
         vector=vector_of(finish for _, finish in parts),
         stored_as=tuple(stored_as),
         conflicts=tuple(sorted(places[index] for places, finish in parts for index in finish.conflicts)),
-        expired=tuple(sorted(places[index] for places, finish in parts for index in finish.expired)),
     )
 
 
@@ -171,13 +166,12 @@ def with_known(reply: Appended, entries: Sequence[Message], places: Sequence[int
         vector=to_wire(versions),
         stored_as=tuple(stored_as),
         conflicts=tuple(places[index] for index in reply.conflicts),
-        expired=tuple(places[index] for index in reply.expired),
     )
 
 
 def stored_places(request: Append, reply: Appended) -> Sequence[int]:
     """The indexes of the messages of a request that the reply confirms."""
-    places, refused = range(len(request.messages)), {*reply.conflicts, *reply.expired}
+    places, refused = range(len(request.messages)), set(reply.conflicts)
     return [place for place in places if place not in refused] if refused else places
 
 
@@ -191,7 +185,7 @@ class LoggingNode:
         replicator: replicates the journal.
         anti_entropy: compares the journal with the journals of other replicas.
         gate: decides about sealing; without one, the node does not seal.
-        agreement: on the settings of topics; without one, the node answers like a version without topics.
+        agreement: on the settings of topics; without one, the node reports none.
         logs_texts: log lines have the start of each text that is stored in `default`; an erasure does not reach them.
         now_ms: returns milliseconds since 1970.
 
@@ -233,15 +227,13 @@ class LoggingNode:
         self._answers: dict[type[Request], tuple[Callable[[Any], Awaitable[Reply]], float | None]] = {
             Append: (self._append, STEP_S),
             Erase: (self._erase, STEP_S),
-            Read: (self._read, STEP_S),
+            **dict.fromkeys(get_args(ScanRequest), (self._scan, STEP_S)),
+            Read: (self._read, STEP_S),  # a scan only if it has a search
             ReadSince: (self._read_since, STEP_S),
             Match: (self._match, STEP_S),
             Forget: (self._forget, STEP_S),
             FindErased: (self._find_erased, STEP_S),
             Tail: (self._tail, TAIL_S + STEP_S),
-            Count: (self._count, STEP_S),
-            Survey: (self._survey, STEP_S),
-            Classify: (self._classify, STEP_S),
             Ping: (self._ping, STEP_S),
             Inspect: (lambda _: self.report(), STEP_S),
             Lookup: (self._look_up, STEP_S),
@@ -313,7 +305,7 @@ class LoggingNode:
         finally:
             self._serving -= is_client
         self._served += is_client and not isinstance(request, Tail)  # a follower repeats Tail
-        return for_sender(request, reply)
+        return reply
 
     def _refusal(self) -> Failure | None:
         """The refusal of a client's request, if this node is not in sync or has too many of them."""
@@ -330,8 +322,6 @@ class LoggingNode:
         began_s = time.perf_counter()
         check_all_fields(request)
         entries = request.messages
-        if not request.forwarded and (reason := await self._why_too_new(request)):
-            return failure(Code.INVALID, reason)
         # The node that forwards the message of a key has compared its id with its clock; two clocks may disagree.
         if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
             return refusal
@@ -354,19 +344,6 @@ class LoggingNode:
         is_record = bool(request.entries) and all(entry.topic == ERASURES_TOPIC for entry in request.messages)
         return request.forwarded or (is_record and not self._journal.is_in_memory)
 
-    async def _why_too_new(self, request: Append) -> str:
-        """Why a process of an earlier release could not keep the messages of a request; "" if all can."""
-        replicator = self._replicator
-        is_large = replicator.wire < LARGE_FIELDS_WIRE and any(map(has_large_fields, request.messages))
-        has_topic = replicator.wire < TOPICS_WIRE and request.has_topic
-        if is_large or has_topic:
-            await replicator.until(lambda: replicator.wire > 0)
-        if is_large and replicator.wire < LARGE_FIELDS_WIRE:
-            return OLD_FIELDS_LIMIT
-        if has_topic and replicator.wire < TOPICS_WIRE:
-            return f"{NOT_USABLE}: one speaks wire version {replicator.wire}, not {TOPICS_WIRE}"
-        return ""
-
     async def _known_ids(self, request: Append) -> tuple[set[str], Vector]:
         """The ids of a request that are stored, merged or erased, and a vector that covers their records.
 
@@ -376,7 +353,7 @@ class LoggingNode:
             RefusedError: the lookup failed, or is pending.
         """
         message_ids = ids_of(request.messages)
-        # An older facade never says `fresh`, and its new posts must not wait for a lookup.
+        # A client of the wire need not say `fresh`, and its new posts must not wait for a lookup.
         if not message_ids or (not request.ticket and min(message_ids) > self._journal.segments.last_id):
             return set(), ()
         try:
@@ -394,8 +371,7 @@ class LoggingNode:
             if self._retention:
                 flooded = self._retention.flooded(request.topics_written)
                 await self._retention.wait_if_behind(request.topics_written)
-        is_upgrading = 0 < self._replicator.wire < CUTOFF_WIRE  # older replicas cannot store a time of arrival
-        arrived_ms = 0 if is_upgrading else min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS)
+        arrived_ms = min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS)
         if arrived_ms != request.arrived_ms:
             request = structs.replace(request, arrived_ms=arrived_ms)
         parts = await self._replicator.append_request(request)
@@ -429,8 +405,6 @@ class LoggingNode:
 
     async def _erase(self, request: Erase) -> Reply:
         """Erase messages. One that is erased already gets another record, because the first may be unconfirmed."""
-        if refusal := await erasure.version_refusal(request, self._replicator):
-            return refusal
         if not (message_ids := [*filter(None, [request.id]), *request.ids]):
             refusal = await erasure.topic_refusal(request.topics or (), self._agreement)
             return refusal or Erased(known=False, node=self._address)
@@ -457,7 +431,7 @@ class LoggingNode:
 
     async def _find_erased(self, request: FindErased) -> FoundErased:
         erased = self._journal.erased
-        return FoundErased(ids=tuple(one for one in request.ids if one in erased), node=self._address)
+        return FoundErased(ids=tuple(filter(erased.__contains__, request.ids)), node=self._address)
 
     # Reads
 
@@ -489,12 +463,16 @@ class LoggingNode:
             raise RefusedError(self._address, f"logging node {self._address} was fenced meanwhile", Code.STARTING)
         return result, replica.recent_of(heads)
 
-    async def _read(self, request: Read) -> Page:
+    async def _scan(self, request: ScanRequest) -> ScanReply:
+        reply, vector = await self._consistent(request, lambda: self._scanner.scan(request))
+        return cast("ScanReply", structs.replace(reply, node=self._address, vector=vector))
+
+    async def _read(self, request: Read) -> Reply:
         began_s = time.perf_counter()
-        if request.search:
-            page, vector = await self._consistent(request, lambda: self._scanner.scan(request))
-            self.reads["disk"] += len(page.entries)
-            return structs.replace(page, node=self._address, took_ms=ms_since(began_s), vector=vector)
+        if request.needs_scan:
+            page = await self._scan(request)
+            self.reads["disk"] += page.results
+            return structs.replace(page, took_ms=ms_since(began_s))
         (entries, following), vector = await self._consistent(
             request,
             lambda: self._journal.read(
@@ -547,18 +525,6 @@ class LoggingNode:
         )
         return Matched(results=results, node=self._address, took_ms=ms_since(began_s), vector=vector)
 
-    async def _count(self, request: Count) -> Counted:
-        reply, vector = await self._consistent(request, lambda: self._scanner.scan(request))
-        return structs.replace(reply, node=self._address, vector=vector)
-
-    async def _survey(self, request: Survey) -> Surveyed:
-        reply, vector = await self._consistent(request, lambda: self._scanner.scan(request))
-        return structs.replace(reply, node=self._address, vector=vector)
-
-    async def _classify(self, request: Classify) -> Classified:
-        reply, vector = await self._consistent(request, lambda: self._scanner.scan(request))
-        return structs.replace(reply, node=self._address, vector=vector)
-
     async def _tail(self, request: Tail) -> Tailed:
         """The messages that arrived after a number, as a long poll: wait for one at most TAIL_S."""
         journal, replica = self._journal, self._replicator.core.replica
@@ -570,7 +536,7 @@ class LoggingNode:
                         await self._replicator.until(lambda: journal.last_arrival() > request.after)
             last = journal.last_arrival()
             reply = Tailed(journal=journal.name, entries=(), next=last, more=False, node=self._address)
-            if request.prefetch and request.wire:  # else the reply would lose its positions
+            if request.prefetch:
                 await self._replicator.may_be_shown(dict(replica.pending))  # then the vector includes `last`
                 wanted = ReadSince(position=request.prefetch, limit=PAGE_MESSAGES, each=True, topics=request.topics)
                 page = await self._scanner.since(wanted, dict(replica.vector), sorted(replica.live_origins()))
@@ -647,7 +613,7 @@ class LoggingNode:
             archive=self._archiver.report(size) if self._archiver else None,
             synced_ms=size.flushed_ms,
             term=core.in_sync.term,
-            in_sync=tuple(one.address for one in core.in_sync.listed) if state is State.READY else (),
+            in_sync=tuple(replica.address for replica in core.in_sync.listed) if state is State.READY else (),
             unconfirmed=core.replica.unconfirmed(),
             reason=damage_of(self._journal) or self._reason(state) or self._missing_archive(size),
         )

@@ -37,11 +37,8 @@ from common.protocol.messages import (
     Append,
     Appended,
     Arrived,
-    Classified,
-    Classify,
     Code,
     Count,
-    Counted,
     Deregister,
     Describe,
     Description,
@@ -51,14 +48,12 @@ from common.protocol.messages import (
     LeaseGranted,
     Lookup,
     LookupResult,
-    Page,
     Ping,
-    Read,
     ReadSince,
     Register,
+    ScanReply,
+    ScanRequest,
     Status,
-    Survey,
-    Surveyed,
     Tail,
     Tailed,
     WireMessage,
@@ -98,12 +93,9 @@ Request = (
     | Deregister
     | Append
     | Erase
-    | Read
+    | ScanRequest
     | ReadSince
     | Tail
-    | Count
-    | Survey
-    | Classify
     | Describe
     | Join
     | Heartbeat
@@ -137,12 +129,9 @@ Reply = (
     | LeaseGranted
     | Appended
     | Erased
-    | Page
+    | ScanReply
     | Arrived
     | Tailed
-    | Counted
-    | Surveyed
-    | Classified
     | Description
     | ReplicaState
     | Replicated

@@ -143,7 +143,7 @@ class Append(WireMessage, frozen=True, kw_only=True):
         packed, keys: a batch instead of `entries`, and the key of each of its messages if they have keys.
         owners: in a forwarded request, the listed replicas among which the sender has found the owner of the keys.
         fresh: the sender has made all ids itself, so only its own retry can repeat them. Other ids are looked up.
-        ticket: as in Read, for that lookup.
+        ticket: as in BaseScan, for that lookup.
         topic: of the packed batch. Each of the `entries` has its own.
         runs: instead of `topic`, for a packed batch of several topics; see Packed.
     """
@@ -216,7 +216,7 @@ class Erase(WireMessage, frozen=True, kw_only=True):
     Attributes:
         id: one message.
         ids: the messages of a bulk erasure.
-        session, ticket, topics: as in Read.
+        session, ticket, topics: as in BaseScan.
     """
 
     ADDED = ("ticket", "topics", "ids")
@@ -233,34 +233,50 @@ class Erase(WireMessage, frozen=True, kw_only=True):
         return bool(self.ids) or not self.id
 
 
-class Read(WireMessage, frozen=True, kw_only=True):
-    """Asks a logging node for messages in the order of their ids. Answered by Page.
+class BaseScan(WireMessage, frozen=True, kw_only=True):
+    """Selects the messages of a scan. The type of a request names its reducer, and adds that reducer's options.
 
     Attributes:
         after, before: exclusive bounds of the ids; "" for no bound.
-        limit: the largest number of messages.
-        newest_first: descending order, starting at `before`.
-        search: only messages that match; then a page may be short, even empty, although `next` continues it.
+        search: only messages that match.
         session: the session vector of the client; a logging node that lacks any of it answers BEHIND.
         ticket: lets a node answer PENDING to a slow read; the same request then waits for the same read again.
-        scanners: the number of nodes among which the client would divide a search. If it is not 0, a scan that ends at
+        scanners: the number of nodes among which the client would divide the scan. If it is not 0, a scan that ends at
             its deadline suggests `cuts`.
-        brief: the scan has an early deadline, so that the client gets its cuts soon.
+        brief: the request is a probe: it has an early deadline, so that the client gets its cuts soon.
         topics: only messages of these topics; the node answers as if no others existed.
     """
 
-    ADDED = ("ticket", "scanners", "brief", "topics")
-
-    after: Cursor
-    limit: Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)]
+    after: Cursor = ""
     before: Cursor = ""
-    newest_first: bool = False
     search: Search = NO_SEARCH
     session: Vector = ()
     ticket: Ticket = 0
     scanners: Scanners = 0
     brief: bool = False
     topics: Topics = None
+
+    @property
+    def needs_scan(self) -> bool:
+        """False if a node can look the answer up."""
+        return True
+
+
+class Read(BaseScan, frozen=True, kw_only=True):
+    """Asks a logging node for messages in the order of their ids. Answered by Page.
+
+    With a search, a page may be short, even empty, although `next` continues it.
+
+    Attributes:
+        limit: the largest number of messages.
+        newest_first: descending order, starting at `before`.
+    """
+
+    ADDED = ("ticket", "scanners", "brief", "topics")
+
+    after: Cursor
+    limit: Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)]
+    newest_first: bool = False
 
     @property
     def needs_scan(self) -> bool:
@@ -299,7 +315,7 @@ class Tail(WireMessage, frozen=True, kw_only=True):
             the current end of its journal.
         after: the number of the last message in that journal that the client has.
         prefetch: a position that the sender will read from next. The node may answer that read in the same reply.
-        session, topics: as in Read.
+        session, topics: as in BaseScan.
     """
 
     ADDED = ("session", "prefetch", "topics")
@@ -312,15 +328,12 @@ class Tail(WireMessage, frozen=True, kw_only=True):
     topics: Topics = None
 
 
-class Count(WireMessage, frozen=True, kw_only=True):
+class Count(BaseScan, frozen=True, kw_only=True):
     """Asks the messages node or a logging node for the number of messages in each step of time. Answered by Counted.
 
     Attributes:
         step_ms: the length of a step; steps begin at multiples of it since 1970.
-        after, before: exclusive bounds of the ids; "" for no bound.
         by: names of fields; the values of the first one that a message has are counted, too.
-        search: only messages that match.
-        session, ticket, scanners, brief, topics: as in Read.
         by_level: group by the normalised level instead of `by`.
         top: the number of values that the client wants for each step.
         of: the name of a field whose numbers are summarised, or "".
@@ -334,23 +347,15 @@ class Count(WireMessage, frozen=True, kw_only=True):
     newest_first: ClassVar[bool] = False
 
     step_ms: Annotated[int, Meta(ge=1_000)]
-    after: Cursor = ""
-    before: Cursor = ""
     by: Annotated[tuple[FieldName, ...], Meta(max_length=4)] = ()
-    search: Search = NO_SEARCH
-    session: Vector = ()
     wire: Wire = UNSET
     by_level: bool = False
     top: Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)] = COUNTED_VALUES
     of: Annotated[str, Meta(max_length=NAME_CHARACTERS)] = ""
     tz: Annotated[str, Meta(max_length=64)] = ""
-    ticket: Ticket = 0
-    scanners: Scanners = 0
-    brief: bool = False
     group: Annotated[tuple[FieldName, ...], Meta(max_length=DIMENSIONS)] = ()
     sort: Annotated[str, Meta(pattern=rf"^({STATISTIC})?\Z")] = ""
     bins: Annotated[int, Meta(ge=0, le=MOST_BINS)] = 0
-    topics: Topics = None
 
     @property
     def is_grouped(self) -> bool:
@@ -363,50 +368,30 @@ class Count(WireMessage, frozen=True, kw_only=True):
         return bool(self.search or self.is_grouped or self.of or self.tz or self.step_ms % HOUR_MS)
 
 
-class Survey(WireMessage, frozen=True, kw_only=True):
+class Survey(BaseScan, frozen=True, kw_only=True):
     """Asks a logging node for the fields of messages and their values, newest first. Answered by Surveyed.
 
     Attributes:
-        after, before, search, session, ticket, scanners, brief, topics: as in Read.
         name: only this field; "" for all.
     """
 
     ADDED = ("ticket", "scanners", "brief", "topics")
     newest_first: ClassVar[bool] = True
-    needs_scan: ClassVar[bool] = True
 
-    after: Cursor = ""
-    before: Cursor = ""
-    search: Search = NO_SEARCH
-    session: Vector = ()
     name: Annotated[str, Meta(max_length=NAME_CHARACTERS)] = ""
-    ticket: Ticket = 0
-    scanners: Scanners = 0
-    brief: bool = False
-    topics: Topics = None
 
 
-class Classify(WireMessage, frozen=True, kw_only=True):
+class Classify(BaseScan, frozen=True, kw_only=True):
     """Asks a logging node for the forms of messages (`common.query.masking`), newest first. Answered by Classified.
 
     Attributes:
-        after, before, search, session, ticket, scanners, brief, topics: as in Read.
         dated: False leaves out the times, trend and example of each form, which is faster.
     """
 
     ADDED = ("topics",)
     newest_first: ClassVar[bool] = True
-    needs_scan: ClassVar[bool] = True
 
-    after: Cursor = ""
-    before: Cursor = ""
-    search: Search = NO_SEARCH
-    session: Vector = ()
     dated: bool = True
-    ticket: Ticket = 0
-    scanners: Scanners = 0
-    brief: bool = False
-    topics: Topics = None
 
 
 ScanRequest = Read | Count | Survey | Classify
@@ -416,7 +401,7 @@ class Describe(WireMessage, frozen=True, kw_only=True):
     """Asks the messages node for a sentence about the log. Answered by Description.
 
     Attributes:
-        session, topics: as in Read.
+        session, topics: as in BaseScan.
     """
 
     ADDED = ("session", "topics")
@@ -474,29 +459,42 @@ class Erased(WireReply, frozen=True, kw_only=True):
     vector: Vector = ()
 
 
-class Page(WireReply, frozen=True, kw_only=True):
-    """Messages in the requested order.
+class BaseScanReply(WireReply, frozen=True, kw_only=True):
+    """The result of a reducer for the start of a scan's range.
 
     Attributes:
-        entries: the messages.
-        next: the cursor with which to request the next page; None if this is the last page.
+        next: the cursor from which to continue; None if the range was scanned to its end.
         node: host:port of the node that answers.
-        took_ms: milliseconds that the node took.
         vector: the version vector of the node at the time of the read; only entries that changed since it started.
-        cuts: ids that divide the rest of the range into parts of similar work; each is the last one of its part. If
-            there are CUT_ROUNDS for each of the request's `scanners`, the last part may be much longer.
+        cuts: ids that divide the rest of the range into splits of similar work; each is the last one of its split. If
+            there are CUT_ROUNDS for each of the request's `scanners`, the last split may be much longer.
         unmatched: the messages up to `next` that did not fit a stage of the search.
     """
+
+    next: Cursor | None
+    node: Annotated[str, Meta(max_length=64)] = ""
+    vector: Vector = ()
+    cuts: Cuts = ()
+    unmatched: Unmatched = ()
+
+    @property
+    def results(self) -> int:
+        """The number of items that count towards a client's limit; 0 if clients read the whole range."""
+        return 0
+
+
+class Page(BaseScanReply, frozen=True, kw_only=True):
+    """Messages in the requested order, and the milliseconds that the node took."""
 
     ADDED = ("cuts", "unmatched")
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
-    next: Cursor | None
     node: Name
     took_ms: Milliseconds = 0.0
-    vector: Vector = ()
-    cuts: Cuts = ()
-    unmatched: Unmatched = ()
+
+    @property
+    def results(self) -> int:
+        return len(self.entries)
 
 
 class Arrived(WireReply, frozen=True, kw_only=True):
@@ -560,11 +558,10 @@ class StepCount(NamedTuple):
     values: Annotated[tuple[tuple[Wanted, int], ...], Meta(max_length=COUNTED_VALUES)] = ()
 
 
-class Counted(WireReply, frozen=True, kw_only=True):
-    """The steps that have messages, in the order of time; `next` as in Page. A step may go on in the next answer.
+class Counted(BaseScanReply, frozen=True, kw_only=True):
+    """The steps that have messages, in the order of time. A step may go on in the next answer.
 
     Attributes:
-        vector, cuts, unmatched: as in Page.
         summaries: for each step, all that a scan has found; `steps` has only what version 5 understands.
         histograms: for each step, if the request has `bins`.
     """
@@ -572,24 +569,22 @@ class Counted(WireReply, frozen=True, kw_only=True):
     ADDED = ("vector", "summaries", "cuts", "unmatched", "histograms")
 
     steps: Annotated[tuple[StepCount, ...], Meta(max_length=PAGE_MESSAGES)]
-    next: Cursor | None
     node: Name
-    vector: Vector = ()
     summaries: Annotated[tuple[SentSummary, ...], Meta(max_length=PAGE_MESSAGES)] = ()
-    cuts: Cuts = ()
-    unmatched: Unmatched = ()
     histograms: Annotated[tuple[SentHistogram, ...], Meta(max_length=PAGE_MESSAGES)] = ()
 
+    @property
+    def results(self) -> int:
+        return len(self.steps)
 
-class Surveyed(WireReply, frozen=True, kw_only=True):
+
+class Surveyed(BaseScanReply, frozen=True, kw_only=True):
     """The fields of the messages that a node has scanned.
 
     Attributes:
         messages: the number of matches.
         fields: the most frequent names, each with a summary of its values.
         has_more: less frequent names were left out.
-        next: the `before` with which to continue; None if everything was scanned.
-        vector, node, cuts, unmatched: as in Page; version 6 does not name its node.
     """
 
     ADDED = ("cuts", "unmatched")
@@ -597,29 +592,21 @@ class Surveyed(WireReply, frozen=True, kw_only=True):
     messages: Annotated[int, Meta(ge=0)]
     fields: Annotated[tuple[tuple[Wanted, SentSummary], ...], Meta(max_length=FIELD_NAMES)]
     has_more: bool
-    next: Cursor | None
-    vector: Vector = ()
-    node: Annotated[str, Meta(max_length=64)] = ""
-    cuts: Cuts = ()
-    unmatched: Unmatched = ()
 
 
-class Classified(WireReply, frozen=True, kw_only=True):
+class Classified(BaseScanReply, frozen=True, kw_only=True):
     """The forms of all matches that a node has scanned.
 
     Attributes:
         forms: each once.
         step_ms: the length of the steps of their trends.
-        next, vector, node, cuts, unmatched: as in Surveyed.
     """
 
     forms: Annotated[tuple[FormCount, ...], Meta(max_length=REPLY_FORMS)]
     step_ms: Annotated[int, Meta(ge=1)]
-    next: Cursor | None
-    vector: Vector = ()
-    node: Annotated[str, Meta(max_length=64)] = ""
-    cuts: Cuts = ()
-    unmatched: Unmatched = ()
+
+
+ScanReply = Page | Counted | Surveyed | Classified
 
 
 class Description(WireReply, frozen=True, kw_only=True):

@@ -11,7 +11,7 @@ import zmq
 from common.errors import DisconnectedError, PeerError, TimedOutError, UnreachableError
 from common.protocol.alerts import Match
 from common.protocol.codec import Request
-from common.protocol.messages import Classify, Count, Read, ReadSince, Survey, Tail
+from common.protocol.messages import BaseScan, Read, ReadSince, Tail
 from common.rpc.channel import BROKEN, CONNECT_WAIT_S, Channel, Dialer
 
 LANE_SOCKETS = 16  # sockets that each lane may occupy; a socket takes four descriptors
@@ -36,7 +36,7 @@ def lane_of(request: Request) -> Lane:
         return Lane.SCAN if request.search else Lane.READ
     if isinstance(request, Tail):
         return Lane.LONG_POLL
-    return Lane.SCAN if isinstance(request, (Count, Survey, Classify, Match)) else Lane.CONTROL
+    return Lane.SCAN if isinstance(request, (BaseScan, Match)) else Lane.CONTROL
 
 
 @dataclass(slots=True, eq=False)

@@ -25,7 +25,7 @@ from facade.api.highlights import Highlighter
 from facade.api.schema import MessageBody
 from facade.auth.seal import NO_SEAL, Seal
 from facade.client.client import Client
-from facade.client.scans import DividedScan
+from facade.client.scans import DividedScan, Merger
 from facade.scheduler import Scheduler, connection_closed
 
 log = structlog.get_logger()
@@ -183,22 +183,36 @@ def fill_page(
     Raises:
         UnavailableError: no node answers the first request.
     """
-    ends_s, found, used_bytes = clock() + SEARCH_S, list[Message](), 0
-    first = page = next(scan)
-    while True:
-        for entry in page.entries:
-            found.append(entry)
-            used_bytes += content_bytes(entry)
-            if len(found) == limit or used_bytes >= PAGE_BYTES:
-                return replace(first, entries=tuple(found), next=entry.id)
-        if page.next is None or must_end() or (clock() >= ends_s and not scan.wind_down()):
-            break
-        try:
-            page = next(scan)
-        except ServiceError as error:
-            log.warning("search cut short", cursor=page.next, reason=error)
-            break
-    return replace(first, entries=tuple(found), next=page.next)
+    merger = _PageMerger(limit)
+    try:
+        scan.merge(merger, SEARCH_S, must_end, clock)
+    except ServiceError as error:
+        if merger.cursor is None:
+            raise
+        log.warning("search cut short", cursor=merger.cursor, reason=error)
+    return Page(entries=tuple(merger.entries), next=merger.cursor, node=merger.node)
+
+
+class _PageMerger(Merger[Page]):
+    """The first `limit` matches, up to about PAGE_BYTES; `node` has sent the first reply."""
+
+    def __init__(self, limit: int) -> None:
+        self.entries: list[Message] = []
+        self.cursor: str | None = None
+        self.node = ""
+        self._limit, self._bytes = limit, 0
+
+    def add(self, reply: Page) -> None:
+        self.cursor, self.node = reply.next, self.node or reply.node
+        for entry in reply.entries:
+            self.entries.append(entry)
+            self._bytes += content_bytes(entry)
+            if self.is_done():
+                self.cursor = entry.id
+                return
+
+    def is_done(self) -> bool:
+        return len(self.entries) == self._limit or self._bytes >= PAGE_BYTES
 
 
 def is_full(found: Sequence[Message], limit: int) -> bool:

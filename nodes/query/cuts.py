@@ -1,7 +1,7 @@
-"""Suggests where a client can cut the rest of a scan into parts of equal work.
+"""Suggests where a client can cut the rest of a scan into splits of equal work.
 
 Only the catalog is read. The messages of a segment count as spread evenly over its ids, and SQLite rows do not count.
-The speed of the scan so far gives the size of a part. A wrong guess costs only time: a long part is cut again.
+The speed of the scan so far gives the size of a split. A wrong guess costs only time: a long split is cut again.
 """
 
 import bisect
@@ -17,21 +17,21 @@ from nodes.storage.segments.catalog import Segment
 from nodes.storage.values import ABOVE_ALL
 
 MOST_SEGMENTS = 500  # limit on the entries of the catalog that are read on each side of the cursor
-SHORTEST = 0.1  # of the usual part; the request for a shorter one costs more than it saves
-FEWEST_MESSAGES = 8_192  # of a part, unless segments are shorter: a node decodes whole row groups
-ARCHIVED_MESSAGES = 1_000_000  # the same for the bucket, so that a part has as much as a node fetches at once
-SNAP = 0.2  # of a part; a cut moves this far to the bound of a segment, so that only one node opens that segment
+SHORTEST = 0.1  # of the usual split; the request for a shorter one costs more than it saves
+FEWEST_MESSAGES = 8_192  # of a split, unless segments are shorter: a node decodes whole row groups
+ARCHIVED_MESSAGES = 1_000_000  # the same for the bucket, so that a split has as much as a node fetches at once
+SNAP = 0.2  # of a split; a cut moves this far to the bound of a segment, so that only one node opens that segment
 _ONE = 1 << 160  # one message, in fixed point: slopes that differ by 2**128 must cancel exactly
 
 
-def suggest(log: Log, request: ScanRequest, cursor: str, part_ratio: float) -> tuple[str, ...]:
-    """The last id of each part that follows a cursor, in the direction of the scan; see `Read.scanners`.
+def suggest(log: Log, request: ScanRequest, cursor: str, split_ratio: float) -> tuple[str, ...]:
+    """The last id of each split that follows a cursor, in the direction of the scan; see `BaseScan.scanners`.
 
     Args:
         log: the snapshot.
         request: the scan.
         cursor: where it has ended.
-        part_ratio: the time that a part should take, divided by the time that the scan has taken.
+        split_ratio: the time that a split should take, divided by the time that the scan has taken.
     """
     newest_first, sign = request.newest_first, -1 if request.newest_first else 1
     bounds = (request.after, cursor), (cursor, request.before or ABOVE_ALL)
@@ -45,7 +45,7 @@ def suggest(log: Log, request: ScanRequest, cursor: str, part_ratio: float) -> t
     if is_truncated := len(rest) == MOST_SEGMENTS:
         end = rest[-1].last_id if newest_first else rest[-1].first_id
     behind, ahead = _Density(scanned, sign), _Density(rest, sign)
-    usual = part_ratio * (behind.until(cursor) - (behind.until(start) if start else 0))
+    usual = split_ratio * (behind.until(cursor) - (behind.until(start) if start else 0))
     fewest: float = min(FEWEST_MESSAGES, max(segment.messages for segment in rest))
     if any(map(log.segments.is_remote, rest[: request.scanners])):
         fewest = ARCHIVED_MESSAGES
@@ -54,12 +54,12 @@ def suggest(log: Log, request: ScanRequest, cursor: str, part_ratio: float) -> t
     passed = ahead.until(cursor)
     remaining = (ahead.until(end) if end else ahead.messages) - passed
     most_cuts = CUT_ROUNDS * request.scanners
-    parts = math.ceil(remaining / usual / request.scanners) * request.scanners  # so that all nodes end together
-    parts = min(most_cuts + 1 if is_truncated else parts, int(remaining / fewest))
-    if parts < 2:  # noqa: PLR2004
+    splits = math.ceil(remaining / usual / request.scanners) * request.scanners  # so that all nodes end together
+    splits = min(most_cuts + 1 if is_truncated else splits, int(remaining / fewest))
+    if splits < 2:  # noqa: PLR2004
         return ()
-    size = min(usual, remaining / parts)
-    cuts = (ahead.id_at(passed + number * size, SNAP * size) for number in range(1, min(parts, most_cuts + 1)))
+    size = min(usual, remaining / splits)
+    cuts = (ahead.id_at(passed + number * size, SNAP * size) for number in range(1, min(splits, most_cuts + 1)))
     return tuple(dict.fromkeys(cuts))
 
 

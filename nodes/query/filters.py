@@ -5,14 +5,13 @@ index, it reads only the columns in which it may match, and only the texts whose
 """
 
 import math
-from collections.abc import Callable, Iterable, Iterator
-from functools import cached_property, partial
+from collections.abc import Iterable, Iterator
+from functools import cached_property
 
 import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
-from common.protocol.messages import Read, ScanRequest
 from common.protocol.search import Search, condition_of, search_cost, staged_of, stages_of
 from common.query import tree
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
@@ -20,14 +19,11 @@ from common.query.tree import Builtin
 from nodes.query import masking, pruning
 from nodes.query.extraction import ExtractedBatch
 from nodes.query.limits import UNLIMITED_COST, ScanLimits
-from nodes.storage.log.snapshot import Log
-from nodes.storage.log.windows import ScanWindow, Shortcuts, windows
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch, columns_named
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN
 from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.segments.parquet.columns import FIELD
-from nodes.storage.values import ABOVE_ALL
 
 SLICE_BYTES = 500_000  # of strings that are tested at once: they stay in the processor's cache
 LONG_WORD = 100  # characters from which RE2 may need quadratic time for a word
@@ -40,7 +36,7 @@ _RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.great
 
 def matching(batch: Batch, search: Search, limits: ScanLimits | None = None) -> pa.Array:
     """Whether the search finds each message, as booleans without nulls; raises OverrunError beyond the limits."""
-    if isinstance(batch, ExtractedBatch):  # `windows_of` has searched it
+    if isinstance(batch, ExtractedBatch):  # the scan has searched it
         return batch.mask
     limits = limits or ScanLimits(math.inf)
     return extracted(batch, search, limits).mask if stages_of(search) else _matching_stored(batch, search, limits)
@@ -67,38 +63,6 @@ def _matching_stored(batch: Batch, search: Search, limits: ScanLimits) -> pa.Arr
     kept_slices = FOLDED_SLICES if search_cost(search) > UNLIMITED_COST else 0
     index = batch.index if pruning.uses_indexes(search) else None
     return Evaluator(batch, index, limits.budget, kept_slices).evaluate(condition_of(search))
-
-
-def windows_of(
-    log: Log,
-    request: ScanRequest,
-    limits: ScanLimits,
-    *,
-    added_cost: int = 0,
-    newest_first: bool = False,
-    reads_texts: bool = True,
-    is_summarised: Callable[[PartIndex], bool] = lambda _part: False,
-) -> Iterator[ScanWindow]:
-    """The windows of a request, without the parts that their indexes rule out.
-
-    They shrink by the cost of the search, and by `added_cost` for what the caller does with the matches. If the search
-    has stages, the batches have its extracted fields and no index, and `limits.unmatched` grows with each.
-    """
-    cost = limits.admit(search_cost(request.search)) + added_cost
-    condition = condition_of(request.search) if pruning.uses_indexes(request.search) else tree.EVERYTHING
-    stages = stages_of(request.search)
-    shortcuts = Shortcuts(partial(pruning.may_match, condition), lambda part: not stages and is_summarised(part))
-    bounds = request.after, request.before or ABOVE_ALL
-    stored = windows(log, *bounds, newest_first=newest_first, cost=cost, reads_texts=reads_texts, shortcuts=shortcuts)
-
-    def with_fields(batch: Batch) -> Batch:
-        result = extracted(batch, request.search, limits)
-        if result.unmatched.true_count:
-            keys = batch.ids() if isinstance(request, Read) else batch.times()
-            limits.unmatched.append(keys.filter(result.unmatched))
-        return result
-
-    return (ScanWindow(map(with_fields, window.batches), window.end) for window in stored) if stages else stored
 
 
 def reads_texts(search: Search) -> bool:

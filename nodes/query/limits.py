@@ -9,17 +9,17 @@ import asyncio
 import math
 import time
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import TypeVar
 
-from common.errors import InvalidMessageError, OverrunError
+from common.errors import Cause, InvalidMessageError, OverrunError
 from common.protocol.search import TOO_COSTLY
 from common.query.cost import TimeBudget
 
 BATCH_S = 1.0  # limit on the processor time for testing the messages of one batch
 UNLIMITED_COST = 16  # up to this cost, a window has whole row groups, whose size is known, so it needs no limit
 QUEUED_COST = 1_000  # from this cost on, one long message may take half a second
-BRIEF_SHARE = 0.2  # of its usual time is given to a brief scan
-PART_SHARE = 0.75  # of that time is planned for a part of a divided scan; each part costs some milliseconds more
+PROBE_SHARE = 0.2  # of its usual time is given to a probe, the first request of a divided scan
+SPLIT_SHARE = 0.75  # of that time is planned for a split of a divided scan; each split costs some milliseconds more
 NARROWINGS = [1, 32, 10**9]  # by which the cost is multiplied; the last one leaves one message in each window
 
 T = TypeVar("T")
@@ -36,20 +36,18 @@ class ScanLimits:
         scan_s: seconds after which the scan returns what it has, with a cursor.
         is_queued: no other costly scan runs.
         narrowing: one of NARROWINGS.
-        is_brief: the scan returns after a share of `scan_s`.
+        is_probe: the scan returns after a share of `scan_s`.
 
     Attributes:
         budget: for the tests of the current batch.
         messages: the length of that batch.
-        part_s: the seconds that a part of a divided scan should take.
-        unmatched: Arrow arrays with the messages that did not fit a stage: their ids in a search, else their times.
+        split_s: the seconds that a split of a divided scan should take.
     """
 
-    def __init__(self, scan_s: float, *, is_queued: bool = True, narrowing: int = 1, is_brief: bool = False) -> None:
+    def __init__(self, scan_s: float, *, is_queued: bool = True, narrowing: int = 1, is_probe: bool = False) -> None:
         self.budget, self.messages = TimeBudget(math.inf), 0
-        self.unmatched: list[Any] = []
-        self.part_s = PART_SHARE * scan_s
-        self._ends_s = time.monotonic() + scan_s * (BRIEF_SHARE if is_brief else 1)
+        self.split_s = SPLIT_SHARE * scan_s
+        self._ends_s = time.monotonic() + scan_s * (PROBE_SHARE if is_probe else 1)
         self._is_queued = is_queued
         self._narrowing = narrowing
 
@@ -76,13 +74,13 @@ class ScanQueue:
     def __init__(self) -> None:
         self._costly = asyncio.Lock()
 
-    async def run(self, scan: Callable[[ScanLimits], Awaitable[T]], scan_s: float, *, is_brief: bool = False) -> T:
+    async def run(self, scan: Callable[[ScanLimits], Awaitable[T]], scan_s: float, *, is_probe: bool = False) -> T:
         """The result of a scan. If the caller is cancelled, the scan's thread stops after its current step.
 
         Raises:
             InvalidMessageError: the search takes longer than BATCH_S for one message.
         """
-        limits, narrowings = ScanLimits(scan_s, is_queued=False, is_brief=is_brief), NARROWINGS
+        limits, narrowings = ScanLimits(scan_s, is_queued=False, is_probe=is_probe), NARROWINGS
         try:
             return await _attempt(scan, limits)
         except _MustQueueError:
@@ -93,13 +91,13 @@ class ScanQueue:
             for narrowing in narrowings:
                 # A repetition may take as long as the attempt that was wasted.
                 limits = ScanLimits(
-                    scan_s + BATCH_S * (narrowing > 1), narrowing=narrowing, is_brief=is_brief and narrowing == 1
+                    scan_s + BATCH_S * (narrowing > 1), narrowing=narrowing, is_probe=is_probe and narrowing == 1
                 )
                 try:
                     return await _attempt(scan, limits)
                 except OverrunError:
                     continue
-        raise InvalidMessageError(TOO_COSTLY)
+        raise InvalidMessageError(TOO_COSTLY, Cause.COSTLY_SEARCH)
 
 
 async def _attempt(scan: Callable[[ScanLimits], Awaitable[T]], limits: ScanLimits) -> T:
@@ -107,7 +105,7 @@ async def _attempt(scan: Callable[[ScanLimits], Awaitable[T]], limits: ScanLimit
         return await scan(limits)
     except OverrunError as error:
         if limits.messages == 1:  # no window is narrower
-            raise InvalidMessageError(TOO_COSTLY) from error
+            raise InvalidMessageError(TOO_COSTLY, Cause.COSTLY_SEARCH) from error
         raise
     finally:
         limits.budget.is_cancelled = True

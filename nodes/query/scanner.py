@@ -1,56 +1,103 @@
-"""Runs questions on snapshots of a journal, in its threads and within the `limits`."""
+"""Runs questions on snapshots of a journal, in its threads and within the `limits`.
 
+The modules that need pyarrow are imported at the first scan, in its thread.
+"""
+
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import TypeVar
 
+from common import ids
 from common.protocol.alerts import Match, Watched
-from common.protocol.messages import Classify, Count, Read, ReadSince, ScanRequest, Survey
-from nodes.query import feed, scans, views
+from common.protocol.messages import PAGE_MESSAGES, BaseScanReply, Count, Counted, ReadSince, ScanRequest, StepCount
+from common.protocol.summaries import SentSummary
+from nodes.query import feed, views
 from nodes.query.limits import ScanLimits, ScanQueue
 from nodes.storage.journal import SqliteJournal
+from nodes.storage.log import totals
 from nodes.storage.log.snapshot import Log
+from nodes.storage.values import ABOVE_ALL, HOUR_MS
 
 T = TypeVar("T")
 
 
 class Scanner:
-    """Answers the scans, reads by position and watches of one node, each as far as it gets in `journal.scan_s`."""
+    """Answers the scans, reads by position and watches of one node, each as far as it gets in `journal.scan_s`.
+
+    Raises:
+        InvalidMessageError: a search or a position is not valid, or a search is too costly.
+        StoreError: the journal failed.
+    """
 
     def __init__(self, journal: SqliteJournal) -> None:
         self._journal, self._queue = journal, ScanQueue()
 
-    async def scan(self, request: ScanRequest) -> Any:
-        kinds: dict[type, Any] = {
-            Read: scans.search,
-            Count: scans.count,
-            Survey: scans.survey,
-            Classify: scans.classify,
-        }
-        return await self._run(kinds[type(request)], request)
+    async def scan(self, request: ScanRequest) -> BaseScanReply:
+        """The reply of the request's reducer, without `node` and `vector`."""
+
+        def work(log: Log, limits: ScanLimits) -> BaseScanReply:
+            if isinstance(request, Count) and not request.needs_scan:
+                return _count_whole_hours(log, request)
+            from nodes.query import scan  # noqa: PLC0415 (imports pyarrow)
+
+            return scan.run(log, request, limits)
+
+        return await self._run(work, request, is_probe=request.brief)
 
     async def since(self, request: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> feed.FeedPage:
-        read = partial(feed.read, stored=stored, live=live)
+        """The first messages that a position lacks, in the order of their arrival.
+
+        Args:
+            request: the position, and which messages are wanted.
+            stored: a committed version vector; later records are not read.
+            live: the origins that may accept records now.
+        """
+
+        def work(log: Log, limits: ScanLimits | None = None) -> feed.FeedPage:
+            return feed.read(log, request, limits, stored=stored, live=live)
+
         if request.search:
-            return await self._run(read, request)
-        return await self._journal.short_read(lambda log: read(log, request), request.topics)
+            return await self._run(work, request)
+        return await self._journal.short_read(work, request.topics)
 
     async def match(self, request: Match, stored: Mapping[int, int], live: Sequence[int]) -> tuple[Watched, ...]:
-        def match(log: Log, request: Match, limits: ScanLimits) -> tuple[Watched, ...]:
+        """The matches of each watch; the other arguments are those of `since`."""
+
+        def work(log: Log, limits: ScanLimits) -> tuple[Watched, ...]:
             from nodes.query.watches import matching  # noqa: PLC0415 (imports pyarrow)
 
             return matching.match(log, request, limits, stored=stored, live=live)
 
-        return await self._run(match, request)
+        return await self._run(work, None)  # each watch has topics of its own
 
-    async def _run(self, work: Callable[[Log, Any, ScanLimits], T], request: Any) -> T:
-        view = (
-            None
-            if isinstance(request, Match)
-            else partial(views.of_request, topics=request.topics, search=request.search)
-        )
+    async def _run(
+        self, work: Callable[[Log, ScanLimits], T], request: ScanRequest | ReadSince | None, *, is_probe: bool = False
+    ) -> T:
+        """Run `work` on a snapshot that has only the topics in which a request may find something."""
+        view = partial(views.of_request, topics=request.topics, search=request.search) if request else None
         return await self._queue.run(
-            lambda limits: self._journal.long_read(lambda log: work(log, request, limits), view),
+            lambda limits: self._journal.long_read(lambda log: work(log, limits), view),
             self._journal.scan_s,
-            is_brief=getattr(request, "brief", False),
+            is_probe=is_probe,
         )
+
+
+def _count_whole_hours(log: Log, request: Count) -> Counted:
+    """Answer an unfiltered count from the hourly sums. Only an hour with a bound inside it has to be counted."""
+    after, before = request.after, request.before or ABOVE_ALL
+    by_step, cursor = Counter[int](), None
+    first_hour = ids.time_ms(after) // HOUR_MS if after else 0
+    last_hour = (ids.time_ms(before) if request.before else ids.HIGHEST_MS) // HOUR_MS
+    for hour, messages, _ in totals.hours(log, first_hour, last_hour):
+        begin_ms = hour * HOUR_MS // request.step_ms * request.step_ms
+        if begin_ms not in by_step and len(by_step) == PAGE_MESSAGES:
+            cursor = ids.last_id(begin_ms - 1)
+            break
+        if hour in (first_hour, last_hour):
+            start, end = ids.previous(ids.first_id(hour * HOUR_MS)), ids.first_id((hour + 1) * HOUR_MS)
+            by_step[begin_ms] += totals.count_between(log, max(after, start), min(before, end))
+        else:
+            by_step[begin_ms] += messages
+    steps = tuple(StepCount(begin_ms, messages) for begin_ms, messages in by_step.items() if messages)
+    return Counted(steps=steps, summaries=tuple(SentSummary(step.messages) for step in steps), next=cursor, node="")

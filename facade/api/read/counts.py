@@ -14,10 +14,10 @@ from common import ids
 from common.errors import RequestError
 from common.protocol.messages import COUNTED_VALUES, PAGE_MESSAGES, Count, Counted
 from common.protocol.search import NAME_CHARACTERS
-from common.protocol.summaries import SentSummary
 from common.query import dimensions
 from common.query.reducers.histograms import MOST_BINS
 from common.query.reducers.summaries import KEPT_VALUES, PERCENT, STATISTIC, Summary
+from common.query.reducers.templates import Paced
 from common.query.steps import ALL_MS, step_at
 from common.telemetry.metrics import Timing
 from common.times import zone_of
@@ -27,7 +27,7 @@ from facade.api.read.patterns import PatternSearch
 from facade.api.responses import SEARCH_S
 from facade.api.schema import CountedStep, Counts
 from facade.client.client import Client
-from facade.client.scans import DividedScan
+from facade.client.scans import DividedScan, Merger
 
 OWN_PARAMETERS = ("step", "by", "top", "tz", "of", "percentiles", "group", "sort", "bins")
 PARAMETERS = (*OWN_PARAMETERS, "after", "from", "to", *query.SEARCH)
@@ -40,7 +40,7 @@ _UNITS_MS = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 
 class _LossyDivisionError(Exception):
-    """Raised if a step has too many values to add up its parts exactly, and one reply may hold the whole step."""
+    """Raised if a step has too many values to add up its replies exactly, and one reply may hold the whole step."""
 
 
 class Question(NamedTuple):
@@ -50,6 +50,11 @@ class Question(NamedTuple):
     request: Count
     step: str
     listing: Listing
+
+    @property
+    def most_steps(self) -> int:
+        """Limit on the steps that one response reads. In a scan, the start of one more step is the cursor."""
+        return PAGE_MESSAGES + self.request.needs_scan
 
 
 def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question:
@@ -137,102 +142,83 @@ def count(
         UnavailableError: no node answers.
         RequestError: one step with statistics takes longer than STATISTICS_S.
     """
+
+    def attempt(*, probes: bool) -> Counts:
+        began_s = clock()
+        scan = DividedScan(client, question.request, Counted, timing, wanted=question.most_steps, probes=probes)
+        merger = _StepMerger(
+            question,
+            client.scheduler.paced,
+            can_restart=lambda: probes and scan.has_probed and clock() - began_s < UNDIVIDED_S,
+        )
+        cursor = scan.merge(
+            merger,
+            SEARCH_S,
+            lambda: must_end() or (not merger.has_answer() and clock() - began_s > STATISTICS_S),
+            clock,
+        )
+        if not merger.has_answer():
+            raise RequestError(f"one step takes over {STATISTICS_S:.0f} s; use a shorter one, such as step=1h")
+        answer = merger.finish(cursor, PatternSearch(client, timing, must_end))
+        return replace(answer, unmatched=scan.unmatched(answer.next))
+
     try:
-        return _count(client, question, timing, must_end, clock, starts_brief=True)
+        return attempt(probes=True)
     except _LossyDivisionError:
-        return _count(client, question, timing, must_end, clock, starts_brief=False)
+        return attempt(probes=False)
 
 
-def _count(
-    client: Client,
-    question: Question,
-    timing: Timing,
-    must_end: Callable[[], bool],
-    clock: Callable[[], float],
-    *,
-    starts_brief: bool,
-) -> Counts:
-    request, began_s = question.request, clock()
-    complete: dict[int, CountedStep | Summary] = {}  # groups that are merged wait for all steps
-    unfinished: dict[int, Summary] = defaultdict(
-        lambda: Summary.for_count(request.sort, request.bins)
-    )  # at most one step
-    most_steps = PAGE_MESSAGES + request.needs_scan  # the start of one more step is the cursor
-    with DividedScan(client, request, Counted, timing, wanted=most_steps, starts_brief=starts_brief) as scan:
-        for reply in scan:
-            cursor, summaries = reply.next, _summaries(reply)
-            split_ms = _step_split_by(cursor, request)
-            is_lossy = starts_brief and scan.was_brief and _loses_values(summaries, unfinished, split_ms)
-            if is_lossy and clock() - began_s < UNDIVIDED_S:
+class _StepMerger(Merger[Counted]):
+    """The steps of one response. While `can_restart`, it raises _LossyDivisionError instead of losing values."""
+
+    def __init__(self, question: Question, paced: Paced, *, can_restart: Callable[[], bool]) -> None:
+        self._question, self._paced, self._can_restart = question, paced, can_restart
+        self._complete: dict[int, CountedStep | Summary] = {}  # groups that are merged wait for all steps
+        empty = partial(Summary.for_count, question.request.sort, question.request.bins)
+        self._unfinished: dict[int, Summary] = defaultdict(empty)  # at most one step between two replies
+
+    def add(self, reply: Counted) -> None:
+        question, unfinished = self._question, self._unfinished
+        split_ms = _step_split_by(reply.next, question.request)
+        for index, ((begin_ms, *_), sent) in enumerate(zip(reply.steps, reply.summaries, strict=True)):
+            is_shared = begin_ms in unfinished or begin_ms == split_ms  # with the previous reply, or the next one
+            if sent.has_more and is_shared and self._can_restart():
                 raise _LossyDivisionError
-            _add(reply, summaries, unfinished)
-            for begin_ms in client.scheduler.paced(sorted(unfinished.keys() - {split_ms})):
-                summary = unfinished.pop(begin_ms)
-                complete[begin_ms] = summary if question.listing.merges else _step(question, begin_ms, summary)
-            if cursor is None or len(complete) + len(unfinished) >= most_steps:
-                break
-            if unfinished and request.of and not complete:
-                if clock() - began_s > STATISTICS_S or must_end():
-                    raise RequestError(f"one step takes over {STATISTICS_S:.0f} s; use a shorter one, such as step=1h")
-            elif must_end() or (clock() - began_s >= SEARCH_S and not scan.wind_down()):
-                break
-    answer = _answer(client, question, complete, unfinished, cursor, patterns=PatternSearch(client, timing, must_end))
-    return replace(answer, unmatched=scan.unmatched(answer.next))
+            step = unfinished[begin_ms]
+            if len(step.values.counts) + len(sent.values) > 2 * KEPT_VALUES:
+                step.keep(KEPT_VALUES)  # a Tally would drop values, but not their numbers
+            sent.add_to(step)
+            if step.histogram:
+                step.histogram.add(*reply.histograms[index])
+        for begin_ms in self._paced(sorted(unfinished.keys() - {split_ms})):
+            summary = unfinished.pop(begin_ms)
+            self._complete[begin_ms] = summary if question.listing.merges else _step(question, begin_ms, summary)
 
+    def is_done(self) -> bool:
+        return len(self._complete) + len(self._unfinished) >= self._question.most_steps
 
-def _add(reply: Counted, summaries: list[tuple[int, SentSummary]], steps: Mapping[int, Summary]) -> None:
-    for index, (begin_ms, sent) in enumerate(summaries):
-        step = steps[begin_ms]
-        if len(step.values.counts) + len(sent.values) > 2 * KEPT_VALUES:  # a Tally would drop values, not their numbers
-            step.keep(KEPT_VALUES)
-        sent.add_to(step)
-        if step.histogram:
-            step.histogram.add(*reply.histograms[index])
+    def has_answer(self) -> bool:
+        return bool(self._complete) or not (self._unfinished and self._question.request.of)
 
-
-def _answer(
-    client: Client,
-    question: Question,
-    complete: dict[int, CountedStep | Summary],
-    unfinished: dict[int, Summary],
-    cursor: str | None,
-    *,
-    patterns: PatternSearch,
-) -> Counts:
-    """The first complete steps, or a part of a step if there are none."""
-    chosen = list((complete or unfinished).items())[:PAGE_MESSAGES]
-    if omitted := [*complete, *unfinished][len(chosen) :]:
-        cursor = ids.last_id(omitted[0] - 1)
-    if question.listing.merges and chosen:
-        summaries = [step for _, step in chosen if isinstance(step, Summary)]
-        patterns_of = partial(patterns.names, question.messages, question.listing.top)
-        merge_similar(summaries, question.listing.dimensions, patterns_of, client.scheduler.paced)
-        if patterns.is_partial and (
-            cursor or "after" in question.messages.given
-        ):  # other responses may merge otherwise
-            for summary in summaries:
-                summary.values.is_approximate = True
-    steps = [
-        _step(question, begin_ms, step, is_part=not complete) if isinstance(step, Summary) else step
-        for begin_ms, step in client.scheduler.paced(chosen)
-    ]
-    return Counts(question.step, steps, cursor, sort=question.request.sort or UNSET)
-
-
-def _loses_values(
-    summaries: list[tuple[int, SentSummary]], earlier: Mapping[int, Summary], split_ms: int | None
-) -> bool:
-    """True if a reply lacks values of a step that it shares with the previous reply, or with the next one."""
-    return any(summary.has_more and (begin_ms in earlier or begin_ms == split_ms) for begin_ms, summary in summaries)
-
-
-def _summaries(reply: Counted) -> list[tuple[int, SentSummary]]:
-    """The summary of each step. An older node sends none, and may have missed values if its list is full."""
-    summaries = reply.summaries or [
-        SentSummary(step.messages, step.values, is_approximate=len(step.values) == COUNTED_VALUES)
-        for step in reply.steps
-    ]
-    return [(step.begin_ms, summary) for step, summary in zip(reply.steps, summaries, strict=True)]
+    def finish(self, cursor: str | None, patterns: PatternSearch) -> Counts:
+        """The first complete steps, or the start of a step if there are none."""
+        question, complete = self._question, self._complete
+        chosen = list((complete or self._unfinished).items())[:PAGE_MESSAGES]
+        if omitted := [*complete, *self._unfinished][len(chosen) :]:
+            cursor = ids.last_id(omitted[0] - 1)
+        if question.listing.merges and chosen:
+            summaries = [step for _, step in chosen if isinstance(step, Summary)]
+            patterns_of = partial(patterns.names, question.messages, question.listing.top)
+            merge_similar(summaries, question.listing.dimensions, patterns_of, self._paced)
+            has_other_responses = cursor or "after" in question.messages.given
+            if patterns.is_partial and has_other_responses:  # those may merge otherwise
+                for summary in summaries:
+                    summary.values.is_approximate = True
+        steps = [
+            _step(question, begin_ms, step, is_partial=not complete) if isinstance(step, Summary) else step
+            for begin_ms, step in self._paced(chosen)
+        ]
+        return Counts(question.step, steps, cursor, sort=question.request.sort or UNSET)
 
 
 def _step_split_by(cursor: str | None, request: Count) -> int | None:
@@ -243,8 +229,8 @@ def _step_split_by(cursor: str | None, request: Count) -> int | None:
     return None if cursor == ids.last_id(end_ms - 1) else begin_ms
 
 
-def _step(question: Question, begin_ms: int, summary: Summary, *, is_part: bool = False) -> CountedStep:
+def _step(question: Question, begin_ms: int, summary: Summary, *, is_partial: bool = False) -> CountedStep:
     request = question.request
     if request.after == question.messages.given.get("after"):  # an earlier answer may have had the start of the step
-        is_part |= begin_ms == _step_split_by(request.after, request)
-    return step_of(question.listing, begin_ms, summary, is_part=is_part)
+        is_partial |= begin_ms == _step_split_by(request.after, request)
+    return step_of(question.listing, begin_ms, summary, is_partial=is_partial)

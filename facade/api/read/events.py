@@ -71,7 +71,7 @@ def by_id(
         keep_alive_s: seconds without a message after which a comment is sent.
     """
     late_ms = feed.subscriptions.max_store_ms
-    with closing(feed.batches(check_interval_s, needs_positions=False)) as batches:
+    with closing(feed.batches(check_interval_s)) as batches:
         cursor = EventCursor(after or ids.first_id(ids.now_ms()), late_ms, ids.now_ms)
         yield RETRY
         sent: set[str] = set()

@@ -8,10 +8,10 @@ from contextlib import contextmanager, suppress
 import msgspec
 from msgspec.structs import replace
 
-from common.errors import CostlyQueryError, InvalidMessageError, RequestError, ServiceError
-from common.protocol.messages import PAGE_MESSAGES, Arrived, Tailed
+from common.errors import InvalidMessageError, RequestError, ServiceError
+from common.protocol.messages import PAGE_MESSAGES, Arrived
 from common.protocol.position import NOW, PREFIX, Position
-from common.protocol.search import Search, matcher, search_cost
+from common.protocol.search import Search, search_cost
 from common.query.cost import INLINE_WORK, STEP_WORK
 from common.telemetry.metrics import Timing
 from facade.api import query
@@ -24,7 +24,6 @@ from facade.scheduler import Event
 
 WAIT_S = 60  # limit of the parameter `wait`: proxies close a connection that is silent for longer
 POLL_S = 2.0  # a reader that waits asks again after this time, because its signal is lost when a node dies
-OLD_NODES = "finish the upgrade"  # in the error of a read by position that no node understands
 PAGE_PARAMETERS = ("position", "since", "limit", "wait", "with", *query.SEARCH)
 STREAM_PARAMETERS = ("position", "since", "with", *query.SEARCH)
 
@@ -110,17 +109,12 @@ class Feed:
                 page = self._read(PAGE_MESSAGES, each=True)
             is_truncated = is_truncated or page.truncated
 
-    def batches(self, interval_s: float, *, needs_positions: bool = True) -> Generator[FeedDelivery, None, None]:
+    def batches(self, interval_s: float) -> Generator[FeedDelivery, None, None]:
         """Messages as they arrive, and an empty batch after `interval_s` without any.
 
         The call itself makes the first read, so that "now" is fixed and an error can still set the status.
         """
-        try:
-            return self._following(self._read(PAGE_MESSAGES, each=True), interval_s)
-        except ServiceError as error:
-            if needs_positions or OLD_NODES not in str(error):
-                raise
-            return self._tailing(self.client.tail("", 0, ""))
+        return self._following(self._read(PAGE_MESSAGES, each=True), interval_s)
 
     def _following(self, page: Arrived, interval_s: float) -> Generator[FeedDelivery, None, None]:
         with self._subscribed() as subscription, aborting():
@@ -138,16 +132,6 @@ class Feed:
                     return
                 subscription.attach()
                 page = self._read(PAGE_MESSAGES, each=True)
-
-    def _tailing(self, tailed: Tailed) -> Generator[FeedDelivery, None, None]:
-        """Follow one journal of nodes that are too old for positions. If it goes away, the client must reconnect."""
-        journal, matches = tailed.journal, matcher(self.search).matches
-        with aborting():
-            while tailed.journal == journal and not (self.must_end() or self.subscriptions.stopped):
-                if not self._can_filter(FeedDelivery(tailed.entries, (), "")):
-                    raise CostlyQueryError("the search is too costly until every node is upgraded")
-                yield FeedDelivery(list(filter(matches, self.client.scheduler.paced(tailed.entries))), (), "")
-                tailed = self.client.tail(journal, tailed.next, tailed.node)
 
     def _can_filter(self, batch: FeedDelivery) -> bool:
         """True if the facade can search a batch itself: no message holds up other requests, and the batch ends soon."""

@@ -13,7 +13,7 @@ from facade.api import query
 from facade.api.responses import SEARCH_S
 from facade.api.schema import FieldList, ListedField, ListedValue
 from facade.client.client import Client
-from facade.client.scans import DividedScan
+from facade.client.scans import DividedScan, Merger
 
 OWN_PARAMETERS = ("name", "top")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
@@ -41,28 +41,29 @@ def survey(
     clock: Callable[[], float] = time.monotonic,
 ) -> FieldList:
     """The fields of as many of the newest matches as the nodes scan in about SEARCH_S; raises UnavailableError."""
-    ends_s, messages, lacks_names = clock() + SEARCH_S, 0, False
-    fields: dict[str, Summary] = defaultdict(Summary)
-    listed_always: set[str] = set()  # in each reply that lacks names
     # A reply has only the frequent values, so counts that are exact in one reply may be approximate in a sum.
-    with DividedScan(client, request, Surveyed, timing, starts_brief=False) as scan:
-        for reply in scan:
-            messages += reply.messages
-            for name, summary in reply.fields:
-                summary.add_to(fields[name])
-            if reply.has_more:
-                listed_always = {name for name, _ in reply.fields if name in listed_always or not lacks_names}
-                lacks_names = True
-            if reply.next is None or must_end() or (clock() >= ends_s and not scan.wind_down()):
-                break
-    is_sample = reply.next is not None
+    scan, merger = DividedScan(client, request, Surveyed, timing, probes=False), _FieldMerger()
+    is_sample = scan.merge(merger, SEARCH_S, must_end, clock) is not None
     listed = [
-        _field(name, summary, top, is_partial=is_sample or (lacks_names and name not in listed_always))
-        for name, summary in most_common(fields).items()
+        _field(name, summary, top, is_partial=is_sample or any(name not in names for names in merger.truncated))
+        for name, summary in most_common(merger.fields).items()
     ]
-    return FieldList(
-        messages, listed, approximate=is_sample or lacks_names or len(fields) > FIELD_NAMES, unmatched=scan.unmatched()
-    )
+    is_approximate = is_sample or bool(merger.truncated) or len(merger.fields) > FIELD_NAMES
+    return FieldList(merger.messages, listed, approximate=is_approximate, unmatched=scan.unmatched())
+
+
+class _FieldMerger(Merger[Surveyed]):
+    def __init__(self) -> None:
+        self.messages = 0
+        self.fields: dict[str, Summary] = defaultdict(Summary)
+        self.truncated: list[set[str]] = []  # the names in each reply that has left others out
+
+    def add(self, reply: Surveyed) -> None:
+        self.messages += reply.messages
+        for name, summary in reply.fields:
+            summary.add_to(self.fields[name])
+        if reply.has_more:
+            self.truncated.append({name for name, _ in reply.fields})
 
 
 def _field(name: str, summary: Summary, top: int, *, is_partial: bool) -> ListedField:

@@ -53,8 +53,8 @@ def merge_similar(
         summary.rename(keys)
 
 
-def step_of(listing: Listing, begin_ms: int, summary: Summary, *, is_part: bool = False) -> CountedStep:
-    """A step as clients get it; `is_part` means that other responses have more of it. The summary is used up."""
+def step_of(listing: Listing, begin_ms: int, summary: Summary, *, is_partial: bool = False) -> CountedStep:
+    """A step as clients get it; `is_partial` means that other responses have more of it. Consumes the summary."""
     if listing.form == "by" and listing.dimensions:  # as for a field, an absent or empty value forms no group
         summary.drop([key_of([None]), key_of([""])])
     summary.keep(listing.top)
@@ -69,7 +69,7 @@ def step_of(listing: Listing, begin_ms: int, summary: Summary, *, is_part: bool 
         ids.text_of_ms(begin_ms),
         summary.messages,
         more_values=tally.has_more or UNSET,
-        approximate=tally.is_approximate or is_truncated or (is_part and tally.has_more) or UNSET,
+        approximate=tally.is_approximate or is_truncated or (is_partial and tally.has_more) or UNSET,
         stats=statistics.get("", UNSET),
         rest=_rest(summary, statistics) if listing.form else UNSET,
         distribution=[Bin(*members) for members in summary.histogram.to_bins()] if summary.histogram else UNSET,
@@ -86,9 +86,8 @@ def step_of(listing: Listing, begin_ms: int, summary: Summary, *, is_part: bool 
 
 
 def _rest(summary: Summary, statistics: Mapping[str, dict[str, float]]) -> CountedRest | UnsetType:
-    """The messages in no listed group. Nodes of earlier releases do not send their numbers."""
+    """The messages in no listed group."""
     messages = summary.messages - summary.values.counts.total()
-    is_complete = sum(stats["count"] if key else -stats["count"] for key, stats in statistics.items()) == 0
     if not (messages and (summary.values.has_more or statistics)):
         return UNSET
-    return CountedRest(messages, statistics.get(REST, UNSET) if is_complete else UNSET)
+    return CountedRest(messages, statistics.get(REST, UNSET))

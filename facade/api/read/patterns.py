@@ -3,7 +3,7 @@
 import heapq
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
@@ -18,7 +18,7 @@ from common.protocol.summaries import FormCount
 from common.query import masking, parser
 from common.query.levels import LEVELS
 from common.query.reducers import templates
-from common.query.reducers.templates import Seen
+from common.query.reducers.templates import Paced, Seen
 from common.query.stages import StagedQuery
 from common.query.steps import trend_step_ms
 from common.query.text import fields_of
@@ -27,7 +27,7 @@ from common.telemetry.metrics import Timing
 from facade.api import query
 from facade.api.schema import ListedPattern, PatternExample, PatternList, Trend
 from facade.client.client import Client
-from facade.client.scans import DividedScan
+from facade.client.scans import DividedScan, Merger
 
 OWN_PARAMETERS = ("new_since", "top")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
@@ -81,6 +81,57 @@ class _PatternTally:
     def add(self, other: "FormCount | _PatternTally") -> None:
         self.messages, self.level = self.messages + other.messages, max(self.level, other.level)
         self.first_ms, self.last_id = min(self.first_ms, other.first_ms), max(self.last_id, other.last_id)
+
+
+class _FormMerger(Merger[Classified]):
+    """The messages of each form. Trends get longer steps as the range of times grows."""
+
+    def __init__(self, paced: Paced) -> None:
+        self.tallies: dict[str, _PatternTally] = {}
+        self._paced, self._characters = paced, 0
+        self._first_ms, self._last_ms, self._step_ms = ids.HIGHEST_MS, 0, 1_000
+
+    def add(self, reply: Classified) -> None:
+        for counted in self._paced(reply.forms):
+            if counted.form not in self.tallies:
+                self.tallies[counted.form] = _PatternTally()
+                self._characters += len(counted.form)
+            tally = self.tallies[counted.form]
+            tally.add(counted)
+            self._first_ms = min(self._first_ms, counted.first_ms)
+            self._last_ms = max(self._last_ms, ids.time_ms(counted.last_id))
+            for step, messages in zip(counted.steps, counted.counts, strict=True):
+                tally.trend[step * reply.step_ms // self._step_ms * self._step_ms] += messages
+        if self.tallies and (step_ms := trend_step_ms(self._first_ms, self._last_ms)) > self._step_ms:
+            self._step_ms = step_ms
+            for tally in self._paced(self.tallies.values()):
+                tally.trend = _coarser(tally.trend, step_ms)
+
+    def is_done(self) -> bool:
+        return _is_full(len(self.tallies), self._characters)
+
+
+class _HistoryMerger(Merger[Classified]):
+    """The forms of the history. It is done when each of some recent forms has occurred there, so that none is new."""
+
+    def __init__(self, recent: Iterable[str], paced: Paced) -> None:
+        self.earlier: dict[str, Seen] = {}
+        self.lacks_forms = False  # some that are not recent were dropped
+        self._unseen, self._paced, self._characters = set(recent), paced, 0
+
+    def add(self, reply: Classified) -> None:
+        for form, messages, level, *_ in self._paced(reply.forms):
+            if known := self.earlier.get(form):
+                self.earlier[form] = Seen(known.messages + messages, max(known.level, level))
+            elif form in self._unseen or not _is_full(len(self.earlier), self._characters):
+                self.earlier[form] = Seen(messages, level)
+                self._characters += len(form)
+                self._unseen.discard(form)
+            else:
+                self.lacks_forms = True
+
+    def is_done(self) -> bool:
+        return not self._unseen
 
 
 class _Example(NamedTuple):
@@ -180,73 +231,37 @@ class PatternSearch:
 
     def _tallies(self, request: Classify, limit_s: float) -> dict[str, _PatternTally]:
         """The messages of each form."""
-        tallies: dict[str, _PatternTally] = {}
-        characters, step_ms = 0, 1_000
-        first_ms, last_ms = ids.HIGHEST_MS, 0
-
-        def is_full() -> bool:
-            return _is_full(len(tallies), characters)
-
-        for reply in self._replies(request, limit_s, is_full):
-            for counted in self._paced(reply.forms):
-                if counted.form not in tallies:
-                    tallies[counted.form], characters = _PatternTally(), characters + len(counted.form)
-                tally = tallies[counted.form]
-                tally.add(counted)
-                first_ms, last_ms = min(first_ms, counted.first_ms), max(last_ms, ids.time_ms(counted.last_id))
-                for step, messages in zip(counted.steps, counted.counts, strict=True):
-                    tally.trend[step * reply.step_ms // step_ms * step_ms] += messages
-            if tallies and trend_step_ms(first_ms, last_ms) > step_ms:
-                step_ms = trend_step_ms(first_ms, last_ms)
-                for tally in self._paced(tallies.values()):
-                    tally.trend = _coarser(tally.trend, step_ms)
-        if reply.next:
-            reason = "they have too many different texts" if is_full() else "time ran out"
+        scan, merger = DividedScan(self._client, request, Classified, self._timing), _FormMerger(self._paced)
+        cursor = scan.merge(merger, limit_s, self._must_end, self._clock)
+        self._unmatched = scan.unmatched()
+        if cursor:
+            reason = "they have too many different texts" if merger.is_done() else "time ran out"
             self._notes.append(
-                f"Only the messages since {ids.time_text(reply.next)} were examined, because {reason}; "
+                f"Only the messages since {ids.time_text(cursor)} were examined, because {reason}; "
                 "narrow the query or the time range."
             )
-        return tallies
+        return merger.tallies
 
     def _new(self, tallies: dict[str, _PatternTally], history: Classify) -> Iterator[tuple[str, list[str]]]:
         """The templates of those forms whose kind does not occur in the history."""
-        earlier: dict[str, Seen] = {}
-        unseen, characters, lacks_forms = set(tallies), 0, False
-        for reply in self._replies(history, HISTORY_S, lambda: not unseen):
-            for form, messages, level, *_ in self._paced(reply.forms):
-                unseen.discard(form)
-                if known := earlier.get(form):
-                    earlier[form] = Seen(known.messages + messages, max(known.level, level))
-                elif form in tallies or not _is_full(len(earlier), characters):
-                    earlier[form], characters = Seen(messages, level), characters + len(form)
-                else:
-                    lacks_forms = True
-        if not unseen:
+        scan = DividedScan(self._client, history, Classified, self._timing)
+        merger = _HistoryMerger(tallies, self._paced)
+        cursor = scan.merge(merger, HISTORY_S, self._must_end, self._clock)
+        if merger.is_done():
             return
-        if reply.next:
+        if cursor:
             self._notes.append(
-                f"Some patterns may not be new: there was no time to read further back than {ids.time_text(reply.next)}"
+                f"Some patterns may not be new: there was no time to read further back than {ids.time_text(cursor)}"
                 "; narrow the query."
             )
-        elif lacks_forms:
+        elif merger.lacks_forms:
             self._notes.append(
                 "Some patterns may resemble old ones: the earlier messages have too many different texts."
             )
         recent = {form: Seen(tally.messages, tally.level) for form, tally in self._paced(tallies.items())}
-        for template, members in templates.new_among(recent, earlier, self._paced):
+        for template, members in templates.new_among(recent, merger.earlier, self._paced):
             # An old form that is unknown here might fit a template.
-            yield from ((form, [form]) for form in members) if lacks_forms else [(template, members)]
-
-    def _replies(self, request: Classify, limit_s: float, is_enough: Callable[[], bool]) -> Iterator[Classified]:
-        """At least one reply. The last one has a cursor unless the scan is complete."""
-        ends_s = self._clock() + limit_s
-        with DividedScan(self._client, request, Classified, self._timing) as scan:
-            for reply in scan:
-                if request.dated:
-                    self._unmatched = scan.unmatched()
-                yield reply
-                if is_enough() or self._must_end() or self._clock() >= ends_s:
-                    return
+            yield from ((form, [form]) for form in members) if merger.lacks_forms else [(template, members)]
 
     def _examples(self, message_ids: list[str], limit_s: float) -> list[_Example]:
         ends_s = self._clock() + limit_s

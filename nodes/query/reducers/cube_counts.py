@@ -24,7 +24,7 @@ from nodes.storage.segments.index.layout import Cube
 from nodes.storage.segments.index.parts import PartIndex
 
 
-class StepPart(NamedTuple):
+class StepMatches(NamedTuple):
     """The matches that a part has in one step of time, and how many of them are in each group."""
 
     messages: int
@@ -47,16 +47,16 @@ class CubeCounter:
             and Builtin.TEXT not in self._subjects
             and all(map(str.isascii, self._fields))
         )
-        self._counted: dict[PartIndex, list[tuple[int, StepPart]] | None] = {}
+        self._counted: dict[PartIndex, list[tuple[int, StepMatches]] | None] = {}
 
-    def steps(self, part: PartIndex) -> list[tuple[int, StepPart]] | None:
+    def steps(self, part: PartIndex) -> list[tuple[int, StepMatches]] | None:
         """The steps with matches by their starts, if all rows of a part are meant; None if no cube can tell."""
         if self._is_possible and part not in self._counted:
             found = part.cube([name for name in self._fields if not part.lacks(name)])
             self._counted[part] = found and self._count(*found, part.topic)
         return self._counted.get(part)
 
-    def _count(self, names: list[str], cube: Cube, topic: str) -> list[tuple[int, StepPart]] | None:
+    def _count(self, names: list[str], cube: Cube, topic: str) -> list[tuple[int, StepMatches]] | None:
         stops, end_ms = dict[int, int](), 0  # the index at which the combinations of each step end
         for first_ms, last_ms, stop in cube.cells:
             if first_ms >= end_ms:
@@ -79,7 +79,7 @@ class CubeCounter:
                 groups = _groups(cube, list(itertools.compress(range(start, stop), within)), by_axes) if by_axes else {}
                 for index in itertools.compress(range(start, stop), within) if keys else ():
                     groups[keys[index]] = groups.get(keys[index], 0) + cube.counts[index]
-                steps.append((begin_ms, StepPart(messages, groups)))
+                steps.append((begin_ms, StepMatches(messages, groups)))
             start = stop
         return steps
 

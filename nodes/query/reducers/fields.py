@@ -1,6 +1,7 @@
 """Lists the fields of the matching messages, with their most frequent values."""
 
 from collections import defaultdict
+from collections.abc import Iterable
 
 import pyarrow as pa
 
@@ -8,76 +9,71 @@ from common.protocol.messages import Survey, Surveyed
 from common.protocol.summaries import SENT_VALUES, SentSummary
 from common.query.reducers.summaries import FIELD_NAMES, KEPT_VALUES, Summary, Tally, most_common
 from common.query.text import composed
-from nodes.query import filters, unmatched
 from nodes.query.extraction import ExtractedBatch
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers import aggregates
-from nodes.storage.log.snapshot import Log
+from nodes.query.reducers.base import Reducer
 from nodes.storage.segments.arrow.batch import Batch, columns_named
 from nodes.storage.segments.index.layout import Values
 from nodes.storage.segments.index.parts import PartIndex
 
 REPLY_VALUES = 8_000  # limit on the values of all fields in a reply; each has at most 400 bytes
-SURVEY_COST = 7  # in the unit of `common.query.cost`
 
 
-def scan(log: Log, request: Survey, limits: ScanLimits) -> Surveyed:
-    """The fields of the newest matches."""
-    limit = KEPT_VALUES if request.name else SENT_VALUES
-    fields: dict[str, Summary] = defaultdict(lambda: Summary(values=Tally(limit)))
-    messages, cursor, skipped = 0, None, set[str]()
+class FieldReducer(Reducer[Survey], answers=Survey):
+    """A summary of the values of each field."""
 
-    def is_summarised(part: PartIndex) -> bool:
-        if request.name:
-            return not request.search and (part.lacks(request.name) or bool(_known(part, request.name, request)))
-        return not request.search and part.entry.overflow_names == []
+    cost = 7
 
-    windows = filters.windows_of(
-        log, request, limits, added_cost=SURVEY_COST, newest_first=True, is_summarised=is_summarised
-    )
-    for window in windows:
-        for batch in window.batches:
-            mask = filters.matching(batch, request.search, limits)
-            if not mask.true_count:
-                continue
-            messages += mask.true_count
-            names = [request.name] if request.name else _names(batch, mask)
-            skipped.update(names[FIELD_NAMES:])
-            for name in names[:FIELD_NAMES]:
-                _add(fields, name, batch, mask, request)
-        cursor = window.end
-        if limits.is_late():
-            break
-    listed = most_common(fields)
-    for name in skipped.intersection(listed):
-        listed[name].values.is_approximate = True
-    return Surveyed(
-        messages=messages,
-        fields=tuple((name, SentSummary.of(summary, REPLY_VALUES // len(listed))) for name, summary in listed.items()),
-        has_more=bool(skipped) or len(fields) > len(listed),
-        next=cursor,
-        unmatched=unmatched.of_windows(cursor, limits),
-    )
+    def __init__(self, request: Survey, limits: ScanLimits) -> None:
+        super().__init__(request, limits)
+        limit = KEPT_VALUES if request.name else SENT_VALUES
+        self._fields: dict[str, Summary] = defaultdict(lambda: Summary(values=Tally(limit)))
+        self._messages = 0
+        self._skipped: set[str] = set()  # names beyond the limit of some batch
 
+    def add(self, batches: Iterable[Batch]) -> None:
+        for batch in batches:
+            if (mask := self.matches(batch)).true_count:
+                self._messages += mask.true_count
+                names = [self.request.name] if self.request.name else _names(batch, mask)
+                self._skipped.update(names[FIELD_NAMES:])
+                for name in names[:FIELD_NAMES]:
+                    self._add_field(name, batch, mask)
 
-def _add(fields: dict[str, Summary], name: str, batch: Batch, mask: pa.Array, request: Survey) -> None:
-    """Add the values that the selected messages have in a field."""
-    if batch.index and batch.is_whole_part and not mask.false_count and (known := _known(batch.index, name, request)):
-        fields[name].messages += known.messages
-        fields[name].values.add(list(zip(known.values, known.counts, strict=True)), has_more=known.has_more)
-        return
-    for column in columns_named(batch, name) if request.name else [batch.field(name)]:
-        if column is not None and len(values := column.filter(mask).drop_null()):
-            fields[name].messages += len(values)
-            aggregates.add_values(fields[name].values, aggregates.groups(values.dictionary_encode(), keeps_empty=True))
+    def finish(self, cursor: str | None) -> Surveyed:
+        listed = most_common(self._fields)
+        for name in self._skipped.intersection(listed):
+            listed[name].values.is_approximate = True
+        fields = tuple((name, SentSummary.of(summary, REPLY_VALUES // len(listed))) for name, summary in listed.items())
+        has_more = bool(self._skipped) or len(self._fields) > len(listed)
+        return Surveyed(messages=self._messages, fields=fields, has_more=has_more, next=cursor)
 
+    def is_summarised(self, part: PartIndex) -> bool:
+        if self.request.search:
+            return False
+        if name := self.request.name:
+            return part.lacks(name) or bool(self._indexed(part, name))
+        return part.entry.overflow_names == []
 
-def _known(part: PartIndex, name: str, request: Survey) -> Values | None:
-    """The values of a field from an index. A request for one field gets more of them than an index keeps."""
-    if name not in part.entry.fields:
-        return None
-    values = part.values(name)
-    return None if request.name and (values.has_more or not name.isascii()) else values
+    def _add_field(self, name: str, batch: Batch, mask: pa.Array) -> None:
+        fields = self._fields
+        if batch.index and batch.is_whole_part and not mask.false_count and (known := self._indexed(batch.index, name)):
+            fields[name].messages += known.messages
+            fields[name].values.add(list(zip(known.values, known.counts, strict=True)), has_more=known.has_more)
+            return
+        for column in columns_named(batch, name) if self.request.name else [batch.field(name)]:
+            if column is not None and len(values := column.filter(mask).drop_null()):
+                fields[name].messages += len(values)
+                groups = aggregates.groups(values.dictionary_encode(), keeps_empty=True)
+                aggregates.add_values(fields[name].values, groups)
+
+    def _indexed(self, part: PartIndex, name: str) -> Values | None:
+        """The values of a field from an index. A request for one field gets more of them than an index keeps."""
+        if name not in part.entry.fields:
+            return None
+        values = part.values(name)
+        return None if self.request.name and (values.has_more or not name.isascii()) else values
 
 
 def _names(batch: Batch, mask: pa.Array) -> list[str]:

@@ -1,50 +1,46 @@
 """Counts the matching messages by their form. A reply has every form of the range that it covers, however rare."""
 
+from collections.abc import Iterable
+
 import pyarrow as pa
 import pyarrow.compute as pc
-from msgspec.structs import replace
 
 from common.protocol.messages import PAGE_BYTES, Classified, Classify
 from common.protocol.summaries import REPLY_FORMS, FormCount
 from common.query.levels import LEVELS
 from common.query.steps import trend_step_ms
-from nodes.query import filters, masking, unmatched
+from nodes.query import masking
 from nodes.query.limits import ScanLimits
-from nodes.storage.log.snapshot import Log
+from nodes.query.reducers.base import Reducer, WindowOverflowError
 from nodes.storage.segments.arrow.batch import Batch
 
 MOST_BYTES = 3 * PAGE_BYTES  # of the forms in a reply
 FORM_BYTES, STEP_BYTES = 70, 14  # in a reply: of a form without its text, and of one step of its trend
-NARROWING = 8  # by which windows shrink when the first one has too many forms for a reply
 
 _LEVELS = pa.array(LEVELS)
 _TOTALS = {"messages": "sum", "level": "max", "first_ms": "min", "last_id": "max"}
 
 
-def scan(log: Log, request: Classify, limits: ScanLimits) -> Classified:
-    """The forms of the newest matches."""
+class PatternReducer(Reducer[Classify], answers=Classify):
+    """The number, level and trend of the messages of each form. The facade merges similar forms into patterns."""
+
     cost = 1
-    while (reply := _scan(log, request, limits, cost)) is None:
-        limits.budget.check()
-        limits.unmatched.clear()
-        cost *= NARROWING
-    return reply
 
+    def __init__(self, request: Classify, limits: ScanLimits) -> None:
+        super().__init__(request, limits)
+        self._table = _FormTable()
 
-def _scan(log: Log, request: Classify, limits: ScanLimits, cost: int) -> Classified | None:
-    """None if the first window has too many forms."""
-    counted, cursor, unfit = _FormTable(), None, unmatched.of_windows(None, limits)
-    for window in filters.windows_of(log, request, limits, added_cost=cost, newest_first=True):
-        extended = counted
-        for batch in window.batches:
-            if (mask := filters.matching(batch, request.search, limits)).true_count:
-                extended = extended.plus(batch, mask, is_dated=request.dated)
-            if extended.is_too_large():
-                return replace(counted.reply(cursor), unmatched=unfit) if cursor else None
-        counted, cursor, unfit = extended, window.end, unmatched.of_windows(window.end, limits)
-        if limits.is_late():
-            break
-    return replace(counted.reply(cursor), unmatched=unfit)
+    def add(self, batches: Iterable[Batch]) -> None:
+        table = self._table
+        for batch in batches:
+            if (mask := self.matches(batch)).true_count:
+                table = table.plus(batch, mask, is_dated=self.request.dated)
+                if table.is_too_large():
+                    raise WindowOverflowError
+        self._table = table
+
+    def finish(self, cursor: str | None) -> Classified:
+        return self._table.reply(cursor)
 
 
 class _FormTable:
@@ -55,25 +51,25 @@ class _FormTable:
 
     def plus(self, batch: Batch, mask: pa.Array, *, is_dated: bool) -> "_FormTable":
         """These counts, and those of the selected messages of a batch."""
-        found, levels, step_ms = masking.of_batch(batch, mask), batch.levels().filter(mask), self._step_ms
+        forms, levels, step_ms = masking.of_batch(batch, mask), batch.levels().filter(mask), self._step_ms
         if not isinstance(levels, pa.DictionaryArray):
             levels = levels.dictionary_encode()
-        times = batch.times().filter(mask) if is_dated else pa.repeat(0, len(found))
+        times = batch.times().filter(mask) if is_dated else pa.repeat(0, len(forms))
         first_ms, last_ms = times[0].as_py(), times[-1].as_py()
         if self._table is not None:
             known = pc.min_max(self._table["first_ms"]).as_py()  # each step has one
             first_ms, last_ms = min(first_ms, known["min"]), max(last_ms, known["max"])
         step_ms = max(step_ms, trend_step_ms(first_ms, last_ms))
         rows = {
-            "form": found.indices,
-            "messages": pa.repeat(1, len(found)),
+            "form": forms.indices,
+            "messages": pa.repeat(1, len(forms)),
             "level": pc.index_in(levels.dictionary, _LEVELS).take(levels.indices),
             "first_ms": times,
             "last_id": pc.indices_nonzero(mask),  # a batch is sorted by id
         }
         table = _grouped(pa.table(rows), step_ms)
         newest = batch.ids().take(table["last_id"]) if is_dated else pa.repeat("", len(table))
-        columns = {"form": found.dictionary.take(table["form"]), "last_id": newest}
+        columns = {"form": forms.dictionary.take(table["form"]), "last_id": newest}
         table = pa.table({name: columns.get(name, table[name]) for name in rows})
         if self._table is not None:
             table = _grouped(pa.concat_tables([self._table, table]), step_ms)

@@ -24,38 +24,38 @@ from nodes.storage.segments.catalog import Segment, Span
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.write import aliases
 
-STRETCH_BYTES = 8_000_000  # of texts and fields, roughly
-FILE_FACTOR = 4  # a stretch of files is so much longer: it cuts fewer of them, and reads one batch at a time
-SINGLE_RECORDS = 8_192  # limit on a stretch that is read record by record
+CHUNK_BYTES = 8_000_000  # of texts and fields, roughly
+FILE_FACTOR = 4  # a chunk of files is so much longer: it cuts fewer of them, and reads one batch at a time
+SINGLE_RECORDS = 8_192  # limit on a chunk that is read record by record
 _COLUMNS = ("id", "msg", "fields")
 
 
-class Stretch(NamedTuple):
+class RecordChunk(NamedTuple):
     """The messages up to some entries of a version vector, as batches that are not empty, each with its one topic."""
 
     upto: dict[int, int]
     batches: Iterable[tuple[str, Batch]]
 
 
-def read(log: Log, got: Mapping[int, int], stored: Mapping[int, int], records: int, *, is_exact: bool) -> Stretch:
+def read(log: Log, got: Mapping[int, int], stored: Mapping[int, int], records: int, *, is_exact: bool) -> RecordChunk:
     """About so many records beyond `got`; with `is_exact`, no more. `stored` has the origins that it lacks, by age."""
     if not (is_exact or log.pending.has_unresolved):
         # A position names all origins that are begun, so those are finished first.
         origins = sorted(stored, key=lambda origin: origin not in got)[: feed.MERGED]
-        if stretch := _by_columns(log, got, {origin: stored[origin] for origin in origins}, records):
-            return stretch
+        if chunk := _by_columns(log, got, {origin: stored[origin] for origin in origins}, records):
+            return chunk
     return _by_records(log, got, stored, min(records, SINGLE_RECORDS))
 
 
-def _by_columns(log: Log, got: Mapping[int, int], stored: Mapping[int, int], records: int) -> Stretch | None:
-    """None if the stretch must be read record by record."""
+def _by_columns(log: Log, got: Mapping[int, int], stored: Mapping[int, int], records: int) -> RecordChunk | None:
+    """None if the chunk must be read record by record."""
     behind = sum(upto - got.get(origin, 0) for origin, upto in stored.items())
     spans, segments, unsealed = list[Span](), dict[str, Segment](), _Unsealed()
     has_aliases = aliases.exist(log)
     for origin, upto in stored.items():
         after = got.get(origin, 0)
         share = (upto - after) / behind  # so the origins stay at about the same time, and share row groups
-        span, reached, rows = _extent(log, Span(origin, after, upto), share * records, share * STRETCH_BYTES)
+        span, reached, rows = _extent(log, Span(origin, after, upto), share * records, share * CHUNK_BYTES)
         if any(map(log.segments.is_remote, reached)) or (has_aliases and aliases.exist_within(log, span)):
             return None
         spans.append(span)
@@ -71,7 +71,7 @@ def _by_columns(log: Log, got: Mapping[int, int], stored: Mapping[int, int], rec
     batches += unsealed.batches()
     if has_aliases and any(_has_aliases(log, batch) for _, batch in batches):
         return None
-    return Stretch({span.origin: span.upto for span in spans}, _released(batches))
+    return RecordChunk({span.origin: span.upto for span in spans}, _released(batches))
 
 
 def _extent(log: Log, span: Span, records: float, size_bytes: float) -> tuple[Span, list[Segment], list[Message]]:
@@ -126,7 +126,7 @@ def _released(batches: list[tuple[str, Batch]]) -> Iterator[tuple[str, Batch]]:
         yield batches.pop()
 
 
-def _by_records(log: Log, got: Mapping[int, int], stored: Mapping[int, int], records: int) -> Stretch:
+def _by_records(log: Log, got: Mapping[int, int], stored: Mapping[int, int], records: int) -> RecordChunk:
     reached, messages, size_bytes = dict(got), list[Message](), 0
     has_aliases, ahead = aliases.exist(log), min(records, READ_AHEAD)
     with log.ending_early(lambda: reached != got):
@@ -139,13 +139,15 @@ def _by_records(log: Log, got: Mapping[int, int], stored: Mapping[int, int], rec
                 messages.append(log.message(holder))
             reached[origin] = sequence
             size_bytes += content_bytes(holder.record)
-            if count == records or size_bytes > STRETCH_BYTES:
+            if count == records or size_bytes > CHUNK_BYTES:
                 break
         else:
             reached |= {origin: stored[origin] for origin in origins}  # the last numbers may have no messages
     unsealed = _Unsealed()
     unsealed.add_messages(messages)
-    return Stretch({origin: upto for origin, upto in reached.items() if upto != got.get(origin)}, unsealed.batches())
+    return RecordChunk(
+        {origin: upto for origin, upto in reached.items() if upto != got.get(origin)}, unsealed.batches()
+    )
 
 
 class _Unsealed:

@@ -1,11 +1,11 @@
 """Answers a Match: evaluates many searches on the messages that their positions lack.
 
 Watches that have read the same records, and have the same end, share a *cursor*. Cursors take turns, each with one
-stretch of records, until all are at their end or the time is over. A stretch counts for a watch as a whole or not at
+chunk of records, until all are at their end or the time is over. A chunk counts for a watch as a whole or not at
 all, so its position is exact.
 
-A watch that needs too much time for a stretch, or too much room in the reply, is *set aside*: the others go on without
-it, and it gets a cursor of its own with shorter stretches.
+A watch that needs too much time for a chunk, or too much room in the reply, is *set aside*: the others go on without
+it, and it gets a cursor of its own with shorter chunks.
 """
 
 import time
@@ -23,13 +23,13 @@ from nodes.query import dimensions, feed, views
 from nodes.query.limits import BATCH_S, UNLIMITED_COST, ScanLimits
 from nodes.query.watches import chunks
 from nodes.query.watches.match_tallies import MatchTallies, Selector
-from nodes.query.watches.prefilter import SharedFilter, sieve_of
+from nodes.query.watches.prefilter import SharedFilter, prefilter_of
 from nodes.storage.log.snapshot import Log
 
-STRETCH_RECORDS = 32_768
-NARROWING = 32  # by which the stretches of a watch shrink whenever it is set aside
+CHUNK_RECORDS = 32_768
+NARROWING = 32  # by which the chunks of a watch shrink whenever it is set aside
 SHARED_S = 0.25  # limit on the processor time of one search for a batch of several messages
-STRETCH_S = 2 * BATCH_S  # after this much processor time for one stretch, only cheap searches are still evaluated
+CHUNK_S = 2 * BATCH_S  # after this much processor time for one chunk, only cheap searches are still evaluated
 OVERTIME_S = 2.0  # for so long after the scan should return, cursors that have not moved yet still get their turn
 # Limits on the tallies of a reply. The rest of a frame is for the positions, 1.6 MB at worst.
 SHARED_BYTES, TALLY_BYTES = 1_500_000, 2_200_000
@@ -58,14 +58,14 @@ class _Cursor:
         got: the version vector of these records.
         end: the version vector up to which it reads.
         recent: origins that its position names while there is room, the most recently used one last.
-        records: limit on its next stretch.
+        records: limit on its next chunk.
     """
 
     got: dict[int, int]
     end: Mapping[int, int]
     recent: list[int]
     watchers: list[_Watcher] = field(default_factory=list)
-    records: int = STRETCH_RECORDS
+    records: int = CHUNK_RECORDS
     has_moved: bool = False
     is_aside: bool = False
 
@@ -174,20 +174,20 @@ class _Scan:
                 got = {origin: min(upto, bound[origin]) for origin, upto in got.items() if bound.get(origin)}
                 end = {origin: min(upto, bound.get(origin, 0)) for origin, upto in stored.items()}
                 missing = min(sum(bound.values()) - sum(end.values()), 2**63 - 1)
-            if not (cursor := next((one for one in self._cursors if one.got == got and one.end == end), None)):
+            if not (cursor := next((known for known in self._cursors if known.got == got and known.end == end), None)):
                 self._cursors.append(cursor := _Cursor(got, end, []))
             cursor.recent = _interleaved([cursor.recent, list(position.named)])
             self._opened[asked] = cursor, told, self._lacking(cursor), missing
         return self._opened[asked]
 
     def _step(self, cursor: _Cursor, limits: ScanLimits) -> list[_Cursor]:
-        """Move a cursor by one stretch; returns the cursors of the watchers that it has set aside."""
+        """Move a cursor by one chunk; returns the cursors of the watchers that it has set aside."""
         watchers = sorted(cursor.watchers, key=lambda watcher: watcher.cost)
         wanted = {watcher.view for watcher in watchers}
         log = self._log.narrowed(lambda topic: any(view.shows(topic) for view in wanted))
         lacking = {origin: cursor.end[origin] for origin in self._lacking(cursor)}
-        stretch = chunks.read(log, cursor.got, lacking, cursor.records, is_exact=cursor.is_aside)
-        found = _evaluate(stretch, watchers, limits, is_single=cursor.records == 1)
+        chunk = chunks.read(log, cursor.got, lacking, cursor.records, is_exact=cursor.is_aside)
+        found = _evaluate(chunk, watchers, limits, is_single=cursor.records == 1)
         for watcher in watchers:
             watcher.is_too_costly |= watcher not in found
 
@@ -211,9 +211,9 @@ class _Scan:
             self._cursors += aside
             aside = []
         cursor.watchers = [watcher for watcher in watchers if watcher in moved]
-        cursor.got |= stretch.upto
-        cursor.recent = [*(origin for origin in cursor.recent if origin not in stretch.upto), *stretch.upto]
-        cursor.records, cursor.has_moved = min(4 * cursor.records, STRETCH_RECORDS), bool(moved)
+        cursor.got |= chunk.upto
+        cursor.recent = [*(origin for origin in cursor.recent if origin not in chunk.upto), *chunk.upto]
+        cursor.records, cursor.has_moved = min(4 * cursor.records, CHUNK_RECORDS), bool(moved)
         return aside
 
     def _lacking(self, cursor: _Cursor) -> list[int]:
@@ -227,15 +227,15 @@ class _Scan:
 
 
 def _evaluate(
-    stretch: chunks.Stretch, watchers: Sequence[_Watcher], limits: ScanLimits, *, is_single: bool
+    chunk: chunks.RecordChunk, watchers: Sequence[_Watcher], limits: ScanLimits, *, is_single: bool
 ) -> dict[_Watcher, MatchTallies]:
-    """The matches of each watcher that can afford a stretch. A single message that is too costly counts as a match."""
+    """The matches of each watcher that can afford a chunk. A single message that is too costly counts as a match."""
     found = {watcher: watcher.tallies.addition() for watcher in watchers}
-    ends_s = time.thread_time() + STRETCH_S
-    sieve = sieve_of(frozenset(watcher.watch.search for watcher in watchers))
+    ends_s = time.thread_time() + CHUNK_S
+    prefilter = prefilter_of(frozenset(watcher.watch.search for watcher in watchers))
     limits.budget.limit_s = BATCH_S if is_single else SHARED_S
-    for topic, batch in stretch.batches:
-        shared, selector = SharedFilter(batch, sieve, limits.budget), Selector(batch)
+    for topic, batch in chunk.batches:
+        shared, selector = SharedFilter(batch, prefilter, limits.budget), Selector(batch)
         for watcher in [watcher for watcher in found if watcher.view.shows(topic)]:
             if watcher.cost > UNLIMITED_COST and not is_single and time.thread_time() > ends_s:
                 del found[watcher]

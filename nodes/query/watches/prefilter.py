@@ -1,7 +1,7 @@
 """Evaluates many searches on one batch, with the results of `filters`.
 
-Equal terms are evaluated once. Texts are folded once and go through a *sieve*: one expression of the words that the
-terms require, then one for each share of those terms, and so on. A term tests only the texts that reach it.
+Equal terms are evaluated once. Texts are folded once and pass a prefilter: a tree of regular expressions, whose root
+has the keywords of all terms, and whose children divide them. A term tests only the texts that reach its leaf.
 """
 
 import functools
@@ -21,56 +21,56 @@ from nodes.query import filters, pruning
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch
 
-BRANCHES = 6  # into which a sieve divides its terms
-SIEVE_TERMS = 216  # limit on the terms of one expression, whose automaton must stay small
+BRANCHES = 6  # into which a prefilter divides its terms
+REGEX_TERMS = 216  # limit on the terms of one expression, whose automaton must stay small
 WORD_CHARACTERS = range(3, 25)  # a shorter word rules out too little, and the beginning of a longer one is enough
 FEW_BYTES = 50_000  # in so little text, looking for each word is faster than compiling an expression
 
 
-class _Mesh(NamedTuple):
-    """An expression that finds every folded value which passes one of some terms, and the meshes of their shares."""
+class _RegexNode(NamedTuple):
+    """A regular expression for the keywords of some terms. Each child covers a subset of these terms."""
 
     expression: str
     terms: Sequence[tree.Term]
-    finer: "Sequence[_Mesh]"
+    children: "Sequence[_RegexNode]"
 
 
-class Sieve(NamedTuple):
-    """For the terms about texts in some searches: the words of which each needs one, and their meshes."""
+class Prefilter(NamedTuple):
+    """Skips texts that no search can match. A text can match a term only if it contains one of its keywords."""
 
-    words: dict[tree.Term, tuple[bytes, ...]]
-    meshes: Sequence[_Mesh]
+    keywords: dict[tree.Term, tuple[bytes, ...]]
+    roots: Sequence[_RegexNode]
 
 
 @functools.lru_cache(maxsize=16)
-def sieve_of(searches: frozenset[Search]) -> Sieve:
-    """The sieve for some valid searches."""
+def prefilter_of(searches: frozenset[Search]) -> Prefilter:
+    """The prefilter for some valid searches."""
     needed = {
         term: tuple(word[: WORD_CHARACTERS[-1]] for word in some)
         for search in sorted(filter(pruning.uses_indexes, searches))
         for term, _ in tree.terms(condition_of(search))
-        if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT) and (some := _one_of(words.required_by(term)))
+        if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT) and (some := _keywords(words.required_by(term)))
     }
 
-    def meshes(terms: Sequence[tree.Term], size: int) -> list[_Mesh]:
+    def nodes_of(terms: Sequence[tree.Term], size: int) -> list[_RegexNode]:
         return [
-            _Mesh(
+            _RegexNode(
                 "|".join(sorted({re2.escape(word) for term in share for word in needed[term]})),
                 share,
-                meshes(share, -(-len(share) // BRANCHES)) if len(share) > BRANCHES else (),
+                nodes_of(share, -(-len(share) // BRANCHES)) if len(share) > BRANCHES else (),
             )
             for share in (terms[start : start + size] for start in range(0, len(terms), size))
         ]
 
     encoded = {term: tuple(word.encode() for word in some) for term, some in needed.items()}
-    return Sieve(encoded, meshes(list(needed), SIEVE_TERMS))
+    return Prefilter(encoded, nodes_of(list(needed), REGEX_TERMS))
 
 
-def _one_of(required: Words | str) -> tuple[str, ...]:
-    """Words of which each value that has the required ones contains at least one; () if none is worth looking for."""
+def _keywords(required: Words | str) -> tuple[str, ...]:
+    """Keywords of which every matching value contains at least one; () if they would be too short to help."""
     if isinstance(required, str):
         return (required,) if len(required) >= WORD_CHARACTERS[0] else ()
-    choices = list(map(_one_of, required.items))
+    choices = list(map(_keywords, required.items))
     if required.needs_all:
         return max(filter(None, choices), key=lambda some: min(map(len, some)), default=())
     return tuple(word for some in choices for word in some) if all(choices) else ()
@@ -84,13 +84,13 @@ class _Candidates(NamedTuple):
 
 
 class SharedFilter(filters.Evaluator):
-    """Evaluates the searches of a sieve on a batch; the budget pays only for the work that is not shared."""
+    """Evaluates the searches of a prefilter on a batch; the budget pays only for the work that is not shared."""
 
-    def __init__(self, batch: Batch, sieve: Sieve, budget: TimeBudget) -> None:
+    def __init__(self, batch: Batch, prefilter: Prefilter, budget: TimeBudget) -> None:
         super().__init__(batch, None, budget, filters.FOLDED_SLICES)
-        self._sieve = sieve
+        self._prefilter = prefilter
         self._masks: dict[tree.Term, pa.Array] = {}
-        self._sifted: dict[tuple[int, ...], tuple[pa.Array, dict[tree.Term, _Candidates]]] = {}
+        self._candidates_of: dict[tuple[int, ...], tuple[pa.Array, dict[tree.Term, _Candidates]]] = {}
 
     def matches(self, search: Search) -> tuple[Batch, pa.Array]:
         """The batch with the fields that a search extracts, and its matches; raises OverrunError beyond the budget."""
@@ -116,7 +116,7 @@ class SharedFilter(filters.Evaluator):
         return self._masks[condition]
 
     def _test_column(self, term: tree.Term, column: pa.Array) -> pa.Array:
-        if term not in self._sieve.words or not len(column):
+        if term not in self._prefilter.keywords or not len(column):
             return super()._test_column(term, column)
         is_encoded = isinstance(column, pa.DictionaryArray)
         values = column.dictionary if is_encoded else column
@@ -131,26 +131,27 @@ class SharedFilter(filters.Evaluator):
         return filters.by_row(results, column.indices) if is_encoded else results
 
     def _candidates(self, values: pa.Array) -> dict[tree.Term, _Candidates]:
-        """For each term of the sieve that some values may pass, those values."""
+        """For each term of the prefilter that some values may pass, those values."""
         key = strings.identity(values)
-        if key not in self._sifted:
+        if key not in self._candidates_of:
             found: dict[tree.Term, _Candidates] = {}
             everything = _Candidates(pa.arange(0, len(values)), strings.folded(values))
-            for mesh in self._sieve.meshes:
-                self._sift(mesh, everything, found)
-            self._sifted[key] = values, found  # with `values`, so that their address is not reused
-        return self._sifted[key][1]
+            for node in self._prefilter.roots:
+                self._narrow(node, everything, found)
+            self._candidates_of[key] = values, found  # with `values`, so that their address is not reused
+        return self._candidates_of[key][1]
 
-    def _sift(self, mesh: _Mesh, candidates: _Candidates, found: dict[tree.Term, _Candidates]) -> None:
+    def _narrow(self, node: _RegexNode, candidates: _Candidates, found: dict[tree.Term, _Candidates]) -> None:
         if strings.content(candidates.folded).size > FEW_BYTES:
-            passes = pc.match_substring_regex(candidates.folded, mesh.expression)
+            passes = pc.match_substring_regex(candidates.folded, node.expression)
             if not passes.true_count:
                 return
             if passes.true_count < filters.MOSTLY * len(passes):
                 candidates = _Candidates(candidates.rows.filter(passes), candidates.folded.filter(passes))
-            if mesh.finer:
-                for finer in mesh.finer:
-                    self._sift(finer, candidates, found)
+            if node.children:
+                for child in node.children:
+                    self._narrow(child, candidates, found)
                 return
         joined = strings.content(candidates.folded).to_pybytes()
-        found |= {term: candidates for term in mesh.terms if any(word in joined for word in self._sieve.words[term])}
+        keywords = self._prefilter.keywords
+        found |= {term: candidates for term in node.terms if any(word in joined for word in keywords[term])}

@@ -157,7 +157,7 @@ class Sealer:
 
     async def load_pyarrow(self) -> None:
         """Import the modules that need pyarrow, outside the event loop."""
-        for module in ("storage.maintenance.seal.sealing", "storage.log.read_ahead", "query.reducers.counts"):
+        for module in ("storage.maintenance.seal.sealing", "storage.log.read_ahead", "query.scan"):
             await self._journal.in_thread(partial(importlib.import_module, f"nodes.{module}"))
         await self._journal.in_thread(partial(importlib.import_module, "pyarrow.acero"))  # or the first count would
 

@@ -88,7 +88,7 @@ async def test_match_agrees_with_reading_by_position(seed, monkeypatch):
     rng, sent, positions = random.Random(seed), [], [""]
     monkeypatch.setattr(prefilter, "FEW_BYTES", rng.choice([0, 200]))
     monkeypatch.setattr(match_tallies, "FEW_MATCHES", 5)
-    monkeypatch.setattr(matching, "STRETCH_RECORDS", rng.choice([50, 1_000]))
+    monkeypatch.setattr(matching, "CHUNK_RECORDS", rng.choice([50, 1_000]))
     node = Node(segment_rows=60, group_rows=16, block_rows=5, indexed_rows=10, large_parts=3, unmerged=1)
     for turn in range(3):
         for _ in range(10):

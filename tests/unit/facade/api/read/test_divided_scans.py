@@ -1,4 +1,4 @@
-"""A scan that is divided among the nodes has the answer of the plain one, whatever happens to its parts."""
+"""A scan that is divided among the nodes has the answer of the plain one, whatever happens to its splits."""
 
 import asyncio
 import contextlib
@@ -59,7 +59,7 @@ class Network:
         return replace(reply, cuts=self.cuts(reply.cuts)) if getattr(reply, "cuts", ()) else reply
 
     def assert_idle(self):
-        """Abandoned parts end soon, without a further request, and release what they occupy."""
+        """Abandoned splits end soon, without a further request, and release what they occupy."""
         self._system.scheduler.sleep(0.0)
         sent, load = len(self.scans), self._system.client.scan_load
         for _ in range(20):
@@ -188,7 +188,7 @@ def test_a_long_scan_uses_each_node_once_at_a_time_and_a_short_one_takes_one_req
     assert 1 == len(network.scans)
 
 
-def test_a_part_that_no_node_answers_leaves_no_hole(http, network, journal_of):
+def test_a_split_that_no_node_answers_leaves_no_hole(http, network, journal_of):
     """A page ends before it with a cursor, a count and a field list fail, and a stream is aborted."""
     messages = list(itertools.chain(*(batches := ordered_batches(10, 20))))
     journal_of(batches)
@@ -223,7 +223,7 @@ def test_readers_that_stall_hold_a_limited_number_of_replies(system, network, jo
     network.assert_idle()
 
 
-def test_an_abandoned_part_is_not_resumed(system, network, journal_of):
+def test_an_abandoned_split_is_not_resumed(system, network, journal_of):
     """Its node then cancels it."""
     batches = ordered_batches(10, 20)
     journal_of(batches)
@@ -239,21 +239,8 @@ def test_an_abandoned_part_is_not_resumed(system, network, journal_of):
     network.assert_idle()
 
 
-def test_nodes_of_the_previous_release_answer_parts(get, network, journal_of):
-    """They refuse the request for cuts, and get it again without that."""
-    journal_of(ordered_batches(10, 20))
-
-    def refuse(address, request):
-        if address != NODES[0] and (request.scanners or request.brief):
-            raise RefusedError(address, "Count: Object contains unknown field `scanners`", Code.INVALID)
-
-    network.fault = refuse
-    assert 200 == get("counts", q="text", step="all")["counts"][0]["messages"]
-    assert set(NODES) == {address for address, _ in network.scans}
-
-
-def end_only_brief_scans(journal, _address, request):
-    """Let a brief scan end after one window, and any other at the end of its range."""
+def end_only_probes(journal, _address, request):
+    """Let a probe end after one window, and any other at the end of its range."""
     journal.scan_s = 0.0 if request.brief else math.inf
 
 
@@ -261,7 +248,7 @@ def test_counts_end_at_the_same_step(system, network, journal_of):
     """After 1,000 steps, however the replies are cut."""
     journal = journal_of(ordered_batches(7, 300))
     answers, question = [], counts.parse({"step": "1s"})
-    for fault in (partial(end_only_brief_scans, journal), lambda *_: None):
+    for fault in (partial(end_only_probes, journal), lambda *_: None):
         journal.scan_s, network.fault = math.inf, fault
         answers.append(counts.count(system.client, question, Timing(), bool, clock=lambda: 0.0))
 
@@ -272,7 +259,7 @@ def test_counts_end_at_the_same_step(system, network, journal_of):
 def test_a_short_count_of_many_values_stays_exact(system, network, journal_of):
     """Two replies would each lack some values, so it is asked again in one piece."""
     journal = journal_of(ordered_batches(1, 4_200, lambda number: {"client": number % 2_100}))
-    network.fault = partial(end_only_brief_scans, journal)
+    network.fault = partial(end_only_probes, journal)
     question = counts.parse({"step": "all", "by": "client", "top": "1"})
     (step,) = counts.count(system.client, question, Timing(), bool, clock=lambda: 0.0).counts
 

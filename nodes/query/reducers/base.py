@@ -1,0 +1,71 @@
+"""The interface between the scan and what it computes."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Sequence
+from typing import Any, ClassVar, Generic, TypeVar
+
+import pyarrow as pa
+
+from common.protocol.messages import BaseScanReply, ScanRequest
+from nodes.query import filters
+from nodes.query.limits import ScanLimits
+from nodes.storage.segments.arrow.batch import Batch
+from nodes.storage.segments.index.parts import PartIndex
+
+RequestT = TypeVar("RequestT", bound=ScanRequest)
+
+
+class WindowOverflowError(Exception):
+    """A window does not fit into the reply, and the reducer has added none of it."""
+
+
+class Reducer(ABC, Generic[RequestT]):
+    """Computes one reply from the batches of a scan. A subclass names its request: `class X(Reducer, answers=Read)`.
+
+    Attributes:
+        cost: its work for a message, in the unit of `common.query.cost`; windows shrink by it.
+        reads_texts: it reads most columns, so archived segments are fetched whole.
+        stops_at_ids: its `stops` may lie within a millisecond.
+    """
+
+    by_request: ClassVar[dict[type, type["Reducer[Any]"]]] = {}
+    cost = 0
+    reads_texts = True
+    stops_at_ids = False
+
+    def __init_subclass__(cls, *, answers: type[RequestT]) -> None:
+        super().__init_subclass__()
+        cls.by_request[answers] = cls
+
+    def __init__(self, request: RequestT, limits: ScanLimits) -> None:
+        self.request, self.limits = request, limits
+
+    @abstractmethod
+    def add(self, batches: Iterable[Batch]) -> str | None:
+        """Add the `matches` in the batches of one window. Each batch ascends by id, and they may overlap.
+
+        Returns: None, or a cursor if the reply ends inside the window.
+
+        Raises:
+            WindowOverflowError: the reply must end before this window. The first window is then made narrower.
+        """
+
+    @abstractmethod
+    def finish(self, cursor: str | None) -> BaseScanReply:
+        """The reply. The scan and the service fill in the fields of BaseScanReply other than `next`."""
+
+    def matches(self, batch: Batch) -> pa.Array:
+        """Whether the search finds each message of a batch."""
+        return filters.matching(batch, self.request.search, self.limits)
+
+    def is_full(self) -> bool:
+        """True if the reply has no room for another window."""
+        return False
+
+    def is_summarised(self, _part: PartIndex, /) -> bool:
+        """True if `add` needs only the index of a batch that is this whole part."""
+        return False
+
+    def stops(self, _cursor: str | None, /) -> Sequence[str]:
+        """The cursors at which a client may truncate the finished reply, in the order of the scan."""
+        return ()
