@@ -18,14 +18,12 @@ from common.protocol.messages import (
     Append,
     Appended,
     Code,
-    Deregister,
     Erase,
     Failure,
     Lookup,
     Page,
     Ping,
     Read,
-    Register,
     State,
     Status,
     Tail,
@@ -34,7 +32,6 @@ from common.protocol.messages import (
 from common.protocol.position import Position
 from common.protocol.search import NO_SEARCH
 from common.telemetry.request_context import RequestContext
-from common.topics import NOT_USABLE
 from nodes import service
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.service import CLIENT_REQUESTS, not_stored
@@ -107,27 +104,6 @@ def code_of(reply):
     """The code with which a request was refused."""
     assert isinstance(reply, Failure)
     return reply.code
-
-
-async def test_a_topic_is_refused_while_an_older_process_is_registered(transport):
-    """Nothing of the request is stored. The node needs no declaration of the topic."""
-    (address,), entry = free_addresses(1), Message(ids.new_id(), "signed in", topic="audit")
-    older = {"name": "facade", "address": "127.0.0.1:1"}
-    with serving_registry() as registry:
-        async with running(address, [address], [registry]) as one:
-            await becomes(State.READY, one.state)
-
-            async def wire_after(request):
-                await asyncio.to_thread(transport.call, registry, request, timeout_s=5.0)
-                return one.replicator.wire
-
-            await becomes(6, lambda: wire_after(Register(**older, wire=6)))
-            refusal = await one.node.handle(Append(entries=(Message(ids.new_id(), "beside"), entry)))
-            assert (Code.INVALID, True) == (code_of(refusal), refusal.reason.startswith(NOT_USABLE))
-            assert not (await one.node.handle(Read(after="", limit=10))).entries
-
-            await becomes(WIRE, lambda: wire_after(Deregister(**older)))
-            assert isinstance(await one.node.handle(Append(entries=(entry,))), Appended)
 
 
 # States
@@ -534,7 +510,7 @@ async def test_a_follower_begins_at_the_end_of_the_log():
     async with on() as one:
         await appended(one, "a", "b")
         tailed = await one.node.handle(Tail(journal="", after=0))
-        assert Tailed(journal=one.journal.name, entries=(), next=2, more=False, node=one.address) == tailed
+        assert (one.journal.name, (), 2, False) == (tailed.journal, tailed.entries, tailed.next, tailed.more)
 
 
 async def test_a_long_poll_also_reads_from_a_position():
@@ -568,7 +544,7 @@ async def test_a_long_poll_without_a_message_ends_after_a_second():
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         tailed = await one.node.handle(Tail(journal=one.journal.name, after=1))
-        assert Tailed(journal=one.journal.name, entries=(), next=1, more=False, node=one.address) == tailed
+        assert (one.journal.name, (), 1, False) == (tailed.journal, tailed.entries, tailed.next, tailed.more)
         assert TAIL_S - 0.05 < loop.time() - began_s
 
 

@@ -67,6 +67,13 @@ class Network:
         assert (sent, 0, 0, set()) == (len(self.scans), self._running, load.ahead, {*load.running.values()} - {0})
 
 
+@pytest.fixture(autouse=True)
+def _without_deadline(monkeypatch):
+    """No answer depends on the speed of the machine."""
+    for module in ("responses", "read.counts", "read.fields"):
+        monkeypatch.setattr(f"facade.api.{module}.SEARCH_S", math.inf)
+
+
 @pytest.fixture
 def network(system):
     """The network of a facade that knows its nodes."""
@@ -138,10 +145,8 @@ def random_question(rng, messages):
 
 
 @pytest.mark.parametrize(("seed", "questions"), [(1, 8), pytest.param(2, 30, marks=pytest.mark.slow)])
-def test_divided_scans_equal_the_plain_one(system, http, network, journal_of, monkeypatch, seed, questions):
+def test_divided_scans_equal_the_plain_one(system, http, network, journal_of, seed, questions):
     """For ordered and overlapping segments, rows and removals; with the cuts of nodes or any others, and failures."""
-    for module in ("responses", "read.counts", "read.fields"):  # no answer depends on the speed of the machine
-        monkeypatch.setattr(f"facade.api.{module}.SEARCH_S", math.inf)
     rng = random.Random(seed)
     messages = [uneven_message(rng) for _ in range(400)]
     messages[:280] = sorted(messages[:280])
