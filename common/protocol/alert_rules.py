@@ -69,7 +69,7 @@ class RuleEntry(Struct, frozen=True, kw_only=True, tag="rule"):
         position, made_ms: where and when the rule began.
         revision, changed_at: the version that last changed what the rule watches, and the position of the log then.
         muted_until_ms: no notification is made before this time.
-        by_changed_ms: when it last got other dimensions, to which the groups of earlier notifications do not belong.
+        by_changed_ms: when `by` last changed. Earlier notifications have other groups.
     """
 
     name: RuleName

@@ -2,7 +2,7 @@
 
 import enum
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from common.protocol.alert_rules import RuleKind
 from common.topics import Topics
@@ -31,7 +31,7 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
         count: the number of matches that it reports; for a threshold, those of the window.
         ids: of up to LINES of them.
         from_ms, to_ms: the range of the records' times that it is about, the end exclusive.
-        witnesses: ids of messages that have the values of its group.
+        sources: ids of messages that have the values of its group.
         made_ms: when it was made, by the clock.
     """
 
@@ -46,4 +46,4 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
     ids: tuple[str, ...] = ()
     from_ms: int = 0
     to_ms: int = 0
-    witnesses: tuple[str, ...] = ()
+    sources: tuple[str, ...] = field(default=(), name="witnesses")

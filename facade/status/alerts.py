@@ -7,10 +7,11 @@ from typing import NamedTuple
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
+from common.client.object_kinds import RULES
 from common.errors import ServiceError
 from common.protocol.alerts import AlertReport, RuleReport
 from common.telemetry.metrics import Timing
-from facade.client import alert_store
+from facade.client import objects
 from facade.client.client import Client
 from facade.status.inquiry import Inquiry
 from facade.status.judgement import duration, some_names
@@ -79,7 +80,7 @@ class AlertInquiry:
 
     def _count(self) -> None:
         with contextlib.suppress(ServiceError):  # the status already says that the log cannot be read
-            entries = alert_store.read(self._client, Timing())
+            entries = objects.read(self._client, RULES, Timing())
             self._rules = sum(entry.rule is not None for entry in entries.values())
 
 

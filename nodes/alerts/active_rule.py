@@ -85,7 +85,7 @@ class ActiveRule:
         return max(ids.time_ms(self.later[0].revision) + 1, self.seen_to_ms) if self.later else ids.HIGHEST_MS
 
     def join(self, entry: str, position: str, state: conditions.ConditionState) -> None:
-        """Skip the records before another position of the same entry, if its parcels have all their matches."""
+        """Skip the records before another position of the same entry, if its deliveries have all their matches."""
         if entry == self.entry.version and position != self.position and conditions.has_reported_all(state):
             self.also, self.is_current = (*self.also, position)[-JOINED:], False
 

@@ -48,14 +48,14 @@ __all__ = [
     "observe",
     "recounted",
     "recounts",
+    "sources",
     "watch_of",
-    "witnesses",
 ]
 
 GROUPS_BYTES = 24_000  # limit on the groups of a state; a threshold has half of it, and the rest for its windows
 GROUP_BYTES = 380  # the most that a group needs beside its values
 ID_CHARACTERS = 32
-WITNESSES = 2
+SOURCES = 2  # ids that are kept for each group, so that one erasure does not drop its values
 
 
 class GroupState(Struct, array_like=True):
@@ -67,7 +67,7 @@ class GroupState(Struct, array_like=True):
         fired_ms: when it last fired; 0 for never.
         is_firing: it has fired, and its end is still to be reported.
         since_ms: for a threshold, the end of its last window above it; for an absence, when its last match was read.
-        witnesses: the ids of its latest known matches, which tell whether its values were erased.
+        sources: the ids of its latest known matches, which tell whether its values were erased.
     """
 
     group: Group
@@ -79,7 +79,7 @@ class GroupState(Struct, array_like=True):
     fired_ms: int = 0
     is_firing: bool = False
     since_ms: int = 0
-    witnesses: tuple[str, ...] = ()
+    sources: tuple[str, ...] = ()
 
 
 class ConditionState(Struct, omit_defaults=True):
@@ -151,7 +151,7 @@ def observe(state: ConditionState, rule: Rule, tallies: Iterable[MatchTally], no
         for group in matched:
             if group.is_firing:
                 _gather(group, tally.messages, tally.ids, tally.first_ms, tally.last_ms + 1)
-            _witness(group, tally.ids)
+            _remember_sources(group, tally.ids)
             group.since_ms, group.event = now_ms, digest(tally.ids[-1], tally.last_ms)
 
 
@@ -258,10 +258,10 @@ def has_unwatched_groups(state: ConditionState) -> bool:
     return is_grouped and not state.is_waiting and any(not group.group for group in state.groups)
 
 
-def witnesses(state: ConditionState) -> list[tuple[Group, str]]:
+def sources(state: ConditionState) -> list[tuple[Group, str]]:
     """The values that a state holds, each with the id of a message that has them."""
     holders: list[GroupState | Notification] = [*state.groups, *state.closing]
-    return [(holder.group, witness) for holder in holders if holder.group for witness in holder.witnesses]
+    return [(holder.group, source) for holder in holders if holder.group for source in holder.sources]
 
 
 def forget(state: ConditionState, entry: RuleEntry, erased: Container[Group], now_ms: int) -> None:
@@ -275,16 +275,16 @@ def forget(state: ConditionState, entry: RuleEntry, erased: Container[Group], no
         if group.is_firing and not is_shared_firing:
             state.closing.append(_resolve(state, entry, group, now_ms))
     state.closing = [
-        msgspec.structs.replace(closing, group=(), witnesses=()) if closing.group in erased else closing
+        msgspec.structs.replace(closing, group=(), sources=()) if closing.group in erased else closing
         for closing in state.closing
     ]
     if state.kind is RuleKind.ABSENT and not state.groups:
         state.groups, state.is_waiting = [GroupState((), event=digest(now_ms), since_ms=now_ms)], True
 
 
-def _witness(group: GroupState, ids: tuple[str, ...]) -> None:
+def _remember_sources(group: GroupState, ids: tuple[str, ...]) -> None:
     if group.group:
-        group.witnesses = tuple(dict.fromkeys((*group.witnesses, *ids)))[-WITNESSES:]
+        group.sources = tuple(dict.fromkeys((*group.sources, *ids)))[-SOURCES:]
 
 
 def _rule_of(entry: RuleEntry) -> Rule:
@@ -307,7 +307,7 @@ def _group(state: ConditionState, values: Group) -> GroupState:
     for group in state.groups:
         if group.group == values:
             return group
-    held = [group.group for group in state.groups] + [window.group for window in state.closing]
+    held = [group.group for group in state.groups] + [closing.group for closing in state.closing]
     sizes = (GROUP_BYTES + len(msgspec.json.encode(group)) for group in held)
     limit = GROUPS_BYTES // 2 if state.kind is RuleKind.ABOVE else GROUPS_BYTES
     if values and sum(sizes) + GROUP_BYTES + len(msgspec.json.encode(values)) > limit:
@@ -320,7 +320,7 @@ def _gather(group: GroupState, count: int, ids: tuple[str, ...], from_ms: int, t
     group.from_ms = min(group.from_ms, from_ms) if group.count else from_ms
     group.to_ms = max(group.to_ms, to_ms) if group.count else to_ms
     group.count += count
-    _witness(group, ids)
+    _remember_sources(group, ids)
     group.ids = (*group.ids, *ids)[:LINES]
 
 
@@ -377,7 +377,7 @@ def _report(
         ids=group.ids,
         from_ms=group.from_ms,
         to_ms=group.to_ms,
-        witnesses=group.witnesses,
+        sources=group.sources,
     )
     group.count, group.ids = 0, ()
     return notification

@@ -27,11 +27,11 @@ from common.protocol.notifications import Occasion
 from nodes.alerts import conditions
 from nodes.alerts.active_rule import CHANGE_ATTEMPTS, ActiveRule
 from nodes.alerts.arrivals import RATE_S, Arrivals
-from nodes.alerts.destinations import DeliveryError, Destinations, Letter
+from nodes.alerts.destinations import DeliveryError, Destinations, NotificationContent
+from nodes.alerts.erased_groups import erased_groups
 from nodes.alerts.outbox import Outbox, history, latest
 from nodes.alerts.recount import count_windows, with_lines
-from nodes.alerts.store import AlertStore, Parcel, RuleProgress
-from nodes.alerts.witnesses import erased_groups
+from nodes.alerts.store import AlertStore, RuleProgress, StoredDelivery
 
 log = structlog.get_logger()
 
@@ -67,7 +67,7 @@ class RuleEvaluator:
         self._version = ""  # of this round
         self._rest_s = 0.0
         self._checkpoint_ms = self._notified_ms = now_ms()
-        self._witnesses_due_s = 0.0
+        self._erasure_check_s = 0.0
         self._foreign = 0  # arrivals other than its own messages, at the last checkpoint
 
     async def round(self) -> None:
@@ -81,7 +81,7 @@ class RuleEvaluator:
             await self._wait()
             if not self._is_topic_read:
                 await self._read_topic()
-            self._version = self._store.new_id()
+            self._version = self._store.topic.new_id()
             await self._match()
             await self._recount()
             has_forgotten = await self._forget_erased()
@@ -112,19 +112,19 @@ class RuleEvaluator:
     def reports(self, name: str) -> tuple[RuleReport, ...]:
         """The state of one rule with its history, or of all rules without."""
         wanted = [active for active in self._rules.values() if name in ("", active.entry.name)]
-        parcels = self._outbox.by_rule() if wanted else {}
-        return tuple(self._report(active, parcels[active.entry.name], has_history=bool(name)) for active in wanted)
+        deliveries = self._outbox.by_rule() if wanted else {}
+        return tuple(self._report(active, deliveries[active.entry.name], has_history=bool(name)) for active in wanted)
 
-    def _report(self, active: ActiveRule, parcels: Sequence[Parcel], *, has_history: bool) -> RuleReport:
-        pending = [parcel for parcel in parcels if parcel.state == "pending"]
-        refused = [parcel for parcel in pending if parcel.error]
-        failing = {parcel.destination for parcel in refused}
-        retried = [parcel for parcel in pending if parcel.destination in failing]
-        failed = [parcel for parcel in parcels if self._outbox.has_failed_lately(parcel)]
+    def _report(self, active: ActiveRule, deliveries: Sequence[StoredDelivery], *, has_history: bool) -> RuleReport:
+        pending = [delivery for delivery in deliveries if delivery.state == "pending"]
+        refused = [delivery for delivery in pending if delivery.error]
+        failing = {delivery.destination for delivery in refused}
+        retried = [delivery for delivery in pending if delivery.destination in failing]
+        failed = [delivery for delivery in deliveries if self._outbox.has_failed_lately(delivery)]
         errors = [
             active.error,
             *(self._missing(name) for name in active.rule.notify),
-            *(f"{parcel.destination}: {parcel.error}" for parcel in refused),
+            *(f"{delivery.destination}: {delivery.error}" for delivery in refused),
             UNWATCHED if conditions.has_unwatched_groups(active.state) else "",
         ]
         return RuleReport(
@@ -135,12 +135,12 @@ class RuleEvaluator:
             behind=active.behind,
             pending=len(retried),
             failed=len(failed),
-            hidden_pending=sum(parcel.notification.topics != active.last_rule.topics for parcel in retried),
-            hidden_failed=sum(parcel.notification.topics != active.last_rule.topics for parcel in failed),
+            hidden_pending=sum(delivery.notification.topics != active.last_rule.topics for delivery in retried),
+            hidden_failed=sum(delivery.notification.topics != active.last_rule.topics for delivery in failed),
             missed_ms=active.missed_ms,
             error=next(filter(None, errors), "")[:REASON_CHARACTERS],
             is_broken=bool(active.error),
-            history=history(parcels) if has_history else (),
+            history=history(deliveries) if has_history else (),
         )
 
     async def _wait(self) -> None:
@@ -348,17 +348,17 @@ class RuleEvaluator:
     async def _forget_erased(self) -> bool:
         """Now and then, drop the values of groups whose messages were erased. True if the topic may have any."""
         loop = asyncio.get_running_loop()
-        if (began_s := loop.time()) < self._witnesses_due_s:
+        if (began_s := loop.time()) < self._erasure_check_s:
             return False
         held = {
-            ((name, group), witness)
+            ((name, group), source)
             for name, active in self._rules.items()
-            for group, witness in conditions.witnesses(active.state)
+            for group, source in conditions.sources(active.state)
         }
         try:
-            erased = await erased_groups(self._client, held | self._store.witnesses)
+            erased = await erased_groups(self._client, held | self._store.sources)
         finally:  # without a pause, a hanging archive would fail every round before it notifies
-            self._witnesses_due_s = loop.time() + max(ERASED_S, REST_FACTOR * (loop.time() - began_s))
+            self._erasure_check_s = loop.time() + max(ERASED_S, REST_FACTOR * (loop.time() - began_s))
         self._outbox.forget(erased)
         for name in {name for name, _ in erased} & self._rules.keys():
             active, groups = self._rules[name], {group for rule, group in erased if rule == name}
@@ -385,18 +385,18 @@ class RuleEvaluator:
             for name, active in self._rules.items()
             if name in self._outbox.unverified and active.is_settled(now_ms)
         ]
-        parcels = self._outbox.by_rule() if settled else {}
+        deliveries = self._outbox.by_rule() if settled else {}
         for active in settled:
             rule = active.rule
-            sent = latest(parcel for parcel in parcels[rule.name] if parcel.by == rule.by)
+            sent = latest(delivery for delivery in deliveries[rule.name] if delivery.by == rule.by)
             for notification in conditions.corrections(active.state, sent, now_ms):
                 self._outbox.add(notification, active.entry.origin, rule)
                 active.must_store, active.version, active.quiet_ms = True, self._version, now_ms + NOTIFY_MS
             self._outbox.unverified.discard(rule.name)
 
     async def _commit(self) -> None:
-        """Store the changed parcels with the rules that made them, and now and then all positions that have moved."""
-        now_ms, foreign = self._now_ms(), self._arrivals.count - self._store.written
+        """Store the changed deliveries with their rules, and now and then all positions that have moved."""
+        now_ms, foreign = self._now_ms(), self._arrivals.count - self._store.topic.written
         if abs(now_ms - self._checkpoint_ms) >= CHECKPOINT_MS and self._is_topic_read:
             for active in self._rules.values():
                 has_moved = foreign > self._foreign and active.position != active.stored_position
@@ -418,30 +418,30 @@ class RuleEvaluator:
             )
             for active in changed
         ]
-        await self._outbox.store(lambda parcels: self._store.commit(progress, parcels))
+        await self._outbox.store(lambda deliveries: self._store.commit(progress, deliveries))
         for active in changed:
             active.must_store, active.has_new_matches, active.stored_position = False, False, active.position
 
-    async def _send(self, parcel: Parcel) -> None:
+    async def _send(self, delivery: StoredDelivery) -> None:
         """Make one attempt, with the lines as the log has them now; raises DeliveryError."""
-        if missing := self._missing(parcel.destination):
+        if missing := self._missing(delivery.destination):
             raise DeliveryError(missing)
-        entry = self._store.rules.get(parcel.notification.rule)
-        if not (entry and entry.rule and entry.origin == parcel.origin):
+        entry = self._store.rules.get(delivery.notification.rule)
+        if not (entry and entry.rule and entry.origin == delivery.origin):
             raise DeliveryError("its rule has not reached this host yet")
         lines: list[Message] = []
         try:
-            lines = await self._client.messages(parcel.notification.ids, entry.rule.topics)
+            lines = await self._client.messages(delivery.notification.ids, entry.rule.topics)
         except UnavailableError as error:
-            if parcel.attempts < LINE_ATTEMPTS:
+            if delivery.attempts < LINE_ATTEMPTS:
                 raise DeliveryError(f"cannot read its lines: {error}") from error
-        rule = replace(parcel.earlier or entry.rule, by=parcel.by, topics=parcel.notification.topics)
+        rule = replace(delivery.earlier or entry.rule, by=delivery.by, topics=delivery.notification.topics)
         try:
-            await self._destinations.send(parcel.destination, Letter(parcel.notification, rule, lines))
+            await self._destinations.send(delivery.destination, NotificationContent(delivery.notification, rule, lines))
         except DeliveryError:
             raise
         except Exception as error:  # a defect with one notification must not end the queue of its destination
-            log.exception("a delivery has crashed", rule=entry.name, destination=parcel.destination)
+            log.exception("a delivery has crashed", rule=entry.name, destination=delivery.destination)
             raise DeliveryError(DEFECT) from error
 
     def _missing(self, destination: str) -> str:

@@ -53,7 +53,7 @@ async def count_windows(client: LogClient, rule: Rule, span: Span) -> list[Windo
 async def with_lines(client: LogClient, rule: Rule, counts: list[WindowCount], known: Windows) -> list[WindowCount]:
     """Adds ids to the counts of new bursts, because the rule has kept none of their earlier matches.
 
-    The ids are also the witnesses of its values. A group that no query can select gets none.
+    The ids also tell later whether the group's values were erased. A group that no query can select gets none.
 
     Raises UnavailableError.
     """

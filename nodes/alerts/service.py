@@ -16,7 +16,7 @@ from common.protocol.alert_rules import TOPIC
 from common.protocol.alerts import AlertReport, Delivery, SentTest
 from common.protocol.messages import REASON_CHARACTERS, Code, Failure, Tail, Tailed, failure
 from common.protocol.notifications import Notification, Occasion
-from nodes.alerts.destinations import DeliveryError, Destinations, Letter
+from nodes.alerts.destinations import DeliveryError, Destinations, NotificationContent
 from nodes.alerts.election import Election
 from nodes.alerts.evaluator import DEFECT, RuleEvaluator, missing_destination
 from nodes.alerts.store import AlertStore
@@ -122,7 +122,7 @@ class AlertService:
             if destination not in self._destinations.names:
                 return Delivery(destination=destination, state="failed", error=missing_destination(destination))
             try:
-                await self._destinations.send(destination, Letter(notification, rule, ()))
+                await self._destinations.send(destination, NotificationContent(notification, rule, ()))
             except DeliveryError as error:
                 reason = str(error)[:REASON_CHARACTERS]
                 return Delivery(destination=destination, state="failed", attempts=1, error=reason)

@@ -4,32 +4,26 @@ A commit is one JSON document, cut into as many messages as it needs. It counts 
 a position is never seen without the state and the notifications that account for the records before it.
 """
 
-import secrets
 from collections.abc import Callable, Iterable, Sequence
+from operator import attrgetter
 from typing import Literal
 
 import msgspec
 from msgspec import Raw, Struct
 
-from common import alert_entries, ids
-from common.batches import batched
+from common import ids
 from common.client.log import LogClient
-from common.protocol.alert_rules import TOPIC, Rule, RuleEntry
-from common.protocol.alerts import JOINED, Forget
-from common.protocol.content import Message
-from common.protocol.messages import PAGE_MESSAGES, Append, Appended, Arrived, Erased, ReadSince
+from common.client.object_kinds import RULES
+from common.client.objects import KEEP_MS, CompactedTopic, ObjectTable
+from common.protocol.alert_rules import Rule, RuleEntry
+from common.protocol.alerts import JOINED
 from common.protocol.notifications import Notification
-from common.protocol.position import BEGINNING
 from nodes.alerts import conditions
-from nodes.alerts.witnesses import Witness
+from nodes.alerts.erased_groups import GroupSource
 
-PART_CHARACTERS = 16_000  # of a commit in one message; a character has up to four bytes
-APPEND_BYTES = 500_000
-SPARE_BYTES = 128_000  # the topic is compacted when it has this much more than twice the size of its live entries
-MESSAGE_OVERHEAD = 300  # bytes that are counted for each message, so that many small ones are compacted, too
-KEEP_MS = 7 * 86_400_000  # tombstones and incomplete commits are kept for a split that lasts this long
+CHUNK_CHARACTERS = 16_000  # of a commit in one message; a character has up to four bytes
 
-_PART_PREFIX = '{"type":"part",'
+_CHUNK_PREFIX = '{"type":"part",'
 
 
 class RuleProgress(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -53,11 +47,11 @@ class RuleProgress(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def rank(self) -> tuple[str, str]:
-        """Of two, the higher one counts. The entry comes first, because compaction drops those that were passed."""
+        """The highest rank counts. The entry comes first, because compaction drops the entries that were passed."""
         return self.entry, self.version
 
 
-class Parcel(Struct, kw_only=True, omit_defaults=True):
+class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
     """A notification for one destination. It is `gathered` when a later notification has taken over its count.
 
     Attributes:
@@ -78,19 +72,19 @@ class Parcel(Struct, kw_only=True, omit_defaults=True):
 
     @property
     def key(self) -> tuple[str, str]:
-        """What all stored states of this parcel have in common."""
+        """Identifies this delivery across commits."""
         return self.notification.id, self.destination
 
 
 class _AlertCommit(Struct, frozen=True):
     progress: Sequence[RuleProgress]
-    parcels: Sequence[Parcel]
+    deliveries: Sequence[StoredDelivery] = msgspec.field(name="parcels")
 
 
-class _CommitPart(Struct, frozen=True, tag="part"):
+class _CommitChunk(Struct, frozen=True, tag="part"):
     commit: str
     number: int
-    parts: int
+    chunks: int = msgspec.field(name="parts")
     text: str
 
 
@@ -99,46 +93,28 @@ class AlertStore:
 
     Attributes:
         rules: the last entry of each name, with tombstones.
-        written: the number of messages that it has stored.
-        witnesses: of all values of groups that the topic holds, also in outdated commits.
+        topic: its messages.
+        sources: the source messages of all group values in the topic, also in outdated commits.
     """
 
     def __init__(self, client: LogClient, now_ms: Callable[[], int]) -> None:
-        self.rules: dict[str, RuleEntry] = {}
-        self.written = 0
-        self.witnesses: set[Witness] = set()
-        self._client = client
+        self.topic = CompactedTopic(RULES.topic, client, now_ms)
+        self._table = ObjectTable(RULES)
+        self.rules = self._table.entries
+        self.sources: set[GroupSource] = set()
         self._now_ms = now_ms
-        self._position = BEGINNING
         self._entries: dict[tuple[str, str], dict[str, RuleEntry]] = {}  # by name and origin, and by version
         self._progress: dict[tuple[str, str], RuleProgress] = {}  # by name and origin
         self._foreign: dict[tuple[str, str], list[RuleProgress]] = {}  # see `take_foreign`
-        self._incomplete: dict[str, dict[int, _CommitPart]] = {}
+        self._incomplete: dict[str, dict[int, _CommitChunk]] = {}
         self._own: set[str] = set()  # commits that need not be decoded when they are read back
-        self._parcels: list[Parcel] = []
-        self._newest_ms = 0  # the highest time in an id that was read or made
-        self._read_bytes = 0  # since the last compaction
-        self._live_bytes = 0  # that the last compaction has copied
+        self._deliveries: list[StoredDelivery] = []
 
-    async def read(self) -> list[Parcel]:
-        """Read to the end of the topic. Returns the parcels that other evaluators have stored since the last call."""
-        while True:
-            request = ReadSince(position=self._position, limit=PAGE_MESSAGES, topics=(TOPIC,))
-            page = await self._client.ask(request, Arrived)
-            for entry in alert_entries.decode(message.msg for message in page.entries):
-                if entry.name not in self.rules or entry.version > self.rules[entry.name].version:
-                    self.rules[entry.name] = entry
-                if entry.rule:
-                    self._entries.setdefault((entry.name, entry.origin), {})[entry.version] = entry
-            for message in page.entries:
-                self._newest_ms = max(self._newest_ms, ids.time_ms(message.id))
-                self._read_bytes += len(message.msg) + MESSAGE_OVERHEAD
-                if message.msg.startswith(_PART_PREFIX):
-                    self._assemble(msgspec.json.decode(message.msg, type=_CommitPart))
-            self._position = page.next
-            if not page.more:
-                parcels, self._parcels = self._parcels, []
-                return parcels
+    async def read(self) -> list[StoredDelivery]:
+        """Read to the end of the topic. Returns the new deliveries of other evaluators."""
+        await self.topic.read(self._add)
+        deliveries, self._deliveries = self._deliveries, []
+        return deliveries
 
     def progress(self, entry: RuleEntry) -> RuleProgress | None:
         """The last stored progress of a rule."""
@@ -152,7 +128,7 @@ class AlertStore:
     def entries_from(self, last: RuleEntry, version: str) -> list[RuleEntry]:
         """The entries of a rule from a version on, the oldest first. They always end with its `last` one."""
         entries = self._entries.get((last.name, last.origin), {})
-        return [*(entries[one] for one in sorted(entries) if version <= one < last.version), last]
+        return [*(entries[stored] for stored in sorted(entries) if version <= stored < last.version), last]
 
     def is_obsolete(self, name: str, origin: str) -> bool:
         """True if a rule was removed or made anew. What refers to an entry that has not arrived yet is not obsolete."""
@@ -160,64 +136,66 @@ class AlertStore:
             return ids.time_ms(origin) < self._now_ms() - KEEP_MS
         return entry.rule is None or entry.origin != origin
 
-    def new_id(self) -> str:
-        """An id above all that were read, also if this host's clock is a little behind that of their writer."""
-        now_ms = self._now_ms()
-        self._newest_ms = min(max(now_ms, self._newest_ms + 1), now_ms + ids.AHEAD_MS // 2)
-        return ids.id_at(self._newest_ms * 1_000_000, secrets.randbits(62))
-
-    async def commit(self, progress: Sequence[RuleProgress], parcels: Sequence[Parcel]) -> None:
-        """Store progress and parcels atomically: readers ignore a commit that lacks a part."""
-        await self._append(self._parts(progress, parcels))
+    async def commit(self, progress: Sequence[RuleProgress], deliveries: Sequence[StoredDelivery]) -> None:
+        """Store progress and deliveries atomically: readers ignore a commit that lacks a chunk."""
+        await self.topic.append(self._chunks(progress, deliveries))
         self._keep(progress)
-        self.witnesses |= _witnesses(progress, parcels)
+        self.sources |= _sources(progress, deliveries)
 
     @property
     def needs_compaction(self) -> bool:
         """True if most of the topic is outdated."""
-        return self._read_bytes > 2 * self._live_bytes + SPARE_BYTES
+        return self.topic.needs_compaction
 
-    async def compact(self, parcels: Sequence[Parcel]) -> None:
-        """Copy what is live, with these parcels, and then remove all that was read. Entries not yet read stay."""
+    async def compact(self, deliveries: Sequence[StoredDelivery]) -> None:
+        """Copy what is live, with these deliveries, and then remove all that was read."""
         oldest = ids.first_id(max(self._now_ms() - KEEP_MS, 0))
         self._progress = {key: progress for key, progress in self._progress.items() if not self.is_obsolete(*key)}
-        self._incomplete = {commit: parts for commit, parts in self._incomplete.items() if commit > oldest}
-        self.rules = {name: entry for name, entry in self.rules.items() if entry.rule or entry.version > oldest}
+        self._incomplete = {commit: chunks for commit, chunks in self._incomplete.items() if commit > oldest}
+        latest_texts = self._table.prune(self._now_ms())
         self._own.clear()
         self._entries = {
             (last.name, last.origin): {entry.version: entry for entry in self._needed(last)}
             for last in self.rules.values()
         }
+        earlier = [entry for last in self.rules.values() for entry in self._needed(last)[:-1]]
         texts = [
-            *(alert_entries.encode(entry) for entries in self._entries.values() for entry in entries.values()),
-            *(msgspec.json.encode(part).decode() for parts in self._incomplete.values() for part in parts.values()),
-            *self._parts([*self._progress.values()], parcels),
+            *map(RULES.encode, earlier),
+            *latest_texts,
+            *(msgspec.json.encode(chunk).decode() for chunks in self._incomplete.values() for chunk in chunks.values()),
+            *self._chunks([*self._progress.values()], deliveries),
         ]
-        # Set first, so that a Forget which keeps failing does not cause a copy in every round.
-        self._read_bytes, self._live_bytes = 0, sum(len(text) + MESSAGE_OVERHEAD for text in texts)
-        await self._append(texts)
-        await self._client.ask(Forget(topic=TOPIC, position=self._position), Erased)
-        self.witnesses = _witnesses(self._progress.values(), parcels)
+        await self.topic.compact(texts)
+        self.sources = _sources(self._progress.values(), deliveries)
 
     def _needed(self, last: RuleEntry) -> list[RuleEntry]:
         """The entries of a name that its stored progress has not passed."""
         stored = self.progress(last)
         return self.entries_from(last, stored.entry if stored else "") if last.rule else [last]
 
-    def _assemble(self, part: _CommitPart) -> None:
-        if part.commit in self._own:
+    def _add(self, texts: Sequence[str]) -> None:
+        self._table.add(texts)
+        for entry, _ in RULES.decode(texts):
+            if entry.rule:
+                self._entries.setdefault((entry.name, entry.origin), {})[entry.version] = entry
+        for text in texts:
+            if text.startswith(_CHUNK_PREFIX):
+                self._assemble(msgspec.json.decode(text, type=_CommitChunk))
+
+    def _assemble(self, chunk: _CommitChunk) -> None:
+        if chunk.commit in self._own:
             return
-        parts = self._incomplete.setdefault(part.commit, {})
-        parts[part.number] = part
-        if len(parts) == part.parts:
-            del self._incomplete[part.commit]
-            commit = msgspec.json.decode("".join(parts[number].text for number in sorted(parts)), type=_AlertCommit)
+        chunks = self._incomplete.setdefault(chunk.commit, {})
+        chunks[chunk.number] = chunk
+        if len(chunks) == chunk.chunks:
+            del self._incomplete[chunk.commit]
+            commit = msgspec.json.decode("".join(chunks[number].text for number in sorted(chunks)), type=_AlertCommit)
             self._keep(commit.progress)
-            self._parcels += commit.parcels
-            self.witnesses |= _witnesses(commit.progress, commit.parcels)
+            self._deliveries += commit.deliveries
+            self.sources |= _sources(commit.progress, commit.deliveries)
             for progress in commit.progress:
                 key = progress.name, progress.origin
-                self._foreign[key] = sorted([*self._foreign.get(key, ()), progress], key=lambda one: one.rank)[-JOINED:]
+                self._foreign[key] = sorted([*self._foreign.get(key, ()), progress], key=attrgetter("rank"))[-JOINED:]
 
     def _keep(self, stored: Iterable[RuleProgress]) -> None:
         for progress in stored:
@@ -225,28 +203,24 @@ class AlertStore:
             if key not in self._progress or progress.rank > self._progress[key].rank:
                 self._progress[key] = progress
 
-    def _parts(self, progress: Sequence[RuleProgress], parcels: Sequence[Parcel]) -> list[str]:
-        commit, text = self.new_id(), msgspec.json.encode(_AlertCommit(progress, parcels)).decode()
+    def _chunks(self, progress: Sequence[RuleProgress], deliveries: Sequence[StoredDelivery]) -> list[str]:
+        commit, text = self.topic.new_id(), msgspec.json.encode(_AlertCommit(progress, deliveries)).decode()
         self._own.add(commit)
-        starts = range(0, len(text), PART_CHARACTERS)
+        starts = range(0, len(text), CHUNK_CHARACTERS)
         return [
             msgspec.json.encode(
-                _CommitPart(commit, number, len(starts), text[start : start + PART_CHARACTERS])
+                _CommitChunk(commit, number, len(starts), text[start : start + CHUNK_CHARACTERS])
             ).decode()
             for number, start in enumerate(starts)
         ]
 
-    async def _append(self, texts: Sequence[str]) -> None:
-        for batch in batched(texts, lambda text: len(text.encode()), max_bytes=APPEND_BYTES, max_items=PAGE_MESSAGES):
-            messages = tuple(Message(self.new_id(), text, topic=TOPIC) for text in batch)
-            await self._client.ask(Append(entries=messages, fresh=True), Appended)
-            self.written += len(messages)
 
-
-def _witnesses(progress: Iterable[RuleProgress], parcels: Iterable[Parcel]) -> set[Witness]:
-    notifications = [parcel.notification for parcel in parcels if parcel.notification.group]
-    return {((one.rule, one.group), witness) for one in notifications for witness in one.witnesses} | {
-        ((one.name, group), witness)
-        for one in progress
-        for group, witness in conditions.witnesses(msgspec.json.decode(one.state, type=conditions.ConditionState))
-    }
+def _sources(progress: Iterable[RuleProgress], deliveries: Iterable[StoredDelivery]) -> set[GroupSource]:
+    sources: set[GroupSource] = set()
+    for delivery in deliveries:
+        if (notification := delivery.notification).group:
+            sources.update(((notification.rule, notification.group), source) for source in notification.sources)
+    for stored in progress:
+        state = msgspec.json.decode(stored.state, type=conditions.ConditionState)
+        sources.update(((stored.name, group), source) for group, source in conditions.sources(state))
+    return sources

@@ -6,8 +6,10 @@ import json
 import random
 from collections import Counter, defaultdict
 
-from common import alert_entries, ids
+from common import ids
 from common.client.discovery import Discovery
+from common.client.object_kinds import RULES
+from common.client.objects import ObjectTable
 from common.errors import DeliveryError, TimedOutError
 from common.protocol.alert_rules import TOPIC, Rule, RuleEntry
 from common.protocol.alerts import FindErased, Forget, FoundErased, Match, Matched, MatchTally, Watched
@@ -183,22 +185,22 @@ class Receivers:
 
     Attributes:
         down: the error that each failing destination raises.
-        attempts, letters: by destination, the times of all attempts, and what has arrived.
+        attempts, received: by destination, the times of all attempts, and what has arrived.
     """
 
     names = ("ops", "chat")
 
     def __init__(self):
-        self.down, self.attempts, self.letters = {}, defaultdict(list), defaultdict(list)
+        self.down, self.attempts, self.received = {}, defaultdict(list), defaultdict(list)
         self.heartbeats = 0
 
-    async def send(self, name, letter):
+    async def send(self, name, content):
         """See Destinations."""
         self.attempts[name].append(now_ms())
         await asyncio.sleep(0.01)
         if name in self.down:
             raise DeliveryError("it is down", self.down[name])
-        self.letters[name].append(letter)
+        self.received[name].append(content)
 
     async def heartbeat(self):
         """See Destinations."""
@@ -208,7 +210,9 @@ class Receivers:
 
     def counted(self, name="ops"):
         """The matches that have arrived, for a receiver that ignores a repeated id."""
-        return sum({letter.notification.id: letter.notification.count for letter in self.letters[name][::-1]}.values())
+        return sum(
+            {content.notification.id: content.notification.count for content in self.received[name][::-1]}.values()
+        )
 
 
 class _HostTransport(AsyncMemoryTransport):
@@ -312,7 +316,7 @@ class AlertWorld:
 
     def rules(self, host="c"):
         """The entries as a facade reads them."""
-        return alert_entries.latest(message.msg for message in self.logs[host].between(internal=True))
+        return ObjectTable(RULES, (message.msg for message in self.logs[host].between(internal=True))).entries
 
     def put(self, name, word="boom", *, notify=("ops",), changed_at="", **members):
         """Make or change a rule; without a word, remove it."""
@@ -325,7 +329,7 @@ class AlertWorld:
             if rule and rule.watched != old.rule.watched:
                 start |= {"revision": version, "changed_at": changed_at or log.end()}
         entry = RuleEntry(name=name, version=version, rule=rule, **start)
-        log.append([Message(version, alert_entries.encode(entry), topic=TOPIC)])
+        log.append([Message(version, RULES.encode(entry), topic=TOPIC)])
 
     def evaluators(self):
         """The hosts that say that they evaluate."""

@@ -11,11 +11,15 @@ import structlog
 from msgspec.structs import replace
 
 from common import ids
+from common.client.object_kinds import RULES
+from common.client.objects import new_version, next_version
 from common.errors import ForbiddenError, MissingError, RequestError, TooLargeError, without_pattern
 from common.protocol.alert_rules import MOST_RULES, Rule, RuleEntry
 from common.protocol.alerts import AlertReport, Delivery, Notified, RuleReport
+from common.protocol.content import MESSAGE_BYTES
 from common.protocol.position import NOW
 from common.protocol.search import NO_SEARCH
+from common.telemetry.metrics import Timing
 from common.topics import Topics, shown_name
 from facade.api import query, topics
 from facade.api.alerts import preview, validation
@@ -33,12 +37,13 @@ from facade.api.alerts.schema import (
 from facade.api.documents import NO_STORE
 from facade.api.read import hints
 from facade.api.services import Services
-from facade.client import alert_store as store
-from facade.client import alerts
+from facade.client import alerts, objects
+from facade.client.client import Client
 
 log = structlog.get_logger()
 
 BODY_BYTES = 65_536
+RULE_BYTES = MESSAGE_BYTES // 2  # limit on a rule; the rest of its message is for its positions and a later mute
 _RULE_EXAMPLE = '{"query": "level>=error", "notify": ["ops"]}'
 
 Body = TypeVar("Body")
@@ -47,7 +52,7 @@ Body = TypeVar("Body")
 def list_all(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Answer with the rules and their states."""
     query.refuse_unknown(request.params, ("topic",))
-    entries = store.read(services.client, request.context.timing)
+    entries = objects.read(services.client, RULES, request.context.timing)
     address, report = alerts.evaluator(services.client) or (None, None)
     states = {state.name: state for state in report.rules} if report else {}
     listed = [
@@ -79,9 +84,9 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
         raise RequestError("dry_run must be true or false")
     client, timing, rule = services.client, request.context.timing, _rule(services, request, name)
     validation.check_destinations(rule.notify, services.destinations)
-    entries = store.read(client, timing)
+    entries = objects.read(client, RULES, timing)
     old, now_ms = entries.get(name), ids.now_ms()
-    version = store.new_version(old)
+    version = new_version(old)
     change: Change
     if old is None or old.rule is None:
         if sum(entry.rule is not None for entry in entries.values()) >= MOST_RULES:
@@ -101,7 +106,7 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
         if rule.by != old.rule.by:
             entry = replace(entry, by_changed_ms=now_ms)
     if change != "unchanged" and dry_run == "false":
-        store.write(client, entry, timing)
+        _write(client, entry, timing)
         log.info("alert rule stored", rule=name, change=change, client=request.context.client)
     report = None if change == "created" or dry_run == "true" else alerts.report(client, name)
     alert = _alert(request, entry, rule, report, _state(report, name))
@@ -111,8 +116,8 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
 def delete(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Remove a rule. A later rule of this name starts anew."""
     entry, _ = _find(services, request, name)
-    removal = RuleEntry(name=name, version=store.new_version(entry), rule=None)
-    store.write(services.client, removal, request.context.timing)
+    removal = RuleEntry(name=name, version=new_version(entry), rule=None)
+    _write(services.client, removal, request.context.timing)
     log.info("alert rule removed", rule=name, client=request.context.client)
     response.status = falcon.HTTP_204
 
@@ -121,8 +126,8 @@ def mute(services: Services, request: falcon.Request, response: falcon.Response,
     """Hold back the notifications of a rule for some time, or end that."""
     duration_ms = validation.duration_ms(_body(request, MuteRequest, '{"for": "2h"}').duration, "a mute")
     old, rule = _find(services, request, name)
-    entry = replace(old, version=store.next_version(old), muted_until_ms=duration_ms and ids.now_ms() + duration_ms)
-    store.write(services.client, entry, request.context.timing)
+    entry = replace(old, version=next_version(old), muted_until_ms=duration_ms and ids.now_ms() + duration_ms)
+    _write(services.client, entry, request.context.timing)
     log.info("alert rule muted", rule=name, seconds=duration_ms / 1_000, client=request.context.client)
     report = alerts.report(services.client, name)
     _answer(response, _alert(request, entry, rule, report, _state(report, name)))
@@ -168,17 +173,24 @@ def _rule(services: Services, request: falcon.Request, name: str) -> Rule:
         known = topics.readable(services.topics, request) if limit is None else limit
         limit = tuple(topics.resolve(known, request, topic) for topic in validation.names(body.topic) or [""])
     rule = validation.rule(name, body, limit, has_topics=services.has_topics)
-    if len(msgspec.json.encode(rule)) > store.ENTRY_BYTES:
-        raise RequestError(f"the rule takes over {store.ENTRY_BYTES:,} bytes, which is the limit; shorten the query")
+    if len(msgspec.json.encode(rule)) > RULE_BYTES:
+        raise RequestError(f"the rule takes over {RULE_BYTES:,} bytes, which is the limit; shorten the query")
     return rule
 
 
 def _find(services: Services, request: falcon.Request, name: str) -> tuple[RuleEntry, Rule]:
     query.refuse_unknown(request.params, ("topic",))
-    entry = store.read(services.client, request.context.timing).get(validation.rule_name(name))
+    entry = objects.read(services.client, RULES, request.context.timing).get(validation.rule_name(name))
     if entry is None or entry.rule is None or not _is_within(entry.rule.topics, services.client.topics):
         raise MissingError(f"there is no alert rule {name}")
     return entry, entry.rule
+
+
+def _write(client: Client, entry: RuleEntry, timing: Timing) -> None:
+    try:
+        objects.write(client, RULES, entry, timing)
+    except TooLargeError as error:
+        raise RequestError(f"the rule and its position have over {MESSAGE_BYTES:,} bytes; shorten the query") from error
 
 
 def _is_within(read: Topics, limit: Topics) -> bool:

@@ -20,11 +20,11 @@ from common.errors import DeliveryError
 from common.files import read_text
 from nodes.alerts.destinations import services, web
 from nodes.alerts.destinations.attempts import DeliveryAttempt, DeliveryLane
-from nodes.alerts.destinations.letters import Letter
 from nodes.alerts.destinations.links import search_link
 from nodes.alerts.destinations.mail import Mailer
+from nodes.alerts.destinations.rendering import NotificationContent
 
-__all__ = ["DeliveryError", "Destinations", "Letter"]
+__all__ = ["DeliveryError", "Destinations", "NotificationContent"]
 
 
 class _Access(NamedTuple):
@@ -67,15 +67,15 @@ class Destinations:
         self._alerts = config.alerts
         self._heartbeat_lane = DeliveryLane(NotifySettings(kind="webhook").timeout_s)
 
-    async def send(self, name: str, letter: Letter) -> None:
-        """Make one attempt to deliver a letter, within the destination's `timeout_s`.
+    async def send(self, name: str, content: NotificationContent) -> None:
+        """Make one attempt to deliver a notification, within the destination's `timeout_s`.
 
         Raises:
             DeliveryError: the destination has not confirmed it, or this host does not have the destination.
         """
         if name not in self._destinations:
             raise DeliveryError(f"the configuration of the evaluating host has no [notify.{name}]")
-        await self._lanes[name].run(functools.partial(self._deliver, name, letter))
+        await self._lanes[name].run(functools.partial(self._deliver, name, content))
 
     async def heartbeat(self) -> None:
         """Request the heartbeat URL once, if there is one; raises DeliveryError if that fails."""
@@ -98,14 +98,14 @@ class Destinations:
                 problems.append(error.reason)
         return problems
 
-    def _deliver(self, name: str, letter: Letter, attempt: DeliveryAttempt) -> None:
+    def _deliver(self, name: str, content: NotificationContent, attempt: DeliveryAttempt) -> None:
         destination, access = self._destinations[name], self._access(name)
-        link = search_link(self._page_url, letter)
+        link = search_link(self._page_url, content)
         if name in self._mailers:
-            self._mailers[name].send(attempt, letter, link, url=access.url, password=access.password, tls=access.tls)
+            self._mailers[name].send(attempt, content, link, url=access.url, password=access.password, tls=access.tls)
             return
-        post = services.POSTS[destination.kind](access.url, letter, link, self._now_ms())
-        headers = {"Content-Type": "application/json", "Idempotency-Key": letter.key, **post.headers}
+        post = services.POSTS[destination.kind](access.url, content, link, self._now_ms())
+        headers = {"Content-Type": "application/json", "Idempotency-Key": content.key, **post.headers}
         if access.token:
             headers["Authorization"] = f"Bearer {access.token}"
         elif access.password:

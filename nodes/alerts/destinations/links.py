@@ -12,24 +12,24 @@ from common.query import dimensions
 from common.query.parser import parse
 from common.query.stages import StagedQuery
 from common.topics import shown_name
-from nodes.alerts.destinations.letters import Letter
+from nodes.alerts.destinations.rendering import NotificationContent
 
 LINK_CHARACTERS = 2_000  # fits into a block of Slack, a header, and any browser
 
 
-def search_link(page_url: str, letter: Letter) -> str:
+def search_link(page_url: str, content: NotificationContent) -> str:
     """The URL of the search with the topics, group and time range of a notification.
 
     One that would be too long leaves out the group, or else shows the first message among all others.
     """
-    notification, rule = letter.notification, letter.rule
+    notification, rule = content.notification, content.rule
     times = {}
     # The range of an absence is empty. Without it, the page shows the last match.
     if notification.to_ms and (notification.kind, notification.occasion) != (RuleKind.ABSENT, Occasion.FIRING):
         times = {"from": ids.text_of_ms(notification.from_ms), "to": ids.text_of_ms(notification.to_ms)}
     view = {"topic": ",".join(map(shown_name, rule.topics or ())), **times}
     first = {"id": notification.ids[0] if notification.ids else ""}
-    narrowed = group_query(rule.query, {name: letter.group[name] for name in rule.by if name in letter.group})
+    narrowed = group_query(rule.query, {name: content.group[name] for name in rule.by if name in content.group})
     for parameters in ({"q": narrowed, **view}, {"q": rule.query, **view}, first | view, first | times):
         query = urlencode({name: value for name, value in parameters.items() if value}, quote_via=quote)
         if len(link := f"{page_url}?{query}".removesuffix("?")) <= LINK_CHARACTERS:

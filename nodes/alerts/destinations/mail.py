@@ -12,16 +12,16 @@ from urllib.parse import urlsplit
 
 from common.config import NotifySettings
 from common.errors import DeliveryError
-from nodes.alerts.destinations import letters
+from nodes.alerts.destinations import rendering
 from nodes.alerts.destinations.attempts import DeliveryAttempt
-from nodes.alerts.destinations.letters import Letter
+from nodes.alerts.destinations.rendering import NotificationContent
 
 REPLY_LINES = 1_000  # limit on what a server says in one session; smtplib limits only the length of each line
 REMEMBERED = 1_000  # limit on the notifications that only some of their recipients have got
 
 
 class Mailer:
-    """Sends letters to the recipients of one destination."""
+    """Sends notifications to the recipients of one destination."""
 
     def __init__(self, destination: NotifySettings) -> None:
         self._destination = destination
@@ -30,21 +30,21 @@ class Mailer:
     def send(
         self,
         attempt: DeliveryAttempt,
-        letter: Letter,
+        content: NotificationContent,
         link: str,
         *,
         url: str,
         password: str,
         tls: ssl.SSLContext | None,
     ) -> None:
-        """Send a letter; raises DeliveryError unless the server accepts it for every recipient.
+        """Send a notification; raises DeliveryError unless the server accepts it for every recipient.
 
         Errors have only the codes of the server's replies, whose texts may repeat the login.
         """
         destination, parts = self._destination, urlsplit(url)
         is_smtps = parts.scheme == "smtps"
         port = parts.port or (465 if is_smtps else 587 if tls else 25)
-        recipients = self._refused.get(letter.key, destination.to)
+        recipients = self._refused.get(content.key, destination.to)
         try:
             with contextlib.closing(
                 _Session(attempt, parts.hostname or "", port, tls if is_smtps else None)
@@ -56,7 +56,7 @@ class Mailer:
                     session.starttls(context=tls)
                 if password:
                     session.login(destination.user, password)
-                refused = session.sendmail(destination.sender, recipients, self._message(letter, link).as_bytes())
+                refused = session.sendmail(destination.sender, recipients, self._message(content, link).as_bytes())
                 with contextlib.suppress(OSError):  # the message is accepted, so do not wait for the reply
                     session.putcmd("quit")
         except smtplib.SMTPRecipientsRefused as error:
@@ -64,23 +64,23 @@ class Mailer:
         except smtplib.SMTPResponseException as error:
             refusal = "the login" if isinstance(error, smtplib.SMTPAuthenticationError) else "the message"
             raise DeliveryError(f"the server refused {refusal} with code {error.smtp_code}") from None
-        self._refused.pop(letter.key, None)
+        self._refused.pop(content.key, None)
         if refused:
             if len(self._refused) >= REMEMBERED:
                 self._refused.clear()
-            self._refused[letter.key] = [*refused]
+            self._refused[content.key] = [*refused]
             raise DeliveryError(_refusal(refused))
 
-    def _message(self, letter: Letter, link: str) -> EmailMessage:
+    def _message(self, content: NotificationContent, link: str) -> EmailMessage:
         sender = self._destination.sender
         message = EmailMessage(SMTP)
-        message.set_content(f"{letters.body(letter)}\n\nOpen the search: {link}\n", cte="quoted-printable")
+        message.set_content(f"{rendering.body(content)}\n\nOpen the search: {link}\n", cte="quoted-printable")
         message.policy = SMTP.clone(max_line_length=998)  # a Message-ID that had to be folded would be encoded
         message["From"] = sender
         message["To"] = ", ".join(self._destination.to)
-        message["Subject"] = f"[Threefold] {letters.title(letter)}"
-        message["Date"] = formatdate(letter.notification.made_ms / 1_000, usegmt=True)
-        message["Message-ID"] = f"<{letter.key}@{sender.partition('@')[2]}>"
+        message["Subject"] = f"[Threefold] {rendering.title(content)}"
+        message["Date"] = formatdate(content.notification.made_ms / 1_000, usegmt=True)
+        message["Message-ID"] = f"<{content.key}@{sender.partition('@')[2]}>"
         message["Auto-Submitted"] = "auto-generated"
         return message
 

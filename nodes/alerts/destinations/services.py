@@ -1,4 +1,4 @@
-"""The request that each kind of HTTP destination gets for a letter. Pure."""
+"""The request that each kind of HTTP destination gets for a notification. Pure."""
 
 import hashlib
 import re
@@ -13,8 +13,8 @@ from common.protocol.alert_rules import RuleKind
 from common.protocol.content import Message
 from common.protocol.notifications import LINES, Occasion
 from common.topics import shown_name
-from nodes.alerts.destinations import letters
-from nodes.alerts.destinations.letters import Letter
+from nodes.alerts.destinations import rendering
+from nodes.alerts.destinations.rendering import NotificationContent
 
 WEBHOOK_BYTES = 4_000  # of the text of a line in JSON, and of its fields
 
@@ -36,32 +36,32 @@ class Post(NamedTuple):
     headers: Mapping[str, str] = {}
 
 
-def webhook(url: str, letter: Letter, link: str, _now_ms: int) -> Post:
+def webhook(url: str, content: NotificationContent, link: str, _now_ms: int) -> Post:
     """Our own JSON. It is for programs, so texts are truncated but otherwise unchanged."""
-    notification, rule = letter.notification, letter.rule
-    content = {
+    notification, rule = content.notification, content.rule
+    body = {
         "id": notification.id,
         "rule": notification.rule,
         "kind": notification.kind,
         "occasion": notification.occasion,
         "time": ids.text_of_ms(notification.made_ms),
-        "title": letters.title(letter),
+        "title": rendering.title(content),
         "query": rule.query,
-        "group": letter.group,
+        "group": content.group,
         "count": notification.count,
         "from": ids.text_of_ms(notification.from_ms) if notification.to_ms else None,
         "to": ids.text_of_ms(notification.to_ms) if notification.to_ms else None,
         "ids": notification.ids,
-        "lines": [_webhook_line(line) for line in letter.lines[:LINES]],
+        "lines": [_webhook_line(line) for line in content.lines[:LINES]],
         "link": link,
     }
-    return Post(url, msgspec.json.encode(content))
+    return Post(url, msgspec.json.encode(body))
 
 
-def slack(url: str, letter: Letter, link: str, _now_ms: int) -> Post:
+def slack(url: str, content: NotificationContent, link: str, _now_ms: int) -> Post:
     """Blocks for an incoming webhook. Slack interprets nothing in `plain_text`, and allows 3,000 characters a block."""
-    title = letters.title(letter)
-    texts = ["\n".join(letters.facts(letter, SLACK_ESCAPES)), *letters.samples(letter, SLACK_ESCAPES)]
+    title = rendering.title(content)
+    texts = ["\n".join(rendering.facts(content, SLACK_ESCAPES)), *rendering.samples(content, SLACK_ESCAPES)]
     anchor = f"<{link.replace('&', '&amp;')}|Open the search>"
     blocks = [
         {"type": "header", "text": {"type": "plain_text", "text": title, "emoji": False}},
@@ -71,36 +71,36 @@ def slack(url: str, letter: Letter, link: str, _now_ms: int) -> Post:
         ),
         {"type": "section", "text": {"type": "mrkdwn", "text": anchor, "verbatim": True}},
     ]
-    content = {"text": title, "mrkdwn": False, "unfurl_links": False, "unfurl_media": False, "blocks": blocks}
-    return Post(url, msgspec.json.encode(content))
+    body = {"text": title, "mrkdwn": False, "unfurl_links": False, "unfurl_media": False, "blocks": blocks}
+    return Post(url, msgspec.json.encode(body))
 
 
-def ntfy(url: str, letter: Letter, link: str, _now_ms: int) -> Post:
+def ntfy(url: str, content: NotificationContent, link: str, _now_ms: int) -> Post:
     """Plain text for the URL of a topic. ntfy would turn 4,096 bytes or more into an attachment."""
-    is_firing = letter.notification.occasion == Occasion.FIRING
+    is_firing = content.notification.occasion == Occasion.FIRING
     headers = {
         "Content-Type": "text/plain; charset=utf-8",
-        "Title": letters.title(letter),
+        "Title": rendering.title(content),
         "Click": link,
         "Priority": "high" if is_firing else "default",
     }
-    return Post(url, letters.body(letter).encode(), headers)
+    return Post(url, rendering.body(content).encode(), headers)
 
 
-def alertmanager(url: str, letter: Letter, link: str, now_ms: int) -> Post:
+def alertmanager(url: str, content: NotificationContent, link: str, now_ms: int) -> Post:
     """Alerts, whose labels are their identity: the same for firing and resolved, and new for each match or test."""
-    notification = letter.notification
+    notification = content.notification
     labels = {"alertname": notification.rule, "threefold_kind": str(notification.kind)}
-    for dimension, value in letter.group.items():
+    for dimension, value in content.group.items():
         if value:
-            labels[_label_name(dimension)] = _without_mentions(letters.plain(value, letters.LINE_BYTES))
+            labels[_label_name(dimension)] = _without_mentions(rendering.plain(value, rendering.LINE_BYTES))
     if notification.group:  # different groups may look the same after truncation
         labels["threefold_group"] = hashlib.sha256(msgspec.json.encode(notification.group)).hexdigest()[:16]
     starts_ms = max(notification.made_ms - SKEW_MS, 0)
     common = {
         "annotations": {
-            "summary": letters.title(letter),
-            "description": _without_mentions(letters.body(letter)),
+            "summary": rendering.title(content),
+            "description": _without_mentions(rendering.body(content)),
             "count": str(notification.count),
             "id": notification.id,
         },
@@ -116,14 +116,14 @@ def alertmanager(url: str, letter: Letter, link: str, now_ms: int) -> Post:
     else:
         alerts = [{"labels": labels, "endsAt": ids.text_of_ms(now_ms + STATE_MS), **common}]
         # A burst of late records is resolved at once, and Alertmanager drops what ends within its group_wait.
-        if notification.kind == RuleKind.ABOVE and notification.made_ms >= notification.to_ms + letter.rule.window_ms:
+        if notification.kind == RuleKind.ABOVE and notification.made_ms >= notification.to_ms + content.rule.window_ms:
             alerts.append(event)
     parts = urlsplit(url)
     path = parts.path.rstrip("/").removesuffix(ALERTS_PATH) + ALERTS_PATH
     return Post(parts._replace(path=path).geturl(), msgspec.json.encode(alerts))
 
 
-POSTS: Mapping[str, Callable[[str, Letter, str, int], Post]] = {
+POSTS: Mapping[str, Callable[[str, NotificationContent, str, int], Post]] = {
     "webhook": webhook,
     "slack": slack,
     "ntfy": ntfy,
@@ -157,5 +157,5 @@ def _without_mentions(text: str) -> str:
 
 def _label_name(dimension: str) -> str:
     """A dimension as a valid label name that is none of our own."""
-    name = re.sub("[^A-Za-z0-9]+", "_", dimension[: letters.NAME_BYTES]).strip("_")
+    name = re.sub("[^A-Za-z0-9]+", "_", dimension[: rendering.NAME_BYTES]).strip("_")
     return name if re.match(r"(?!alertname\Z|threefold_)[A-Za-z]", name) else f"by_{name}"

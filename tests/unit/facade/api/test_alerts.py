@@ -6,22 +6,20 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
+from common.client.object_kinds import RULES
 from common.protocol.alert_rules import RuleKind
 from common.protocol.alerts import Delivery, Notified, RuleReport
 from common.protocol.content import Message
-from common.protocol.messages import Code, Failure
 from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import NO_SEARCH
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
-from common.topics import NOT_USABLE
 from facade.api.alerts import handlers, preview
 from facade.auth.access import Access
-from facade.client import alert_store as store
+from facade.client import objects
 from scripts import tokens
 from tests.support.alert_api import DESTINATIONS, ScriptedEvaluator
 from tests.support.facade import MESSAGES, MemorySystem
-from tests.support.memory_node import MemoryNode
 
 RULE = {"query": "level>=error", "notify": ["ops"]}
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
@@ -49,7 +47,7 @@ class Api:
 
     def entries(self):
         """The last entry of each name."""
-        return store.read(self.system.client, Timing())
+        return objects.read(self.system.client, RULES, Timing())
 
 
 @pytest.fixture
@@ -92,7 +90,9 @@ def test_a_rule_starts_when_it_is_made_and_keeps_its_position_until_it_is_remove
 def test_a_change_replaces_the_entry_of_a_clock_that_is_ahead(api):
     """So does a mute, and a removal."""
     api("PUT", "/a", RULE)
-    store.write(api.system.client, replace(api.entries()["a"], version=ids.last_id(ids.now_ms() + HOUR_MS)), Timing())
+    objects.write(
+        api.system.client, RULES, replace(api.entries()["a"], version=ids.last_id(ids.now_ms() + HOUR_MS)), Timing()
+    )
 
     api("POST", "/a/mute", {"for": "2h"})
     api("PUT", "/a", RULE | {"query": "new"})
@@ -108,7 +108,7 @@ def test_a_mute_does_not_bring_back_a_rule_that_was_removed_meanwhile(api, monke
     earlier = replace(api.entries()["a"], version=ids.first_id(ids.now_ms() - 1_000))
     api("DELETE", "/a")
     with monkeypatch.context() as patch:
-        patch.setattr(store, "read", lambda *_: {"a": earlier})
+        patch.setattr(objects, "read", lambda *_: {"a": earlier})
         assert 200 == api("POST", "/a/mute", {"for": "2h"}).status_code
 
     assert 404 == api("GET", "/a").status_code
@@ -149,23 +149,10 @@ def test_an_invalid_rule_is_refused_with_the_reason(api):
 def test_the_number_and_the_size_of_rules_are_limited(api, monkeypatch):
     """A rule can still be changed at the limit."""
     monkeypatch.setattr(handlers, "MOST_RULES", 1)
-    monkeypatch.setattr(store, "ENTRY_BYTES", 500)
+    monkeypatch.setattr(handlers, "RULE_BYTES", 500)
 
     assert [201, 400, 200] == [api("PUT", f"/{name}", RULE | {"query": name}).status_code for name in "aba"]
     assert "shorten" in api("PUT", "/a", RULE | {"query": "x" * 500}).json["detail"]
-
-
-def test_rules_are_refused_until_every_process_is_upgraded(api, monkeypatch):
-    """The nodes decide that."""
-
-    async def refuse(_node, _request):
-        return Failure(code=Code.INVALID, reason=f"{NOT_USABLE}: one speaks wire version 6, not 7")
-
-    monkeypatch.setattr(MemoryNode, "append", refuse)
-    response = api("PUT", "/a", RULE)
-
-    assert (503, True) == (response.status_code, "alerts cannot be used until every process" in response.text)
-    assert f"{NOT_USABLE}: one speaks wire version 6" in response.text
 
 
 def test_a_limited_token_has_only_the_rules_within_its_topics(api):

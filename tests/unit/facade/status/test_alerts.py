@@ -2,7 +2,8 @@
 
 import pytest
 
-from common import alert_entries, ids
+from common import ids
+from common.client.object_kinds import RULES
 from common.protocol.alert_rules import TOPIC, Rule, RuleEntry
 from common.protocol.alerts import AlertReport, InspectAlerts, RuleReport
 from common.protocol.content import Message
@@ -42,7 +43,7 @@ class AlertingCluster(MemoryCluster):
 
     def _page(self, address):
         stored = (RuleEntry(name=name, version=ids.new_id(), rule=rule) for name, rule in self.rules.items())
-        messages = tuple(Message(entry.version, alert_entries.encode(entry), topic=TOPIC) for entry in stored)
+        messages = tuple(Message(entry.version, RULES.encode(entry), topic=TOPIC) for entry in stored)
         return Page(entries=messages, node=address, next=None)
 
     def metrics(self):

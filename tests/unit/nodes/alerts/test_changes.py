@@ -5,7 +5,8 @@ from asyncio import sleep
 
 import pytest
 
-from common import alert_entries
+from common.client import objects
+from common.client.object_kinds import RULES
 from common.protocol.alerts import Forget
 from common.protocol.notifications import Occasion
 from nodes.alerts import store
@@ -17,7 +18,7 @@ WORDS = ("boom", "bang", "crash")
 
 def reported(world, destination="ops"):
     """The ids in all notifications, without those of repeated notifications."""
-    notifications = {letter.notification.id: letter.notification for letter in world.receivers.letters[destination]}
+    notifications = {content.notification.id: content.notification for content in world.receivers.received[destination]}
     return sorted(one for notification in notifications.values() for one in notification.ids)
 
 
@@ -47,7 +48,7 @@ async def test_each_query_gets_the_records_of_its_time(crash_after, monkeypatch)
         await sleep(12)
 
         assert (sorted(expected), []) == (reported(world, "chat"), reported(world))
-        assert 1 == len([*alert_entries.decode(message.msg for message in world.logs["c"].between(internal=True))])
+        assert 1 == len([*RULES.decode(message.msg for message in world.logs["c"].between(internal=True))])
 
 
 @in_virtual_time
@@ -115,7 +116,7 @@ async def test_an_earlier_threshold_finishes_its_recount():
         world.post("bang")
         await sleep(5)
 
-        made = sorted((one.notification.count, one.notification.occasion) for one in world.receivers.letters["ops"])
+        made = sorted((one.notification.count, one.notification.occasion) for one in world.receivers.received["ops"])
         assert [(0, Occasion.RESOLVED), (1, Occasion.FIRING), (4, Occasion.FIRING)] == made
 
 
@@ -148,7 +149,7 @@ async def test_a_healed_split_does_not_count_again_what_was_reported(last, coold
 @in_virtual_time
 async def test_no_match_is_lost_in_changes_splits_and_kills(seed, monkeypatch):
     """Each record matches the query of its time only, and is a group of its own or one of few."""
-    monkeypatch.setattr(store, "SPARE_BYTES", 0)
+    monkeypatch.setattr(objects, "SPARE_BYTES", 0)
     chance, posted = random.Random(seed), set()
     async with AlertWorld() as world:
         for _ in range(5):
@@ -187,12 +188,12 @@ async def test_an_earlier_threshold_does_not_recount_the_records_after_the_chang
         world.post("boom", time_ms=now_ms() + 1_000, count=9)
         await sleep(15)
 
-        made = [one.notification for one in world.receivers.letters["ops"]]
+        made = [one.notification for one in world.receivers.received["ops"]]
         assert fired == [one.count for one in made if one.occasion is Occasion.FIRING]
 
 
 @in_virtual_time
-async def test_a_letter_names_the_query_and_topics_of_its_matches():
+async def test_a_content_names_the_query_and_topics_of_its_matches():
     """Its link would otherwise open a search that does not find them."""
     async with AlertWorld() as world:
         world.put("r", topics=("",))
@@ -203,7 +204,7 @@ async def test_a_letter_names_the_query_and_topics_of_its_matches():
         await sleep(5)
 
         assert [("boom", ("",)), ("bang", ("",))] == [
-            (letter.rule.query, letter.rule.topics) for letter in world.receivers.letters["ops"]
+            (content.rule.query, content.rule.topics) for content in world.receivers.received["ops"]
         ]
 
 
@@ -216,7 +217,9 @@ async def test_a_threshold_that_is_changed_back_fires_again():
             world.post("boom", count=3)
             await sleep(4)
 
-        assert ["firing", "resolved", "firing"] == [one.notification.occasion for one in world.receivers.letters["ops"]]
+        assert ["firing", "resolved", "firing"] == [
+            one.notification.occasion for one in world.receivers.received["ops"]
+        ]
 
 
 @pytest.mark.parametrize("groups", [1, 15])
@@ -235,14 +238,14 @@ async def test_an_absence_that_a_cut_off_host_has_reported_is_resolved(groups):
         await beat(1)
         world.split("c")
         await beat(7)
-        world.services["c"]._evaluator._store._read_bytes = 10 * store.SPARE_BYTES
+        world.services["c"]._evaluator._store.topic._read_bytes = 10 * objects.SPARE_BYTES
         await beat(2)
         world.kill("c")
         world.split()
         world.start("c")
         await beat(2)
 
-        occasions = [letter.notification.occasion for letter in world.receivers.letters["ops"]]
+        occasions = [content.notification.occasion for content in world.receivers.received["ops"]]
         assert ["firing"] * groups + ["resolved"] * groups == occasions
 
 
@@ -262,7 +265,7 @@ async def test_an_absence_that_outlasts_a_split_ends_up_firing():
         world.start("c")
         await sleep(10)
 
-        assert (1, "firing") == (world.report("r").firing, world.receivers.letters["ops"][-1].notification.occasion)
+        assert (1, "firing") == (world.report("r").firing, world.receivers.received["ops"][-1].notification.occasion)
 
 
 @pytest.mark.parametrize(
@@ -282,10 +285,10 @@ async def test_an_erased_group_is_not_taken_for_the_groups_beyond_the_limit(kind
         if has_resolved:
             erased.add(world.post("boom", n="ada"))
             await sleep(3)
-        world.receivers.letters.clear()
+        world.receivers.received.clear()
         world.erased |= erased
         await sleep(10)
         world.kill("a")
         await sleep(20)
 
-        assert [] == [letter.notification.occasion for letter in world.receivers.letters["ops"]]
+        assert [] == [content.notification.occasion for content in world.receivers.received["ops"]]

@@ -20,7 +20,7 @@ from common.protocol.content import Message
 from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import Search
 from common.query.parser import parse
-from nodes.alerts.destinations import DeliveryError, Destinations, Letter
+from nodes.alerts.destinations import DeliveryError, Destinations, NotificationContent
 from nodes.alerts.destinations.attempts import THREADS
 from nodes.alerts.destinations.links import search_link
 from tests.support import certificates
@@ -55,8 +55,8 @@ def pair(tmp_path_factory):
     return certificates.issue(tmp_path_factory.mktemp("server"))
 
 
-def letter_of(*texts, group=(), occasion=Occasion.FIRING, **rule):
-    """A letter with a line for each text."""
+def content_of(*texts, group=(), occasion=Occasion.FIRING, **rule):
+    """A content with a line for each text."""
     rule = Rule(**{"name": "payments", "query": "level>=error", "search": Search(), "notify": ("ops",), **rule})
     lines = [Message(ids.new_id(), text, '{"host":"web-1"}') for text in texts]
     notification = Notification(
@@ -71,14 +71,14 @@ def letter_of(*texts, group=(), occasion=Occasion.FIRING, **rule):
         from_ms=NOW_MS - 60_000,
         to_ms=NOW_MS,
     )
-    return Letter(notification, rule, lines)
+    return NotificationContent(notification, rule, lines)
 
 
 def largest(text):
-    """A letter that has a text wherever one can be."""
+    """A content that has a text wherever one can be."""
     by = tuple(f"{text[:100]}{number}" for number in range(4))
     topics = tuple(f"{'t' * 60}{number}" for number in range(100))
-    return letter_of(*[text] * 5, group=(text[:1_000],) * 4, by=by, query=text[:4_000], name="n" * 64, topics=topics)
+    return content_of(*[text] * 5, group=(text[:1_000],) * 4, by=by, query=text[:4_000], name="n" * 64, topics=topics)
 
 
 def destinations_of(table, folder=Path(), **environ):
@@ -86,22 +86,22 @@ def destinations_of(table, folder=Path(), **environ):
     return Destinations(config.check({"notify": {"ops": table}}), folder, environ, lambda: NOW_MS)
 
 
-def send(destinations, letter=None):
+def send(destinations, content=None):
     """Make one attempt at `ops`."""
-    asyncio.run(destinations.send("ops", letter or letter_of("disk full")))
+    asyncio.run(destinations.send("ops", content or content_of("disk full")))
 
 
-def failure_of(destinations, letter=None):
+def failure_of(destinations, content=None):
     """The error of an attempt, after checking that not even its traceback has the secret."""
     with pytest.raises(DeliveryError) as caught:
-        send(destinations, letter)
+        send(destinations, content)
     assert PRIVATE not in "".join(traceback.format_exception(caught.value))
     return caught.value
 
 
-def delivered(receiver, kind, letter):
+def delivered(receiver, kind, content):
     """The request that a kind of destination gets."""
-    send(destinations_of({"kind": kind, "url": receiver.url}), letter)
+    send(destinations_of({"kind": kind, "url": receiver.url}), content)
     return receiver.requests[-1]
 
 
@@ -112,37 +112,37 @@ def is_printable(text):
 
 def test_the_webhook_gets_the_documented_json(receiver):
     """Its properties are those of the manual, its text is unchanged, and its id is the Idempotency-Key."""
-    letter = letter_of(MARKUP, group=("web-1",), by=("host",))
-    request = delivered(receiver, "webhook", letter)
-    content, (line,) = request.json, request.json["lines"]
+    content = content_of(MARKUP, group=("web-1",), by=("host",))
+    request = delivered(receiver, "webhook", content)
+    body, (line,) = request.json, request.json["lines"]
     manual = (config.CHECKOUT.parent / "docs" / "destinations.md").read_text()
 
-    assert set(re.findall(r'"(\w+)":', manual)) == {*content, *line, "host"}
-    assert letter.notification.id == content["id"] == request.headers["Idempotency-Key"]
-    assert ("payments", 1_234, {"host": "web-1"}) == (content["rule"], content["count"], content["group"])
-    assert (letter.lines[0].id, MARKUP, {"host": "web-1"}) == (line["id"], line["msg"], line["fields"])
+    assert set(re.findall(r'"(\w+)":', manual)) == {*body, *line, "host"}
+    assert content.notification.id == body["id"] == request.headers["Idempotency-Key"]
+    assert ("payments", 1_234, {"host": "web-1"}) == (body["rule"], body["count"], body["group"])
+    assert (content.lines[0].id, MARKUP, {"host": "web-1"}) == (line["id"], line["msg"], line["fields"])
     assert not line["truncated"]
-    assert content["link"].startswith("http://127.0.0.1:5000/?q=")
+    assert body["link"].startswith("http://127.0.0.1:5000/?q=")
 
 
 @pytest.mark.parametrize("kind", ["slack", "ntfy", "alertmanager"])
 def test_each_service_gets_the_whole_notification(receiver, kind):
     """The id, the rule, the count, the lines with their ids, also of one that was erased, and the link."""
-    letter = letter_of("disk full", "erased since")
-    request = delivered(receiver, kind, letter._replace(lines=letter.lines[:1]))
+    content = content_of("disk full", "erased since")
+    request = delivered(receiver, kind, content._replace(lines=content.lines[:1]))
     text = f"{request.headers}{request.body.decode()}"
-    first, second = letter.notification.ids
+    first, second = content.notification.ids
 
-    for part in (letter.notification.id, "payments", "1,234", f"{first} disk full", second, "/?q=level%3E%3Derror"):
+    for part in (content.notification.id, "payments", "1,234", f"{first} disk full", second, "/?q=level%3E%3Derror"):
         assert part in text
 
 
 @pytest.mark.parametrize("text", TEXTS, ids=range(len(TEXTS)))
 def test_log_text_stays_text_and_fits(receiver, text):
     """No text makes a mention, markup, a line or a header, or exceeds a limit of a service."""
-    letter = largest(text)
+    content = largest(text)
     webhook, slack, ntfy, alertmanager = (
-        delivered(receiver, kind, letter) for kind in ("webhook", "slack", "ntfy", "alertmanager")
+        delivered(receiver, kind, content) for kind in ("webhook", "slack", "ntfy", "alertmanager")
     )
 
     assert len(webhook.body) < 131_072
@@ -184,23 +184,25 @@ def test_log_text_stays_text_and_fits(receiver, text):
 )
 def test_the_title_says_what_happened(receiver, rule, occasion, title):
     """For each condition and occasion."""
-    assert title == delivered(receiver, "ntfy", letter_of(occasion=occasion, **rule)).headers["Title"]
+    assert title == delivered(receiver, "ntfy", content_of(occasion=occasion, **rule)).headers["Title"]
 
 
 def test_alertmanager_tells_matches_apart_and_resolves_what_fired(receiver):
     """Labels identify an alert. One that is resolved later does not time out, and a late burst is not dropped."""
 
-    def alerts(letter):
-        found = delivered(receiver, "alertmanager", letter).json
+    def alerts(content):
+        found = delivered(receiver, "alertmanager", content).json
         return [(alert["labels"], datetime.fromisoformat(alert["endsAt"]).timestamp() * 1_000) for alert in found]
 
     above = {"above": 1, "window_ms": 60_000, "by": ("alertname",)}
-    firing = letter_of(group=("x" * 500 + "a",), **above)
+    firing = content_of(group=("x" * 500 + "a",), **above)
     ((labels, ends_ms),) = alerts(firing)
-    ((resolved, resolved_ms),) = alerts(letter_of(group=firing.notification.group, occasion=Occasion.RESOLVED, **above))
-    ((other_group, _),) = alerts(letter_of(group=("x" * 500 + "b",), **above))
+    ((resolved, resolved_ms),) = alerts(
+        content_of(group=firing.notification.group, occasion=Occasion.RESOLVED, **above)
+    )
+    ((other_group, _),) = alerts(content_of(group=("x" * 500 + "b",), **above))
     late = alerts(firing._replace(notification=replace(firing.notification, to_ms=NOW_MS - 3_600_000)))
-    (first,), (second,) = alerts(letter_of("a")), alerts(letter_of("a"))
+    (first,), (second,) = alerts(content_of("a")), alerts(content_of("a"))
 
     assert "/hook/api/v2/alerts" == receiver.requests[0].path
     assert "payments" == labels["alertname"]
@@ -229,7 +231,7 @@ def test_alertmanager_tells_matches_apart_and_resolves_what_fired(receiver):
 )
 def test_the_link_opens_the_search_of_the_group(query, by, group, expected):
     """With its topics and time range. The group is left out if the query or the link would exceed its limit."""
-    link = search_link("https://logs.example/", letter_of(query=query, by=by, group=group, topics=("", "audit")))
+    link = search_link("https://logs.example/", content_of(query=query, by=by, group=group, topics=("", "audit")))
     times = {"from": "2027-01-15T07:59:00.000Z", "to": "2027-01-15T08:00:00.000Z"}
 
     assert {"q": expected, "topic": "default,audit", **times} == dict(parse_qsl(urlsplit(link).query))
@@ -324,10 +326,10 @@ def test_a_hung_destination_delays_no_other_and_keeps_no_thread(receiver):
     """A response that comes byte by byte ends at the time limit, or when the attempt is cancelled."""
 
     async def run(destinations):
-        hung = [asyncio.create_task(destinations.send("hung", letter_of())) for _ in range(50)]
-        await destinations.send("ops", letter_of())
+        hung = [asyncio.create_task(destinations.send("hung", content_of())) for _ in range(50)]
+        await destinations.send("ops", content_of())
         with pytest.raises(DeliveryError, match=r"no answer within 0\.2 s"):
-            await destinations.send("brief", letter_of())
+            await destinations.send("brief", content_of())
         assert not any(task.done() for task in hung)
         assert len(slow.requests) <= THREADS + 1
 
@@ -368,32 +370,32 @@ def test_https_is_verified(pair, tmp_path):
 
 def test_an_email_is_plain_text_with_the_id_as_message_id():
     """No text makes a header, ends the message, or exceeds the length of a line."""
-    letters = [largest(text) for text in TEXTS[:4]]
+    contents = [largest(text) for text in TEXTS[:4]]
     with MailServer() as server:
-        for letter in letters:
-            send(destinations_of({**MAIL, "url": server.url, "starttls": False}), letter)
+        for content in contents:
+            send(destinations_of({**MAIL, "url": server.url, "starttls": False}), content)
 
-    for letter, mail in zip(letters, server.mails, strict=True):
+    for content, mail in zip(contents, server.mails, strict=True):
         message, text = mail.message, mail.message.get_content().replace("\r\n", "\n")
         assert (MAIL["to"], "text/plain", None) == (mail.recipients, message.get_content_type(), message["Bcc"])
-        assert f"Message-ID: <{letter.notification.id}@example.org>\r\n".encode() in mail.data
+        assert f"Message-ID: <{content.notification.id}@example.org>\r\n".encode() in mail.data
         assert f"[Threefold] {'n' * 64}: 1,234 matches" == message["Subject"]
         assert mail.data.isascii()
         assert max(map(len, mail.data.splitlines())) <= 998
         assert is_printable(text)
-        assert all(part in text for part in (*letter.notification.ids, "http://127.0.0.1:5000/?"))
+        assert all(part in text for part in (*content.notification.ids, "http://127.0.0.1:5000/?"))
 
 
 def test_a_retry_goes_only_to_the_recipients_that_were_refused():
     """The delivery fails until all have the e-mail."""
-    letter = letter_of("a")
+    content = content_of("a")
     with MailServer() as server:
         destinations = destinations_of({**MAIL, "url": server.url, "starttls": False})
         server.refused = {"b@example.org"}
         for _ in range(2):
-            assert "b@example.org with code 550" in failure_of(destinations, letter).reason
+            assert "b@example.org with code 550" in failure_of(destinations, content).reason
         server.refused = set()
-        send(destinations, letter)
+        send(destinations, content)
 
     assert [["a@example.org"], ["b@example.org"]] == [mail.recipients for mail in server.mails]
 

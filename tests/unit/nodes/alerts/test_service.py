@@ -8,6 +8,7 @@ import pytest
 from msgspec import Raw
 from structlog.testing import capture_logs
 
+from common.client import objects
 from common.client.discovery import Discovery
 from common.client.log import LogClient
 from common.protocol.alerts import Forget, Match, SendTest
@@ -33,7 +34,7 @@ async def test_each_match_is_reported_once_and_soon():
             posted = world.post("boom", time_ms=now_ms() - number * 3_600_000)
             world.post("other")
             await sleep(1.3)
-            assert (number, posted) == (world.receivers.counted(), world.receivers.letters["ops"][-1].lines[0].id)
+            assert (number, posted) == (world.receivers.counted(), world.receivers.received["ops"][-1].lines[0].id)
 
         report = world.report("r")
         assert (["a"], 8, 0, "") == (world.evaluators(), len(report.history), report.lag_s, report.error)
@@ -63,7 +64,7 @@ async def test_takeover_and_handover_repeat_nothing_that_was_stored():
         await sleep(10)
 
         assert ["a"] == world.evaluators()
-        assert 47 == sum(letter.notification.count for letter in world.receivers.letters["ops"])
+        assert 47 == sum(content.notification.count for content in world.receivers.received["ops"])
 
 
 @in_virtual_time
@@ -134,15 +135,15 @@ async def test_a_node_that_cannot_evaluate_blocks_no_other():
         world.blocked = {pair for pair in world.blocked if pair[0] == "a"}
         world.post("boom")
         await sleep(20)
-        assert (["b"], 2) == (world.evaluators(), len(world.receivers.letters["ops"]))
+        assert (["b"], 2) == (world.evaluators(), len(world.receivers.received["ops"]))
 
 
 @pytest.mark.parametrize("seed", range(3))
 @in_virtual_time
 async def test_no_match_is_lost_in_kills_splits_and_outages(seed, monkeypatch):
     """Each match is a group of its own, so it can be found. Commits have many parts, and compactions are frequent."""
-    monkeypatch.setattr(store, "PART_CHARACTERS", 700)
-    monkeypatch.setattr(store, "SPARE_BYTES", 0)
+    monkeypatch.setattr(store, "CHUNK_CHARACTERS", 700)
+    monkeypatch.setattr(objects, "SPARE_BYTES", 0)
     chance, posted = random.Random(seed), set()
     async with AlertWorld() as world:
         world.put("r", by=("n",), cooldown_ms=3_000)
@@ -163,7 +164,7 @@ async def test_no_match_is_lost_in_kills_splits_and_outages(seed, monkeypatch):
         world.receivers.down = {}
         await sleep(60)
 
-        assert posted == {letter.notification.group[0] for letter in world.receivers.letters["ops"]}
+        assert posted == {content.notification.group[0] for content in world.receivers.received["ops"]}
         assert (["a"], 0) == (world.evaluators(), world.report("r").pending)
         assert world.requests[Forget]
 
@@ -183,7 +184,7 @@ async def test_an_evaluator_that_was_cut_off_goes_on_from_its_successor():
         world.split()
         await sleep(15)
         assert ["a"] == world.evaluators()
-        assert 20 == sum(letter.notification.count for letter in world.receivers.letters["ops"])
+        assert 20 == sum(content.notification.count for content in world.receivers.received["ops"])
 
         world.blocked = {(host, f"{other}:2") for host in HOSTS for other in HOSTS}
         await sleep(2)
@@ -218,7 +219,7 @@ async def test_a_dead_destination_delays_no_other_and_loses_no_count():
         await sleep(2)
         report = world.report("r")
         assert 161 == receivers.counted("chat")
-        assert 30 < len(receivers.letters["chat"]) <= 42
+        assert 30 < len(receivers.received["chat"]) <= 42
         assert (outbox.GATHER_MATCHES, "ops: it is down") == (report.pending, report.error)
         assert not any("secret" in message.msg for message in world.logs["c"].between(internal=True))
 
@@ -228,9 +229,9 @@ async def test_a_dead_destination_delays_no_other_and_loses_no_count():
         receivers.down.clear()
         await sleep(31)
 
-        assert 161 == sum(letter.notification.count for letter in receivers.letters["ops"])
-        assert first in receivers.letters["ops"][0].notification.ids
-        assert first not in [line.id for line in receivers.letters["ops"][0].lines]
+        assert 161 == sum(content.notification.count for content in receivers.received["ops"])
+        assert first in receivers.received["ops"][0].notification.ids
+        assert first not in [line.id for line in receivers.received["ops"][0].lines]
 
 
 @in_virtual_time
@@ -287,7 +288,7 @@ async def test_nothing_is_sent_before_it_is_stored():
         world.lost_replies = 0
         await sleep(3)
 
-        assert 1 == len(world.receivers.letters["ops"])
+        assert 1 == len(world.receivers.received["ops"])
 
 
 @in_virtual_time
@@ -310,7 +311,7 @@ async def test_an_idle_cluster_is_neither_written_nor_searched():
 @in_virtual_time
 async def test_the_topic_stays_small_and_keeps_every_rule(monkeypatch):
     """A change between the copy and the Forget survives, and so does a tombstone. A removed rule is silent."""
-    monkeypatch.setattr(store, "SPARE_BYTES", 2_000)
+    monkeypatch.setattr(objects, "SPARE_BYTES", 2_000)
     async with AlertWorld() as world:
         world.receivers.down["chat"] = 0
         world.put("r")
@@ -354,7 +355,7 @@ async def test_a_late_record_recounts_its_window(by):
         world.post("boom", time_ms=late_ms, site="x")
         await sleep(2)
 
-        fired, resolved = (letter.notification for letter in world.receivers.letters["ops"])
+        fired, resolved = (content.notification for content in world.receivers.received["ops"])
         assert (4, ("x",) * len(by), Occasion.RESOLVED) == (fired.count, fired.group, resolved.occasion)
 
 
@@ -364,7 +365,7 @@ async def test_an_absence_goes_by_the_clock_but_not_while_the_rule_cannot_read()
     async with AlertWorld() as world:
         world.put("r", absent_ms=5_000)
         await sleep(4.5)
-        assert not world.receivers.letters["ops"]
+        assert not world.receivers.received["ops"]
         await sleep(1)
         assert 1 == world.report("r").firing
         world.post("boom")
@@ -373,13 +374,13 @@ async def test_an_absence_goes_by_the_clock_but_not_while_the_rule_cannot_read()
             log.error = "too costly"
         world.post("other")
         await sleep(9)
-        assert ("too costly", 2) == (world.report("r").error, len(world.receivers.letters["ops"]))
+        assert ("too costly", 2) == (world.report("r").error, len(world.receivers.received["ops"]))
         assert world.report("r").lag_s > 8
         for log in world.logs.values():
             log.error, log.truncated = "", True
         await sleep(3)
 
-        occasions = [letter.notification.occasion for letter in world.receivers.letters["ops"]]
+        occasions = [content.notification.occasion for content in world.receivers.received["ops"]]
         assert [Occasion.FIRING, Occasion.RESOLVED, Occasion.FIRING] == occasions
         assert world.report("r").missed_ms
 
@@ -427,7 +428,7 @@ async def test_a_backlog_is_read_once_although_a_rule_recounts(monkeypatch):
             world.post("boom", time_ms=now_ms() - 7_200_000 + minute * 60_000, count=2)
         await sleep(20)
 
-        firing = [one.notification for one in world.receivers.letters["ops"] if one.notification.occasion == "firing"]
+        firing = [one.notification for one in world.receivers.received["ops"] if one.notification.occasion == "firing"]
         assert (40, 40) == (world.receivers.counted("chat"), sum(notification.count for notification in firing))
         assert {1} == set(map(len, positions))
         assert 2 == world.requests[Count]
@@ -473,7 +474,7 @@ async def test_any_node_sends_a_test_of_a_new_rule():
 
         assert ["delivered", "failed", "failed"] == [delivery.state for delivery in sent.deliveries]
         assert "[notify.typo]" in sent.deliveries[2].error
-        assert Occasion.TEST is world.receivers.letters["ops"][0].notification.occasion
+        assert Occasion.TEST is world.receivers.received["ops"][0].notification.occasion
         assert (Failure, Code.UNKNOWN_NAME) == (type(unknown), unknown.code)
 
 
@@ -507,7 +508,7 @@ async def test_evaluation_starts_again_after_a_defect_and_after_a_restore(monkey
 @in_virtual_time
 async def test_a_commit_counts_when_it_is_complete_also_across_a_compaction(monkeypatch):
     """Its first part arrives, is compacted by another evaluator, and then the rest arrives."""
-    monkeypatch.setattr(store, "PART_CHARACTERS", 100)
+    monkeypatch.setattr(store, "CHUNK_CHARACTERS", 100)
     world = AlertWorld()
     world.put("r")
     entry, logs = world.rules()["r"], world.logs
@@ -565,7 +566,7 @@ async def test_a_takeover_in_an_idle_cluster_stores_the_matches_that_it_finds():
         world.kill("b")
         await sleep(35)
 
-        assert [Occasion.FIRING] == [letter.notification.occasion for letter in world.receivers.letters["ops"]]
+        assert [Occasion.FIRING] == [content.notification.occasion for content in world.receivers.received["ops"]]
 
 
 @in_virtual_time
@@ -574,9 +575,9 @@ async def test_a_slow_destination_serves_every_rule_and_group_during_a_flood(mon
     async with AlertWorld() as world:
         send, sites = world.receivers.send, {str(number) for number in range(20)}
 
-        async def send_slowly(name, letter):
+        async def send_slowly(name, content):
             await sleep(0.5)
-            await send(name, letter)
+            await send(name, content)
 
         monkeypatch.setattr(world.receivers, "send", send_slowly)
         world.put("noisy", by=("site",))
@@ -588,7 +589,7 @@ async def test_a_slow_destination_serves_every_rule_and_group_during_a_flood(mon
                 world.post("bang")
             await sleep(1.1)
 
-        groups = {letter.notification.group for letter in world.receivers.letters["ops"]}
+        groups = {content.notification.group for content in world.receivers.received["ops"]}
         assert {(), *((site,) for site in sites)} == groups
 
 
@@ -603,7 +604,7 @@ async def test_the_largest_bursts_of_a_recount_get_lines():
             world.post("boom", time_ms=late_ms, count=2, site=str(site))
         await sleep(2)
 
-        first = world.receivers.letters["ops"][0]
+        first = world.receivers.received["ops"][0]
         assert (("largest",), 5) == (first.notification.group, len(first.lines))
 
 
@@ -620,8 +621,8 @@ async def test_a_waiting_notification_keeps_the_names_of_its_group():
         world.receivers.down.clear()
         await sleep(10)
 
-        (letter,) = world.receivers.letters["ops"]
-        assert (("site",), ("x",)) == (letter.rule.by, letter.notification.group)
+        (content,) = world.receivers.received["ops"]
+        assert (("site",), ("x",)) == (content.rule.by, content.notification.group)
 
 
 @pytest.mark.parametrize("age_ms", [0, 7_200_000], ids=["tallied", "recounted"])
@@ -652,7 +653,7 @@ async def test_frequent_restarts_do_not_put_off_an_absence():
             world.start("a")
             await sleep(1.3)
 
-        assert [Occasion.FIRING] == [letter.notification.occasion for letter in world.receivers.letters["ops"]]
+        assert [Occasion.FIRING] == [content.notification.occasion for content in world.receivers.received["ops"]]
 
 
 @pytest.mark.parametrize("kind", [{"cooldown_ms": 60_000}, {"above": 1, "window_ms": 60_000}, {"absent_ms": 2_000}])
@@ -689,7 +690,7 @@ async def test_an_evaluator_stops_while_its_wait_for_the_log_ends():
 
 @pytest.mark.parametrize("by", [("user",), ("user", "@level"), ("user", "missing")], ids=",".join)
 @in_virtual_time
-async def test_each_recounted_burst_has_witnesses(by):
+async def test_each_recounted_burst_has_sources(by):
     """Without them, its values would stay after an erasure."""
     async with AlertWorld() as world:
         world.put("r", above=1, window_ms=60_000, by=by)
@@ -697,9 +698,9 @@ async def test_each_recounted_burst_has_witnesses(by):
             world.post("boom", time_ms=now_ms() - 7_200_000, count=2, user=str(user))
         await sleep(6)
 
-        notifications = [letter.notification for letter in world.receivers.letters["ops"]]
+        notifications = [content.notification for content in world.receivers.received["ops"]]
         assert 30 == len({one.group for one in notifications})
-        assert all(one.witnesses for one in notifications if one.group)
+        assert all(one.sources for one in notifications if one.group)
 
 
 @pytest.mark.parametrize("hosts", [0, 50, 100])
@@ -716,8 +717,8 @@ async def test_an_absence_warns_of_groups_that_it_cannot_watch(hosts):
 
 
 @in_virtual_time
-async def test_a_witness_that_cannot_be_read_does_not_stop_the_rules(monkeypatch):
-    """Such as one in an archive that hangs. It is read because the other witness of its group was erased."""
+async def test_a_source_that_cannot_be_read_does_not_stop_the_rules(monkeypatch):
+    """Such as one in an archive that hangs. It is read because the other source of its group was erased."""
     handle, archived = ModelLog.handle, []
 
     async def handle_without_archive(log, request):

@@ -26,7 +26,7 @@ _JOINERS = "\u200c\u200d"  # are invisible, but emoji and some scripts need them
 _UNITS = ((86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s"), (1, "ms"))
 
 
-class Letter(NamedTuple):
+class NotificationContent(NamedTuple):
     """A notification, its rule, and those of its messages that can still be read."""
 
     notification: Notification
@@ -47,9 +47,9 @@ class Letter(NamedTuple):
         return dict(zip(names, values, strict=True))
 
 
-def title(letter: Letter) -> str:
+def title(content: NotificationContent) -> str:
     """One line of ASCII with the rule and the count, and with nothing from the log."""
-    notification, rule = letter.notification, letter.rule
+    notification, rule = content.notification, content.rule
     matches = f"{notification.count:,} match{'' if notification.count == 1 else 'es'}"
     if notification.occasion == Occasion.TEST:
         event = "test notification"
@@ -66,13 +66,13 @@ def title(letter: Letter) -> str:
     return f"{notification.rule}: {event}"
 
 
-def facts(letter: Letter, escapes: Mapping[str, str] | None = None) -> list[str]:
+def facts(content: NotificationContent, escapes: Mapping[str, str] | None = None) -> list[str]:
     """Lines with the query, the topics, the group, the time range and the id."""
-    notification, rule = letter.notification, letter.rule
+    notification, rule = content.notification, content.rule
     lines = [f"Query: {plain(rule.query, QUERY_BYTES, escapes) or '*'}"]
     if rule.topics:
         lines.append(f"Topic: {plain(','.join(map(shown_name, rule.topics)), NAME_BYTES)}")
-    for name, value in letter.group.items():
+    for name, value in content.group.items():
         shown = "(none)" if value is None else plain(value, VALUE_BYTES, escapes)
         lines.append(f"Group: {plain(name, NAME_BYTES, escapes)}={shown}")
     if notification.to_ms:
@@ -80,16 +80,16 @@ def facts(letter: Letter, escapes: Mapping[str, str] | None = None) -> list[str]
     return [*lines, f"Notification: {notification.id}"]
 
 
-def samples(letter: Letter, escapes: Mapping[str, str] | None = None) -> list[str]:
+def samples(content: NotificationContent, escapes: Mapping[str, str] | None = None) -> list[str]:
     """A line for each message: its id and the start of its text."""
-    texts = {line.id: plain(line.msg, LINE_BYTES, escapes) for line in letter.lines}
-    shown = [*dict.fromkeys([*letter.notification.ids, *texts])][:LINES]
+    texts = {line.id: plain(line.msg, LINE_BYTES, escapes) for line in content.lines}
+    shown = [*dict.fromkeys([*content.notification.ids, *texts])][:LINES]
     return [f"{message_id} {texts.get(message_id, '(not available)')}" for message_id in shown]
 
 
-def body(letter: Letter) -> str:
+def body(content: NotificationContent) -> str:
     """The facts, an empty line, and the samples."""
-    return "\n".join([*facts(letter), "", *samples(letter)]).strip()
+    return "\n".join([*facts(content), "", *samples(content)]).strip()
 
 
 def plain(text: str, limit: int, escapes: Mapping[str, str] | None = None) -> str:

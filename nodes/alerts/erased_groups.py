@@ -8,13 +8,13 @@ from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.notifications import Group
 
 RuleGroup = tuple[str, Group]  # the name of a rule, and the values of one of its groups
-Witness = tuple[RuleGroup, str]  # with the id of a message that has these values
+GroupSource = tuple[RuleGroup, str]  # with the id of a message that has these values
 
 
-async def erased_groups(client: LogClient, witnesses: Iterable[Witness]) -> set[RuleGroup]:
-    """The groups that have an erased witness and no witness left in the log; raises UnavailableError."""
+async def erased_groups(client: LogClient, sources: Iterable[GroupSource]) -> set[RuleGroup]:
+    """The groups with an erased source message and none left in the log; raises UnavailableError."""
     groups: dict[RuleGroup, set[str]] = {}
-    for group, message_id in witnesses:
+    for group, message_id in sources:
         groups.setdefault(group, set()).add(message_id)
     asked = [*set[str]().union(*groups.values())]
     erased: set[str] = set()

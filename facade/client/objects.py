@@ -1,0 +1,57 @@
+"""Reads and writes small replicated objects (`common.client.objects`) for a request. Raises ServiceError.
+
+The topics of the client do not apply, so the caller must decide what a token may see and change.
+"""
+
+import structlog
+
+from common import ids
+from common.client.objects import CompactedTopic, EntryType, ObjectKind, ObjectTable, is_mostly_outdated, stored_bytes
+from common.errors import ServiceError, TooLargeError
+from common.protocol.content import MESSAGE_BYTES, Message
+from common.telemetry.metrics import Timing
+from facade.client.client import Client
+from facade.client.connection import run
+
+log = structlog.get_logger()
+
+
+def read(client: Client, kind: ObjectKind[EntryType], timing: Timing) -> dict[str, EntryType]:
+    """The latest entry of each name, including tombstones."""
+    return ObjectTable(kind, client.scheduler.paced(_texts(client, kind.topic, timing))).entries
+
+
+def write(client: Client, kind: ObjectKind[EntryType], entry: EntryType, timing: Timing) -> None:
+    """Store an entry, and compact its topic if that is due. Raises TooLargeError if it does not fit a message."""
+    if len((text := kind.encode(entry)).encode()) > MESSAGE_BYTES:
+        raise TooLargeError(f"{entry.name} takes over {MESSAGE_BYTES:,} bytes, which is the limit")
+    client.append(Message(ids.new_id(), text, topic=kind.topic), timing)
+    if kind.writers_compact:
+        try:
+            _compact_if_due(client, kind, timing)
+        except ServiceError as error:  # the entry is stored, and the next write compacts
+            log.warning("objects were not compacted", topic=kind.topic, reason=error)
+
+
+def _compact_if_due(client: Client, kind: ObjectKind[EntryType], timing: Timing) -> None:
+    texts = _texts(client, kind.topic, timing)
+    table = ObjectTable(kind, client.scheduler.paced(texts))
+    if is_mostly_outdated(stored_bytes(texts), stored_bytes(table.prune(ids.now_ms()))):
+        topic = CompactedTopic(kind.topic, client.connection.log, ids.now_ms)
+        run(topic.read(table.add))  # again, because only a position says exactly what was read
+        run(topic.compact(table.prune(ids.now_ms())))
+
+
+def _texts(client: Client, topic: str, timing: Timing) -> list[str]:
+    """All texts of a topic.
+
+    The pages are read one by one, the oldest first: compaction appends a copy before it removes an entry, so a scan
+    in any other order could miss both.
+    """
+    client, texts = client.internal(topic), list[str]()
+    after: str | None = ""
+    while after is not None:
+        page = client.page(after, timing=timing)
+        texts += (message.msg for message in page.entries)
+        after = page.next
+    return texts

@@ -1,0 +1,119 @@
+"""Tests of the store of objects, with a kind that only these tests know."""
+
+import pytest
+from msgspec import Struct
+
+from common import ids
+from common.client.objects import KEEP_MS, ObjectKind, new_version
+from common.errors import TooLargeError
+from common.protocol.alerts import Forget
+from common.protocol.content import MESSAGE_BYTES, Message
+from common.protocol.messages import Code, Erased, failure
+from common.telemetry.metrics import Timing
+from facade.client import objects
+from nodes.storage.values import Range
+from tests.support.facade import MemorySystem
+from tests.support.memory_node import MemoryNode
+
+LONG = "x" * 30_000  # seven versions of it cause a compaction
+
+
+class Note(Struct, frozen=True, tag="note"):
+    """Without a text it is a tombstone."""
+
+    name: str
+    version: str
+    text: str | None
+
+
+NOTES = ObjectKind("_notes", Note, is_tombstone=lambda entry: entry.text is None)
+
+
+class ForgettingNode(MemoryNode):
+    """Answers Forget with its `refusal`, or carries it out after it has stored the `concurrent` messages."""
+
+    refusal, concurrent = None, ()
+
+    async def handle(self, request):
+        if not isinstance(request, Forget):
+            return await super().handle(request)
+        if self.refusal:
+            return self.refusal
+        await self.store(self.concurrent)
+        cutoffs = await self.journal.plan_forgetting(request.topic, request.position)
+        after, self._sequence = self._sequence, self._sequence + len(cutoffs)
+        records = tuple(record._replace(sequence=number) for number, record in enumerate(cutoffs, after + 1))
+        await self.commit(Range(self.incarnation, after, self._sequence, records))
+        return Erased(known=True, node=self.address)
+
+
+@pytest.fixture
+def client():
+    system = MemorySystem(ForgettingNode)
+    yield system.client
+    system.scheduler.close()
+
+
+def put(client, name, text, version=None):
+    version = version or new_version(objects.read(client, NOTES, Timing()).get(name))
+    objects.write(client, NOTES, Note(name, version, text), Timing())
+
+
+def notes(client):
+    return {name: entry.text for name, entry in objects.read(client, NOTES, Timing()).items()}
+
+
+def stored(client):
+    return [message.msg for message in client.internal(NOTES.topic).page("").entries]
+
+
+def test_the_highest_version_counts_in_any_order_of_arrival(client):
+    """A change also replaces an entry from a clock that is ahead. Readers of the log see no objects."""
+    put(client, "a", "from the future", ids.first_id(ids.now_ms() + 3_600_000))
+    put(client, "a", "changed")
+    put(client, "a", "from the other side of a split", ids.new_id())
+
+    assert ({"a": "changed"}, ()) == (notes(client), client.page("").entries)
+
+
+def test_compaction_keeps_objects_recent_tombstones_and_unknown_members(client):
+    expired = ids.first_id(ids.now_ms() - KEEP_MS - 1_000)
+    of_later_release = f'{{"type":"note","name":"old","version":"{expired}","text":"kept","pinned":true}}'
+    client.append(Message(ids.new_id(), of_later_release, topic=NOTES.topic))
+    put(client, "long gone", None, expired)
+    put(client, "removed", None)
+    for number in range(20):
+        put(client, "busy", f"{LONG}{number}")
+
+    assert {"old": "kept", "removed": None, "busy": f"{LONG}19"} == notes(client)
+    assert of_later_release in stored(client)
+    assert len(stored(client)) < 10
+
+
+def test_a_removal_during_a_compaction_wins_over_the_copy(client, monkeypatch):
+    put(client, "a", "copied")
+    removal = Note("a", new_version(objects.read(client, NOTES, Timing())["a"]), None)
+    monkeypatch.setattr(ForgettingNode, "concurrent", [Message(ids.new_id(), NOTES.encode(removal), topic=NOTES.topic)])
+    for _ in range(8):
+        put(client, "busy", LONG)
+
+    assert {"a": None, "busy": LONG} == notes(client)
+
+
+def test_a_write_succeeds_although_its_compaction_fails(client, monkeypatch):
+    """The next write makes up for it."""
+    monkeypatch.setattr(ForgettingNode, "refusal", failure(Code.STARTING, "it is joining"))
+    for _ in range(8):
+        put(client, "busy", LONG)
+    assert len(stored(client)) > 8
+    monkeypatch.setattr(ForgettingNode, "refusal", None)
+    put(client, "busy", "last")
+
+    assert ({"busy": "last"}, 1) == (notes(client), len(stored(client)))
+
+
+def test_an_entry_must_fit_a_message(client):
+    with pytest.raises(TooLargeError):
+        put(client, "a", "é" * (MESSAGE_BYTES // 2))
+
+    assert [] == stored(client)
