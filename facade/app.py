@@ -10,8 +10,8 @@ from common.config import Config, TopicSettings
 from common.errors import ThreefoldError
 from facade.api import middleware, openapi, responses
 from facade.api import topics as request_topics
-from facade.api.documents import REVALIDATE, Document, MakeDocument, constant
-from facade.api.responses import StreamSemaphore
+from facade.api.documents import REVALIDATE, constant
+from facade.api.responses import Document, MakeDocument, StreamSemaphore
 from facade.api.route import Operation
 from facade.api.routes import ROUTES
 from facade.api.services import Services

@@ -1,46 +1,55 @@
-"""Complete (not streamed) responses, such as health and cluster status."""
+"""The resources that describe a facade and its cluster: health, status, limits and metrics."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
 from typing import Any
 
+import falcon
 import msgspec
 
 from common import config
 from common.protocol.messages import PAGE_MESSAGES, State
 from common.telemetry.request_context import REQUEST_ID_CHARACTERS
-from facade import problem
+from facade import coding, problem
+from facade.api.responses import Document, MakeDocument
 from facade.api.schema import ClientLimits
+from facade.api.services import Services
 from facade.client.client import Client
-from facade.coding import JSON
 from facade.scheduler import SingleFlight
 from facade.status.collector import StatusCollector
+from facade.status.metrics import FORMATS
 from facade.status.schema import RequestRateHistory
 
 READINESS_MAX_AGE_S = 0.25  # readiness probes within this time share one question to the nodes
 
 
-@dataclass(frozen=True, slots=True)
-class Document:
-    """A complete response.
-
-    Attributes:
-        etag: entity tag of the body, without quotes; "" for none.
-        gzipped: the same body compressed; b"" if there is none.
-    """
-
-    body: bytes
-    media_type: str = JSON
-    status: int = 200
-    headers: Mapping[str, str] = field(default_factory=dict)
-    etag: str = ""
-    gzipped: bytes = b""
-
-
-MakeDocument = Callable[[Mapping[str, Any]], Document]  # takes the parameters of path and query
-
 NO_STORE = {"Cache-Control": "no-store"}
 REVALIDATE = {"Cache-Control": "no-cache"}
+
+
+def get_document(services: Services, request: falcon.Request, response: falcon.Response, **path_params: str) -> None:
+    """Answer with the document, or with 304 if the client has it already."""
+    document = services.documents[str(request.uri_template)]({**request.params, **path_params})
+    response.status = falcon.code_to_http_status(document.status)
+    response.content_type = document.media_type
+    response.set_headers(document.headers)
+    if document.gzipped:
+        response.append_header("Vary", "Accept-Encoding")
+    if document.etag:
+        response.etag = falcon.ETag.loads(f'W/"{document.etag}"')  # weak, because gzip changes the bytes
+        if any(tag in ("*", document.etag) for tag in request.if_none_match or ()):
+            response.status = falcon.HTTP_304
+            return
+    response.data = document.body
+    if document.gzipped and coding.accepts(request.get_header("Accept-Encoding"), coding.GZIP):
+        response.data = document.gzipped
+        response.set_header("Content-Encoding", "gzip")
+
+
+def get_metrics(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Answer with all metrics."""
+    response.content_type = request.client_prefers(FORMATS) or FORMATS[0]
+    response.data = services.metrics.text(response.content_type)
+    response.set_headers(NO_STORE)
 
 
 def facade_documents(

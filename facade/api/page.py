@@ -8,7 +8,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from facade.api.documents import REVALIDATE, Document, MakeDocument, constant, failure
+from facade.api.documents import REVALIDATE, constant, failure
+from facade.api.responses import Document, MakeDocument
 
 FOLDER = Path(__file__).parents[1] / "page"
 MEDIA_TYPES = {".html": "text/html; charset=utf-8", ".css": "text/css", ".js": "text/javascript"}

@@ -112,7 +112,7 @@ def search(parameters: Parameters, *, parse_s: float = PARSE_S, has_topics: bool
     parsed = _parsed(queries, TimeBudget(parse_s), has_topics=has_topics)
     conditions = [condition for condition in parsed if condition != EVERYTHING]
     if not conditions and len(texts) == 1 and len(pairs) == len(fields):
-        return Search(texts[0], pairs)  # nodes of earlier releases understand this form, too
+        return Search(texts[0], pairs)  # the documented simple form, which needs no tree
     conditions += [Or(tuple(Equals(composed(name), folded(value)) for value in fields[name])) for name in fields]
     conditions += [Contains(Builtin.TEXT, folded(text)) for text in texts if text]
     whole = stages.combined(conditions)

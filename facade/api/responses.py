@@ -1,32 +1,22 @@
-"""Streamed responses: all messages as JSON or NDJSON."""
+"""The bodies of responses: complete documents, pages, and streams of messages as JSON or NDJSON."""
 
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
-from itertools import repeat
-from typing import Any, Self, cast
+from dataclasses import dataclass, field
+from typing import Any, Self
 
 import msgspec
 import structlog
-from msgspec import UNSET, UnsetType
-from msgspec.structs import replace
 
-from common import ids
 from common.errors import CostlyQueryError, ServiceError
-from common.formats.wrappers import unwrapped
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, Page
-from common.protocol.search import Search, stages_of
-from common.query.message import DecodedMessage
-from common.query.text import fields_of
-from facade.api.extraction import with_extracted
-from facade.api.highlights import Highlighter
-from facade.api.schema import MessageBody
-from facade.auth.seal import NO_SEAL, Seal
+from facade.api.read.presenter import Presenter
 from facade.client.client import Client
 from facade.client.scans import DividedScan, Merger
-from facade.scheduler import Scheduler, connection_closed
+from facade.coding import JSON
+from facade.scheduler import connection_closed
 
 log = structlog.get_logger()
 
@@ -38,52 +28,24 @@ EMPTY_LINE_S = 0.25  # between the empty lines of a search without matches, whic
 SEARCH_S = 3.0  # for a page of a search: then it has what was found until then, and a cursor to go on
 
 
-def message_body(entry: Message, default_topic: str | UnsetType = UNSET) -> MessageBody:
-    """A message in the form of the HTTP interface; `default_topic` is what it shows if it is in `default`."""
-    is_valid = bool(fields_of(entry.fields))
-    fields = cast("dict[str, Any]", msgspec.Raw(entry.fields.encode())) if is_valid else UNSET  # it is JSON already
-    return MessageBody(
-        entry.id, ids.time_text(entry.id), entry.msg, fields, entry.node or UNSET, entry.topic or default_topic
-    )
-
-
-@dataclass(frozen=True)
-class Presenter:
-    """Makes the bodies of messages, with the extras that a client has asked for. Equal presenters make equal bodies.
+@dataclass(frozen=True, slots=True)
+class Document:
+    """A complete response.
 
     Attributes:
-        default_topic: see `message_body`.
-        seal: for the positions that the client gets.
+        etag: entity tag of the body, without quotes; "" for none.
+        gzipped: the same body compressed; b"" if there is none.
     """
 
-    scheduler: Scheduler
-    extras: frozenset[str]
-    search: Search
-    default_topic: str | UnsetType = UNSET
-    seal: Seal = NO_SEAL
+    body: bytes
+    media_type: str = JSON
+    status: int = 200
+    headers: Mapping[str, str] = field(default_factory=dict)
+    etag: str = ""
+    gzipped: bytes = b""
 
-    def bodies(self, entries: Sequence[Message]) -> Iterator[MessageBody]:
-        """The body of each message."""
-        if not (self.extras or stages_of(self.search)):
-            return map(message_body, entries, repeat(self.default_topic))
-        highlighter = Highlighter(self.scheduler, self.search)
-        return (self._with_extras(entry, highlighter) for entry in self.scheduler.paced(entries))
 
-    def _with_extras(self, entry: Message, highlighter: Highlighter) -> MessageBody:
-        message = DecodedMessage(entry.msg, entry.fields, entry.topic)
-        shown = with_extracted(entry, self.search, self.scheduler)
-        body = message_body(shown, self.default_topic)
-        if "level" in self.extras:
-            body = replace(body, level=message.level or UNSET)
-        if "text" in self.extras and (text := unwrapped(entry.msg)[0]) != entry.msg:
-            body = replace(body, text=text)
-        if "matches" in self.extras:
-            matches = highlighter.highlights(message if shown is entry else DecodedMessage(shown.msg, shown.fields))
-            if body.text is not UNSET:
-                inner = highlighter.highlights(DecodedMessage(body.text, ""))
-                matches = replace(matches, text=inner.msg, incomplete=inner.incomplete or matches.incomplete)
-            body = replace(body, matches=matches)
-        return body
+MakeDocument = Callable[[Mapping[str, Any]], Document]  # takes the parameters of path and query
 
 
 class StreamSemaphore:
@@ -224,7 +186,9 @@ def logs(client: Client, scan: DividedScan[Page], first: Page) -> Generator[byte
     """The body of `GET /facade`: one JSON object with all texts and the text of the messages service."""
     entries = (entry for page in pages(scan, first) for entry in page.entries)
     yield b'{"logs":['
-    yield from joined((b"," if number else b"") + msgspec.json.encode(one.msg) for number, one in enumerate(entries))
+    yield from joined(
+        (b"," if number else b"") + msgspec.json.encode(entry.msg) for number, entry in enumerate(entries)
+    )
     yield b'],"message":' + msgspec.json.encode(_description(client)) + b"}"
 
 

@@ -20,7 +20,7 @@ from common.query.reducers.histograms import MOST_BINS
 from common.security.tokens import Scope
 from common.topics import NAME as TOPIC_NAME
 from facade import problem
-from facade.api import erasures, resources
+from facade.api import documents, erasures, topics
 from facade.api.alerts import handlers as alerts
 from facade.api.alerts.schema import Alert, AlertList, AlertPreview, AlertRequest, AlertTest, MuteRequest
 from facade.api.page import PAGES
@@ -270,7 +270,7 @@ ROUTES: Mapping[str, Route] = {
     ),
     "/v1/topics": Route(
         get=Operation(
-            resources.list_topics, Scope.READ, "listTopics", "The topics that may be read", {200: {JSON: TopicList}}
+            topics.list_topics, Scope.READ, "listTopics", "The topics that may be read", {200: {JSON: TopicList}}
         ),
     ),
     "/v1/messages/{message_id}": Route(
@@ -287,7 +287,7 @@ ROUTES: Mapping[str, Route] = {
             response_headers=_NODE,
         ),
         delete=Operation(
-            resources.erase_message,
+            erasures.erase_message,
             Scope.ADMIN,
             "eraseMessage",
             "Erase one message permanently",
@@ -475,7 +475,7 @@ ROUTES: Mapping[str, Route] = {
     "/v1/cluster": Route(
         unqueued=True,
         get=Operation(
-            resources.get_document,
+            documents.get_document,
             Scope.ADMIN,
             "getCluster",
             "Current status of the cluster",
@@ -485,25 +485,25 @@ ROUTES: Mapping[str, Route] = {
     "/v1/history": Route(
         unqueued=True,
         get=Operation(
-            resources.get_document, Scope.ADMIN, "getHistory", "Recent request rate", {200: {JSON: RequestRateHistory}}
+            documents.get_document, Scope.ADMIN, "getHistory", "Recent request rate", {200: {JSON: RequestRateHistory}}
         ),
     ),
     "/v1/limits": Route(
         unqueued=True,
-        get=Operation(resources.get_document, None, "getLimits", "Limits on requests", {200: {JSON: ClientLimits}}),
+        get=Operation(documents.get_document, None, "getLimits", "Limits on requests", {200: {JSON: ClientLimits}}),
     ),
     "/livez": Route(
         unqueued=True,
         any_host=True,
         get=Operation(
-            resources.get_document, None, "live", "Liveness: the process is running", {200: {JSON: HealthStatus}}
+            documents.get_document, None, "live", "Liveness: the process is running", {200: {JSON: HealthStatus}}
         ),
     ),
     "/readyz": Route(
         unqueued=True,
         any_host=True,
         get=Operation(
-            resources.get_document,
+            documents.get_document,
             None,
             "ready",
             "Readiness: a message can be stored now",
@@ -517,7 +517,7 @@ ROUTES: Mapping[str, Route] = {
         unqueued=True,
         any_host=True,
         get=Operation(
-            resources.get_metrics,
+            documents.get_metrics,
             Scope.ADMIN,
             "metrics",
             "Metrics for Prometheus",
@@ -526,10 +526,10 @@ ROUTES: Mapping[str, Route] = {
     ),
     "/openapi.json": Route(
         get=Operation(
-            resources.get_document, None, "openapi", "This description of the API", {200: {JSON: dict[str, Any]}}
+            documents.get_document, None, "openapi", "This description of the API", {200: {JSON: dict[str, Any]}}
         ),
     ),
-    **dict.fromkeys((*PAGES, "/assets/{name}"), Route(get=Operation(resources.get_document, None))),
+    **dict.fromkeys((*PAGES, "/assets/{name}"), Route(get=Operation(documents.get_document, None))),
 }
 
 

@@ -7,8 +7,7 @@ from msgspec import UNSET, UnsetType
 
 from common.config import TopicSettings
 from common.topics import DEFAULT, Topics
-from facade.api.documents import MakeDocument
-from facade.api.responses import StreamSemaphore
+from facade.api.responses import MakeDocument, StreamSemaphore
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions, TopicSubscriptions
 from facade.ingest.maker import MessageMaker

@@ -1,12 +1,23 @@
-"""The topics that a request may name. A topic that its token does not allow looks like one that is not declared."""
+"""`/v1/topics`, and the topics that a request may name. One that its token does not allow looks undeclared."""
 
 from collections.abc import Collection
 
 import falcon
+import msgspec
 
 from common.errors import RequestError
 from common.topics import Topics, shown_name, stored_name
+from facade.api.documents import NO_STORE
 from facade.api.query import topic_names
+from facade.api.schema import TopicEntry, TopicList
+from facade.api.services import Services
+
+
+def list_topics(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Answer with the topics that the request may read."""
+    names = map(shown_name, readable(services.topics, request))
+    response.data = msgspec.json.encode(TopicList(tuple(map(TopicEntry, names))))
+    response.set_headers(NO_STORE)
 
 
 def permitted(declared: Collection[str], request: falcon.Request) -> tuple[str, ...]:

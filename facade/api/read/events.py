@@ -11,7 +11,8 @@ from common.errors import CostlyQueryError
 from common.protocol.messages import Page
 from facade.api.query import Query
 from facade.api.read.feed import Feed, encoded
-from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, Presenter, joined, pages
+from facade.api.read.presenter import Presenter
+from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, joined, pages
 from facade.client.scans import DividedScan
 from facade.client.subscriptions import FeedDelivery
 

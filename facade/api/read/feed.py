@@ -15,7 +15,8 @@ from common.protocol.search import Search, search_cost
 from common.query.cost import INLINE_WORK, STEP_WORK
 from common.telemetry.metrics import Timing
 from facade.api import query
-from facade.api.responses import SEARCH_S, Presenter, aborting, is_full, joined
+from facade.api.read.presenter import Presenter
+from facade.api.responses import SEARCH_S, aborting, is_full, joined
 from facade.api.schema import MessageBody
 from facade.auth.seal import NO_SEAL, Seal
 from facade.client.client import Client

@@ -14,6 +14,7 @@ from common.protocol.search import stages_of
 from facade import coding
 from facade.api import query, responses, schema
 from facade.api.read import counts, events, feed, fields, hints, patterns
+from facade.api.read.presenter import Presenter, message_body
 from facade.api.schema import EVENTS
 from facade.api.services import Services
 from facade.client.scans import DividedScan
@@ -54,7 +55,7 @@ def get_message(services: Services, request: falcon.Request, response: falcon.Re
     response.set_header("X-Logging-Node", node)
     if entry is None:
         raise MissingError(f"there is no message {message_id}")
-    response.data = msgspec.json.encode(responses.message_body(entry, services.default_topic))
+    response.data = msgspec.json.encode(message_body(entry, services.default_topic))
     response.cache_control = ["no-store"]  # a cache would go on showing it when it is erased
 
 
@@ -85,8 +86,8 @@ def list_patterns(services: Services, request: falcon.Request, response: falcon.
     response.data = msgspec.json.encode(replace(answer, hint=hint))
 
 
-def _presenter(services: Services, wanted: query.Query) -> responses.Presenter:
-    return responses.Presenter(services.client.scheduler, wanted.extras, wanted.search, services.default_topic)
+def _presenter(services: Services, wanted: query.Query) -> Presenter:
+    return Presenter(services.client.scheduler, wanted.extras, wanted.search, services.default_topic)
 
 
 def _hint(

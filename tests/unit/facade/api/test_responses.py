@@ -18,6 +18,7 @@ from facade.api import responses
 from facade.api.query import Query
 from facade.api.read import events
 from facade.api.read.feed import Feed
+from facade.api.read.presenter import Presenter, message_body
 from facade.api.responses import Stream, StreamSemaphore
 from facade.client.scans import DividedScan
 from tests.support.facade import MemorySystem
@@ -205,7 +206,7 @@ def test_a_long_search_without_a_match_sends_its_progress(system, subscriptions)
     for node in system.nodes.values():
         node.scan = partial(ended_scan, second.id)
     for seconds, body in ((0.0, b""), (1.0, b"\n")):
-        scan, presenter = scan_of(system, "disk"), responses.Presenter(system.scheduler, frozenset(), Search())
+        scan, presenter = scan_of(system, "disk"), Presenter(system.scheduler, frozenset(), Search())
         nothing = responses.ndjson(scan, next(scan), presenter, clock=itertools.count(0, seconds).__next__)
         assert body == b"".join(Stream(nothing, lambda: None))
     chunks = events_by_id(
@@ -236,6 +237,6 @@ def test_a_page_of_a_search_is_limited_in_bytes(system):
 @pytest.mark.parametrize("fields", ["{bad", "[]", "5"])
 def test_fields_that_are_no_object_are_left_out(fields):
     """Otherwise they would spoil the whole page."""
-    body = json.loads(msgspec.json.encode(responses.message_body(Message(ids.new_id(), "a", fields))))
+    body = json.loads(msgspec.json.encode(message_body(Message(ids.new_id(), "a", fields))))
 
     assert ("a", False) == (body["msg"], "fields" in body)

@@ -1,4 +1,4 @@
-"""Tests of facade.api.resources: `/facade` and `/v1/messages` over the in-memory system."""
+"""Tests of `/facade` and `/v1/messages` over the in-memory system."""
 
 import json
 from functools import partial

@@ -1,0 +1,167 @@
+"""Messages as clients see them: with extracted fields, and with the level, text and matches that `with=` adds.
+
+Nodes send messages as they are stored, so extracted fields never count toward the limits of a message or a reply.
+
+RE2 cannot be interrupted, but it releases the interpreter lock. So a message on which a search may take long is
+processed in a thread, and the facade's own thread serves other requests meanwhile.
+"""
+
+import asyncio
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import repeat
+from typing import Any, cast
+
+import msgspec
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from common import ids
+from common.errors import CostlyQueryError, OverrunError
+from common.formats.wrappers import unwrapped
+from common.protocol.content import Message, canonical
+from common.protocol.search import TOO_COSTLY, Search, search_cost, staged_of, stages_of
+from common.query.cost import INLINE_WORK, TimeBudget
+from common.query.message import DecodedMessage, Span, merged
+from common.query.text import fields_of
+from common.query.tree import Builtin, Subject, terms
+from facade.api.schema import Highlights, MessageBody
+from facade.auth.seal import NO_SEAL, Seal
+from facade.scheduler import PACE_S, Scheduler, is_abandoned
+
+HIGHLIGHTS_S = 1.0  # limit on the processor time for one page; an ordinary query takes 0.05 s for 1,000 messages
+HIGHLIGHTS_WAIT_S = 3.0  # limit on the time for which one page waits for the thread
+EXTRACTION_WAIT_S = 20.0  # the same for one message; a node has needed at most 1 s for the work
+
+_Step = dict[Subject, list[Span]]
+
+# All requests share these threads, which start when they are first needed.
+_highlights_thread = ThreadPoolExecutor(1, thread_name_prefix="highlights")
+_extraction_thread = ThreadPoolExecutor(1, thread_name_prefix="extraction")
+
+
+def message_body(entry: Message, default_topic: str | UnsetType = UNSET) -> MessageBody:
+    """A message in the form of the HTTP interface; `default_topic` is what it shows if it is in `default`."""
+    is_valid = bool(fields_of(entry.fields))
+    fields = cast("dict[str, Any]", msgspec.Raw(entry.fields.encode())) if is_valid else UNSET  # it is JSON already
+    return MessageBody(
+        entry.id, ids.time_text(entry.id), entry.msg, fields, entry.node or UNSET, entry.topic or default_topic
+    )
+
+
+@dataclass(frozen=True)
+class Presenter:
+    """Makes the bodies of messages, with the extras that a client has asked for. Equal presenters make equal bodies.
+
+    Attributes:
+        default_topic: see `message_body`.
+        seal: for the positions that the client gets.
+    """
+
+    scheduler: Scheduler
+    extras: frozenset[str]
+    search: Search
+    default_topic: str | UnsetType = UNSET
+    seal: Seal = NO_SEAL
+
+    def bodies(self, entries: Sequence[Message]) -> Iterator[MessageBody]:
+        """The body of each message."""
+        if not (self.extras or stages_of(self.search)):
+            return map(message_body, entries, repeat(self.default_topic))
+        highlighter = Highlighter(self.scheduler, self.search)
+        return (self._with_extras(entry, highlighter) for entry in self.scheduler.paced(entries))
+
+    def _with_extras(self, entry: Message, highlighter: "Highlighter") -> MessageBody:
+        message = DecodedMessage(entry.msg, entry.fields, entry.topic)
+        shown = with_extracted(entry, self.search, self.scheduler)
+        body = message_body(shown, self.default_topic)
+        if "level" in self.extras:
+            body = replace(body, level=message.level or UNSET)
+        if "text" in self.extras and (text := unwrapped(entry.msg)[0]) != entry.msg:
+            body = replace(body, text=text)
+        if "matches" in self.extras:
+            matches = highlighter.highlights(message if shown is entry else DecodedMessage(shown.msg, shown.fields))
+            if body.text is not UNSET:
+                inner = highlighter.highlights(DecodedMessage(body.text, ""))
+                matches = replace(matches, text=inner.msg, incomplete=inner.incomplete or matches.incomplete)
+            body = replace(body, matches=matches)
+        return body
+
+
+def with_extracted(entry: Message, search: Search, scheduler: Scheduler) -> Message:
+    """A message with the fields that a search makes. If RE2 may take long, other requests run meanwhile.
+
+    Raises:
+        CostlyQueryError: the thread is busy for EXTRACTION_WAIT_S.
+    """
+    if not (stages := stages_of(search)):
+        return entry
+    message = DecodedMessage(entry.msg, entry.fields, entry.topic)
+    if search_cost(search) * message.characters <= INLINE_WORK:
+        fields = message.fields_after(stages)
+    else:
+        ended = asyncio.wrap_future(_extraction_thread.submit(message.fields_after, stages), loop=scheduler.loop)
+        try:
+            fields = scheduler.wait(ended, EXTRACTION_WAIT_S)
+        except TimeoutError as error:
+            ended.cancel()
+            raise CostlyQueryError(TOO_COSTLY) from error
+    return entry._replace(fields=canonical(fields) if fields else "")
+
+
+class Highlighter:
+    """Highlights the messages of one page."""
+
+    def __init__(self, scheduler: Scheduler, search: Search) -> None:
+        self._scheduler = scheduler
+        self._terms = [term for term, is_positive in terms(staged_of(search).conditions) if is_positive]
+        self._cost = search_cost(search)
+        self._budget = TimeBudget(HIGHLIGHTS_S)
+        self._waited_s = 0.0
+
+    def highlights(self, message: DecodedMessage) -> Highlights:
+        """Where the search matches a message. Once the time is used up, the result says that it is incomplete."""
+        steps, done, is_complete = message.matches(self._terms), list[_Step](), False
+        with suppress(OverrunError):
+            if self._cost * message.characters > INLINE_WORK:
+                self._run_in_thread(steps, done)
+            else:
+                while not self._run_for_a_turn(steps, done):
+                    self._scheduler.sleep(0.0)
+            is_complete = True
+        spans: _Step = {}
+        for step in filter(None, done.copy()):  # the thread may still add one
+            for subject, found in step.items():
+                spans.setdefault(subject, []).extend(found)
+        in_fields = {name: merged(spans[name]) for name in spans if isinstance(name, str)}
+        return Highlights(merged(spans.get(Builtin.TEXT, ())), in_fields, incomplete=not is_complete or UNSET)
+
+    def _run_for_a_turn(self, steps: Iterator[_Step], done: list[_Step]) -> bool:
+        """Run steps for about PACE_S; True if none is left."""
+        ends_s = time.perf_counter() + PACE_S
+        with self._budget:
+            for step in steps:
+                done.append(step)
+                if time.perf_counter() > ends_s:
+                    return False
+        return True
+
+    def _run_in_thread(self, steps: Iterator[_Step], done: list[_Step]) -> None:
+        def run() -> None:
+            while not self._run_for_a_turn(steps, done):
+                pass
+
+        self._budget.is_cancelled |= is_abandoned()
+        self._budget.check()
+        began_s = self._scheduler.time()
+        ended = asyncio.wrap_future(_highlights_thread.submit(run), loop=self._scheduler.loop)
+        try:
+            self._scheduler.wait(ended, max(HIGHLIGHTS_WAIT_S - self._waited_s, 0.0))
+        except TimeoutError as error:
+            self._budget.is_cancelled = True
+            ended.cancel()
+            raise OverrunError from error
+        self._waited_s += self._scheduler.time() - began_s
