@@ -203,16 +203,16 @@ def _messages(lines: Iterable[str | bytes], topic: str, oldest: dict[str, str]) 
             continue
         try:
             found = _decoder.decode(line)
-            for one in found if isinstance(found, list) else [found]:
-                message = Message(one.id, one.msg, topic=stored_name(one.topic) if one.topic else topic)
+            for item in found if isinstance(found, list) else [found]:
+                message = Message(item.id, item.msg, topic=stored_name(item.topic) if item.topic else topic)
                 if message.topic not in oldest:
                     raise FatalError(
                         f"line {number}: {_undeclared(message.topic, oldest)}. Declare it on all hosts, or change or "
                         "remove `topic` in the lines; the import is safe to repeat"
                     )
-                if one.fields:
+                if item.fields:
                     message = msgspec.convert(
-                        message._replace(fields=canonical(one.fields)), Message
+                        message._replace(fields=canonical(item.fields)), Message
                     )  # checks their length
                 content_bytes(message)  # raises for text that UTF-8 cannot carry
                 if message.id < oldest[message.topic]:

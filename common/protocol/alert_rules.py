@@ -50,7 +50,6 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def kind(self) -> RuleKind:
-        """Its condition."""
         return RuleKind.ABSENT if self.absent_ms else RuleKind.ANY if self.above is None else RuleKind.ABOVE
 
     @property

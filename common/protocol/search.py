@@ -45,7 +45,6 @@ class Search(NamedTuple):
 
     @classmethod
     def of(cls, condition: Condition | StagedQuery) -> "Search":
-        """The search for a tree."""
         return cls(tree=msgspec.json.encode(condition).decode())
 
     def __bool__(self) -> bool:
@@ -96,7 +95,6 @@ class Matcher:
         self._staged = staged_of(search)
 
     def matches(self, content: Content) -> bool:
-        """True if the search finds a message."""
         return DecodedMessage(content.msg, content.fields, getattr(content, "topic", "")).passes(self._staged)
 
 

@@ -30,7 +30,6 @@ def shaped_field(dimension: str) -> str:
 
 
 def is_field(dimension: str) -> bool:
-    """True if a dimension is the name of a field."""
     return dimension not in COMPUTED and not shaped_field(dimension)
 
 
@@ -45,7 +44,6 @@ def key_of(values: Iterable[str | None]) -> str:
 
 
 def values_of(key: str) -> list[str | None]:
-    """The values of a group."""
     unescapes = [(escaped, plain) for plain, escaped in reversed(ESCAPES)]
     return [_replaced(part[1:], unescapes) if part else None for part in key.split(END)[:-1]]
 

@@ -31,7 +31,6 @@ class Lane(enum.IntEnum):
 
 
 def lane_of(request: Request) -> Lane:
-    """The lane in which a request travels."""
     if isinstance(request, (Read, ReadSince)):
         return Lane.SCAN if request.search else Lane.READ
     if isinstance(request, Tail):

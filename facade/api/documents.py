@@ -46,7 +46,6 @@ def get_document(services: Services, request: falcon.Request, response: falcon.R
 
 
 def get_metrics(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    """Answer with all metrics."""
     response.content_type = request.client_prefers(FORMATS) or FORMATS[0]
     response.data = services.metrics.text(response.content_type)
     response.set_headers(NO_STORE)

@@ -67,7 +67,6 @@ class StreamSemaphore:
         return free
 
     def release(self) -> None:
-        """Count one stream less."""
         self.open -= 1
 
 

@@ -40,7 +40,6 @@ class PreparedBatch:
 
     @property
     def count(self) -> int:
-        """The number of items."""
         return len(self.columns.ids) + len(self.skipped)
 
     @property

@@ -31,7 +31,7 @@ def cost_of(dimensions: Sequence[str]) -> int:
 
 
 def reads_texts(dimensions: Sequence[str]) -> bool:
-    """True if one of some dimensions is computed from the texts."""
+    """True if any of the dimensions is computed from the texts."""
     return any(shaped_field(name) == TEXT or name == PATTERN for name in dimensions)
 
 

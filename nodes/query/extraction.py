@@ -75,11 +75,9 @@ class ExtractedBatch(Batch):
         return len(self.mask)
 
     def ids(self) -> pa.Array:
-        """The ids, as strings."""
         return self.stored.ids()
 
     def times(self) -> pa.Array:
-        """The times in the ids."""
         return self.stored.times()
 
     def time_bounds(self) -> tuple[int, int]:
@@ -87,15 +85,12 @@ class ExtractedBatch(Batch):
         return self.stored.time_bounds()
 
     def texts(self) -> pa.Array:
-        """The texts."""
         return self.stored.texts()
 
     def texts_where(self, mask: pa.Array) -> pa.Array:
-        """The texts for which a mask is true."""
         return self.stored.texts_where(mask)
 
     def topics(self) -> pa.Array:
-        """The topics."""
         return self.stored.topics()
 
     def levels(self) -> pa.Array:

@@ -63,7 +63,6 @@ class Distribution:
     weights: list[int] = field(default_factory=list)
 
     def add(self, total: float, lowest: float, points: Sequence[float], weights: Sequence[int]) -> None:
-        """Add further numbers."""
         self.total += total
         self.lowest = min(self.lowest, lowest)
         self.points += points

@@ -68,7 +68,6 @@ class Presenter:
     seal: Seal = NO_SEAL
 
     def bodies(self, entries: Sequence[Message]) -> Iterator[MessageBody]:
-        """The body of each message."""
         if not (self.extras or stages_of(self.search)):
             return map(message_body, entries, repeat(self.default_topic))
         highlighter = Highlighter(self.scheduler, self.search)

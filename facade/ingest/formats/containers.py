@@ -52,7 +52,6 @@ class ContainerLines:
         self._last: tuple[Line, str] | None = None  # an ordinary line, which the joiner gets only if it may continue
 
     def add(self, value: object) -> Iterator[object]:
-        """Take the next value."""
         if not isinstance(value, dict) or not isinstance(text := value.get(_text_name(value)), str):
             if self._waiting or self._last:
                 yield from self.pause()

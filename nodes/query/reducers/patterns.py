@@ -84,7 +84,6 @@ class _FormTable:
         return len(distinct) > REPLY_FORMS or size > MOST_BYTES
 
     def reply(self, cursor: str | None) -> Classified:
-        """The counts as a reply."""
         if self._table is None:
             return Classified(forms=(), step_ms=self._step_ms, next=cursor)
         table = self._table.append_column("step", pc.divide(self._table["first_ms"], self._step_ms))

@@ -39,7 +39,6 @@ class MatchTallies:
         self.size_bytes = 0
 
     def add(self, key: str, step: int, tally: _MatchSum) -> None:
-        """Add some matches."""
         if len(self._keys) < GROUPS:
             self._keys.add(key)
         elif key not in self._keys:

@@ -68,7 +68,6 @@ class Core:
 
     @property
     def phase(self) -> Phase:
-        """The phase of this replica."""
         return self.replica.phase
 
     @property
