@@ -469,6 +469,7 @@ class LoggingNode:
 
     async def _read(self, request: Read) -> Reply:
         began_s = time.perf_counter()
+        self._journal.client_pages += 1
         if request.needs_scan:
             page = await self._scan(request)
             self.reads["disk"] += page.results

@@ -33,6 +33,7 @@ AUDITED_PER_S = 100  # a larger map is audited less often: 300,000 messages ever
 LONGEST_BACKOFF_S = 60.0  # between audits that do not correct the size of the map
 FLOOD_MESSAGES, FLOOD_BYTES = 1_000, 2_000_000  # arrivals a second from which the feeder yields fully to ingestion
 FLOOD_REST = 15  # in a flood, each step is followed by a rest of so many times its duration
+READER_REST = 3  # the same after a step during which a client has read a page; both need the interpreter lock
 LONGEST_REST_S = 5.0  # so that an erasure does not wait long after a step that a hung member has delayed
 RATE_S = 3.0  # period over which the arrival rate is measured; longer than the gaps between large batches
 
@@ -130,17 +131,18 @@ class Feeder:
         Raises:
             StoreError: a request to the map or the journal failed.
         """
-        began_s = self._clock()
+        began_s, pages = self._clock(), self._journal.client_pages
         async for is_idle in self._steps():
             load = self._rate.load(self._clock(), self._journal.last_arrival())
             lag_bytes = (self._journal.last_arrival() - self._cursor) * (ENTRY_BYTES + self._rate.text_bytes)
             if self._is_swamped() or (load < 1 and lag_bytes > self._budget.size_bytes):
                 return
-            rest_s = min((self._clock() - began_s) * FLOOD_REST * load, LONGEST_REST_S)
+            factor = max(FLOOD_REST * load, READER_REST if pages != self._journal.client_pages else 0)
+            rest_s = min((self._clock() - began_s) * factor, LONGEST_REST_S)
             await asyncio.sleep(max(rest_s, POLL_S if is_idle else 0))
             if is_idle:
                 await self._wait_for_work()
-            began_s = self._clock()
+            began_s, pages = self._clock(), self._journal.client_pages
             await self._refresh_dirty()
 
     def removed(self, message_ids: Collection[str]) -> None:

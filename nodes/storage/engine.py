@@ -107,6 +107,7 @@ class StorageEngine:
         cache: what the writer keeps of the tables in memory.
         broken: set when the content cannot be trusted any more.
         why: the reason for `broken`, "" before.
+        client_pages: counts the pages that clients have requested, so that background work can yield to them.
         scan_s: seconds for which a `long_read` should keep its connection; a scan then returns a cursor.
         local_bytes: the size to which an archiver limits the segment files.
         needs_scrub: the files may still hold removed messages, or the space that they took.
@@ -146,6 +147,7 @@ class StorageEngine:
         self._damaged: Mapping[str, str] = {}  # as `changes` has last counted it
         self._is_catalog_checked, self._checking_catalog = False, asyncio.Lock()
         self.scan_s = SCAN_S
+        self.client_pages = 0
         self.local_bytes = math.inf
         self._flushed_ms = 0
         self._checks_structure = False

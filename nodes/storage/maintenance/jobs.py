@@ -45,6 +45,7 @@ class JobHost(Protocol):
 
     sealing: bool
     needs_scrub: bool
+    client_pages: int
     segments: Segments
     sizes: SegmentLimits
     cache: WriterCache

@@ -50,7 +50,9 @@ class Sealer:
 
     def __init__(self, journal: JobHost) -> None:
         self._journal = journal
-        self._pace, self._hurrying = Pace(journal.last_arrival, journal.sleep), 0
+        # A page counts like a message: all nodes seal at once after a flood, just when somebody looks at it.
+        self._pace = Pace(lambda: journal.last_arrival() + journal.client_pages, journal.sleep)
+        self._hurrying = 0
         self._has_freed = bool(journal.segments.last_id)  # SQLite may have free pages
         self._schedule = SealingSchedule()
         self._keeps_up = asyncio.Event()

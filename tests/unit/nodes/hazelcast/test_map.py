@@ -35,6 +35,8 @@ def now_s():
 class ListLog:
     """The reads of a journal that the map uses. `texts` are those of `default`."""
 
+    client_pages = 0
+
     def __init__(self):
         self.texts, self.arrived, self.erased = {}, [], set()
         self.others = {}
@@ -253,6 +255,25 @@ async def test_a_flood_takes_little_of_the_feeder_and_is_caught_up_by_skipping()
         assert map_items(newest[1_000:]) == node.client.texts
         assert node.client.puts < 15_000
         assert node.client.most < 1_300
+
+
+@in_virtual_time
+async def test_the_feeder_yields_to_readers_and_still_catches_up():
+    puts = []
+    for pages in (0, 1):
+        async with running() as node:
+            await asyncio.sleep(10)
+            node.client.delay_s = 0.3
+            messages = node.log.add(new_entries(*"x" * 5_000))
+            await asyncio.sleep(6)  # the flood is over
+            before = node.client.puts
+            for _ in range(80):
+                node.log.client_pages += pages
+                await asyncio.sleep(0.1)
+            puts.append(node.client.puts - before)
+            await asyncio.sleep(600)
+            assert map_items(messages) == node.client.texts
+    assert 0 < puts[1] < puts[0] / 2
 
 
 @in_virtual_time
