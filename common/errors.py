@@ -8,6 +8,7 @@ ThreefoldError
 ├── PeerError                   one attempt at one address failed
 │   ├── UnreachableError        no connection: the request was not sent, so nothing was done
 │   │   └── ForeignError        the process at the address belongs to another cluster
+│   │       └── OutdatedError   it runs a release before 0.3.0
 │   ├── RefusedError            the peer answered that it did nothing
 │   └── AttemptUnknownError     the request was sent; it is unknown whether it was carried out
 │       ├── TimedOutError       no reply within the attempt's timeout
@@ -92,6 +93,10 @@ class UnreachableError(PeerError):
 
 class ForeignError(UnreachableError):
     """Raised when the process at an address belongs to another cluster; it did nothing."""
+
+
+class OutdatedError(ForeignError):
+    """Raised when the process at an address runs a release before 0.3.0; the reason says how to upgrade."""
 
 
 class RefusedError(PeerError):

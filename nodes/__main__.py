@@ -20,9 +20,8 @@ from common.cluster.identity import IdFollower, profile_of
 from common.cluster.registry_client import Registration
 from common.cluster.roster import Roster, RosterFile
 from common.config import config_option
-from common.errors import FailedError, FatalError, StoreError
-from common.protocol.codec import OTHER_VERSION
-from common.protocol.messages import OLDEST_WIRE, Ping, State
+from common.errors import Cause, FatalError, StoreError
+from common.protocol.messages import Failure, Ping, State
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
 from common.security import keyring
@@ -35,7 +34,6 @@ from nodes.hazelcast.client import MapClient
 from nodes.hazelcast.feeder import Budget, Source
 from nodes.hazelcast.map import MessageMap, feeder_of, quiet_abandoned_calls
 from nodes.hazelcast.member import (
-    QUICK_HEARTBEATS,
     HazelcastCluster,
     cluster_of,
     find_cluster,
@@ -64,7 +62,6 @@ log = structlog.get_logger()
 SETTLE_S = 2.0  # limit on applying pending removals at a stop
 LEAVE_S = 3.0  # limit for leaving the in-sync set; accepted records are confirmed within a fraction of it
 EMPTY_S = 0.5  # in which an empty node finds out whether it will copy the files of a peer
-WIRE_S = 0.3  # how long the start of a member waits for a registry to tell the version of the other processes
 PEER_S = 2.0  # for a peer that is asked for its version to connect, and as long to answer
 
 _port = click.option("--port", type=click.IntRange(1, 65_535), required=True, help="Port to listen on.")
@@ -373,10 +370,10 @@ async def _refuse_early_conversion(path: Path, peers: Sequence[str], keys: keyri
         await asyncio.sleep(PEER_S)  # a request would wait only briefly for its connection
         pings = (transport.call(peer, Ping(), timeout_s=PEER_S) for peer in peers)
         answers = await asyncio.gather(*pings, return_exceptions=True)
-    for answer in answers:
-        if isinstance(answer, FailedError) and OTHER_VERSION in answer.reason:
+    for peer, answer in zip(peers, answers, strict=True):
+        if isinstance(answer, Failure) and answer.cause == Cause.OUTDATED_PEER:
             raise FatalError(
-                f"{answer.address} runs a version that this one cannot run beside, so {path} is not converted: "
+                f"{peer} runs a version that this one cannot run beside, so {path} is not converted: "
                 "stop every process, then start them all with this version"
             )
 
@@ -445,15 +442,12 @@ async def _run_map(
         log_path = options.directory / "logs" / f"hazelcast-{hostport.split(options.address)[1]}.log"
         with contextlib.suppress(OSError):  # if it can be neither removed nor written, no member starts
             log_path.unlink()
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(replicator.until(lambda: replicator.wire > 0), WIRE_S)
         start = partial(
             running_member,
             address=cluster.own,
             cluster_name=cluster.cluster_name,
             heap_mb=settings.hazelcast.heap_mb,
             log_path=log_path,
-            options=[QUICK_HEARTBEATS] if replicator.wire == OLDEST_WIRE else [],
         )
         works.append(apart(partial(keep_running, lambda: start(members=current().members))))
     tasks = process.in_background(*works)

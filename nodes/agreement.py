@@ -14,8 +14,7 @@ import msgspec
 from common.config import TopicSettings
 from common.errors import PeerError, StoreError
 from common.protocol.admin import TOPIC_SETTINGS
-from common.protocol.codec import Reply
-from common.protocol.messages import Code, Failure, Lookup, LookupResult
+from common.protocol.messages import Lookup, LookupResult
 from common.protocol.replication import Identity
 from common.rpc.client import Network
 from nodes.replication.runtime import Replicator
@@ -154,15 +153,9 @@ class Agreement:
         with contextlib.suppress(PeerError):
             reply = await self._network.call(peer.address, Lookup(name=TOPIC_SETTINGS), timeout_s=TIMEOUT_S)
             has_joined = any(member.address == peer.address for member in self._replicator.core.in_sync.members)
-            if (topics := _topics_in(reply)) is not None and (peer.incarnation or not has_joined):
+            if isinstance(reply, LookupResult) and (peer.incarnation or not has_joined):
+                topics = _decoded("".join(reply.values), dict[str, TopicSettings])
                 self._answers[peer.address] = Answer(peer.incarnation, topics)
-
-
-def _topics_in(reply: Reply) -> Declared | None:
-    """The settings in a reply: empty if the peer has another version, and None if it could not answer now."""
-    if not isinstance(reply, LookupResult):
-        return {} if isinstance(reply, Failure) and reply.code is Code.INVALID else None
-    return _decoded("".join(reply.values), dict[str, TopicSettings])
 
 
 def _decoded(text: str, kind: type[dict[str, T]]) -> dict[str, T]:

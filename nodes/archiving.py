@@ -10,7 +10,6 @@ from common import ids
 from common.config import Archive
 from common.protocol.identity import Certainty
 from common.protocol.messages import State
-from common.protocol.versions import HISTORY_WIRE
 from nodes.replication.runtime import Replicator
 from nodes.retention import GB
 from nodes.service import LoggingNode
@@ -77,9 +76,8 @@ async def run_archiver(
         return False
 
     def is_upgraded() -> bool:
-        """The wire version omits stopped nodes. A final cluster id shows that each has run a version with such ids."""
-        has_no_older_peer = journal.is_young or journal.cluster_id.certainty is Certainty.FINAL
-        return has_no_older_peer and replicator.wire >= HISTORY_WIRE
+        """False while a stopped node may still have the data of 0.2.0. A final cluster id shows that none has."""
+        return journal.is_young or journal.cluster_id.certainty is Certainty.FINAL
 
     def has_all_peers() -> bool:
         return {member.address for member in replicator.core.in_sync.listed}.issuperset(peers)

@@ -1,4 +1,4 @@
-"""Carries out an Erase: checks that the cluster and the topics allow it, and appends the erasures."""
+"""Carries out an Erase: checks that the topics and the disk allow it, and appends the erasures."""
 
 import asyncio
 import contextlib
@@ -6,9 +6,8 @@ from collections.abc import Collection, Sequence
 
 from common.batches import batched
 from common.errors import Cause
-from common.protocol.messages import NOT_ERASABLE, Code, Erase, Failure, failure
-from common.protocol.replication import ERASURE_WIRE, Record
-from common.topics import TOPICS_WIRE
+from common.protocol.messages import NOT_ERASABLE, Code, Failure, failure
+from common.protocol.replication import Record
 from nodes.agreement import UNDECLARED, Agreement
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.runtime import Replicator
@@ -17,16 +16,6 @@ from nodes.storage.journal import SqliteJournal
 # Limits on the erasures of one commit, which takes 10 to 30 ms then, so that posts do not wait long behind it.
 PLAIN_AT_ONCE, KEYED_AT_ONCE = 500, 100
 SETTLE_S, POLL_S = 2.0, 0.05  # limit on the wait of a batch on a full disk, and the pause between two looks
-
-
-async def version_refusal(request: Erase, replicator: Replicator) -> Failure | None:
-    """The refusal of a request while a process runs that is too old for it."""
-    await replicator.until(lambda: replicator.wire > 0)
-    if replicator.wire < ERASURE_WIRE:
-        return failure(Code.INVALID, "not every process speaks a wire version that can erase")
-    if request.is_bulk and replicator.wire < TOPICS_WIRE:
-        return failure(Code.INVALID, f"an erasure by query needs wire version {TOPICS_WIRE} in every process")
-    return None
 
 
 async def topic_refusal(topics: Collection[str], agreement: Agreement | None) -> Failure | None:

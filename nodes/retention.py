@@ -17,7 +17,6 @@ from common.notifier import Notifier
 from common.protocol.admin import Excess, FindExcess
 from common.protocol.messages import Code
 from common.protocol.replication import Member, Record
-from common.protocol.versions import HISTORY_WIRE
 from common.rpc.client import Network, expected
 from nodes.agreed_clock import AgreedClock
 from nodes.agreement import Agreement
@@ -261,7 +260,7 @@ class RetentionJob:
                 self._sizes[topic].note(usage)
 
     async def _until_writable(self) -> None:
-        await self._replicator.until(lambda: self._replicator.wire > 0 and not self._replicator.core.why_not_written())
+        await self._replicator.until(lambda: not self._replicator.core.why_not_written())
 
 
 async def expire(
@@ -278,8 +277,6 @@ async def expire(
     """
     last: list[Record] = []
     while cutoffs := await journal.plan_cutoffs(until, topic=topic):
-        if replicator.wire < HISTORY_WIRE:  # earlier versions remove a large cut-off message by message, in a commit
-            raise StoreError("retention waits until every process is upgraded")
         if cutoffs == last:
             raise StoreError("the last cut-off has not taken effect")
         await replicator.may_be_shown(dict(replicator.core.replica.pending))  # only confirmed records are removed

@@ -7,7 +7,6 @@ import zlib
 import structlog
 
 from common.errors import StoreError
-from common.protocol.replication import ERASURE_WIRE
 from nodes.replication.runtime import Replicator
 from nodes.retention import DAY_S
 from nodes.storage.journal import SqliteJournal
@@ -32,7 +31,7 @@ async def scrub(journal: SqliteJournal, replicator: Replicator, *, pause_s: floa
         try:
             if journal.needs_scrub:
                 await journal.scrub()
-            for message_id in sorted(journal.unannounced) if replicator.wire >= ERASURE_WIRE else ():
+            for message_id in sorted(journal.unannounced):
                 await replicator.append(await journal.plan_erasure(message_id))  # repeated until it is stored
         except StoreError as error:
             log.warning("erased messages could not be removed from the files", reason=str(error))

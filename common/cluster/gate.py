@@ -1,4 +1,7 @@
-"""Puts the cluster id into each request, and refuses requests that have another one."""
+"""Puts the cluster id into each request, and refuses requests that have another one.
+
+Releases before 0.3.0 have no such ids, so this is also where their processes are recognized.
+"""
 
 import asyncio
 import contextlib
@@ -11,19 +14,19 @@ from typing import Any, Generic, TypeVar
 from msgspec import UNSET, structs
 
 from common.cluster.identity import Mismatch, ProcessIdentity
-from common.errors import ForeignError, PeerError
+from common.errors import Cause, ForeignError, OutdatedError, PeerError
 from common.protocol.admin import Inspect, Report
 from common.protocol.codec import Reply, Request
 from common.protocol.identity import Identified, Identify, Profile
-from common.protocol.messages import Code, Failure, Lookup, LookupResult
-from common.protocol.versions import UNKNOWN_CLUSTER_ID
+from common.protocol.messages import UPGRADE_ADVICE, Code, Failure, Lookup, LookupResult, Register, failure
+from common.protocol.replication import Renew
 from common.rpc.client import AsyncTransport, Network, Transport, expected
 from common.rpc.pipeline import Watcher
 from common.rpc.server import DirectHandler, Handler
 
 PROFILE_S = 0.3  # timeout for a profile; a registry asks for some before it answers a node, which waits for 0.5 s
 COMMAND_PROFILE_S = 2.0  # the same for a command, which does not try again
-ATTEMPTS = 3  # of one call: it is repeated without the id for an earlier version, or with an id that was just learned
+ATTEMPTS = 3  # of one call: it is repeated with an id that was just learned
 REVIEWS = 8  # limit on the reviews under way
 THREADS = 16
 
@@ -34,7 +37,7 @@ RunAll = Callable[[Iterable[Callable[[], Profile | None]]], Sequence[Profile | N
 class Gate(Generic[Inner]):
     """An AsyncTransport that calls only processes of this cluster, and guards the handlers of a server.
 
-    A call to a process of another cluster raises ForeignError.
+    A call to a process of another cluster raises ForeignError, and one to a release before 0.3.0 OutdatedError.
     """
 
     def __init__(self, identity: ProcessIdentity, transport: Inner) -> None:
@@ -43,17 +46,16 @@ class Gate(Generic[Inner]):
         self._reviews: dict[Mismatch, asyncio.Task[None]] = {}  # those under way, by their causes
 
     async def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
-        """See Transport.call."""
         for _ in range(ATTEMPTS):
-            sent = _with_id(request, self.identity.id_for(address))
+            sent = _with_id(request, self.identity.profile.cluster_id)
             reply = await self._transport.call(address, sent, timeout_s=timeout_s)
             if not isinstance(reply, Failure):
                 return reply
             if reply.code is Code.FOREIGN and (review := self._review(Mismatch(reply.cluster_id or "", address))):
                 await asyncio.wait([review], timeout=timeout_s)
-            if not _should_repeat(self.identity, address, sent, reply):
+            if not _should_repeat(self.identity, sent, reply):
                 break
-        return _unless_foreign(address, reply)
+        return _unless_foreign(self.identity, address, reply)
 
     async def profiles(self, addresses: Iterable[str]) -> list[Profile]:
         """The profiles of the addresses that answer."""
@@ -67,7 +69,7 @@ class Gate(Generic[Inner]):
         return [profile for profile in await asyncio.gather(*map(ask, addresses)) if profile]
 
     async def configured_nodes(self, registries: Iterable[str]) -> tuple[str, ...]:
-        """The logging nodes in the configuration of the first registry that answers, of any version; else none."""
+        """The logging nodes in the configuration of the first registry that answers, of any cluster; else none."""
         for registry in registries:
             with contextlib.suppress(PeerError):
                 reply = await self._transport.call(
@@ -77,7 +79,7 @@ class Gate(Generic[Inner]):
         return ()
 
     def guard(self, handler: Handler) -> Handler:
-        """A handler that answers Identify, and passes on the requests of this cluster and of versions without ids."""
+        """A handler that answers Identify, and passes on the requests of this cluster and those without an id."""
 
         async def examine(request: Request) -> Reply:
             if isinstance(request, Identify):
@@ -95,16 +97,25 @@ class Gate(Generic[Inner]):
             return reply
 
         def guarded(request: Request) -> Awaitable[Reply]:
+            # A registry still grants these leases: as the one arbiter, it keeps the releases from forming two sets.
+            if request.cluster_id is UNSET and isinstance(request, Register | Renew):
+                self.identity.note_outdated(request.node if isinstance(request, Renew) else request.address)
             is_special = isinstance(request, Identify | Inspect) or self._is_foreign(request)
             return examine(request) if is_special else handler(request)
 
         return guarded
 
     def guard_direct(self, direct: DirectHandler) -> DirectHandler:
-        """Like `guard`. These requests must keep their order, so they are refused without waiting for a review."""
+        """Like `guard`, for the requests of replicas. They must keep their order, so no refusal waits for a review.
+
+        A replica without an id is outdated. The code INVALID keeps it from founding an in-sync set of its own.
+        """
 
         def take(request: Request, reply: Callable[[Reply], None]) -> None:
-            if self._is_foreign(request):
+            if request.cluster_id is UNSET:
+                self.identity.note_outdated(_mismatch_of(request).address)
+                reply(failure(Code.INVALID, f"replicas of releases before 0.3.0 are refused: {UPGRADE_ADVICE}"))
+            elif self._is_foreign(request):
                 self._review(_mismatch_of(request))
                 reply(self.identity.refusal(_mismatch_of(request)))
             else:
@@ -134,23 +145,13 @@ class NetworkGate(Gate[Network]):
     """The Gate of a logging node, which is a Network. The caller of `send` gets refusals as replies."""
 
     def watch(self, address: str, watcher: Watcher) -> None:
-        """See Network.watch."""
         self._transport.watch(address, watcher)
 
     async def refuses(self, address: str) -> bool:
-        """See Network.refuses."""
         return await self._transport.refuses(address)
 
     def send(self, address: str, request: Request, *, timeout_s: float) -> "asyncio.Future[bytes]":
-        """See Network.send. If an earlier version has refused the id, the next requests are sent without it."""
-
-        def note_older(done: "asyncio.Future[bytes]") -> None:
-            if not done.cancelled() and not done.exception() and UNKNOWN_CLUSTER_ID.encode() in done.result():
-                self.identity.note_older(address)
-
-        reply = self._transport.send(address, _with_id(request, self.identity.id_for(address)), timeout_s=timeout_s)
-        reply.add_done_callback(note_older)
-        return reply
+        return self._transport.send(address, _with_id(request, self.identity.profile.cluster_id), timeout_s=timeout_s)
 
 
 def in_threads(calls: Iterable[Callable[[], Any]]) -> list[Any]:
@@ -182,18 +183,17 @@ class BlockingGate:
         self._profile_s = profile_s
 
     def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
-        """See Transport.call."""
         for _ in range(ATTEMPTS):
-            sent = _with_id(request, self.identity.id_for(address))
+            sent = _with_id(request, self.identity.profile.cluster_id)
             reply = self._transport.call(address, sent, timeout_s=timeout_s)
             if not isinstance(reply, Failure):
                 return reply
             mismatch = Mismatch(reply.cluster_id or "", address)
             if reply.code is Code.FOREIGN and self.identity.should_review(mismatch):
                 self.identity.reviewed(mismatch, self.profiles(self.identity.sources(address)))
-            if not _should_repeat(self.identity, address, sent, reply):
+            if not _should_repeat(self.identity, sent, reply):
                 break
-        return _unless_foreign(address, reply)
+        return _unless_foreign(self.identity, address, reply)
 
     def profiles(self, addresses: Iterable[str]) -> list[Profile]:
         """The profiles of the addresses that answer."""
@@ -206,29 +206,30 @@ class BlockingGate:
         return [profile for profile in self._run_all(partial(ask, address) for address in addresses) if profile]
 
 
-def _with_id(request: Request, cluster_id: str | None) -> Request:
-    """A copy of a request with an id, or without one. Unlike `replace`, this does not validate a batch again."""
+def _with_id(request: Request, cluster_id: str) -> Request:
+    """A copy of a request with an id. Unlike `replace`, this does not validate a batch again."""
     request = copy.copy(request)
-    structs.force_setattr(request, "cluster_id", UNSET if cluster_id is None else cluster_id)
+    structs.force_setattr(request, "cluster_id", cluster_id)
     return request
 
 
-def _should_repeat(identity: ProcessIdentity, address: str, sent: Request, refusal: Failure) -> bool:
+def _should_repeat(identity: ProcessIdentity, sent: Request, refusal: Failure) -> bool:
     """True if a request was refused only for its id, and would be sent with another one now."""
-    if UNKNOWN_CLUSTER_ID in refusal.reason:
-        identity.note_older(address)
-        return True
     return refusal.code is Code.FOREIGN and sent.cluster_id != identity.profile.cluster_id
 
 
-def _unless_foreign(address: str, reply: Reply) -> Reply:
-    if isinstance(reply, Failure) and reply.code is Code.FOREIGN:
-        raise ForeignError(address, reply.reason)
+def _unless_foreign(identity: ProcessIdentity, address: str, reply: Reply) -> Reply:
+    match reply:
+        case Failure(cause=Cause.OUTDATED_PEER):
+            identity.note_outdated(address)
+            raise OutdatedError(address, reply.reason)
+        case Failure(code=Code.FOREIGN):
+            raise ForeignError(address, reply.reason)
     return reply
 
 
 def _profile_in(reply: Reply, address: str) -> Profile | None:
-    """The profile in a reply, under the address at which its process was reached; None for an earlier version."""
+    """The profile in a reply, under the address at which its process was reached; None for a refusal."""
     return structs.replace(reply.profile, address=address) if isinstance(reply, Identified) else None
 
 

@@ -14,14 +14,13 @@ from common.cluster.roster import Roster, RosterFile, ports_of
 from common.cluster.settings import shared_settings
 from common.config import Config
 from common.protocol.identity import PROFILE_ADDRESSES, Profile
-from common.protocol.messages import Code, Failure
+from common.protocol.messages import UPGRADE_ADVICE, Code, Failure
 
 log = structlog.get_logger()
 
 REVIEW_S = 1.0  # the same mismatch causes no new review for this time
 LASTING_S = 3.0  # calls with another id are reported after this time; nodes agree on a new id much sooner
 QUIET_S = 10.0  # and until there was none for this time; a cluster calls each of its addresses every second
-OLDER_S = 10.0  # how long an address gets requests without an id after it has refused one as an unknown field
 REMEMBERED = 100  # limit on the foreign ids, and on the addresses outside the configuration, that are remembered
 
 
@@ -75,7 +74,7 @@ class ProcessIdentity(ABC):
         self.token_digest: Callable[[], str] = lambda: ""
         self._clock = clock
         self._reviewed_s: dict[Mismatch, float] = {}  # when each one was last reviewed
-        self._older_s: dict[str, float] = {}  # when each address last turned out to run a version without ids
+        self._outdated_s: dict[str, float] = {}  # when each address last turned out to run a release before 0.3.0
         self._callers: dict[str, _ForeignCaller] = {}  # by their ids
 
     @abstractmethod
@@ -115,17 +114,20 @@ class ProcessIdentity(ABC):
         if len(self._reviewed_s) < REMEMBERED:
             self._reviewed_s[mismatch] = now_s
 
-    # Servers of earlier versions
+    # Processes of releases before 0.3.0
 
-    def id_for(self, address: str) -> str | None:
-        """The id for a request to an address; None if it runs a version that would refuse the field."""
-        if address in self._older_s and self._clock() - self._older_s[address] < OLDER_S:
-            return None
-        return self.profile.cluster_id
+    def note_outdated(self, address: str) -> None:
+        """Remember such a process for the status, and log what to do once for each encounter."""
+        self._outdated_s = {known: self._outdated_s[known] for known in self.outdated()}
+        if address not in self._outdated_s:
+            if len(self._outdated_s) >= REMEMBERED:
+                return
+            log.warning("a peer runs a release before 0.3.0", peer=address, advice=UPGRADE_ADVICE)
+        self._outdated_s[address] = self._clock()
 
-    def note_older(self, address: str) -> None:
-        """Note that an address runs a version without ids."""
-        self._older_s[address] = self._clock()
+    def outdated(self) -> tuple[str, ...]:
+        """The addresses at which such processes were met within QUIET_S."""
+        return tuple(address for address, at_s in self._outdated_s.items() if self._clock() - at_s < QUIET_S)
 
     # Callers of other clusters
 
@@ -160,7 +162,7 @@ class ProcessIdentity(ABC):
 
     def report(self) -> Profile:
         """The profile for others."""
-        return structs.replace(self.profile, foreign_calls=self.foreign_calls())
+        return structs.replace(self.profile, foreign_calls=self.foreign_calls(), outdated=self.outdated())
 
 
 class _ForeignCaller:

@@ -7,15 +7,10 @@ import structlog
 from msgspec import structs
 
 from common.errors import PeerError, UnreachableError
-from common.protocol.codec import Reply, Request
 from common.protocol.messages import (
     LEASE_S,
-    OLDEST_WIRE,
     RENEWAL_S,
-    WIRE,
-    Code,
     Deregister,
-    Failure,
     Register,
 )
 from common.protocol.replication import Identity, InSyncSet, RegistryRequest, Renew, Renewed, Standing
@@ -79,18 +74,9 @@ class Registration:
 
     async def _send(self, registry: str, request: Register | Deregister) -> None:
         try:
-            await _call(self._transport, registry, request, ANSWER_S)
+            await self._transport.call(registry, request, timeout_s=ANSWER_S)
         except PeerError as error:  # the next renewal follows after RENEWAL_S
             log.debug("registry does not answer", registry=registry, reason=error.reason)
-
-
-async def _call(network: AsyncTransport, registry: str, request: Request, timeout_s: float) -> Reply:
-    """Ask a registry. A renewal tells the wire version of this process, unless the registry is too old to take that."""
-    if isinstance(request, Register | Renew):
-        reply = await network.call(registry, structs.replace(request, wire=WIRE), timeout_s=timeout_s)
-        if not (isinstance(reply, Failure) and reply.code is Code.INVALID):
-            return reply
-    return await network.call(registry, request, timeout_s=timeout_s)
 
 
 class InSyncRegistries:
@@ -101,9 +87,6 @@ class InSyncRegistries:
         addresses: host:port of each registry, in the configured order.
         renewal: makes a renewal with an in-sync set that this replica is about to adopt.
         answer_s: timeout for the answer of one registry.
-
-    Attributes:
-        wire: the highest version of the protocol that all processes speak, by the last answers of the registries.
     """
 
     def __init__(
@@ -118,7 +101,6 @@ class InSyncRegistries:
         self._may_disagree = False  # the replicas may have different lists of registries
         self._renewal = renewal
         self._answer_s = answer_s
-        self.wire = OLDEST_WIRE
         self._renewing_s: list[float] = []  # when each renewal in flight was sent
         self._renewed_s = float("-inf")
         self._starts: dict[str, int] = {}  # the start id in the last answer of each registry
@@ -166,10 +148,6 @@ class InSyncRegistries:
     async def _renew_all(self, request: Renew) -> tuple[Renewed | None, list[Renewed]]:
         answers = await asyncio.gather(*(self._renew(address, request) for address in self._addresses))
         replies = [reply for reply, _ in answers if reply is not None]
-        versions = [reply.wire or OLDEST_WIRE for reply in replies if reply.standing is not Standing.STARTING]
-        if versions and min(versions) != self.wire:
-            self.wire = min(versions)
-            log.info("the wire version that all processes speak has changed", wire=self.wire)
         return (replies[0] if replies else None), replies[1:]
 
     async def _renew(self, address: str, request: Renew) -> tuple[Renewed | None, bool]:
@@ -209,7 +187,7 @@ class InSyncRegistries:
 
     async def _ask(self, address: str, request: RegistryRequest) -> tuple[Renewed | None, bool]:
         try:
-            reply = await _call(self._transport, address, request, self._answer_s)
+            reply = await self._transport.call(address, request, timeout_s=self._answer_s)
         except PeerError as error:
             if address not in self._failing:
                 log.warning("registry does not answer", registry=address, reason=error.reason)

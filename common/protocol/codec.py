@@ -2,8 +2,13 @@
 
 A frame is one msgpack map: `v` (protocol version), `type` (kind of message) and the fields of the message. The frame of
 a request may also have `context`: the context of the client request for which it is sent, and `cluster_id`.
+
+A server refuses a request with an unknown field. To add a field, give it a default and name it in the message's
+`ADDED`: it is left out of the frame while it has that default, so the previous release refuses only requests that use
+it. This module has all that depends on the release of the other side.
 """
 
+import re
 from collections.abc import Mapping
 from operator import attrgetter
 from typing import TypeVar, get_args
@@ -33,6 +38,7 @@ from common.protocol.messages import (
     OLDEST_WIRE,
     REPLY_BYTES,
     REQUEST_BYTES,
+    UPGRADE_ADVICE,
     WIRE,
     Append,
     Appended,
@@ -57,6 +63,7 @@ from common.protocol.messages import (
     Tail,
     Tailed,
     WireMessage,
+    failure,
 )
 from common.protocol.packed import Packed
 from common.protocol.replication import (
@@ -81,8 +88,6 @@ from common.protocol.replication import (
 )
 from common.protocol.transfer import Chunk, FetchedRecords, FetchRecords, ReadSnapshot, SnapshotTaken, TakeSnapshot
 from common.telemetry.request_context import RequestContext
-
-OTHER_VERSION = "protocol version"  # begins the reason for which a frame of another version is refused
 
 Request = (
     Ping
@@ -167,12 +172,14 @@ _LISTS_WITH_TOPICS = {
     kind: [name for name in ("entries", "records") if name in kind.__struct_fields__ and kind is not Report]
     for kind in ADDED_DEFAULTS
 }
-_REQUESTS_WITH_WIRE = {Inspect, ReadSince, Tail, Count}
+_REQUESTS_WITH_WIRE = {kind for kind in get_args(Request) if "wire" in kind.__struct_fields__}
 # Releases up to 0.3.0 send no cause. These are their words, which are read nowhere else.
 _CAUSES_BY_REASON = {
     "the search takes too long for one message": Cause.COSTLY_SEARCH,
     "erasure is not allowed": Cause.NOT_ERASABLE,
+    r"\w+: Object contains unknown field `cluster_id`": Cause.OUTDATED_PEER,
 }
+_OUTDATED = failure(Code.INVALID, f"it runs a release before 0.3.0: {UPGRADE_ADVICE}", Cause.OUTDATED_PEER)
 
 _REQUEST_TYPES, _REPLY_TYPES = (
     {kind.__struct_config__.tag: kind for kind in get_args(kinds)} for kinds in (Request, Reply)
@@ -197,16 +204,8 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
     framed = replace(message, v=OLDEST_WIRE, context=context or UNSET)
     if type(message) in _REQUESTS_WITH_WIRE and message.wire is UNSET:  # type: ignore[union-attr]
         force_setattr(framed, "wire", WIRE)
-    # Older peers refuse a list that has grown. That is right for a record with a topic, which they cannot keep.
-    if isinstance(message, Replicate):
-        arrivals = tuple([record.arrived_ms for record in message.records])
-        force_setattr(framed, "records", [record if record.topic else record[:-2] for record in message.records])
-        force_setattr(framed, "arrivals", arrivals if any(arrivals) else ())
-    else:
-        for name in _LISTS_WITH_TOPICS.get(type(message), ()):
-            force_setattr(framed, name, [item if item.topic else item[:-1] for item in getattr(message, name)])
-    if (search := getattr(message, "search", None)) is not None and not search.tree:  # as older nodes expect it
-        force_setattr(framed, "search", search[:-1])
+    for name in _LISTS_WITH_TOPICS.get(type(message), ()):  # programs that know no topics expect the shorter list
+        force_setattr(framed, name, [item if item.topic else item[:-1] for item in getattr(message, name)])
     for name in message.ADDED:
         if getattr(framed, name) == ADDED_DEFAULTS[type(message)][name]:
             force_setattr(framed, name, UNSET)
@@ -216,7 +215,7 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
 def decode_request(frame: bytes) -> tuple[Request, RequestContext | None]:
     """The request in a frame and its request context; raises InvalidMessageError for any other bytes."""
     request, context = _decode(_request_decoder, frame, REQUEST_BYTES, _REQUEST_TYPES)
-    if isinstance(request, Replicate) and request.arrivals:
+    if isinstance(request, Replicate) and request.arrivals:  # as 0.3.0 sends them
         if len(request.arrivals) != len(request.records):
             raise InvalidMessageError(f"Replicate: {len(request.arrivals)} arrivals for {len(request.records)} records")
         pairs = zip(request.records, request.arrivals, strict=True)
@@ -226,11 +225,17 @@ def decode_request(frame: bytes) -> tuple[Request, RequestContext | None]:
 
 
 def decode_reply(frame: bytes) -> Reply:
-    """The reply in a frame; raises InvalidMessageError for any other bytes."""
-    reply = _decode(_reply_decoder, frame, REPLY_BYTES, _REPLY_TYPES)[0]
+    """The reply in a frame; raises InvalidMessageError for any other bytes. A Failure of any release has its cause."""
+    try:
+        reply = _decode(_reply_decoder, frame, REPLY_BYTES, _REPLY_TYPES)[0]
+    except InvalidMessageError as error:
+        if error.cause is Cause.OUTDATED_PEER:  # such a server refuses every frame of ours
+            return _OUTDATED
+        raise
     if isinstance(reply, Failure) and reply.code is Code.INVALID and not reply.cause:
-        causes = (cause for words, cause in _CAUSES_BY_REASON.items() if reply.reason.startswith(words))
-        return replace(reply, cause=next(causes, None))
+        for pattern, cause in _CAUSES_BY_REASON.items():
+            if re.match(pattern, reply.reason):
+                return _OUTDATED if cause is Cause.OUTDATED_PEER else replace(reply, cause=cause)
     return reply
 
 
@@ -256,9 +261,9 @@ def _decode(
     try:
         message = decoder.decode(frame)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
-        raise InvalidMessageError(_reason(_unpack(frame), kinds, error)) from error
+        raise _why_invalid(_unpack(frame), kinds, error) from error
     if not OLDEST_WIRE <= message.v <= WIRE:
-        raise InvalidMessageError(_other_version(message.v or None))
+        raise _other_version(message.v or None)
     context = message.context or None
     force_setattr(message, "v", 0)
     force_setattr(message, "context", UNSET)
@@ -280,21 +285,22 @@ def _unpack(frame: bytes) -> object:
         raise InvalidMessageError(f"a frame is not msgpack of ours: {reason}") from error
 
 
-def _reason(fields: object, kinds: Mapping[str, type[WireMessage]], error: Exception) -> str:
-    """The reason why a frame with this content is invalid; also tells another protocol version from a wrong message."""
+def _why_invalid(fields: object, kinds: Mapping[str, type[WireMessage]], error: Exception) -> InvalidMessageError:
+    """The error for an invalid frame with this content. It tells another protocol version from a wrong message."""
     if not isinstance(fields, dict):
-        return f"a frame must be a msgpack map, not {type(fields).__name__}"
+        return InvalidMessageError(f"a frame must be a msgpack map, not {type(fields).__name__}")
     if (version := fields.get("v")) not in range(OLDEST_WIRE, WIRE + 1):
         return _other_version(version)
     name = fields.get("type")
     kind = kinds.get(name) if isinstance(name, str) else None
     if kind is None:
-        return f"{_shown(name)} is no type of message here (known types: {', '.join(kinds)})"
-    return f"{kind.__name__}: {str(error)[:400]}"
+        return InvalidMessageError(f"{_shown(name)} is no type of message here (known types: {', '.join(kinds)})")
+    return InvalidMessageError(f"{kind.__name__}: {str(error)[:400]}")
 
 
-def _other_version(version: object) -> str:
-    return f"{OTHER_VERSION} {_shown(version)} is not {OLDEST_WIRE} to {WIRE}, the supported ones"
+def _other_version(version: object) -> InvalidMessageError:
+    reason = f"protocol version {_shown(version)} is not {OLDEST_WIRE} to {WIRE}, the supported ones"
+    return InvalidMessageError(reason, Cause.OUTDATED_PEER if version in range(1, OLDEST_WIRE) else None)
 
 
 def _shown(value: object) -> str:

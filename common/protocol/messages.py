@@ -33,8 +33,9 @@ from common.query.steps import HOUR_MS
 from common.telemetry.request_context import RequestContext
 from common.topics import Topic, Topics
 
-OLDEST_WIRE = 4  # the lowest version of the protocol that this process runs beside; it stands in each frame
-WIRE = 7  # the highest one that it speaks
+OLDEST_WIRE = 4  # the lowest version of the protocol whose clients are answered; it stands in each frame
+WIRE = 7  # the version that the processes of a cluster speak with each other, since 0.3.0
+UPGRADE_ADVICE = "upgrade through 0.3.0, or stop all processes of the cluster and start them all with the new release"
 
 RENEWAL_S = 1.0  # interval between two renewals
 LEASE_S = 3.0  # three renewals: one may be late, and a dead process is listed no longer than this
@@ -75,11 +76,11 @@ class WireMessage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
     """The base of all messages. A request with an unknown field is refused, because the field may be a condition.
 
     Attributes:
-        ADDED: the fields that wire version 5 does not have; see `common.protocol.versions`.
+        ADDED: the fields that a frame omits while they have their default; see `common.protocol.codec`.
         v: the protocol version; 0 outside of a frame.
         context: the context of the client request that caused this one; unset outside of a frame.
         cluster_id: the sender's id, in a request and in a Failure with the code FOREIGN; see `common.cluster.gate`.
-            Earlier versions leave it out.
+            Probes and other programs may leave it out.
 
     Only `common.protocol.codec` sets `v` and `context`.
     """
@@ -229,7 +230,7 @@ class Erase(WireMessage, frozen=True, kw_only=True):
 
     @property
     def is_bulk(self) -> bool:
-        """False for the erasure of one `id`, which earlier releases know."""
+        """False for the erasure of one `id`."""
         return bool(self.ids) or not self.id
 
 
@@ -434,7 +435,7 @@ class Appended(WireReply, frozen=True, kw_only=True):
             batch with keys.
         conflicts: the places, from 0, of messages whose idempotency key belongs to another content; they are not
             stored, and `stored_as` names the message that owns the key.
-        expired: the places of messages that a node of version 5 or lower has refused as older than its retention.
+        expired: always empty; programs may still read it.
         took_ms: milliseconds that the node took.
         vector: the incarnations that accepted the messages, and the origin sequence of the last one of each.
         flooded: the topics of a batch whose next batches may have to wait for retention.

@@ -20,8 +20,6 @@ from common.topics import Topic, key_prefix
 
 PACKED_BYTES = 1_000_000  # limit on a batch before compression, so that it fits a frame even if it does not shrink
 PACKED_MESSAGES = 4_000  # limit on its messages
-PACKED_WIRE = 6  # the version that all processes must speak before nodes replicate a batch in this form
-PACKED_KEYS_WIRE = 7  # the same for a batch with keys
 WORTH_PACKING = 200  # minimum number of messages; shorter batches stay lists, so that nodes can commit them together
 MIXED = "*"  # the topic of a batch of several; no topic has this name, so nothing takes it for one of them
 

@@ -36,15 +36,11 @@ from common.protocol.messages import (
 from common.protocol.packed import Packed, Runs
 from common.topics import Topic
 
-# The term of a record which says that the message with its id is erased. Version 4 of the protocol refuses such a
-# record, so a replica that would keep the message never confirms it.
-ERASURE = -1
-ERASURE_WIRE = 5  # the version that all processes must speak before such a record is made
+ERASURE = -1  # the term of a record which says that the message with its id is erased
 # The term of a record with which retention removes messages up to its id; see nodes.storage.write.retention.
 CUTOFF = -2
 CUTOFF_WIRE = 6  # the version that all processes must speak before such a record is made
-# The term of a record without a key whose id may be anywhere in history, so that every replica looks it up. Versions
-# before 7 look up every id, and store the term 0.
+# The term of a record without a key whose id may be anywhere in history, so that every replica looks it up.
 REPEATED = 1
 
 
@@ -110,7 +106,7 @@ class Record(NamedTuple):
         term: the term of the replica that decided about the key, or 0; of two messages the higher term is kept.
             ERASURE: the record has no content, and erases its id. CUTOFF: it is a decision of retention.
             REPEATED, without a key: replicas may have the message already.
-        arrived_ms: when its key arrived, if the time in its id is earlier; else 0. A frame has it in `arrivals`.
+        arrived_ms: when its key arrived, if the time in its id is earlier; else 0.
         topic: of the message, or of the messages that a cut-off removes. A frame leaves it out if it is "".
     """
 
@@ -252,7 +248,7 @@ class Replicate(WireMessage, frozen=True, kw_only=True):
         origin, after, upto: the range of origin sequences.
         records: the records of the range, in ascending order.
         watermark: as in Heartbeat.
-        arrivals: the `arrived_ms` of each record, if any has one; empty outside of a frame.
+        arrivals: the `arrived_ms` of each record, in a frame of 0.3.0; empty outside of a frame.
         packed: instead of `records`, a message for each number of the range.
         keys, key_term, arrived_ms: the key of each packed message if they have keys; see PackedRecords.
         topic, runs: of the packed messages; see Packed.

@@ -5,8 +5,10 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from common.cluster.settings import PROMISED, RETENTION, Difference, differences
 from common.cluster.token_digest import UNREADABLE
+from common.errors import ForeignError, OutdatedError
 from common.protocol.admin import Report
 from common.protocol.identity import Profile
+from common.protocol.messages import UPGRADE_ADVICE
 from facade.status.judgement import MAY_DIE, words
 from facade.status.topics import removes_by_agreement
 
@@ -22,18 +24,23 @@ def disagreements(nodes: Mapping[str, Report]) -> Iterator[str]:
 
 
 def agreement_warnings(
-    nodes: Mapping[str, Report], servers: Iterable[Report], foreign: Mapping[str, str]
+    nodes: Mapping[str, Report], servers: Iterable[Report], foreign: Mapping[str, ForeignError]
 ) -> Iterator[str]:
-    """Settings that differ, and contact with other clusters.
+    """Settings that differ, and contact with other clusters or outdated releases.
 
     Args:
         nodes: the reports of the logging nodes, by address.
         servers: those of all processes.
-        foreign: the addresses that have refused a call for its cluster id, and their reasons.
+        foreign: the addresses that have refused a call for its cluster id, and their refusals.
     """
+    profiles = [report.profile for report in servers if report.profile]
+    outdated = {address for address, error in foreign.items() if isinstance(error, OutdatedError)}
+    outdated.update(*(profile.outdated for profile in profiles))
+    if outdated:
+        yield f"a release before 0.3.0 runs at {words(sorted(outdated))}: {UPGRADE_ADVICE}"
     yield from map(_sentence, _differences(nodes))
-    yield from (f"{address} is not used: {reason}" for address, reason in sorted(foreign.items()))
-    yield from (report.profile.foreign_calls for report in servers if report.profile and report.profile.foreign_calls)
+    yield from (f"{address} is not used: {foreign[address].reason}" for address in sorted(foreign.keys() - outdated))
+    yield from (profile.foreign_calls for profile in profiles if profile.foreign_calls)
 
 
 def _differences(nodes: Mapping[str, Report]) -> Iterator[Difference]:

@@ -13,6 +13,7 @@ import msgspec
 
 from common import VERSION, ids
 from common.client.health import NodeCounts
+from common.errors import ForeignError
 from common.protocol.admin import HEALTH, Health, Inspect, LeaseInfo, Leases, ListLeases, Report, TopicReport
 from common.protocol.alerts import AlertReport, InspectAlerts
 from common.protocol.messages import Lookup, LookupResult
@@ -159,7 +160,7 @@ class StatusCollector:
             client, inquiry(InspectAlerts(), AlertReport, silence_s=SILENCE_S), answer_s=answer_s, clock=clock
         )
         self._has_alerts = False  # according to the last reports of logging nodes
-        self._foreign: dict[str, str] = {}  # why each address of another cluster has refused this collection
+        self._foreign: dict[str, ForeignError] = {}  # the refusals of this collection, by address
         self._collected_signs: object = None  # see `_signs`
         self._quiet_until_s = float("-inf")
 
@@ -201,7 +202,7 @@ class StatusCollector:
         answers = self._ask_reports.replies(asked, listed=listed)
         health = self._scheduler.wait(healths)
         self._foreign = self._ask_leases.foreign() | self._ask_reports.foreign()
-        nodes = [  # a node of an earlier version refuses to tell its health
+        nodes = [
             self._node(lease, answers.get(lease.address), health.get(lease.address)) for lease in self._of(LOGGING)
         ]
         reports = {node.address: answers[node.address].reply for node in nodes if node.address in answers}
@@ -355,7 +356,7 @@ class StatusCollector:
                 "synced": ids.text_of_ms(report.synced_ms) if report.synced_ms else "",
             }
             if report
-            else {"reason": self._foreign.get(address, "")}
+            else {"reason": self._foreign[address].reason if address in self._foreign else ""}
         )
         return NodeStatus(
             **msgspec.structs.asdict(server),

@@ -10,7 +10,6 @@ from typing import Generic, NamedTuple, TypeVar
 from common.errors import DisconnectedError, ForeignError, PeerError, UnreachableError
 from common.protocol.codec import Request
 from common.protocol.messages import WireMessage
-from common.protocol.versions import negotiate
 from common.rpc.client import ask
 from facade.client.client import Client
 
@@ -36,7 +35,7 @@ class _Process(Generic[ReplyType]):
     last: TimedReply[ReplyType] | None = None
     request: "asyncio.Future[None] | None" = None  # the latest one, which may outlast a round
     silent_since_s: float | None = None  # when the oldest request without a reply was sent
-    foreign: str = ""  # why it has refused the last request as a process of another cluster
+    foreign: ForeignError | None = None  # set if it has refused the last request for its cluster or its release
 
     @property
     def has_replied(self) -> bool:
@@ -98,8 +97,8 @@ class Inquiry(Generic[ReplyType]):
                 replies[address] = process.last._replace(is_stale=True)
         return replies
 
-    def foreign(self) -> dict[str, str]:
-        """The addresses that belong to another cluster, each with its reason for refusing the last round."""
+    def foreign(self) -> dict[str, ForeignError]:
+        """The addresses of other clusters and of outdated releases, each with its refusal of the last round."""
         return {address: process.foreign for address, process in self._processes.items() if process.foreign}
 
     def _may_be_late(self, process: _Process[ReplyType]) -> bool:
@@ -116,14 +115,11 @@ class Inquiry(Generic[ReplyType]):
     def _ask(self, address: str, process: _Process[ReplyType]) -> None:
         began_s = self._clock()
         try:
-            reply = negotiate(
-                self._request,
-                lambda sent: ask(self._client.transport, address, sent, self._expect, timeout_s=self._silence_s),
-            )
+            reply = ask(self._client.transport, address, self._request, self._expect, timeout_s=self._silence_s)
         except PeerError as error:
-            process.foreign = error.reason if isinstance(error, ForeignError) else ""
+            process.foreign = error if isinstance(error, ForeignError) else None
             if isinstance(error, UnreachableError | DisconnectedError):  # the next answer may be of a new process
                 process.last = process.silent_since_s = None
         else:
             process.last = TimedReply(reply, round(1_000 * (self._clock() - began_s), 2), self._now_ms())
-            process.silent_since_s, process.foreign = None, ""
+            process.silent_since_s, process.foreign = None, None

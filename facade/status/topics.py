@@ -27,7 +27,7 @@ def are_declared(nodes: Mapping[str, Report]) -> bool:
 
 
 def removes_by_agreement(nodes: Mapping[str, Report]) -> bool:
-    """False if a node applies its own limits to all hosts, as 0.2.0 does, and 0.3.0 in a cluster without topics."""
+    """False if a node applies its own limits to all hosts, as 0.3.0 does in a cluster without topics."""
     has_topics = are_declared(nodes)
     return all(report.topics and (has_topics or report.topics[0].problem is not None) for report in nodes.values())
 
@@ -74,9 +74,6 @@ def status_of(report: TopicReport) -> TopicStatus:
 
 def topic_warnings(nodes: Mapping[str, Report]) -> Iterator[str]:
     """Topics that some configurations lack or limit differently, and what that means."""
-    if are_declared(nodes) and (older := [address for address, report in nodes.items() if not report.topics]):
-        yield f"topics cannot be used, and retention waits, until this is upgraded: {words(older)}"
-        return
     missing, absent = defaultdict[str, list[str]](list), defaultdict[str, list[str]](list)  # topics, by where
     for topic, reports in _by_topic(nodes).items():
         declared = {address: report for address, report in reports.items() if report.declared}

@@ -36,8 +36,6 @@ STEADY_S = 300.0  # a member that ran for so long is started again after the fir
 PARTITIONS = 31
 # The feeder keeps the map below this. Hazelcast enforces it on other writers, such as nodes of an earlier version.
 ENTRIES_PER_MB = 2_500
-# An option for a member that joins those of wire version 4, which wait for a heartbeat for 2 s; the default is 5 s.
-QUICK_HEARTBEATS = "-Dhazelcast.heartbeat.interval.seconds=1"
 REGISTRY_PAUSE_S = 0.5  # between two attempts to ask a registry
 ERROR_BYTES = 65_536  # of the end of a member's log, in which its last error is searched
 

@@ -17,7 +17,6 @@ from common.errors import PeerError, StoreError
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import PAGE_MESSAGES, Page
 from common.protocol.replication import (
-    ERASURE_WIRE,
     REPEATED,
     Digest,
     Digested,
@@ -133,7 +132,7 @@ class AntiEntropy:
         """
         peers = [member.address for member in self._replicator.core.in_sync.listed if member.address != self._own]
         repaired = 0
-        if not from_hour and self._replicator.wire >= ERASURE_WIRE:
+        if not from_hour:
             for address in peers:
                 repaired += await self._copy_erasures(address)
         for address in peers:
@@ -181,7 +180,7 @@ class AntiEntropy:
         return {}
 
     async def _copy_erasures(self, address: str) -> int:
-        """Copy a replica's erasures that this journal lacks; return their number. Older replicas refuse to list them.
+        """Copy a replica's erasures that this journal lacks; return their number.
 
         Raises:
             StoreError: the list broke off, or this replica cannot append now.

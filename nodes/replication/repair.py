@@ -3,11 +3,10 @@
 import asyncio
 
 import structlog
-from msgspec import structs
 
 from common.errors import PeerError, StoreError
 from common.protocol.codec import Reply
-from common.protocol.messages import Code, Failure, failure
+from common.protocol.messages import Code, failure
 from common.protocol.transfer import FetchedRecords, FetchRecords
 from common.rpc.client import AsyncTransport, expected
 from nodes.replication.core.machine import Core
@@ -92,18 +91,10 @@ class SegmentRepair:
         reason = "there is no other node"
         for peer in tuple(peers):
             try:
-                reply = await self._ask(peer, request)
+                reply = expected(peer, await self._transport.call(peer, request, timeout_s=FETCH_S), FetchedRecords)
                 if reply.upto > request.after:
                     return Range(request.origin, request.after, reply.upto, CompressedRecords(reply.records))
             except PeerError as error:
                 reason = str(error)
             peers.append(peers.pop(0))
         raise StoreError(f"no peer could send its records ({reason})")
-
-    async def _ask(self, peer: str, request: FetchRecords) -> FetchedRecords:
-        """Send a request; without its bounds if the peer's version does not know them."""
-        reply = await self._transport.call(peer, request, timeout_s=FETCH_S)
-        if isinstance(reply, Failure) and reply.code is Code.INVALID:
-            unbounded = structs.replace(request, first_id="", last_id="", topics=None)
-            reply = await self._transport.call(peer, unbounded, timeout_s=FETCH_S)
-        return expected(peer, reply, FetchedRecords)

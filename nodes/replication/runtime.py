@@ -19,17 +19,8 @@ from common.errors import DisconnectedError, PeerError, StoreError, TimedOutErro
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message
 from common.protocol.messages import BATCH_S, Append, Appended, Code, Failure, failure
-from common.protocol.packed import PACKED_KEYS_WIRE, PACKED_WIRE, WORTH_PACKING, Packed, keys_of, wire_fields
-from common.protocol.replication import Fence, InSyncSet, Record, Renew, Replicate, Standing
-from common.protocol.versions import (
-    HISTORY_WIRE,
-    UNKNOWN_CLUSTER_ID,
-    for_version_5,
-    older_form,
-    refuses_packed,
-    refuses_version_6,
-    unpacked,
-)
+from common.protocol.packed import WORTH_PACKING, Packed, wire_fields
+from common.protocol.replication import Fence, InSyncSet, Record
 from common.rpc.client import Network, decoded
 from common.rpc.server import DirectHandler
 from nodes.replication.core.claims import KeyedAppend
@@ -47,7 +38,6 @@ from nodes.replication.core.effects import (
     Send,
 )
 from nodes.replication.core.machine import Core, PeerRequest
-from nodes.replication.core.owners import SERIES_WIRE, series_of
 from nodes.replication.core.state import Phase, Versions
 from nodes.storage.journal import SqliteJournal
 
@@ -98,25 +88,15 @@ class Replicator:
         self._finishes: dict[int, asyncio.Future[FinishAppend | Forward]] = {}
         self._watched: set[str] = set()  # peers whose connections are reported to the core
         self._refusing: set[str] = set()  # peers that have refused this version on their present connection
-        self._older: set[str] = set()  # those among them that need records in the form of wire version 5
-        self._unpacking: set[str] = set()  # peers that have refused a packed batch on their present connection
         self._forwards: dict[str, asyncio.Semaphore] = {}  # by the owners of the keys
         self._waiting: list[tuple[Callable[[], bool], asyncio.Future[None]]] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self.broken = asyncio.Event()
         self._on_change = on_change
-        self._woken = self._stopped = self._idle = self._stood_still = self._knows_wire = False
+        self._woken = self._stopped = self._idle = self._stood_still = False
         self._next_tick: asyncio.Handle | None = None
         self._due: asyncio.TimerHandle | None = None
         self._seen: tuple[Phase, InSyncSet, str] | None = None
-
-    @property
-    def wire(self) -> int:
-        """The highest version of the protocol that all processes speak; 0 until a registry has reported it.
-
-        A replica may be listed a moment before that.
-        """
-        return self._registries.wire if self._knows_wire else 0
 
     def use_roster(self, roster: Roster) -> None:
         """Replace the configured nodes and registries. The in-sync set changes only by joining and fencing."""
@@ -151,7 +131,7 @@ class Replicator:
         if request.keys:
             return await self._append_keyed(request, range(len(request.keys)), self.core.replica.own, request.owners)
         if request.packed:
-            return [((), await self.append(request.messages if self.wire >= PACKED_WIRE else list(request.messages)))]
+            return [((), await self.append(request.messages))]
         entries = request.entries
         keyed = [place for place, entry in enumerate(entries) if entry.key]
         if not keyed:
@@ -172,8 +152,6 @@ class Replicator:
         `owners` are the replicas among which `owner` was found to own the keys; empty if that is not known yet.
         """
         entries = self._messages_at(request, places)
-        if not self.wire and any(series_of(key) != key for key in keys_of(entries)):  # their owner depends on it
-            await self.until(lambda: self.wire > 0 or self.core.phase is not Phase.READY)
         if owner != self.core.replica.own:
             if type(entries) is Packed:
                 forward = Append(
@@ -184,7 +162,7 @@ class Replicator:
             reply = await (self._forward_batch if request.is_batch else self._forward)(owner, forward)
             return [(places, forwarded(owner, reply, len(entries), is_packed=bool(forward.packed)))]
         token = self._next_token()
-        append = KeyedAppend(token, entries, request.forwarded, request.arrived_ms, owners, self.wire >= SERIES_WIRE)
+        append = KeyedAppend(token, entries, request.forwarded, request.arrived_ms, owners)
         self.core.append_keyed(append, self._loop.time())
         outcome = await self._outcome(token)
         if isinstance(outcome, FinishAppend):
@@ -196,14 +174,14 @@ class Replicator:
         return [part for parts in await asyncio.gather(*appends) for part in parts]
 
     def _messages_at(self, request: Append, places: Sequence[int]) -> Sequence[Message]:
-        """Some keyed messages of a request. They stay packed if all peers accept that, unless only a few are left."""
+        """Some keyed messages of a request. They stay packed unless only a few are left."""
         messages = request.messages
         if type(messages) is not Packed:
             return tuple([messages[place] for place in places])
         if len(places) == len(messages):
-            return messages if self.wire >= PACKED_KEYS_WIRE else tuple(messages)
+            return messages
         part = messages.at(places)
-        return part if self.wire >= PACKED_KEYS_WIRE and len(part) >= WORTH_PACKING else tuple(part)
+        return part if len(part) >= WORTH_PACKING else tuple(part)
 
     async def _outcome(self, token: int) -> FinishAppend | Forward:
         self._finishes[token] = self._loop.create_future()
@@ -382,8 +360,6 @@ class Replicator:
             reasons = {peer.address: replica.why_suspect(peer) for peer in others} or {replica.own: "it leaves"}
             log.info("asking the registries to take replicas out of the in-sync set", reasons=reasons)
         reply, more = await self._registries.ask(effect.message)
-        if isinstance(effect.message, Renew) and reply:
-            self._knows_wire |= any(answer.standing is not Standing.STARTING for answer in (reply, *more))
         renewed_s = self._registries.renewed_s
         self.core.registry_answered(effect.message, reply, self._loop.time(), renewed_s=renewed_s, others=more)
 
@@ -394,14 +370,8 @@ class Replicator:
         if effect.address not in self._watched:
             self._watched.add(effect.address)
             self._network.watch(effect.address, self._connection)
-        message = effect.message
-        if isinstance(message, Replicate) and effect.address in self._unpacking:
-            message = unpacked(message)
-        # Records of version 6 meet an older peer if that was down when they were made, or was downgraded.
-        if isinstance(message, Replicate) and effect.address in self._older:
-            message = for_version_5(message)
         try:
-            reply = self._network.send(effect.address, message, timeout_s=REQUEST_S)
+            reply = self._network.send(effect.address, effect.message, timeout_s=REQUEST_S)
         except PeerError:
             self._loop.call_soon(self._answered, effect, None)
             return
@@ -414,18 +384,9 @@ class Replicator:
                 reply = decoded(effect.address, done.result())
             except PeerError as error:  # of another version of the protocol, for example
                 reply = failure(Code.INVALID, error.reason)
-        if isinstance(reply, Failure) and UNKNOWN_CLUSTER_ID in reply.reason and not self._stopped:
-            self._send(effect)  # the network now leaves the id out
-            return
-        if isinstance(reply, Failure) and refuses_packed(effect.message, reply.reason) and not self._stopped:
-            self._unpacking.add(effect.address)
-            self._send(effect)  # the core need not know: it would count the refusal against the peer
-            return
         if isinstance(reply, Failure) and reply.code is Code.INVALID and effect.address not in self._refusing:
             self._refusing.add(effect.address)
-            log.warning("a peer runs another version: upgrade the older one", peer=effect.address, reason=reply.reason)
-        if isinstance(reply, Failure) and refuses_version_6(reply.reason):
-            self._older.add(effect.address)
+            log.warning("a peer runs another version", peer=effect.address, reason=reply.reason)
         self.core.answered(effect.address, effect.number, effect.message, reply, self._loop.time())
         self._wake()
 
@@ -433,8 +394,6 @@ class Replicator:
         self.core.connection(address, self._loop.time(), up=up)
         if not up:
             self._refusing.discard(address)
-            self._older.discard(address)
-            self._unpacking.discard(address)
             self._start(self._probe(address))
         self._wake()
 
@@ -459,8 +418,6 @@ class Replicator:
         try:
             async with asyncio.timeout(timeout_s), self._forwards.setdefault(owner, asyncio.Semaphore(FORWARDS)):
                 reply = await self._network.call(owner, request, timeout_s=timeout_s)
-                if isinstance(reply, Failure) and (older := older_form(request, reply.reason)):
-                    reply = await self._network.call(owner, older, timeout_s=timeout_s)
         except PeerError as error:
             return error
         except TimeoutError:
@@ -495,8 +452,8 @@ class Replicator:
 
     def _checking_origins(self) -> list[int]:
         """The origins whose records arrive at once, and that look up imported ids before they accept them."""
-        is_current = self.core.phase is Phase.READY and self.wire >= HISTORY_WIRE
-        return [member.incarnation for member in self.core.in_sync.listed] if is_current else []
+        is_ready = self.core.phase is Phase.READY
+        return [member.incarnation for member in self.core.in_sync.listed] if is_ready else []
 
     async def _commit_failed(self, error: StoreError) -> None:
         log.warning("a commit failed", reason=str(error))
@@ -529,12 +486,12 @@ class Replicator:
 def forwarded(owner: str, reply: Reply | PeerError, count: int, *, is_packed: bool = False) -> FinishAppend:
     """How the append of `count` forwarded messages ended, by the answer of their owner."""
     match reply:
-        case Appended(stored_as=stored_as, conflicts=conflicts, expired=expired) if len(stored_as) == count or (
+        case Appended(stored_as=stored_as, conflicts=conflicts) if len(stored_as) == count or (
             is_packed and reply.vector and not stored_as
         ):
             origin, upto = reply.vector[0] if reply.vector else (0, 0)
             outcome = AppendOutcome.STORED if reply.vector else AppendOutcome.CONFLICT
-            return FinishAppend(None, outcome, origin, upto, stored_as, conflicts, expired)
+            return FinishAppend(None, outcome, origin, upto, stored_as, conflicts)
         case PeerError(reason=reason):
             outcome = AppendOutcome.REFUSED if isinstance(reply, UnreachableError) else AppendOutcome.UNKNOWN
             return FinishAppend(None, outcome, reason=f"{owner} decides about its key: {reason}")

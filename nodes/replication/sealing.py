@@ -4,8 +4,8 @@ The first segment ends the way back to earlier versions, and a copy of the SQLit
 that was *inherited* from an earlier version is sealed only with `[storage] seal = true`. That is a property of the
 cluster: a wiped or added node learns it from its peers, and notes it in its own journal.
 
-Segments stay readable for 0.2.0 until every process is upgraded. In a journal of that version, they also wait for
-`[storage] allow_rollback = false`. The packing of erasures waits likewise, until every node has reported that it can.
+In a journal that 0.2.0 has made, segments stay readable for that version until `[storage] allow_rollback = false`.
+The packing of erasures, which 0.3.0 cannot read, waits until every node has reported that it can.
 """
 
 import asyncio
@@ -15,10 +15,8 @@ from typing import Literal
 
 import structlog
 
-from common.errors import PeerError, RefusedError, StoreError
+from common.errors import PeerError, StoreError
 from common.protocol.admin import Compact, Compacted, Inspect, Report, Sealing
-from common.protocol.messages import WIRE, Code, State
-from common.protocol.versions import HISTORY_WIRE
 from common.rpc.client import AsyncTransport, expected
 from nodes.replication.core.state import Phase
 from nodes.replication.runtime import Replicator
@@ -30,7 +28,6 @@ DECIDE_S = 5.0  # between two decisions, unless the peers change earlier
 DECIDED_S = 60.0  # that pause once every peer has answered, and nothing is awaited
 INSPECT_S = 2.0  # timeout for the report of a peer
 OFF = (Sealing.OFF, Sealing.OPT_IN)
-EARLIER_VERSION = Report(service="logging-service", state=State.READY)  # stands for a peer that refuses the question
 
 
 class SealingGate:
@@ -96,7 +93,7 @@ class SealingGate:
 
     def _watched(self) -> object:
         incarnations = [peer.incarnation for peer in self._core.replica.peers.values()]
-        return self._core.phase, incarnations, self._replicator.wire
+        return self._core.phase, incarnations
 
     async def decide(self) -> None:
         """Ask the other nodes, and switch sealing; raises StoreError if the journal cannot be written."""
@@ -104,9 +101,7 @@ class SealingGate:
         self._began_empty |= self._core.phase is Phase.READY and not self._core.replica.vector
         answers = zip(peers, await asyncio.gather(*map(self._report_of, peers)), strict=True)
         reports = {peer: report for peer, report in answers if report}
-        if not journal.inherited and any(
-            report.inherited or (report is EARLIER_VERSION and not journal.has_sealed) for report in reports.values()
-        ):
+        if not journal.inherited and any(report.inherited for report in reports.values()):
             journal.sealing = False
             await journal.mark_inherited()
         silent = [peer for peer in peers if peer not in reports]
@@ -117,7 +112,7 @@ class SealingGate:
             self.state, self.reason = decision
             log.info("sealing", state=self.state.value, reason=self.reason)
         journal.sealing = self.state is Sealing.ON
-        if journal.sealing and not self._keeps_rollback and self._replicator.wire >= HISTORY_WIRE:
+        if journal.sealing and not self._keeps_rollback:
             await journal.end_rollback()
         if self.sealing_peers != journal.sealing_peers:
             await journal.store_sealing_peers(self.sealing_peers)
@@ -133,9 +128,7 @@ class SealingGate:
             return Sealing.OFF, "[storage] seal is false"
         if self._setting == "auto" and self._journal.inherited:
             return Sealing.OPT_IN, "an earlier version made this log: set [storage] seal = true on every node"
-        if earlier := [peer for peer, report in reports.items() if report is EARLIER_VERSION]:
-            return Sealing.WAITING, f"upgrade {', '.join(earlier)}, whose version cannot read segments"
-        # A silent node may run an earlier version or hold its data, unless the cluster has decided before, or is new.
+        # A silent node may hold the data of an earlier version, unless the cluster has decided before, or is new.
         was_decided = self._journal.has_sealed or Sealing.ON in (self.state, *(one.sealing for one in reports.values()))
         is_new = self._began_empty and all(peer.address in reports for peer in self._core.replica.members)
         if silent and not (was_decided or is_new):
@@ -147,7 +140,7 @@ class SealingGate:
     async def _report_of(self, peer: str) -> Report | None:
         """The report of a peer; None if it does not answer, or has not opened its journal."""
         try:
-            report = expected(peer, await self._transport.call(peer, Inspect(wire=WIRE), timeout_s=INSPECT_S), Report)
-        except PeerError as error:
-            return EARLIER_VERSION if isinstance(error, RefusedError) and error.code == Code.INVALID else None
+            report = expected(peer, await self._transport.call(peer, Inspect(), timeout_s=INSPECT_S), Report)
+        except PeerError:
+            return None
         return report if report.sealing else None

@@ -19,7 +19,7 @@ import structlog
 from common.errors import InvalidMessageError, PeerError, RefusedError, StoreError
 from common.protocol.admin import Inspect, Report, report
 from common.protocol.codec import Reply, Request
-from common.protocol.messages import WIRE, Code, Ping, State, Status, failure
+from common.protocol.messages import Code, Ping, State, Status, failure
 from common.protocol.transfer import CHUNK_BYTES, Chunk, ReadSnapshot, SnapshotTaken, TakeSnapshot
 from common.rpc.client import Network, expected
 from nodes.replication.core.state import Phase, Replica
@@ -128,7 +128,7 @@ async def wait_for_source(
         await replicator.until(lambda: _lag(replica) >= least_lag)
         source = replica.source
         with contextlib.suppress(PeerError, StoreError):
-            theirs = expected(source, await transport.call(source, Inspect(wire=WIRE), timeout_s=CHUNK_S), Report)
+            theirs = expected(source, await transport.call(source, Inspect(), timeout_s=CHUNK_S), Report)
             copied_bytes, copied = theirs.journal_bytes, theirs.messages
             if theirs.archive:  # a snapshot only refers to what is archived
                 copied_bytes, copied = copied_bytes - theirs.archive.copied_bytes, theirs.archive.waiting
@@ -191,7 +191,7 @@ class Download:
         except RefusedError as error:
             if error.code != Code.INVALID:
                 raise
-            snapshot = await self._take(TakeSnapshot())  # an earlier version refuses the field
+            snapshot = await self._take(TakeSnapshot())  # 0.3.0 refuses the field
         with draft.open("wb") as file:
             async for chunk in self._chunks(snapshot, ""):
                 file.write(chunk)

@@ -18,7 +18,7 @@ from common.errors import FatalError, PeerError, RefusedError
 from common.protocol.admin import Inspect, Report
 from common.protocol.hosts import HostEntry, HostsShared, ShareHosts
 from common.protocol.identity import Identified, Identify, Profile
-from common.protocol.messages import WIRE, Code, State
+from common.protocol.messages import Code, State
 from common.rpc.client import Transport, ask
 from scripts.launcher.admission import RunningPeer, check_may_join, check_same_cluster, has_strayed_from
 
@@ -213,7 +213,7 @@ class HostsClient:
                 ask(self._transport, ports_of(host).registry, request, HostsShared, timeout_s=ASK_S)
             except RefusedError as error:
                 if error.code == Code.FORBIDDEN:
-                    return f"{error.reason.removeprefix(f'{error.code}: ')}; see `threefold status`, and try again"
+                    return f"{error.explanation}; see `threefold status`, and try again"
             except PeerError:
                 continue
             else:
@@ -251,7 +251,7 @@ class HostsClient:
         return _ask_each(hosts, share)
 
     def _reports(self, hosts: Iterable[str]) -> dict[str, Report]:
-        request = Inspect(wire=WIRE)
+        request = Inspect()
         return _ask_each(
             hosts, lambda host: ask(self._transport, ports_of(host).node, request, Report, timeout_s=ASK_S)
         )

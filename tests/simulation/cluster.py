@@ -424,7 +424,7 @@ def serving(process, handler, direct=None, refuses=None):
         if isinstance(request, Failure):
             back(codec.encode(request))
         elif refuses and refuses(request):
-            back(codec.encode(Failure(code=Code.INVALID, reason="Object contains unknown field `arrivals`")))
+            back(codec.encode(Failure(code=Code.INVALID, reason="this version does not know the request")))
         elif direct and isinstance(request, direct.kinds):
             direct.take(request, lambda reply: back(codec.encode(reply)))
         else:

@@ -8,7 +8,6 @@ from common.errors import StoreError
 from common.protocol.admin import Inspect, Report
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import WIRE, Append, Appended, Arrived, Code, Count, Erase, Erased, Read, ReadSince, Tail
-from common.protocol.replication import CUTOFF, Replicate
 from nodes.replication.core.machine import DEFAULT
 from tests.simulation.cluster import Disk, Node, Simulation
 from tests.simulation.lifecycle import restore
@@ -103,22 +102,6 @@ def test_the_decision_of_one_node_removes_messages_at_all_of_them():
     assert [["new"]] * 3 == on_disks(simulation)
 
 
-def test_a_replica_of_version_5_joins_after_a_cutoff():
-    """It was down or downgraded, and refuses cut-offs and times of arrival."""
-    simulation = with_tiny_limit()
-    post(simulation, "old", hours=2)
-    post(simulation, "new")
-    simulation.pass_time(1)
-    simulation.retention_gb = 0
-    post(simulation, "late", hours=2, key="k")
-    simulation.nodes[C].refuses = lambda request: (
-        isinstance(request, Replicate) and any(one.term == CUTOFF or one.arrived_ms for one in request.records)
-    )
-    wipe(simulation, C)
-
-    assert [["late", "new"]] * 3 == on_disks(simulation)
-
-
 @pytest.mark.parametrize("erased", [0, 1])
 @pytest.mark.parametrize("merged", [True, False])
 def test_an_erased_text_does_not_return_through_a_second_id(erased, merged):
@@ -154,21 +137,6 @@ def test_a_key_counts_from_its_arrival(arrived_h, copies):
 
     assert copies == len({first, post(simulation, "dated", hours=99, key="k")})
     assert [["dated"] * copies + ["new"]] * 3 == on_disks(simulation)
-
-
-def test_a_key_counts_from_its_arrival_before_the_wire_version_is_known():
-    """A node is listed before a renewal tells it that no older process runs."""
-    simulation = started()
-    for node in simulation.nodes.values():
-        node.service._replicator._knows_wire = False
-    simulation.registries[0].hang()
-    node, message = simulation.nodes[A], Message(simulation.new_id(99 * HOUR_MS), "dated", key="k")
-    asking(node, Append(entries=(message,), arrived_ms=simulation.now_ms()))
-    simulation.pass_time(0.3)
-    simulation.registries[0].resume()
-    simulation.pass_time(2)
-
-    assert message.id == post(simulation, "dated", hours=99, key="k")
 
 
 def test_a_joiner_changes_a_source_that_cannot_read_its_journal():

@@ -27,7 +27,6 @@ class KeyedAppend(NamedTuple):
         forwarded: another replica has forwarded them to this one, as the owner of their keys.
         arrived_ms: when they arrived at their facade; 0: at the times in their ids.
         owners: the listed replicas among which this one was already found to own all keys, if it was.
-        by_series: the keys of a series have one owner.
     """
 
     token: Token
@@ -35,7 +34,6 @@ class KeyedAppend(NamedTuple):
     forwarded: bool = False
     arrived_ms: int = 0
     owners: tuple[str, ...] = ()
-    by_series: bool = False
 
 
 class Claims:
@@ -69,7 +67,7 @@ class Claims:
         """Store keyed messages, each under the id of the first message with its key if there is one."""
         owners = tuple([member.address for member in self.replica.in_sync.listed])
         keys = () if append.owners == owners else keys_of(append.entries)
-        places = places_by_owner(keys, owners, by_series=append.by_series)
+        places = places_by_owner(keys, owners)
         others = sorted(places.keys() - {self.replica.own})
         if others and append.forwarded:
             self._refuse([append], f"{others[0]} decides about this idempotency key")

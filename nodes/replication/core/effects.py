@@ -143,7 +143,7 @@ class AppendOutcome(enum.Enum):
 
     STORED = "stored"  # on the disk of each in-sync replica
     REFUSED = "refused"  # certainly nothing was stored
-    CONFLICT = "conflict"  # nothing was stored, because each message is in `conflicts` or `expired`
+    CONFLICT = "conflict"  # nothing was stored, because each message is in `conflicts`
     UNKNOWN = "unknown"  # the message may be stored
 
 
@@ -155,7 +155,7 @@ class FinishAppend:
         token: identifies the append.
         outcome: how it ended.
         origin, upto: the origin of the records, and the sequence number of the last one.
-        stored_as, conflicts, expired: for keyed messages, as in Appended.
+        stored_as, conflicts: for keyed messages, as in Appended.
         reason: why they are not stored.
     """
 
@@ -165,7 +165,6 @@ class FinishAppend:
     upto: int = 0
     stored_as: Sequence[str] = ()
     conflicts: Sequence[int] = ()
-    expired: Sequence[int] = ()
     reason: str = ""
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from common.protocol.content import VECTOR_ENTRIES
+from common.protocol.messages import UPGRADE_ADVICE
 from common.protocol.replication import (
     NO_SET,
     Admit,
@@ -384,6 +385,8 @@ class Membership:
     def why_joining(self) -> str:
         """The reason why this replica is not in sync yet, as a sentence for operators."""
         replica = self.replica
+        if others := self._of_other_versions():
+            return f"another version of the protocol runs at {', '.join(others)}: {UPGRADE_ADVICE}"
         if self._registry is None:
             return "no registry has answered yet"
         if replica.now_s - replica.registry_s > 2 * replica.settings.heartbeat_s:
@@ -392,8 +395,6 @@ class Membership:
             if not replica.peer(replica.source).connected:
                 return f"its source of missing records, {replica.source}, cannot be reached"
             return f"it is catching up from {replica.source}"
-        if others := self._of_other_versions():
-            return f"no replica is listed, and {', '.join(others)} speaks another version of the protocol: end it first"
         return "no replica is listed: it waits for members of earlier sets, and exchanges records with the others"
 
     def _join(self, address: str, *, wants_records: bool, able: bool) -> None:

@@ -1,22 +1,21 @@
 """Which replica owns an idempotency key: rendezvous hashing among the listed ones.
 
 The Python client numbers its keys in series, each with a random name. A series has one owner, so that its batches are
-not split. Earlier versions hash every key whole, so this holds only while all processes speak SERIES_WIRE.
+not split.
 """
 
 from collections import defaultdict
 from collections.abc import Sequence
 from hashlib import sha256
 
-SERIES_WIRE = 7
 SERIES_CHARACTERS = 32  # the name of a series, which a counter of 8 digits follows
 SERIES_KEY_CHARACTERS = 40
 COUNTER_START = "00"  # tells the counter from the end of most hashes of this length
 
 
-def places_by_owner(keys: Sequence[str], addresses: Sequence[str], *, by_series: bool) -> dict[str, list[int]]:
+def places_by_owner(keys: Sequence[str], addresses: Sequence[str]) -> dict[str, list[int]]:
     """The indexes of some keys, by the address of the replica that owns them."""
-    names = list(map(series_of, keys)) if by_series else keys
+    names = list(map(series_of, keys))
     distinct = list(dict.fromkeys(names))
     weights = [[sha256(f"{address} {name}".encode()).digest() for name in distinct] for address in addresses]
     owners = [addresses[of_name.index(max(of_name))] for of_name in zip(*weights, strict=True)]

@@ -30,7 +30,7 @@ KEEP = TopicSettings()
 class Cluster:
     """The node `a:1` and what it sees of its peer `b:1`; it stands in for the replicator, network and sealing gate."""
 
-    wire, sealing_peers = 7, frozenset()
+    sealing_peers = frozenset()
 
     def __init__(self, own, peer):
         self.peers, self.calls, self.journal = ["b:1"], 0, new_journal()
@@ -108,17 +108,16 @@ class Cluster:
             TopicSettings(retention_days=400, erasable=False),
         ),
         ({"": DEFAULT}, DEFAULT, UNDECLARED),
-        (OLDER, KEEP, UNDECLARED),
         (None, KEEP, UNDECLARED),
         (failure(Code.OVERLOADED, "busy"), KEEP, UNDECLARED),
     ],
 )
 async def test_only_what_every_member_says_applies(peer, default, audit):
-    """A peer that lacks the topic, has an earlier version or does not answer agrees to nothing."""
+    """A peer that lacks the topic or does not answer agrees to nothing."""
     assert {"": default, "audit": audit} == await Cluster(OWN, peer).agreement.settings()
 
 
-@pytest.mark.parametrize(("peer", "default"), [({"": DEFAULT}, DEFAULT), ({"": KEEP}, KEEP), (OLDER, KEEP)])
+@pytest.mark.parametrize(("peer", "default"), [({"": DEFAULT}, DEFAULT), ({"": KEEP}, KEEP)])
 async def test_default_needs_agreement_without_topics(peer, default):
     """One host's limit is not enough."""
     assert default == (await Cluster({"": DEFAULT}, peer).agreement.settings())[""]

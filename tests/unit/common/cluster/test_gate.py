@@ -3,16 +3,19 @@
 import asyncio
 
 import pytest
-from msgspec import UNSET
 from msgspec.structs import replace
+from structlog.testing import capture_logs
 
 from common import config
 from common.cluster.gate import BlockingGate, Gate
-from common.cluster.identity import LASTING_S, OLDER_S, QUIET_S, IdFollower, profile_of
-from common.errors import ForeignError, UnreachableError
+from common.cluster.identity import LASTING_S, QUIET_S, IdFollower, profile_of
+from common.errors import ForeignError, OutdatedError, UnreachableError
+from common.protocol import codec
 from common.protocol.admin import Inspect, Report
 from common.protocol.identity import Certainty
-from common.protocol.messages import WIRE, Code, Failure, Ping, State
+from common.protocol.messages import UPGRADE_ADVICE, Code, Failure, Ping, Register, State
+from common.protocol.replication import NO_SET, Join
+from common.rpc.server import DirectHandler
 from tests.support.waiting import ManualClock
 from tests.unit.common.cluster.test_ids import node
 
@@ -34,15 +37,6 @@ class Servers:
         identity.sources = lambda _other: ()
         self.handlers[address] = Gate(identity, self).guard(self.handle)
         return identity
-
-    def add_older(self, address):
-        async def handle(request):
-            if request.cluster_id is UNSET:
-                return await self.handle(request)
-            self.handled.append("refused")
-            return Failure(code=Code.INVALID, reason="Ping: Object contains unknown field `cluster_id`")
-
-        self.handlers[address] = handle
 
     async def handle(self, request):
         self.handled.append(request.cluster_id)
@@ -99,14 +93,36 @@ def test_a_caller_follows_its_cluster_after_a_wipe(servers, call):
     assert ["b", "a"] == servers.handled
 
 
-def test_an_earlier_version_is_called_without_the_id_for_a_while(servers, call):
-    """So that not every request travels twice, and a stranger at its address is noticed."""
-    servers.add_older("1:5005")
-    for seconds in (0, 1, OLDER_S):
-        servers.clock.now_s += seconds
-        assert READY == call("1:5005")
+def test_a_caller_of_an_outdated_server_is_told_what_to_do(servers, call):
+    """The request is not repeated in another form, and the log says it once."""
 
-    assert ["refused", UNSET, UNSET, "refused", UNSET] == servers.handled
+    async def refuse(request):
+        servers.handled.append(request)
+        reason = "Ping: Object contains unknown field `cluster_id`"
+        return codec.decode_reply(codec.encode(Failure(code=Code.INVALID, reason=reason)))
+
+    servers.handlers["1:5005"] = refuse
+    with capture_logs() as logs:
+        for _ in range(2):
+            with pytest.raises(OutdatedError, match=UPGRADE_ADVICE):
+                call("1:5005")
+
+    assert (2, [UPGRADE_ADVICE]) == (len(servers.handled), [line["advice"] for line in logs])
+
+
+async def test_an_outdated_process_gets_a_lease_but_cannot_replicate(servers):
+    """The server reports both callers for as long as they keep calling."""
+    identity, replies = servers.add("1:5002", "1", "a"), []
+    direct = Gate(identity, servers).guard_direct(DirectHandler((Join,), lambda _request, reply: reply(READY)))
+    join = Join(node="2:5002", incarnation=1, in_sync=NO_SET, vector=(), wants_records=True, can_serve=True)
+    direct.take(join, replies.append)
+    direct.take(replace(join, node="3:5002", cluster_id="a"), replies.append)
+
+    assert (Code.INVALID, READY) == (replies[0].code, replies[1])
+    assert READY == await servers.call("1:5002", Register(name="facade", address="2:5000", wire=6), timeout_s=1.0)
+    assert ("2:5002", "2:5000") == identity.report().outdated
+    servers.clock.now_s += QUIET_S
+    assert () == identity.report().outdated
 
 
 def test_a_server_reports_lasting_calls_of_another_cluster(servers):
@@ -117,7 +133,7 @@ def test_a_server_reports_lasting_calls_of_another_cluster(servers):
         servers.clock.now_s += seconds
         for request in requests:
             assert Code.FOREIGN == asyncio.run(servers.call("1:5002", request, timeout_s=1.0)).code
-        return asyncio.run(servers.call("1:5002", Inspect(wire=WIRE), timeout_s=1.0)).profile.foreign_calls
+        return asyncio.run(servers.call("1:5002", Inspect(), timeout_s=1.0)).profile.foreign_calls
 
     assert "" == report_after(0, Ping(cluster_id="b"))
     assert "another cluster (id b)" in report_after(LASTING_S, Ping(cluster_id="b"))

@@ -97,7 +97,7 @@ requests = st.one_of(
     st.just(ListLeases()),
     st.just(Describe()),
     st.builds(Lookup, name=names),
-    st.builds(Register, name=names, address=names),
+    st.builds(Register, name=names, address=names, wire=st.just(messages.WIRE)),
     st.builds(Deregister, name=names, address=names),
     st.builds(
         Append,
@@ -128,7 +128,7 @@ requests = st.one_of(
         records=records,
         watermark=numbers,
     ),
-    st.builds(Renew, **sender, registry=numbers, in_sync=in_sync, ready=st.booleans()),
+    st.builds(Renew, **sender, registry=numbers, in_sync=in_sync, ready=st.booleans(), wire=st.just(messages.WIRE)),
     st.builds(Fence, **sender, targets=st.lists(identities, max_size=3).map(tuple)),
     st.builds(Admit, **sender, joiner=identities),
     st.builds(Bootstrap, **sender, term=numbers, members=st.lists(identities, min_size=1, max_size=3).map(tuple)),
@@ -293,13 +293,13 @@ def test_an_unknown_field_is_ignored_in_a_reply_and_refused_in_a_request(value):
 
 
 @pytest.mark.parametrize("arrived_ms", [0, 5])
-def test_a_record_keeps_its_six_members(arrived_ms):
-    """Its time of arrival travels in a named field, if it has one."""
+def test_the_time_of_arrival_may_travel_beside_its_record(arrived_ms):
+    """0.3.0 sends it so."""
     records = (Record(1, ID, "x", "key", arrived_ms=arrived_ms),)
     request = Replicate(node="a:1", incarnation=1, term=1, origin=1, after=0, upto=1, records=records, watermark=0)
+    frame = frame_of(request) | {"records": [records[0][:6]], "arrivals": [arrived_ms]}
 
-    assert (6, bool(arrived_ms)) == (len(frame_of(request)["records"][0]), "arrivals" in frame_of(request))
-    assert request == codec.decode_request(codec.encode(request))[0]
+    assert request == codec.decode_request(msgpack.packb(frame))[0]
     with pytest.raises(InvalidMessageError, match="2 arrivals for 1 records"):
         codec.decode_request(msgpack.packb(frame_of(request) | {"arrivals": [1, 2]}))
 
@@ -319,6 +319,8 @@ def test_only_a_sender_that_tolerates_added_fields_gets_them(sign):
     [
         ({"reason": "the search takes too long for one message"}, Cause.COSTLY_SEARCH),
         ({"reason": "erasure is not allowed in the topic audit, because it has erasable = false"}, Cause.NOT_ERASABLE),
+        ({"reason": "Join: Object contains unknown field `cluster_id`"}, Cause.OUTDATED_PEER),
+        ({"reason": "protocol version 4 is not 3", "v": 3}, Cause.OUTDATED_PEER),
         ({"reason": "unknown time zone 'erasure is not allowed'"}, None),
         ({"reason": "erasure is not allowed", "cause": "of-a-later-release"}, "of-a-later-release"),
     ],

@@ -1,11 +1,13 @@
 """Tests of how the status compares the settings of the logging nodes."""
 
 import pytest
+from msgspec.structs import replace
 
 from common import config
 from common.cluster.identity import profile_of
+from common.errors import ForeignError, OutdatedError
 from common.protocol.admin import ArchiveReport, Report
-from common.protocol.messages import State
+from common.protocol.messages import UPGRADE_ADVICE, State
 from facade.status.agreement import agreement_warnings, disagreements
 
 
@@ -30,7 +32,7 @@ def report(tables=None, problem=None):
     ],
 )
 def test_a_difference_names_its_key_and_hosts(table, key, value, is_safe):
-    """A node of an earlier version reports no settings, and is not compared."""
+    """A node that reports no settings is not compared."""
     nodes = {"a:1": report(), "b:1": report(), "c:1": report({table: {key: value}})}
     nodes["d:1"] = Report(service="logging-service", state=State.READY)
     (warning,) = agreement_warnings(nodes, [], {})
@@ -53,3 +55,12 @@ def test_an_archive_that_fails_at_some_nodes_is_not_safe():
 
     assert "fails at b:1: access denied" in next(disagreements({"a:1": report(problem=""), "b:1": denied}))
     assert [] == list(disagreements({"a:1": denied, "b:1": denied}))
+
+
+def test_one_warning_names_the_outdated_processes_that_any_process_has_met():
+    registry = replace(report(), profile=replace(report().profile, outdated=("a:1", "facade:1")))
+    refusals = {"a:1": OutdatedError("a:1", "old"), "b:1": OutdatedError("b:1", "old"), "c:1": ForeignError("c:1", "")}
+    outdated, foreign = agreement_warnings({}, [registry], refusals)
+
+    assert outdated.endswith(f"a:1, b:1 and facade:1: {UPGRADE_ADVICE}")
+    assert foreign.startswith("c:1")

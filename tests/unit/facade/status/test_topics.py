@@ -71,7 +71,6 @@ def test_without_topics_nothing_is_added():
         ((DEFAULT, changed(AUDIT, dissenters=("gone:1",), disputed=("retention_gb",))), "settings at gone:1", 400),
         ((DEFAULT, AUDIT, *(TopicReport(topic=f"t{n}") for n in range(99))), "t3, t4 and 94 more are missing", 400),
         ((DEFAULT, AUDIT, TopicReport(topic="old", declared=False)), "old is stored, but missing from", 400),
-        ((), f"until this is upgraded: {NODES[2]}", 0),
     ],
 )
 def test_a_difference_is_a_warning_and_the_status_shows_the_limit_in_effect(last, words, days):

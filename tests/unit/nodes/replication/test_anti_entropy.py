@@ -218,7 +218,7 @@ async def test_missing_erasures_are_copied_and_their_messages_are_not():
 
 
 async def test_messages_are_copied_from_a_replica_that_cannot_list_its_erasures():
-    """Earlier versions refuse that request. The copies are marked, because their ids may be anywhere in history."""
+    """The copies are marked, because their ids may be anywhere in history."""
     async with on() as (first, second):
         del first.node._answers[ListErasures]
         first.journal.tables.insert_all([at(HOUR_MS, "x")])

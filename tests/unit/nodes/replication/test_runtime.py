@@ -12,12 +12,11 @@ from common.errors import DisconnectedError, StoreError, TimedOutError, Unreacha
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import Append, Appended, Code, Failure, State, Status
 from common.protocol.packed import Packed
-from nodes.replication.core.effects import AnswerPeer, AppendOutcome
+from nodes.replication.core.effects import AppendOutcome
 from nodes.replication.core.machine import Core
 from nodes.replication.runtime import forwarded
 from nodes.storage.write.screening import NO_SUSPECTS
 from scripts.launcher.ports import free_addresses
-from tests.support.nodes.journals import numbered_entries, packed_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.nodes.replicas import new_journal, running, serving_registry
 
@@ -68,31 +67,6 @@ async def test_a_record_is_in_every_journal_when_it_is_acknowledged():
         many = [append(one, *(f"{one.address} {number}" for number in range(200))) for one in replicas]
         assert [AppendOutcome.STORED] * 3 == await asyncio.gather(*many)
         assert [603] * 3 == [len(await one.texts()) for one in replicas]
-
-
-class OlderCore(Core):
-    """A core that refuses packed batches, as a node of an earlier version does."""
-
-    refusals = 0
-
-    def request(self, token, message, now_s):
-        if getattr(message, "packed", None):
-            self.refusals += 1
-            reason = "a frame is not msgpack of ours: 33182 exceeds max_bin_len(0)"
-            self.replica.effects.append(AnswerPeer(token, Failure(code=Code.INVALID, reason=reason)))
-        else:
-            super().request(token, message, now_s)
-
-
-async def test_a_peer_that_refuses_packed_batches_gets_lists():
-    """It is asked only once, although each batch needs several lists."""
-    async with three(make_core=OlderCore) as (older, sender, _):
-        await sender.replicator.until(lambda: sender.replicator.wire)
-        entries = numbered_entries(5_000)
-        for batch in (entries[:2_500], entries[2_500:]):
-            assert isinstance(await sender.node.handle(Append(entries=(), packed=packed_of(batch))), Appended)
-
-        assert (entries, 1) == (list(older.journal.tables.entries.values()), older.replicator.core.refusals)
 
 
 class DefectiveCore(Core):
