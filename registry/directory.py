@@ -157,7 +157,7 @@ class Directory:
         return Failure(code=Code.UNKNOWN_NAME, reason=f"unknown name {name!r}; known: {known}")
 
     def _list_leases(self) -> Leases:
-        found = [one for name in (LOGGING, *self._leases) for one in self._leases_of(name)]
+        found = [lease for name in (LOGGING, *self._leases) for lease in self._leases_of(name)]
         return Leases(leases=tuple(found[:ADDRESSES]), members=self._settings.get("hazelcast-clients", ()))
 
     def _leases_of(self, name: str) -> Iterator[admin.LeaseInfo]:

@@ -97,13 +97,13 @@ class InSyncDirectory:
         self._observed_s = now_s
         if self.starting:
             self._end_start(now_s)
-        elif self.in_sync.members and not any(self._has_lease(one) for one in self.in_sync.listed):
+        elif self.in_sync.members and not any(self._has_lease(member) for member in self.in_sync.listed):
             self._begin_start()
 
     def listed(self) -> tuple[str, ...] | None:
         """The addresses that lookups return to clients; None while this registry starts."""
         self.observe()
-        return None if self.starting else tuple(one.address for one in self._live())
+        return None if self.starting else tuple(member.address for member in self._live())
 
     def _has_lease(self, member: Member) -> bool:
         """True if the lease of this incarnation of a member has not lapsed."""
@@ -112,7 +112,11 @@ class InSyncDirectory:
 
     def _live(self) -> list[Member]:
         """The listed members with a lease that serve clients."""
-        return [one for one in self.in_sync.listed if self._has_lease(one) and self.leases[one.address].renew.ready]
+        return [
+            member
+            for member in self.in_sync.listed
+            if self._has_lease(member) and self.leases[member.address].renew.ready
+        ]
 
     # Requests of replicas
 
@@ -144,9 +148,9 @@ class InSyncDirectory:
         """Remove replicas from the in-sync set, if the sender is a listed member."""
         self.observe()
         member = self.in_sync.find(Identity(request.node, request.incarnation))
-        rest = tuple(one for one in self.in_sync.members if one.identity not in request.targets)
+        rest = tuple(other for other in self.in_sync.members if other.identity not in request.targets)
         if not self.starting and member and member.listed and len(rest) < len(self.in_sync.members):
-            if any(one.listed for one in rest):
+            if any(other.listed for other in rest):
                 self._install(rest)
             else:  # the last replica leaves: keep the set without any live member
                 self.leases.pop(request.node, None)
@@ -158,7 +162,7 @@ class InSyncDirectory:
         member = self.in_sync.find(Identity(request.node, request.incarnation))
         if self.starting or not member:
             return self._reply(request)
-        rest = [one for one in self.in_sync.members if one.address != request.joiner.address]
+        rest = [other for other in self.in_sync.members if other.address != request.joiner.address]
         term = self.in_sync.term + 1
         if member.identity == request.joiner:
             # Another `since` means that it was fenced and added again in the meantime.
@@ -176,7 +180,7 @@ class InSyncDirectory:
         if request.members and not self.starting and not self._live() and installed_s >= FIRST_RENEWALS_S:
             term = max(self.in_sync.term, request.term)
             self.in_sync = InSyncSet(term, ())
-            self._install(tuple(Member(*one, since=term + 1, listed=True) for one in request.members))
+            self._install(tuple(Member(*founder, since=term + 1, listed=True) for founder in request.members))
         return self._reply(request)
 
     def _reply(self, request: Renew | Fence | Admit | Bootstrap) -> Renewed:
@@ -186,7 +190,7 @@ class InSyncDirectory:
             registry=self.id,
             standing=Standing.STARTING if self.starting else standing,
             in_sync=self.in_sync,
-            live=() if self.starting else tuple(one.address for one in self._live()),
+            live=() if self.starting else tuple(other.address for other in self._live()),
         )
 
     # The choice of the current set
@@ -199,7 +203,7 @@ class InSyncDirectory:
         """Store a renewal; False if the address is unknown, or there are too many leases."""
         now_s = self._clock()
         for address in [address for address, lease in self.leases.items() if lease.ends_s + LEASE_S < now_s]:
-            if not any(one.address == address for one in self.in_sync.members):
+            if not any(member.address == address for member in self.in_sync.members):
                 del self.leases[address]
         last = self.leases.get(request.node)
         if not self._is_known(request.node) or (last is None and len(self.leases) >= REPLICAS):
@@ -211,7 +215,7 @@ class InSyncDirectory:
         """Adopt the newest set of the replicas, once all members of their sets have renewed, or after STARTING_S."""
         renews = [lease.renew for lease in self.leases.values() if lease.renew.node in self._renewed]
         ready = [renew for renew in renews if renew.ready]
-        named = {one.address for renew in renews for one in renew.in_sync.members}
+        named = {member.address for renew in renews for member in renew.in_sync.members}
         waited_s = now_s - self._starting_since_s
         complete = named <= self._renewed and (ready or waited_s >= FIRST_RENEWALS_S)
         if not complete and waited_s < STARTING_S:
@@ -219,7 +223,7 @@ class InSyncDirectory:
         self.starting = False
         for renew in ready:
             self._take_newer(renew)
-        if not any(self._has_lease(one) for one in self.in_sync.listed):
+        if not any(self._has_lease(member) for member in self.in_sync.listed):
             self.in_sync = InSyncSet(self.in_sync.term, ())
 
     def _take_newer(self, request: Renew) -> None:

@@ -91,7 +91,9 @@ class Position(NamedTuple):
         others = [origin for origin in recent if origin not in needed]
         kept = others[max(len(others) + len(needed) - NAMED, 0) :]
         named = {origin: read.get(origin, 0) for origin in (*kept, *needed)}
-        newest_first = list(itertools.dropwhile(lambda one: not read.get(one), reversed(_foldable(stored, named))))
+        newest_first = list(
+            itertools.dropwhile(lambda origin: not read.get(origin), reversed(_foldable(stored, named)))
+        )
         folds = []
         for begin, end in itertools.pairwise((0, *FOLD_ENDS, None)):
             if origins := newest_first[begin:end]:

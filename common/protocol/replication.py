@@ -85,12 +85,12 @@ class InSyncSet(NamedTuple):
 
     def find(self, identity: Identity) -> Member | None:
         """The member with this address and incarnation; None if there is none."""
-        return next((one for one in self.members if one.identity == identity), None)
+        return next((member for member in self.members if member.identity == identity), None)
 
     @property
     def listed(self) -> tuple[Member, ...]:
         """The members that lookups return to clients."""
-        return tuple(one for one in self.members if one.listed)
+        return tuple(member for member in self.members if member.listed)
 
 
 NO_SET = InSyncSet(0, ())

@@ -129,7 +129,6 @@ class LoopTransport(ABC, Generic[LinkType]):
         self._links: dict[str, LinkType] = {}
 
     async def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
-        """See Transport.call."""
         return decoded(address, await self.send_when_connected(address, request, timeout_s=timeout_s))
 
     @abstractmethod
@@ -199,7 +198,6 @@ class PipelinedTransport(LoopTransport[Pipeline]):
         return self._link_to(address).send(codec.encode(request, request_context.current()), timeout_s)
 
     def send(self, address: str, request: Request, *, timeout_s: float) -> "asyncio.Future[bytes]":
-        """See Network.send."""
         pipeline = self._link_to(address)
         if not pipeline.up:
             raise UnreachableError(address, "no connection")
@@ -274,7 +272,6 @@ class WaitingTransport:
         self._wait = wait
 
     def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
-        """See Transport.call."""
         return decoded(address, self._wait(self._pipelines.send_when_connected(address, request, timeout_s=timeout_s)))
 
 
@@ -292,7 +289,6 @@ class SingleTransport:
         self._close_pools = weakref.finalize(self, _close_all, self._pools)  # also if `close` is never called
 
     def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
-        """See Transport.call."""
         pool = self._pools.get(address) or self._pools.setdefault(address, BlockingPool(self._dialer, address))
         return decoded(address, pool.call(codec.encode(request, request_context.current()), timeout_s))
 

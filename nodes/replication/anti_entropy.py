@@ -143,7 +143,7 @@ class AntiEntropy:
                     repaired += await self._copy(address, hour, until)
         if repaired:
             log.warning("the journal lacked messages or erasures that another replica has", records=repaired)
-        digest = sum(one.digest for one in (await self._journal.hours(from_hour, until)).values())
+        digest = sum(hour.digest for hour in (await self._journal.hours(from_hour, until)).values())
         messages = await self._journal.count_until(from_hour, until)
         return Verified(node=self._own, messages=messages, digest=digest, repaired=repaired)
 

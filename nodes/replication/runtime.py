@@ -317,8 +317,8 @@ class Replicator:
             "in-sync set",
             phase=core.phase.value,
             term=core.in_sync.term,
-            listed=[one.address for one in core.in_sync.listed],
-            joining=[one.address for one in core.in_sync.members if not one.listed],
+            listed=[member.address for member in core.in_sync.listed],
+            joining=[member.address for member in core.in_sync.members if not member.listed],
             read_only=core.replica.read_only,
         )
 
@@ -356,7 +356,9 @@ class Replicator:
     async def _ask(self, effect: AskRegistries) -> None:
         if isinstance(effect.message, Fence):
             replica = self.core.replica
-            others = (replica.peer(one.address) for one in effect.message.targets if one.address != replica.own)
+            others = (
+                replica.peer(target.address) for target in effect.message.targets if target.address != replica.own
+            )
             reasons = {peer.address: replica.why_suspect(peer) for peer in others} or {replica.own: "it leaves"}
             log.info("asking the registries to take replicas out of the in-sync set", reasons=reasons)
         reply, more = await self._registries.ask(effect.message)

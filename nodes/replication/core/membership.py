@@ -238,7 +238,9 @@ class Membership:
             return
         if self._is_smaller_side(suspects):
             return
-        identities = tuple(one.identity for one in replica.in_sync.members if replica.peer(one.address) in suspects)
+        identities = tuple(
+            member.identity for member in replica.in_sync.members if replica.peer(member.address) in suspects
+        )
         self._ask(Fence(node=replica.own, incarnation=replica.incarnation, targets=identities))
         if self._no_registry_answered and not replica.adopting:
             self._fence_alone(suspects)
@@ -275,7 +277,7 @@ class Membership:
         replica = self.replica
         waited_s = replica.now_s - max(self.renewed_s, *self._suspected_s.values())
         if all(map(self._has_ended, suspects)) or waited_s >= replica.settings.lease_s:
-            rest = tuple(one for one in replica.in_sync.members if replica.peer(one.address) not in suspects)
+            rest = tuple(member for member in replica.in_sync.members if replica.peer(member.address) not in suspects)
             if len(rest) < len(replica.in_sync.members):
                 replica.adopting = InSyncSet(replica.in_sync.term + 1, rest)
 
@@ -338,7 +340,9 @@ class Membership:
         """Take the next step: join the listed replicas, or found a set with others if no replica is listed."""
         replica = self.replica
         recent = replica.now_s - replica.registry_s <= 2 * replica.settings.heartbeat_s
-        live = [one for one in self._registry.live if one != replica.own] if self._registry and recent else []
+        live = (
+            [address for address in self._registry.live if address != replica.own] if self._registry and recent else []
+        )
         if live or not recent:
             self._none_listed_s, self._may_found_s = replica.now_s, None
         if live:
@@ -421,7 +425,7 @@ class Membership:
         unless they cannot write.
         """
         replica = self.replica
-        listed = [replica.peer(one.address) for one in replica.in_sync.listed]
+        listed = [replica.peer(member.address) for member in replica.in_sync.listed]
         return (
             replica.able
             and bool(listed)
@@ -442,11 +446,11 @@ class Membership:
         members = replica.last.members if replica.last else ()
         if replica.last and not members:
             members = tuple(Member(address, 1, since=1, listed=True) for address in self.configured)
-        return InSyncSet(replica.in_sync.term, tuple(one for one in members if one.address != replica.own))
+        return InSyncSet(replica.in_sync.term, tuple(member for member in members if member.address != replica.own))
 
     def _expected(self) -> list[str]:
         """The addresses of replicas that may have records that this one lacks, when no replica is listed."""
-        last = [one.address for one in self._others_of_last_set().members]
+        last = [member.address for member in self._others_of_last_set().members]
         return [address for address in dict.fromkeys([*self.configured, *last]) if address != self.replica.own]
 
     def _found(self) -> None:
@@ -462,7 +466,9 @@ class Membership:
             if peer.address != replica.own and self._is_reachable(peer) and (self._reaches_this(peer) or not gives_up)
         ]
         able = [peer for peer in reachable if peer.state and peer.state.can_serve]
-        not_understood = [one for one in self._of_other_versions() if not self._is_reachable(replica.peer(one))]
+        not_understood = [
+            address for address in self._of_other_versions() if not self._is_reachable(replica.peer(address))
+        ]
         everything = dict(replica.vector)
         for peer in reachable:
             merge(everything, peer.vector.items())
@@ -546,10 +552,10 @@ class Membership:
             if reply is None:
                 term = replica.term + 1
                 replica.adopting = InSyncSet(term, (Member(*message.joiner, since=term, listed=True),))
-        for one in (reply, *others) if reply else ():
+        for answer in (reply, *others) if reply else ():
             # Only the deciding registry may bring back a replica that has left; see DESIGN.md, Several registries.
-            if one is reply or replica.member() or not one.in_sync.find(replica.identity):
-                self._learn_registry(one, asked_s)
+            if answer is reply or replica.member() or not answer.in_sync.find(replica.identity):
+                self._learn_registry(answer, asked_s)
         self._registry = reply or self._registry
         if isinstance(message, Fence) and replica.identity in message.targets:
             # The last replica stays in the set. So does one whose disk is full without a registry: others may be full.
@@ -583,7 +589,7 @@ class Membership:
 
 
 def _addresses(in_sync: InSyncSet) -> set[str]:
-    return {one.address for one in in_sync.members}
+    return {member.address for member in in_sync.members}
 
 
 def _kind(message: RegistryRequest) -> tuple[object, ...]:

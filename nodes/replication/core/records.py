@@ -102,8 +102,8 @@ class Records:
         if len(self._writes) == 1:  # the usual case needs no sizes
             return (self._writes.pop(),)
         taken = records = size = 0
-        for one in self._writes:
-            records, size = records + len(one.records), size + total_bytes(one.records)
+        for write in self._writes:
+            records, size = records + len(write.records), size + total_bytes(write.records)
             if taken and (records > settings.commit_records or size > settings.commit_bytes):
                 break
             taken += 1
@@ -118,12 +118,12 @@ class Records:
     def committed(self, ranges: Sequence[Range]) -> None:
         """Raise the vector for ranges that are on the disk, and answer the peers that wait for them."""
         replica, live = self.replica, self.replica.live_origins()
-        for one in ranges:
-            replica.vector[one.origin] = max(one.upto, replica.vector.get(one.origin, 0))
-            self._unstable.add(one.origin)
-            if one.origin not in live:
+        for written in ranges:
+            replica.vector[written.origin] = max(written.upto, replica.vector.get(written.origin, 0))
+            self._unstable.add(written.origin)
+            if written.origin not in live:
                 for peer in replica.peers.values():
-                    peer.origins.add(one.origin)
+                    peer.origins.add(written.origin)
         waiting = self._answers
         self._answers = []
         for origin, upto, token, request in waiting:
@@ -327,7 +327,7 @@ class Records:
 
     def ask_whether_confirmed(self, versions: Mapping[int, int]) -> bool:
         """Ask listed origins for their watermarks, all members about other origins; False if all were asked already."""
-        replica, listed = self.replica, {one.incarnation for one in self.replica.in_sync.listed}
+        replica, listed = self.replica, {member.incarnation for member in self.replica.in_sync.listed}
         unconfirmed = {
             origin: upto
             for origin in self._unstable - {replica.incarnation}

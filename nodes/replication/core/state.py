@@ -340,7 +340,7 @@ class Replica:
 
     def live_origins(self) -> set[int]:
         """The incarnations that may accept records now; each of them sends its own records to all members."""
-        return {one.incarnation for one in self.in_sync.members}
+        return {member.incarnation for member in self.in_sync.members}
 
 
 def to_wire(versions: Mapping[int, int], only: Iterable[int] | None = None) -> Vector:

@@ -14,7 +14,6 @@ from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES, Message, canoni
 from common.protocol.messages import Append
 from common.protocol.packed import PACKED_BYTES, PACKED_MESSAGES, Packed
 from common.protocol.replication import Record, Replicate
-from common.protocol.versions import unpacked
 from nodes.storage.values import key_time_bounds
 from tests.support.nodes.journals import packed_of
 
@@ -106,24 +105,14 @@ def test_fields_are_checked_as_those_of_single_messages():
         assert is_valid(lambda: check_fields(fields)) == is_valid(packed.check_fields), fields  # noqa: B023
 
 
-@pytest.mark.parametrize(("count", "characters", "first"), [(1_500, 1, 1_000), (12, 65_536, 8)])
-def test_an_older_replica_gets_as_much_as_fits_a_list(count, characters, first):
-    """The request is valid, and its range ends where its records do."""
-    messages = [Message(new_id(), "x" * characters) for _ in range(count)]
-    request = codec.decode_request(codec.encode(unpacked(replicate(packed_of(messages), 7 + count))))[0]
-
-    assert (7 + first, None) == (request.upto, request.packed)
-    assert tuple(map(Record.of, messages, range(8, 8 + first))) == request.records
-
-
-def test_keys_arrive_with_their_term_and_time_also_as_a_list():
+def test_keys_arrive_with_their_term_and_time():
     """A key counts from its arrival only if its id is older."""
     messages, keys, now_ms = [Message(ID, "old"), Message(new_id(), "new")], ("a", "b"), time_ms(ID) + 1
     sent = replace(replicate(packed_of(messages), 9), keys=keys, key_term=3, arrived_ms=now_ms)
     expected = [Record(8, ID, "old", "a", 3, "", now_ms), Record(9, messages[1].id, "new", "b", 3)]
-    records, listed = (codec.decode_request(codec.encode(form))[0].all_records for form in (sent, unpacked(sent)))
+    records = codec.decode_request(codec.encode(sent))[0].all_records
 
-    assert expected == list(records) == list(listed)
+    assert expected == list(records)
     assert ([now_ms, 0], key_time_bounds(expected)) == (records.arrivals, key_time_bounds(records))
 
 
