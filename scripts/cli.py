@@ -21,6 +21,7 @@ from common.errors import ConfigError
 from scripts.api import ApiError, field_options, own_errors
 from scripts.client import Client
 from scripts.client.client import TRUNCATED
+from scripts.client.errors import HttpsRequiredError
 from scripts.commands.alerts import alerts
 from scripts.commands.count import count, fields
 from scripts.commands.erase import erase
@@ -53,9 +54,9 @@ WITH_ENGINE = ("cluster", "demo", "serve")  # the commands that have `--engine`
 # The commands that act on a host of `threefold serve` if one runs, or if `--data` names its folder.
 ON_SERVED_HOST = ("backup", "cluster", "export", "import", "restore")
 FIND_HOST = ("config", "tokens")  # their subcommands find that host themselves; see `selection.data_option`
-HTTPS_PORT = "this port serves HTTPS"  # in the answer of a facade that was started with another configuration
 LOCAL = f"{NAME}.local"  # in the context's `meta` if no URL was given: the value of `--data`
-REFUSED = "connection refused"  # in the client's error, before its advice
+# The causes which show that the expected facade does not run, and the words of the client's error that precede advice.
+SYMPTOMS: dict[type, str] = {ConnectionRefusedError: "connection refused", HttpsRequiredError: "this port serves HTTPS"}
 
 
 class LazyCommand(click.Command):
@@ -136,7 +137,8 @@ class Program(click.Group):
             with own_errors():
                 return super().invoke(ctx)
         except ApiError as error:
-            symptom = next((text for text in (REFUSED, HTTPS_PORT) if text in str(error)), "")
+            client_error = error.__cause__ or error
+            symptom = SYMPTOMS.get(type(client_error.__cause__))
             if not symptom or LOCAL not in ctx.meta:
                 raise
             advice = selection.why_no_facade(_client_config_path(), ctx.meta[LOCAL])

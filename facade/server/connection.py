@@ -148,7 +148,7 @@ class ProblemTask(ResponseTask):
         body_headers, body = error_response(self.request.path, headers.get("CONTENT_TYPE"), error.code, message)
         self.status = f"{error.code} {error.reason}"
         self.response_headers.extend(body_headers)
-        self.response_headers += [("X-Request-ID", source.request_id), *problem.SECURITY]
+        self.response_headers += [("X-Request-ID", source.request_id), *problem.SECURITY, *error.headers]
         self.set_close_on_finish()
         self.content_length = len(body)
         self.write(b"" if self.request.command == "HEAD" else body)

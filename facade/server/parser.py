@@ -35,10 +35,12 @@ class Rejection:
     Attributes:
         code: the HTTP status.
         body: details in addition to the status; "" for none.
+        headers: further headers of the response.
     """
 
     code: int
     body: str = ""
+    headers: tuple[tuple[str, str], ...] = ()
 
     @property
     def reason(self) -> str:

@@ -150,7 +150,7 @@ class TlsConnection(Connection):
 
     def _completed(self, request: Parser) -> None:
         if not self._established:
-            request.error = HttpsRequired(HTTPStatus.BAD_REQUEST)
+            request.error = HttpsRequired(HTTPStatus.BAD_REQUEST, headers=(("X-Https-Required", "true"),))
         super()._completed(request)
 
     def _fail(self, event: str, error: ssl.SSLError) -> None:

@@ -20,7 +20,7 @@ from urllib.parse import unquote_to_bytes, urlsplit
 import urllib3
 from urllib3 import exceptions
 
-from .errors import BrokenStreamError, Error, RefusedError, UnavailableError
+from .errors import BrokenStreamError, Error, HttpsRequiredError, RefusedError, UnavailableError
 
 __all__ = ["Connection", "Error", "RefusedError", "UnavailableError", "checked_url"]
 
@@ -29,6 +29,7 @@ FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.2, 5.0  # between two rounds of attempts; dou
 AGAIN = (408, 429, 500, 502, 503, 504)  # statuses that are worth a retry
 NOT_DONE = (408, 429, 503)  # those that mean that nothing was stored, unless the response names messages
 EVENTS, LINES = "text/event-stream", "application/x-ndjson"
+UNKNOWN_ISSUER = (18, 19, 20)  # OpenSSL's codes for a self-signed certificate or chain, and for a missing CA
 PART_BYTES = 65_536  # limit of one read of a streamed response
 
 Result = TypeVar("Result")
@@ -283,6 +284,8 @@ def _document(response: urllib3.BaseHTTPResponse) -> dict[str, Any]:
     reason = str(document.get("message") or "the facade gave no reason")
     if location := response.get_redirect_location():
         reason = f"the server redirects to {redacted(location)}; give the client the new URL"
+    if "X-Https-Required" in response.headers:
+        raise RefusedError(status, reason) from HttpsRequiredError()
     if not is_success and status not in AGAIN:
         raise RefusedError(status, reason, document.get("position"))
     try:
@@ -316,17 +319,20 @@ def _failure(error: Exception) -> UnavailableError:
     is_proxy = isinstance(error, exceptions.ProxyError)
     error = getattr(error, "original_error", error)
     reason = str(error.__cause__ or (error.args[-1] if error.args else error))
+    if isinstance(error.__cause__, ConnectionRefusedError) and not is_proxy:
+        failure = UnavailableError("connection refused: no facade runs there; `threefold serve` starts one")
+        failure.__cause__ = error.__cause__
+        return failure
+    tls_error = next((cause for cause in (error, *error.args) if isinstance(cause, ssl.SSLError)), None)
+    is_plain_port = getattr(tls_error, "reason", None) == "WRONG_VERSION_NUMBER"
     if isinstance(error, exceptions.ReadTimeoutError):
         reason = "there was no answer within the timeout"
-    elif isinstance(error.__cause__, ConnectionRefusedError) and not is_proxy:
-        reason = "connection refused: no facade runs there; `threefold serve` starts one"
-    elif "self-signed" in reason or "local issuer" in reason:
+    elif getattr(tls_error, "verify_code", None) in UNKNOWN_ISSUER:
         reason += "; to trust a private CA or a self-signed certificate, set FACADE_CA_FILE=ca.pem"
-    elif "WRONG_VERSION_NUMBER" in reason:
+    elif is_plain_port:
         reason += "; this port does not serve HTTPS: use http://, or set [facade] tls_cert and tls_key"
     is_unsent = isinstance(error, exceptions.ConnectTimeoutError | exceptions.NewConnectionError)
-    is_unsent = is_unsent or _is_untrusted(error) or "WRONG_VERSION_NUMBER" in reason  # https at a port without TLS
-    return UnavailableError(reason, may_be_stored=not is_unsent)
+    return UnavailableError(reason, may_be_stored=not (is_unsent or is_plain_port or _is_untrusted(error)))
 
 
 def split_urls(text: str) -> list[str]:

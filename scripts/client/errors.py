@@ -59,6 +59,10 @@ class BrokenStreamError(UnavailableError):
     """Raised when a connection breaks in the middle of a streamed response."""
 
 
+class HttpsRequiredError(Exception):
+    """The `__cause__` of a RefusedError for an unencrypted request to a port that serves HTTPS."""
+
+
 class TruncatedWarning(UserWarning):
     """Issued when retention has removed messages that a reader had not read yet."""
 

@@ -20,12 +20,9 @@ function successor(id) {
   return digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
 }
 
-/** Call `request` with a URL that asks for annotated messages. During an upgrade, a facade may not know `text` yet. */
-function annotated(url, request) {
-  return request(`${url}&with=level,matches,text`).catch((error) => {
-    if (error.status !== 400 || !error.message.startsWith("with must be")) throw error;
-    return request(`${url}&with=level,matches`);
-  });
+/** A URL that asks for annotated messages. */
+function annotated(url) {
+  return `${url}&with=level,matches,text`;
 }
 
 /** The feed of a view, which is replaced when the view changes. */
@@ -103,7 +100,7 @@ class Feed {
   }
 
   read(url) {
-    return annotated(url, (full) => jsonOf(full, { signal: this.stopped.signal }, decoded));
+    return jsonOf(annotated(url), { signal: this.stopped.signal }, decoded);
   }
 
   stop() {
@@ -228,7 +225,7 @@ class Feed {
         this.missed = true;
         this.flush();
       }
-      if (this.position) await annotated(this.urlAt(this.position), (url) => follow(url, signal, { onOpen, onPage }));
+      if (this.position) await follow(annotated(this.urlAt(this.position)), signal, { onOpen, onPage });
     } catch (error) {
       if (isFinal(error)) {
         this.connected = false;

@@ -95,17 +95,6 @@ def test_odd_names_and_numbers_do_not_mislead(strict_page, log):
     expect(strict_page.get_by_label("Split by").locator("option")).to_have_text(["nothing", "level", "vast"])
 
 
-def test_messages_are_read_from_a_facade_that_lacks_with_text(page, log):
-    """During an upgrade, a load balancer may pass the requests of this page to the previous release."""
-    refusal = {"message": "with must be level, matches or level,matches, not 'level,matches,text'"}
-    page.route(re.compile("with=[^&]*text"), lambda route: route.fulfill(status=400, json=refusal))
-    post(log, {"msg": "upgrading one"})
-    page.goto(url(log, q="upgrading"))
-    expect(live(page)).to_have_text("Live")
-    post(log, {"msg": "upgrading two"})
-    expect(texts(page)).to_have_text(["upgrading two", "upgrading one"])
-
-
 def test_which_kinds_of_errors_are_new(strict_page, log):
     """Three steps: patterns, a range, only new ones. A click shows the messages of one."""
     strict_page.goto(url(log))
