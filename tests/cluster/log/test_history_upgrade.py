@@ -1,141 +1,115 @@
-"""An upgrade takes over the journals, backups and buckets of the earlier format of the archive."""
+"""What each earlier release has stored opens after a full stop."""
 
-import shutil
-from typing import NamedTuple
+import contextlib
+import json
 
 import pytest
 
-from tests.support.history import history_cluster, repeating, wait_until
-from tests.support.ledger import Consumer, Ledger
+from common.errors import PeerError
+from common.protocol.messages import Ping
+from nodes.storage.maintenance.migrations import must_be_converted
+from scripts.cluster import Cluster
+from scripts.launcher.ports import write_config
+from tests.support.clusters import quiet
+from tests.support.history import history_cluster, wait_until
+from tests.support.http_client import CLIENT_ERRORS, client
+from tests.support.ledger import Ledger
+from tests.support.nodes.journals import execute
+from tests.support.processes import run_program
 from tests.support.s3 import s3_mock
-from tests.support.versions import checkout_of
+from tests.support.versions import checkout_of, start_unready, unpack
 
 pytestmark = pytest.mark.needs("git")
 
-EARLIER = "4a33425"
+TEXTS = ["first", "zweite Zeile\nÄÖß 😀", "last"]
 
 
-class Legacy(NamedTuple):
-    """Something that the earlier version has written: its ledger, its files, and the objects in the bucket then."""
-
-    ledger: Ledger
-    folder: object
-    objects: dict
-
-
-@pytest.fixture(scope="module")
-def s3():
-    """The bucket, which this process and those that it starts are set up to use."""
-    with s3_mock() as server, server.in_environment():
-        yield server
-
-
-@pytest.fixture(scope="module")
-def checkout(tmp_path_factory):
-    """The files of the earlier version."""
-    return checkout_of(EARLIER, tmp_path_factory.mktemp("earlier"))
-
-
-def settings(s3=None):
-    """Small segments; with a bucket, only some of them stay on the disk."""
-    return {"segment_records": 2_000, "archive": s3 and {"url": s3.url, "local_gb": 0.0002}}
-
-
-def write_unsealed(ledger):
-    """Store a block and keyed rows, too few to be sealed soon, and erase one message of each and a sealed one."""
-    sealed = next(iter(ledger.stored))
-    for message_id in (sealed, ledger.ship_now(600)[7], ledger.ship_now(50, keyed=True)[7]):
-        ledger.erase(message_id)
-
-
-@pytest.fixture(scope="module")
-def legacies(s3, checkout, tmp_path_factory):
-    """What the earlier version has left, by kind. The cluster of their ledgers is down, and now runs this version."""
-    folder, legacies = tmp_path_factory.mktemp("legacy"), {}
-    with history_cluster(folder, nodes=1, checkout=checkout, **settings()) as cluster:
-        ledger = Ledger(cluster)
-
-        def write_sealed():
-            for _ in range(3):
+@pytest.mark.parametrize("release", ["4a33425", "7f07e3c2"])
+def test_the_journal_backup_and_bucket_of_a_release_with_segments_open_whole(tmp_path, release):
+    """Keys are still replayed and erased messages stay erased, also after this version has added to the data."""
+    with s3_mock() as s3, s3.in_environment():
+        settings = {"segment_records": 2_000, "archive": {"url": s3.url, "local_gb": 0.0001}}
+        with history_cluster(tmp_path, nodes=1, checkout=checkout_of(release, tmp_path), **settings) as cluster:
+            ledger = Ledger(cluster)
+            for _ in range(2):
                 ledger.ship_mixture()
-            cluster.compact_all()
-
-        def keep_journal(kind):
+            cluster.operate("cluster", "compact")
+            archived = ledger.copy(), dict(s3.objects)
+            for message_id in (min(ledger.stored), ledger.ship_now(300)[7], ledger.ship_now(50, keyed=True)[7]):
+                ledger.erase(message_id)  # in a segment, a block and a row
+            cluster.operate("backup", tmp_path / "backup")
             cluster.end()
-            legacies[kind] = Legacy(ledger.copy(), shutil.copytree(cluster.folder, folder / kind), dict(s3.objects))
+            backed_up = ledger.copy(), dict(s3.objects)
 
-        write_sealed()
-        write_unsealed(ledger)
-        cluster.operate("backup", folder / "backup")
-        legacies["backup"] = Legacy(ledger.copy(), folder / "backup", {})
-        keep_journal("journal")
-
-        cluster.configure(**settings(s3))
-        cluster.launch()
-        write_sealed()
-        ledger.erase(next(iter(ledger.stored)))
-        cluster.compact_all()
-        legacies["bucket"] = Legacy(ledger.copy(), None, dict(s3.objects))
-        write_unsealed(ledger)
-        keep_journal("journal and bucket")
-
-        cluster.checkouts.clear()
-        yield legacies
-
-
-@pytest.mark.parametrize("kind", ["journal", "backup", "bucket", "journal and bucket"])
-def test_what_the_earlier_version_has_written_opens_whole(legacies, s3, kind):
-    """Keys are still replayed and erased messages stay erased, also after this version has added to it."""
-    ledger, folder, objects = legacies[kind]
-    cluster, s3.objects = ledger.cluster, dict(objects)
-    cluster.configure(**settings(s3 if "bucket" in kind else None))
-    shutil.rmtree(cluster.folder)
-    try:
-        if "journal" in kind:
-            shutil.copytree(folder, cluster.folder)
+            cluster.checkouts.clear()
             cluster.launch()
-        else:
-            cluster.restore(folder or s3.url)
-        ledger.assert_all_reads()
+            ledger.assert_messages()
+            ledger.erase(min(ledger.stored))
+            ledger.ship_now(300)
+            cluster.compact()
+            ledger.assert_all_reads()
 
-        ledger.erase(next(iter(ledger.stored)))
-        ledger.ship_mixture()
-        cluster.compact_all()
-        if "bucket" in kind:
-            cluster.restore(s3.url)
-        ledger.assert_all_reads()
-    finally:
+            for source, (expected, objects) in {tmp_path / "backup": backed_up, s3.url: archived}.items():
+                cluster.end()
+                s3.objects = objects
+                cluster.restore(source)
+                expected.assert_messages()
+                expected.assert_keys_are_replayed()
+
+
+@pytest.mark.parametrize("release", ["db34e4d", "50c0d90", "b5032b9"])
+def test_the_journal_of_a_release_without_segments_keeps_its_messages_and_keys(tmp_path, release):
+    with stopped_cluster(tmp_path, nodes=1) as cluster:
+        checkout, address = checkout_of(release, tmp_path), cluster.settings.facade.address
+        for part in cluster.parts:
+            start_unready(cluster, part, checkout)
+        ids = [post_with_key(address, text) for text in TEXTS]
         cluster.end()
+        cluster.up(quiet)
+
+        with client(address) as http:
+            messages = http.call("GET", "/v1/messages").document["messages"]
+        assert list(zip(ids, TEXTS, strict=True)) == [(message["id"], message["msg"]) for message in messages]
+        assert ids == [post_with_key(address, text) for text in TEXTS]
 
 
-def test_a_rolling_upgrade_under_batches_with_an_archive_loses_nothing(tmp_path, checkout, s3):
-    """Both versions store, erase and upload side by side. Afterwards the bucket alone restores the log."""
-    s3.objects = {}
-    with history_cluster(tmp_path, checkout=checkout, **settings(s3)) as cluster:
-        ledger, consumer = Ledger(cluster), Consumer(cluster)
-        for _ in range(2):
-            ledger.ship_mixture()
-        cluster.compact_all()
+def test_no_journal_of_the_first_release_is_converted_before_a_full_stop(tmp_path):
+    """A rolling restart ends at the first node, whose journal that release can still open."""
+    with stopped_cluster(tmp_path, nodes=2) as cluster:
+        registry, _, own, peer, _ = cluster.parts
+        unpack("db34e4d-hazelcast", cluster.journal(1))
+        execute(cluster.journal(1), "DELETE FROM meta WHERE name = 'cluster'")
+        checkout = checkout_of("db34e4d", tmp_path)
+        for part in (registry, peer):
+            start_unready(cluster, part, checkout)
 
-        def write():
-            ledger.erase(ledger.ship_now(600)[7])
-            ledger.ship_now(100, keyed=True)
+        def peer_answers():
+            with contextlib.suppress(PeerError):
+                return cluster.transport.call(peer.address, Ping(), timeout_s=1.0)
 
-        def upgrade(name):
-            del cluster.checkouts[name]
-            cluster.restart(name)
+        wait_until(peer_answers)
+        assert "stop every process" in run_program(*own.arguments).stderr
+        assert must_be_converted(cluster.journal(1))
 
-        with repeating(write, pause_s=0.5):
-            for name in ("registry-1", "messages-1", "logging-1", "logging-2", "logging-3"):
-                upgrade(name)
-                enough = len(ledger.stored) + 2_000  # for a segment
-                wait_until(lambda enough=enough: len(ledger.stored) > enough)
-        upgrade("facade")
-        cluster.checkouts.clear()
-        write()
 
-        assert set() == ledger.stored.keys() - consumer.catch_up().keys()
-        ledger.assert_all_reads()
-        cluster.compact_all()
-        cluster.restore(s3.url)
-        ledger.assert_all_reads()
+@contextlib.contextmanager
+def stopped_cluster(folder, *, nodes):
+    """A cluster with only the settings that all releases know. Its processes are killed at the end of the block."""
+    write_config(folder / "config.toml", nodes=nodes)
+    with contextlib.closing(Cluster(folder / "config.toml", engine="embedded")) as cluster:
+        try:
+            yield cluster
+        finally:
+            cluster.end()
+
+
+def post_with_key(address, text):
+    """Post one of the TEXTS until a facade acknowledges it, and return its id."""
+    headers = {"Content-Type": "application/json", "Idempotency-Key": f"key-{TEXTS.index(text)}"}
+
+    def attempt():
+        with contextlib.suppress(*CLIENT_ERRORS), client(address) as http:
+            reply = http.call("POST", "/facade", json.dumps({"msg": text}).encode(), headers)
+            return reply.status == 200 and reply.document["uuid"]
+
+    return wait_until(attempt)

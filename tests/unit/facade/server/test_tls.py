@@ -18,9 +18,11 @@ from facade.scheduler import CONNECTION_CLOSED, PACE_S, Scheduler
 from facade.server.certificate import load
 from facade.server.tls import HandshakeQueue
 from scripts.client import Client, RefusedError
+from scripts.client.errors import Error, HttpsRequiredError
 from scripts.shared.trust import unverified_context
 from tests.support.certificates import issue
 from tests.support.facade import ManualScheduler
+from tests.support.receiver import Receiver
 from tests.support.servers import get, hello, raw_response, respond, serving_http
 from tests.support.waiting import becomes, eventually
 
@@ -135,6 +137,19 @@ def test_plain_http_is_told_to_use_https(serving, sent):
         status, _, body = raw_response(running.address, sent)
 
     assert (400, True) == (status, b"https://" in body)
+
+
+def test_a_client_tells_the_mistakes_with_tls_apart(serving):
+    with serving(hello) as running, Receiver() as plain:
+        errors = []
+        for url in (f"http://{running.address}", f"https://{running.address}", f"https://127.0.0.1:{plain.port}"):
+            with Client(url, retry_s=0) as client, pytest.raises(Error) as raised:
+                client.send("text")
+            errors.append(raised.value)
+
+    assert isinstance(errors[0].__cause__, HttpsRequiredError)
+    assert (True, True) == ("FACADE_CA_FILE" in str(errors[1]), "use http://" in str(errors[2]))
+    assert not any(error.may_be_stored for error in errors)
 
 
 def test_a_client_learns_that_its_body_is_too_large(serving, pair):
