@@ -23,7 +23,7 @@ from tests.support.virtual_time import in_virtual_time
 
 DEFAULT, AUDIT = TopicSettings(retention_days=7), TopicSettings(retention_days=400, retention_gb=5)
 OWN = {"": DEFAULT, "audit": AUDIT}
-OLDER = failure(Code.INVALID, "a logging node does not answer Lookup")
+OLDER = failure(Code.INVALID, "findexcess is no type of message here")
 KEEP = TopicSettings()
 
 
@@ -147,7 +147,7 @@ async def test_a_disagreement_outlasts_the_peer():
 
     cluster.start_peer(OWN)
     assert OWN == await cluster.agreement.settings()
-    cluster.start_peer(OLDER)
+    cluster.start_peer({"": KEEP})
     await cluster.agreement.settings()
     cluster.stop_peer()
     assert OWN != await cluster.agreement.settings()
