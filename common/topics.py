@@ -16,9 +16,6 @@ NAME_RULE = "1 to 64 lower-case letters, digits, `-` and `_`, beginning with a l
 INTERNAL = "_"  # begins the name of a topic for the cluster's own records, which a read covers only by name
 ERASURES_TOPIC = f"{INTERNAL}erasures"  # has the records of erasures by query
 STORED_NAME = f"{INTERNAL}?{NAME}"
-TOPICS_WIRE = 7  # the version that all processes must speak before a record has a topic
-# Begins the refusal of a write before that. Alert rules are stored in a topic.
-NOT_USABLE = "topics and alerts cannot be used until every process is upgraded"
 
 Topic = Annotated[str, Meta(pattern=rf"^({STORED_NAME})?\Z")]
 # The topics that a request covers. None: all that are not internal, also undeclared ones. Empty: none at all.

@@ -68,7 +68,7 @@ from nodes.replication.anti_entropy import ANSWER_S, AntiEntropy
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.state import Phase, merge, to_wire
 from nodes.replication.repair import FETCH_S, damage_of
-from nodes.replication.runtime import Part, Replicator
+from nodes.replication.runtime import AppendResult, Replicator
 from nodes.replication.sealing import SealingGate
 from nodes.replication.transfer import CHUNK_S, TAKE_S, SnapshotSource
 from nodes.resumable import ResumableReads
@@ -140,7 +140,7 @@ def vector_of(finishes: Iterable[FinishAppend]) -> tuple[VectorEntry, ...]:
     return tuple(VectorEntry(*version) for version in versions.items())
 
 
-def appended(node: str, entries: Sequence[Message], parts: Sequence[Part]) -> Appended:
+def appended(node: str, entries: Sequence[Message], parts: Sequence[AppendResult]) -> Appended:
     """The reply to a request whose messages were appended in these parts."""
     stored_as = list(ids_of(entries)) if any(finish.stored_as for _, finish in parts) else []
     for places, finish in parts:

@@ -44,7 +44,6 @@ from common.protocol.messages import (
     Appended,
     Arrived,
     Code,
-    Count,
     Deregister,
     Describe,
     Description,

@@ -13,7 +13,6 @@ from common.topics import STORED_NAME, Topic
 VECTOR_ENTRIES = 10_000
 MESSAGE_BYTES = 65_536  # limit on one text in UTF-8; a log line with a long stack trace is below 10 kB
 FIELDS_BYTES = 65_536  # limit on the fields of one message as JSON in UTF-8; `[limits] fields_bytes` may be lower
-OLD_FIELDS_BYTES = 16_384  # the same up to wire version 5
 KEY_CHARACTERS = 255  # limit on an idempotency key
 
 Term = Annotated[int, Meta(ge=0)]
@@ -75,11 +74,6 @@ class Message(NamedTuple):
 def content_bytes(content: Content) -> int:
     """The length of the text and the fields of a message in bytes of UTF-8; see `text_bytes`."""
     return text_bytes(content.msg) + (text_bytes(content.fields, "fields") if content.fields else 0)
-
-
-def has_large_fields(content: Content) -> bool:
-    """True if processes of wire version 5 or lower can neither store nor read a message."""
-    return len(content.fields) > OLD_FIELDS_BYTES // 4 and text_bytes(content.fields) > OLD_FIELDS_BYTES
 
 
 def text_bytes(text: str, name: str = "msg") -> int:

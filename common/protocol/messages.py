@@ -169,11 +169,6 @@ class Append(WireMessage, frozen=True, kw_only=True):
         return self.packed.with_keys(self.keys).in_topic(self.topic, self.runs) if self.packed else self.entries
 
     @property
-    def has_topic(self) -> bool:
-        """True if any message is in another topic than `default`."""
-        return bool(self.topic or self.runs) or any(entry.topic for entry in self.entries)
-
-    @property
     def topics_written(self) -> set[str]:
         """The topics of its messages."""
         if self.packed:

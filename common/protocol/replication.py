@@ -39,7 +39,6 @@ from common.topics import Topic
 ERASURE = -1  # the term of a record which says that the message with its id is erased
 # The term of a record with which retention removes messages up to its id; see nodes.storage.write.retention.
 CUTOFF = -2
-CUTOFF_WIRE = 6  # the version that all processes must speak before such a record is made
 # The term of a record without a key whose id may be anywhere in history, so that every replica looks it up.
 REPEATED = 1
 

@@ -51,7 +51,7 @@ REQUEST_S = 5.0  # timeout for a peer's answer; a peer that is silent is fenced 
 FORWARD_S = 0.8
 FORWARD_BATCH_S = BATCH_S - 0.2
 
-Part = tuple[Sequence[int], FinishAppend]  # the indexes of the keyed messages of one append, and how it ended
+AppendResult = tuple[Sequence[int], FinishAppend]  # the indexes of the keyed messages of one append, and how it ended
 
 
 class Replicator:
@@ -126,7 +126,7 @@ class Replicator:
         self.core.append(token, entries, self._loop.time())
         return cast(FinishAppend, await self._outcome(token))
 
-    async def append_request(self, request: Append) -> list[Part]:
+    async def append_request(self, request: Append) -> list[AppendResult]:
         """Append the messages of a client: those without keys here, and the others at the owners of their keys."""
         if request.keys:
             return await self._append_keyed(request, range(len(request.keys)), self.core.replica.own, request.owners)
@@ -146,7 +146,7 @@ class Replicator:
 
     async def _append_keyed(
         self, request: Append, places: Sequence[int], owner: str, owners: tuple[str, ...]
-    ) -> list[Part]:
+    ) -> list[AppendResult]:
         """Append some messages of a request at a replica. This one splits them again unless it owns all their keys.
 
         `owners` are the replicas among which `owner` was found to own the keys; empty if that is not known yet.

@@ -36,7 +36,6 @@ from common.protocol.messages import (
 )
 from common.protocol.search import Search
 from common.protocol.summaries import SentSummary
-from common.protocol.versions import for_sender
 from common.query.dimensions import key_of
 from nodes.alerts.service import AlertService
 from nodes.messages import MessagesNode
@@ -109,7 +108,7 @@ class ModelLog:
             return FoundErased(ids=tuple(self.world.erased.intersection(request.ids)), node=self.host)
         kind, members = self._answer(request)
         vector = tuple(VectorEntry(origin, len(records)) for origin, records in self.records.items())
-        return for_sender(request, kind(node=self.host, vector=vector, **members))
+        return kind(node=self.host, vector=vector, **members)
 
     def _arrivals(self):
         return sum(map(len, self.records.values()))

@@ -37,7 +37,7 @@ def test_the_largest_in_sync_set_fits_a_frame():
     """A set of MEMBERS replicas with the longest addresses and numbers is far below REQUEST_BYTES."""
     member = Member("a" * 64, incarnation=LARGEST, since=LARGEST, listed=True)
     in_sync = InSyncSet(LARGEST, (member,) * MEMBERS)
-    renew = Renew(node="a" * 64, incarnation=LARGEST, registry=LARGEST, in_sync=in_sync, ready=True)
+    renew = Renew(node="a" * 64, incarnation=LARGEST, registry=LARGEST, in_sync=in_sync, ready=True, wire=messages.WIRE)
 
     frame = codec.encode(renew)
     assert len(frame) < messages.REQUEST_BYTES / 4
