@@ -63,7 +63,8 @@ class Discovery:
         Raises:
             UnavailableError: no registry answers, and no earlier answer is known.
         """
-        answer, errors = None, list[PeerError]()
+        answer = None
+        errors: list[PeerError] = []
         for registry in self.registries:
             if registry in self.detector and service in self._last_answers:
                 continue  # a hung registry must not delay every request

@@ -9,11 +9,10 @@ import asyncio
 import random
 import secrets
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import Generic
 
 import structlog
-from msgspec import structs
+from msgspec import Struct, structs
 
 from common import ids
 from common.client.discovery import LOGGING, Discovery, ReplyType
@@ -44,8 +43,7 @@ AHEAD_S = ids.AHEAD_MS // 1_000  # nodes refuse a message whose time is later th
 REFUSAL_S = 10.0  # for which a refusal by a clock is remembered: load balancers notice it, and clocks are set again
 
 
-@dataclass(frozen=True, slots=True)
-class RetryPolicy:
+class RetryPolicy(Struct, frozen=True):
     """How one request is retried.
 
     Attributes:
@@ -76,8 +74,7 @@ class AheadError(UnavailableError):
         self.nodes = nodes
 
 
-@dataclass(slots=True)
-class _Exchange(Generic[ReplyType]):
+class _Exchange(Struct, Generic[ReplyType]):
     """What the attempts of one request share."""
 
     service: str
@@ -165,9 +162,9 @@ class LogClient:
         ends_s = self._clock() + policy.deadline_s
         exchange = _Exchange(service, request, expect, policy, ends_s, failures, timing or Timing())
         for pause_s in policy.pauses():
-            if not self._may_continue(exchange, pause_s):
-                break
             if pause_s:
+                if not self._may_continue(exchange, pause_s):
+                    break
                 await self._sleep(pause_s)
             round_begins = len(failures)
             last_node = self._last_nodes.get(service) if policy.is_sticky else None
@@ -201,8 +198,11 @@ class LogClient:
 
     async def _candidates(self, exchange: _Exchange[ReplyType], first: str) -> Sequence[str]:
         """The addresses in the order in which they are tried: `first`, and last those that are likely to fail."""
-        with exchange.timing.measured("registry"):
+        began_s = exchange.timing.clock()
+        try:
             order = self.shuffled(await self._discovery.addresses(exchange.service))
+        finally:
+            exchange.timing.add("registry", exchange.timing.clock() - began_s)
         if self._refused_ends_s and isinstance(exchange.request, Append):
             now_s = self._clock()
             order = sorted(order, key=lambda address: self._refused_ends_s.get(address, 0.0) > now_s)

@@ -28,7 +28,6 @@ class Session:
         clock: seconds from any start.
 
     Attributes:
-        vector: the version vector that a replica must cover before it answers a read.
         resets: how often it was reset. What was read before a reset may no longer be in the log.
         covered_s: when a replica last covered it.
     """
@@ -38,20 +37,25 @@ class Session:
         self._reset_after_s = reset_after_s
         self._clock = clock
         self._seen: dict[int, int] = {}
-        self.vector: Vector = ()
+        self._vector: Vector | None = ()  # None after a change: posts change it often, and only reads need it
         self._behind_since_s: float | None = None
         self.covered_s = float("-inf")
 
+    @property
+    def vector(self) -> Vector:
+        """What a replica must cover before it answers a read."""
+        if self._vector is None:
+            self._vector = tuple(VectorEntry(*entry) for entry in self._seen.items())
+        return self._vector
+
     def observe(self, entries: Iterable[tuple[int, int]]) -> None:
         """Raise the vector to the (origin, sequence) pairs of a reply."""
-        newer = [(origin, upto) for origin, upto in entries if origin and upto > self._seen.get(origin, 0)]
-        if not newer:
-            return
-        for origin, upto in newer:
-            self._seen[origin] = max(upto, self._seen.pop(origin, 0))
+        for origin, upto in entries:
+            if origin and upto > self._seen.get(origin, 0):
+                self._seen.pop(origin, None)  # so that it is the last to be dropped
+                self._seen[origin], self._vector = upto, None
         while len(self._seen) > SESSION_ORIGINS:
             del self._seen[next(iter(self._seen))]
-        self.vector = tuple(VectorEntry(*entry) for entry in self._seen.items())
 
     def caught_up(self) -> None:
         """Note that a replica covered the vector."""
@@ -69,5 +73,5 @@ class Session:
             return
         self.resets += 1
         self._behind_since_s = None
-        self._seen, self.vector = {}, ()
+        self._seen, self._vector = {}, ()
         log.warning("session reset: no replica has what it has seen", node=behind[0], seconds=self._reset_after_s)

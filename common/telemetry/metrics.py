@@ -37,7 +37,7 @@ class Timing:
     """
 
     clock: Callable[[], float] = time.perf_counter
-    spent_s: dict[str, float] = field(default_factory=lambda: dict.fromkeys(PARTS, 0.0))
+    spent_s: dict[str, float] = field(default_factory=dict.fromkeys(PARTS, 0.0).copy)
 
     def add(self, part: str, seconds: float) -> None:
         """Add `seconds` to the duration of a phase of the request."""
@@ -46,7 +46,7 @@ class Timing:
     def include(self, other: "Timing") -> None:
         """Add the times of the batch in which this request was sent."""
         for part, seconds in other.spent_s.items():
-            self.add(part, seconds)
+            self.spent_s[part] += seconds
 
     @contextmanager
     def measured(self, part: str) -> Iterator[None]:

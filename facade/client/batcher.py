@@ -7,8 +7,9 @@ requests that arrived, and sent all responses that let clients post again. So a 
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
 from typing import Generic, NamedTuple, TypeVar
+
+from msgspec import Struct, field
 
 from common.client.discovery import LOGGING
 from common.errors import UnavailableError
@@ -38,8 +39,7 @@ class BatchLimits(NamedTuple):
     hold_s: float | None = None
 
 
-@dataclass(slots=True, eq=False)
-class Submission(Generic[Item]):
+class Submission(Struct, Generic[Item], eq=False):
     """An item that has waited for its batch since `began_s`, with the context of its request."""
 
     item: Item
@@ -47,8 +47,7 @@ class Submission(Generic[Item]):
     began_s: float
 
 
-@dataclass(slots=True, eq=False)
-class _SharedBatch(Generic[Item, Result]):
+class _SharedBatch(Struct, Generic[Item, Result], eq=False):
     results: "asyncio.Future[dict[Submission[Item], Result]]"
     submissions: list[Submission[Item]] = field(default_factory=list)
     timing: Timing = field(default_factory=Timing)

@@ -5,7 +5,7 @@ import copy
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Self
 
 from msgspec import structs
@@ -152,7 +152,7 @@ class Client:
 
     def erase_all(self, message_ids: tuple[str, ...], timing: Timing, *, topics: Topics = None) -> None:
         """Like `erase`, for up to PAGE_MESSAGES messages. Without any, check that `topics` allow a bulk erasure."""
-        policy = replace(self._policy, attempt_timeout_s=BATCH_SHARE * self._policy.deadline_s)
+        policy = structs.replace(self._policy, attempt_timeout_s=BATCH_SHARE * self._policy.deadline_s)
         self.ask(LOGGING, Erase(ids=message_ids, topics=topics), Erased, policy=policy, timing=timing)
 
     def page(
@@ -208,7 +208,7 @@ class Client:
         Raises:
             UnavailableError: no node answered.
         """
-        policy = replace(self._policy, attempt_timeout_s=TAIL_S + TAIL_MARGIN_S)
+        policy = structs.replace(self._policy, attempt_timeout_s=TAIL_S + TAIL_MARGIN_S)
         return self.ask(
             LOGGING, Tail(journal=journal, after=after, prefetch=prefetch), Tailed, first=node, policy=policy
         )

@@ -223,7 +223,8 @@ class Posts:
 
     def _store(self, request: Append, began_s: float, timing: Timing) -> Iterable[Outcome]:
         """Store the messages of a request that began at `began_s`; returns the outcome of each."""
-        entries, failures = request.messages, list[PeerError]()
+        entries = request.messages
+        failures: list[PeerError] = []
         try:
             appended = self._send(request, began_s, failures, timing)
         except AheadError as error:

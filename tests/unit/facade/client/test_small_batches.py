@@ -1,5 +1,6 @@
 """Tests of facade.client.posts: which small batches travel together, and what each client learns."""
 
+from contextlib import closing
 from functools import partial
 
 import pytest
@@ -13,6 +14,7 @@ from common.telemetry.metrics import Timing
 from facade.client import throttle
 from facade.client.posts import SMALL_BATCHES, Acknowledgement, KeyTakenError, Posts
 from tests.support.facade import ManualScheduler
+from tests.support.virtual_time import VirtualLoop
 
 OWNER_ID = "01900000-0000-7000-8000-00000000000a"
 
@@ -28,11 +30,19 @@ def stored(messages):
     return [Acknowledgement(message.id, "n:1") for message in messages]
 
 
+@pytest.fixture
+def scheduler(monkeypatch):
+    """On virtual time, so that no timer fires unless a test waits for it."""
+    monkeypatch.setattr("uvloop.new_event_loop", VirtualLoop)
+    with closing(ManualScheduler()) as virtual:
+        yield virtual
+
+
 class Node:
     """Posts of a facade in front of one node, which answers with `reply` when `answered` is set."""
 
-    def __init__(self, reply=lambda _request, _failures: Appended(node="n:1")):
-        self.scheduler, self.requests, self._reply = ManualScheduler(), [], reply
+    def __init__(self, scheduler, reply=lambda _request, _failures: Appended(node="n:1")):
+        self.scheduler, self.requests, self._reply = scheduler, [], reply
         self.answered = self.scheduler.event()
         self.posts = Posts(self.scheduler, self._send, RetryPolicy(1.0, 10.0), self.scheduler.time, ids.now_ms)
 
@@ -65,9 +75,9 @@ class Node:
         return self._reply(request, failures)
 
 
-def test_a_lone_batch_leaves_at_once_and_the_next_ones_together():
+def test_a_lone_batch_leaves_at_once_and_the_next_ones_together(scheduler):
     """These are packed, and each client gets the ids of its own messages."""
-    node, batches = Node(), [batch(), batch(30), batch(1), batch(200)]
+    node, batches = Node(scheduler), [batch(), batch(30), batch(1), batch(200)]
     futures = [future for messages in batches for future in node.post(messages)]
     assert [100] == node.sizes
 
@@ -76,10 +86,10 @@ def test_a_lone_batch_leaves_at_once_and_the_next_ones_together():
     assert [message for messages in batches[1:] for message in messages] == list(node.requests[1].packed)
 
 
-def test_a_group_leaves_when_it_is_full_or_has_waited_for_a_hung_node(monkeypatch):
+def test_a_group_leaves_when_it_is_full_or_has_waited_for_a_hung_node(scheduler, monkeypatch):
     """It has limits on messages and on bytes."""
     monkeypatch.setattr(throttle, "LARGEST_WINDOW", 100.0)
-    node = Node()
+    node = Node(scheduler)
     node.post(batch(1))
     node.post(*map(batch, (1_000, 1_000, 500, 1_000, 1_000, 501)))
     assert [1, 2_500, 2_000] == node.sizes
@@ -91,14 +101,31 @@ def test_a_group_leaves_when_it_is_full_or_has_waited_for_a_hung_node(monkeypatc
     assert [1, 2_500, 2_000, 501, 2] == node.sizes
 
 
-def test_a_conflict_and_a_replay_reach_only_their_own_clients():
+def test_a_hung_request_delays_only_the_next_group(scheduler):
+    """Once a later one was answered, lone batches leave at once again."""
+
+    def reply(request, _failures):
+        if len(request.messages) == 1:
+            node.scheduler.event().wait()
+        return Appended(node="n:1")
+
+    node = Node(scheduler, reply)
+    node.answered.set()
+    node.post(batch(1))
+    node.scheduler.wait(*node.post(batch(2)))
+    node.post(batch(3))
+
+    assert [1, 2, 3] == node.sizes
+
+
+def test_a_conflict_and_a_replay_reach_only_their_own_clients(scheduler):
     """Batches without keys travel apart."""
 
     def reply(request, _failures):
         stored_as = tuple(OWNER_ID if message.key in ("b7", "c0") else message.id for message in request.messages)
         return Appended(node="n:1", stored_as=stored_as, conflicts=(107,) if request.keys else ())
 
-    node, batches = Node(reply), [batch(key="a"), batch(), batch(key="b"), batch(key="c")]
+    node, batches = Node(scheduler, reply), [batch(key="a"), batch(), batch(key="b"), batch(key="c")]
     outcomes, expected = node.outcomes(node.post(*batches)), list(map(stored, batches))
 
     assert [300, 100] == node.sizes
@@ -108,7 +135,7 @@ def test_a_conflict_and_a_replay_reach_only_their_own_clients():
 
 
 @pytest.mark.parametrize(("ahead_s", "first_sizes"), [(20, [100, 200]), (2, [300, 150])])
-def test_a_batch_that_is_too_early_for_the_nodes_fails_alone(ahead_s, first_sizes):
+def test_a_batch_that_is_too_early_for_the_nodes_fails_alone(scheduler, ahead_s, first_sizes):
     """If the facade's own clock shows the risk, the others do not even travel with it."""
     batches = [batch(), batch(ahead_s=ahead_s), batch()]
 
@@ -117,7 +144,7 @@ def test_a_batch_that_is_too_early_for_the_nodes_fails_alone(ahead_s, first_size
             raise AheadError("logging-service", ["n:1"])
         return Appended(node="n:1")
 
-    node = Node(reply)
+    node = Node(scheduler, reply)
     first, early, last = node.outcomes(node.post(*batches))
 
     assert first_sizes == node.sizes[:2]
@@ -125,7 +152,7 @@ def test_a_batch_that_is_too_early_for_the_nodes_fails_alone(ahead_s, first_size
 
 
 @pytest.mark.parametrize(("was_sent", "expected"), [(True, OutcomeUnknownError), (False, UnavailableError)])
-def test_each_client_of_a_failed_group_learns_whether_it_may_be_stored(was_sent, expected):
+def test_each_client_of_a_failed_group_learns_whether_it_may_be_stored(scheduler, was_sent, expected):
     """The next group is not affected."""
 
     def reply(request, failures):
@@ -134,15 +161,15 @@ def test_each_client_of_a_failed_group_learns_whether_it_may_be_stored(was_sent,
         failures += [AttemptUnknownError("n:1", "no answer")] * was_sent
         raise UnavailableError("logging-service", "no answer")
 
-    node, later = Node(reply), batch(1)
+    node, later = Node(scheduler, reply), batch(1)
     first, second, third = node.outcomes(node.post(batch(), batch()) + node.post(later))
 
     assert ([expected] * 200, stored(later)) == (list(map(type, first + second)), third)
 
 
-def test_topics_share_a_request():
+def test_topics_share_a_request(scheduler):
     """Each topic is one run of it, and each client gets the outcomes of its own messages."""
-    node = Node(lambda request, _: Appended(node="n:1", stored_as=tuple(one.id for one in request.messages)))
+    node = Node(scheduler, lambda request, _: Appended(node="n:1", stored_as=tuple(one.id for one in request.messages)))
     batches = [batch(count).in_topic(topic) for count, topic in ((100, "audit"), (30, ""), (70, "audit"), (5, "debug"))]
 
     assert list(map(stored, batches)) == node.outcomes(node.post(*batches))
@@ -152,9 +179,9 @@ def test_topics_share_a_request():
     assert [batches[0][0], batches[3][0]] == list(request.messages.at([0, 200]))
 
 
-def test_batches_of_a_flooded_topic_travel_apart():
+def test_batches_of_a_flooded_topic_travel_apart(scheduler):
     """A node holds them back, and would hold back the other topics of their group, too."""
-    node = Node(lambda _request, _failures: Appended(node="n:1", flooded=("debug",)))
+    node = Node(scheduler, lambda _request, _failures: Appended(node="n:1", flooded=("debug",)))
     for _ in range(2):
         node.outcomes(node.post(*(batch().in_topic(topic) for topic in ("debug", "audit", "debug", "app"))))
 
