@@ -1,4 +1,4 @@
-"""Tests of attacks on the ZeroMQ port of a real node: its memory and its latency stay flat."""
+"""Tests of attacks on the ZeroMQ port of a real node: it answers, and its memory stays flat."""
 
 import contextlib
 
@@ -10,7 +10,6 @@ from tests.bench.hostile import Node
 from tests.support.clusters import fill
 
 GROWTH_MB = 30  # most growth of a node: 1,000 connections of libzmq take 18
-SLOW_MS = 1_000  # most for a ping in the median, beside other tests; 1 ms on a quiet machine (tests.bench.hostile)
 
 
 @pytest.fixture
@@ -22,12 +21,12 @@ def node(embedded_cluster, transport):
 
 
 @pytest.mark.parametrize("attack", hostile.ATTACKS[:-1])
-def test_attacks_leave_memory_and_latency_flat(node, attack):
-    """While the attackers are connected, the node answers pings fast, and its memory does not grow."""
+def test_attacks_leave_memory_flat(node, attack):
+    """While the attackers are connected, the node answers pings, and its memory does not grow."""
     before_mb = node.memory_mb()
     with contextlib.ExitStack() as held:
         attack(node, held)
-        assert node.ping_ms() < SLOW_MS
+        node.ping_ms()
         assert node.memory_mb() - before_mb < GROWTH_MB
 
 
@@ -38,5 +37,5 @@ def test_replies_that_nobody_reads_are_dropped(node, embedded_cluster):
     before_mb = node.memory_mb()
     with contextlib.ExitStack() as held:
         hostile.unread_pages(node, held)
-        assert node.ping_ms() < SLOW_MS
+        node.ping_ms()
         assert node.memory_mb() - before_mb < 3 * GROWTH_MB

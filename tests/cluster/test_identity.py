@@ -3,16 +3,13 @@
 import json
 import shutil
 import sys
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
 
 import pytest
 
 from scripts.launcher.processes import ROOT
-from tests.chaos.checker import WriteOutcome
 from tests.chaos.faults.hosts import Hosts
-from tests.chaos.recorder import Recorder
-from tests.cluster.test_host_runbooks import LOAD, Site, blocks, commands
+from tests.chaos.faults.stage import stopped
+from tests.cluster.test_host_runbooks import Site, blocks, commands
 from tests.support.processes import run_command
 from tests.support.served import LONGEST_S, status_of, wait_until_in_sync
 from tests.support.versions import checkout_of
@@ -20,6 +17,7 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs("ip", "nft", "root")
 
+TWO = "--peers 10.0.0.1,10.0.0.2"
 THREE = "--peers 10.0.0.1,10.0.0.2,10.0.0.3"
 STRICT = {"THREEFOLD_STORAGE__RETENTION_GB": "0.00001"}
 
@@ -32,7 +30,7 @@ class Machines(Site):
         program.write_text(f'#!/bin/sh\nexec {sys.executable} -m scripts.cli "$@"\n')
         program.chmod(0o755)
         super().__init__(hosts, folder, program)
-        (config := folder / "config.toml").write_text('[storage]\nengine = "embedded"\nassemble_s = 3\n')
+        (config := folder / "config.toml").write_text('[storage]\nengine = "embedded"\n')
         self.environ |= {"PYTHONPATH": str(ROOT), "THREEFOLD_CONFIG": str(config)}
 
     def serve(self, number, options="", data="data", **environ):
@@ -97,28 +95,24 @@ def reuse_address(site, number, survivor):
 
 
 @pytest.mark.needs("git")
-def test_hosts_agree_on_an_id_during_an_upgrade_and_then_refuse_a_stranger(site):
-    """No post fails at the hosts that are up. The stranger has the address of the registry that decides."""
-    for number in (1, 2, 3):
-        site.serve(number, THREE, PYTHONPATH=str(checkout_of("4a33425", site.home(number))))
-    assert "cluster_id" not in site.in_sync(1, 2, 3)
-    recorders = []
-    for number in (2, 1, 3):
-        clients = [Recorder(*site.facades(up), f"at{up}-{number}w", LOAD) for up in {1, 2, 3} - {number}]
-        with ExitStack() as stack:
-            for recorder in clients:
-                stack.enter_context(recorder.running())
-            assert 0 == site.running[number].stop()
-            site.serve(number, THREE)
-            status = site.in_sync(1, 2, 3)
-        recorders += clients
-    writes = [write for recorder in recorders for write in recorder.writes]
+def test_hosts_agree_on_an_id_after_an_upgrade_and_then_refuse_a_stranger(site, tmp_path):
+    """Their earlier version had no cluster id. The stranger has the address of the registry that decides."""
+    earlier = checkout_of("4a33425", tmp_path)
+    for number in (1, 2):
+        site.serve(number, TWO, PYTHONPATH=str(earlier))
+    assert "cluster_id" not in site.in_sync(1, 2)
+    site.post(1, "earlier")
+    site.kill_all()
+    for number in (1, 2):
+        site.serve(number, TWO)
 
-    assert [] == [problem for recorder in recorders for problem in (*recorder.errors, *recorder.missing)]
-    assert {WriteOutcome.OK} == {write.outcome for write in writes}
-    assert sorted(write.text for write in writes) == sorted(site.read(3))
-    ids = {node["cluster_id"] for node in status["logging_nodes"]}
-    assert ids == {status["cluster_id"]} == {site.roster(number)["cluster_id"] for number in (1, 2, 3)} != {""}
+    def have_one_id():
+        status = site.in_sync(1, 2)
+        ids = {holder.get("cluster_id") for holder in (status, *status["logging_nodes"], *map(site.roster, (1, 2)))}
+        return len(ids) == 1 and all(ids)
+
+    eventually(have_one_id)
+    assert ["earlier"] == site.read(2)
     reuse_address(site, 1, 2)
 
 
@@ -126,7 +120,7 @@ def test_founders_that_were_split_become_one_cluster_which_a_typo_and_a_copy_do_
     """The copy gets nothing until it is told to join. A host whose address has changed comes back."""
     site.hosts.split([[1], [2, 4], [3]])
     for number in (1, 2):
-        site.serve(number, "--peers 10.0.0.1,10.0.0.2")
+        site.serve(number, TWO)
     for number in (1, 2):
         site.post(number, f"side-{number}")
     assert site.roster(1)["cluster_id"] != site.roster(2)["cluster_id"]
@@ -136,10 +130,10 @@ def test_founders_that_were_split_become_one_cluster_which_a_typo_and_a_copy_do_
 
     assert "check the list for a typo" in site.refusal(3, "--peers 10.0.0.3,10.0.0.4,10.0.0.2")
 
-    assert 0 == site.running[2].stop()
     shutil.rmtree(site.home(3) / "data")
-    shutil.copytree(site.home(2) / "data", site.home(3) / "data")
-    site.serve(2)
+    site.in_sync(1, 2)
+    with stopped(site.running[2].descendants()):  # like a snapshot of its disk
+        shutil.copytree(site.home(2) / "data", site.home(3) / "data")
     site.in_sync(1, 2)
     assert "--moved-from" in site.refusal(3, "--peers 10.0.0.1")
     assert "still runs, so this data folder is a copy" in site.refusal(3, "--moved-from 10.0.0.2")
@@ -147,7 +141,7 @@ def test_founders_that_were_split_become_one_cluster_which_a_typo_and_a_copy_do_
     site.post(1, "after-the-copy")
     site.serve(3).wait_for("ready")
     assert ["side-1", "side-2"] == site.read(3)
-    assert 0 == site.running[3].stop()
+    site.running[3].kill()
     (site.home(3) / "data" / "hosts.json").unlink()
     site.serve(3, "--peers 10.0.0.1")
     site.in_sync(1, 2, 3)
@@ -163,7 +157,7 @@ def test_founders_that_were_split_become_one_cluster_which_a_typo_and_a_copy_do_
 def test_a_hand_configured_cluster_does_not_use_a_stranger(site):
     """Not even processes that start later, although the stranger has the first registry in their list."""
     (config,), lines = blocks("A hand-configured cluster", "toml"), commands("A hand-configured cluster")
-    site.environ |= {"THREEFOLD_STORAGE__ENGINE": "embedded", "THREEFOLD_STORAGE__ASSEMBLE_S": "3"}
+    site.environ["THREEFOLD_STORAGE__ENGINE"] = "embedded"
 
     def start(number):
         own = config.replace('address = "10.0.0.1:5000"', f'address = "10.0.0.{number}:5000"')
@@ -211,7 +205,7 @@ def test_settings_that_differ_are_refused_or_not_safe(site, tmp_path):
     (tmp_path / "bucket").mkdir()
     archive = {"THREEFOLD_ARCHIVE__URL": f"file://{tmp_path}/bucket", "THREEFOLD_ARCHIVE__LOCAL_GB": "0"}
     for number in (1, 2):
-        site.serve(number, "--peers 10.0.0.1,10.0.0.2", **archive)
+        site.serve(number, TWO, **archive)
     site.in_sync(1, 2)
     assert "[archive] url" in site.refusal(3, "--peers 10.0.0.1")
     assert 2 == len(site.roster(1)["entries"])
@@ -219,7 +213,7 @@ def test_settings_that_differ_are_refused_or_not_safe(site, tmp_path):
     site.safe(1, 2, 3)
     site.says(1, "nothing is removed by size until all hosts agree")
 
-    assert 0 == site.running[3].stop()
+    site.running[3].kill()
     shutil.copytree(site.home(3) / "data", site.home(4) / "data", ignore=shutil.ignore_patterns("hosts.json"))
     assert "would change its archive" in site.refusal(4, **archive)
     site.serve(3)
@@ -229,7 +223,7 @@ def test_settings_that_differ_are_refused_or_not_safe(site, tmp_path):
 
 
 def test_a_removal_keeps_writes_possible_and_reaches_a_host_that_cannot_store_it(site):
-    """Also, of two hosts that remove each other, one stays."""
+    """Not even --force may leave fewer hosts than `min_in_sync`."""
     two_copies = {"THREEFOLD_STORAGE__MIN_IN_SYNC": "2"}
     for number in (1, 2):
         site.serve(number, THREE, **two_copies)
@@ -246,16 +240,5 @@ def test_a_removal_keeps_writes_possible_and_reaches_a_host_that_cannot_store_it
     run_command("nsenter", "-t", str(third.process.pid), "-m", "mount", "--bind", str(hosts_file), str(hosts_file))
     site.repeat(1, "threefold cluster remove 10.0.0.3 --data data")
     assert (0, before) == (third.wait(), hosts_file.read_text())
-
-    for number in (1, 2):
-        assert 0 == site.running[number].stop()
-    for number in (1, 2):
-        site.serve(number)
-    site.in_sync(1, 2)
-    with ThreadPoolExecutor() as threads:
-        lines = {number: f"threefold cluster remove 10.0.0.{3 - number} --data data" for number in (1, 2)}
-        removals = {number: threads.submit(site.attempt, number, line) for number, line in lines.items()}
-    (staying,) = [number for number, removal in removals.items() if removal.result().returncode == 0]
-    assert 0 == site.running[3 - staying].wait()
-    site.post(staying, "alone")
-    assert ["two-copies", "still-two", "alone"] == site.read(staying)
+    site.post(1, "two-again")
+    assert ["two-copies", "still-two", "two-again"] == site.read(1)

@@ -3,9 +3,6 @@
 import os
 import re
 import socket
-import subprocess
-import sys
-from contextlib import closing
 from functools import partial
 
 import pytest
@@ -14,10 +11,11 @@ from common.errors import FatalError
 from common.hostport import local_url, split
 from scripts.cluster import Cluster
 from scripts.launcher.ports import write_config
-from scripts.launcher.processes import ROOT
-from tests.support.clusters import quiet, wait_for_all_nodes
+from tests.support.clusters import quiet, up_until_killed, wait_for_all_nodes
+from tests.support.commands import run
 from tests.support.processes import run_on_cluster
 from tests.support.servers import scrape
+from tests.support.stock_client import wait_for_members
 from tests.support.waiting import eventually
 
 
@@ -57,7 +55,8 @@ def test_the_launcher_refuses_what_is_impossible(embedded_cluster):
 
 def test_a_node_that_cannot_start_is_named_with_the_reason(embedded_cluster):
     """The error has the last line of the process that ended, its exit status and its log file."""
-    embedded_cluster.down()
+    wait_for_all_nodes(embedded_cluster)
+    embedded_cluster.kill([1])
     embedded_cluster.journal(1).write_bytes(b"no database" * 1_000)
 
     with pytest.raises(
@@ -92,26 +91,17 @@ def test_the_commands_report_what_they_did(embedded_cluster):
     assert [None] * 6 == [status.pid for status in embedded_cluster.status()]
 
 
-@pytest.mark.needs("ipv6")
+@pytest.mark.needs("ipv6", "java")
 def test_a_cluster_has_ipv6_addresses(tmp_path):
     """Every part, also Hazelcast members and metrics, listens at and connects to an address in brackets."""
     path = tmp_path / "config.toml"
-    write_config(path)
+    write_config(path, nodes=2)
     path.write_text(path.read_text().replace("127.0.0.1", "[::1]"))
-    with closing(Cluster(path)) as cluster:
-        try:
-            cluster.up(quiet)
-            url = f"http://{cluster.settings.facade.address}"
-            command = [sys.executable, "-m", "scripts.cli", "--url", url]
-            subprocess.run([*command, "send", "six"], cwd=ROOT, check=True, capture_output=True, timeout=60)
-            wait_for_all_nodes(cluster)
-            cluster.kill([1, 2])
-            read = subprocess.run([*command, "read"], cwd=ROOT, check=True, capture_output=True, text=True, timeout=60)
-            members = [status.members for status in cluster.status() if status.part.name == "logging-3"]
-            metrics = scrape(cluster.settings.metrics.logging_service[2])
-        finally:
-            cluster.down()
+    with up_until_killed(Cluster(path)) as cluster:
+        assert 0 == run(cluster, "send", "six").returncode
+        wait_for_members(cluster, 2)
+        wait_for_all_nodes(cluster)
+        cluster.kill([1])
 
-    assert read.stdout.endswith("  six\n")
-    assert len(members) == 1
-    assert "threefold_node_state" in metrics
+        assert run(cluster, "read").stdout.endswith("  six\n")
+        assert "threefold_node_state" in scrape(cluster.settings.metrics.logging_service[1])

@@ -20,8 +20,8 @@ from scripts.client import Client, Error
 from scripts.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
-from tests.chaos.convergence import converge, differing
-from tests.support.clusters import fill, running_cluster
+from tests.chaos.convergence import differing
+from tests.support.clusters import fill, running_cluster, wait_for_all_nodes
 from tests.support.commands import url
 from tests.support.http_client import client
 from tests.support.manual import blocks
@@ -121,7 +121,7 @@ def test_a_request_is_found_in_the_logs(operator):
 def test_a_replaced_disk_is_refilled(operator):
     """The node has every message again."""
     texts = operator.texts()
-    converge(operator.cluster)
+    wait_for_all_nodes(operator.cluster)
     printed = operator.run(blocks("docs/troubleshooting.md", "### Replace a disk", "sh")[-1])
 
     assert "removed 0 files" not in printed

@@ -25,7 +25,7 @@ class Loopback:
         self.network = f"127.{random.randrange(1, 255)}.{random.randrange(255)}"
         self._port = hostport.split(free_addresses(1)[0])[1]
         self.config = folder / "config.toml"
-        self.config.write_text('[storage]\nengine = "embedded"\n')
+        self.config.write_text('[storage]\nengine = "embedded"\nassemble_s = 3\n')
 
     def address(self, number):
         return f"{self.network}.{number}:{self._port}"
@@ -45,13 +45,11 @@ class Loopback:
 
 @pytest.fixture
 def site(tmp_path):
-    """Loopback hosts, which are stopped afterwards."""
+    """Loopback hosts, which are killed afterwards."""
     made = Loopback(tmp_path)
     yield made
     for host in made.started:
-        host.process.terminate()
-    for host in made.started:
-        host.wait()
+        host.kill()
 
 
 def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_path):
@@ -96,30 +94,11 @@ def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_pa
         assert ["hello"] == reader.read()
 
 
-def test_a_host_joins_with_the_secret_and_takes_over_from_the_first(site, tmp_path):
-    """The first host needs no restart for the keys of the second; after its removal it does not start again."""
-    secrets = ("--secrets", str(tmp_path / "secrets"))
-    token = site.run("keys", "init", secrets[1]).stdout.strip()
-    first = site.serve(1, *site.data(1), *secrets)
-    first.wait_for("ready")
-    assert 0 == site.run("send", "old", *site.data(1), FACADE_TOKEN=token).returncode
-    site.serve(2, "--peers", site.address(1), *site.data(2), *secrets).wait_for("ready")
-    status = wait_until_in_sync(site.address(1), site.address(2), token=token)
-    assert (False, False) == (status["safe"], status["one_copy"])
-    verified = site.run("cluster", "verify", *site.data(2))
-    assert (0, 2) == (verified.returncode, verified.stdout.count(site.network)), verified.stdout + verified.stderr
+def test_a_host_that_served_alone_on_an_empty_disk_returns_with_its_messages_and_is_removed(site, tmp_path):
+    """Its status fails until then. After its removal it does not start again.
 
-    eventually(lambda: site.run("cluster", "remove", site.address(1), *site.data(1)).returncode == 0, timeout_s=180)
-    assert 0 == first.wait()
-    eventually(lambda: (found := status_of(site.address(2), token)) and found["one_copy"])
-    assert "old" in site.run(*site.data(2), "read", "--token", token).stdout
-    again = site.serve(1, *site.data(1), *secrets)
-    assert 1 == again.wait()
-    assert "this host was removed" in again.log.read_text()
-
-
-def test_a_host_that_served_alone_on_an_empty_disk_returns_with_its_messages(site, tmp_path):
-    """Its status fails until then. The cluster has grown by a list of all hosts, and ends with different tokens."""
+    The cluster has grown by a list of all hosts, and the first host needs no restart for the keys of the second.
+    """
     site.config.write_text(site.config.read_text() + "[topics.audit]\n")
     token = site.run("keys", "init", str(tmp_path / "secrets1")).stdout.strip()
     shutil.copytree(tmp_path / "secrets1", tmp_path / "secrets2")
@@ -139,8 +118,9 @@ def test_a_host_that_served_alone_on_an_empty_disk_returns_with_its_messages(sit
     first = serve(1)
     assert 0 == run("send", "before").returncode
     serve(2, "--peers", f"{one},{two}")
-    cluster_id = wait_until_in_sync(one, two, token=token)["cluster_id"]
-    assert 0 == first.stop()
+    status = wait_until_in_sync(one, two, token=token)
+    assert (False, False) == (status["safe"], status["one_copy"])
+    first.kill()
     shutil.rmtree(site.data(1)[1])
     first = serve(1)
     for topic in ("default", "audit"):
@@ -148,24 +128,32 @@ def test_a_host_that_served_alone_on_an_empty_disk_returns_with_its_messages(sit
     eventually(lambda: (found := status_of(one, token)) and "--peers" in found["reason"], timeout_s=90)
     assert 3 == run("status").returncode
     assert 0 == first.stop()
-    serve(1, "--peers", two)
+    first = serve(1, "--peers", two)
 
-    assert cluster_id == wait_until_in_sync(one, two, token=token)["cluster_id"]
+    assert status["cluster_id"] == wait_until_in_sync(one, two, token=token)["cluster_id"]
     exported = [(line["msg"], line.get("topic")) for line in map(json.loads, run("export").stdout.splitlines())]
     assert [("before", None), ("in-default", None), ("in-audit", "audit")] == exported
     assert not says_that_tokens_differ()
     assert 0 == run("tokens", "add", "app", "--scope", "read").returncode
     eventually(says_that_tokens_differ)
+    eventually(lambda: (ended := run("cluster", "verify")).returncode == 0 and ended.stdout.count(site.network) == 2)
+
+    eventually(lambda: run("cluster", "remove", one).returncode == 0, timeout_s=180)
+    assert 0 == first.wait()
+    eventually(lambda: (found := status_of(two, token)) and found["one_copy"])
+    assert "in-default" in site.run(*site.data(2), "read", "--token", token).stdout
+    again = site.serve(1, *site.data(1), "--secrets", str(tmp_path / "secrets1"))
+    assert 1 == again.wait()
+    assert "this host was removed" in again.log.read_text()
 
 
-@pytest.mark.slow
 def test_a_host_that_has_filled_an_archive_of_its_own_does_not_merge(site, tmp_path):
     """It would stop the uploads of the cluster, which could not read that archive either."""
     one, two = site.address(1), site.address(2)
     first = site.serve(1, *site.data(1))
     first.wait_for("ready")
     site.serve(2, *site.data(2), "--peers", one).wait_for("ready")
-    assert 0 == first.stop()
+    first.kill()
     shutil.rmtree(site.data(1)[1])
     (bucket := tmp_path / "bucket").mkdir()
     shared = site.config.read_text()

@@ -22,7 +22,7 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.needs("ip", "nft", "root", "mount", "sqlite3")
 
 DATA = "--data disk"  # in the home folder of a host, for the /var/lib/threefold of the pages
-SETTINGS = '[storage]\nengine = "embedded"\nassemble_s = 2\n'
+SETTINGS = '[storage]\nengine = "embedded"\n'
 
 
 def steps(page, heading):
@@ -107,12 +107,13 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     for number in everyone:
         assert 0 == hosts.running[number].stop()
         serve(hosts, number).wait_for("ready")
+        wait_until_in_sync(*hosts.facades(*everyone))  # cheaper than the turns of the documented loop
         follow(hosts, number, *steps("operation", "## Rolling restart"))
     hosts.repeat(1, *steps("upgrade", "## Turn on sealing"))
     assert manifest_of(hosts.home(2) / "disk" / "journal-5002.sqlite").segments
 
     wipe, start, verify, _ = steps("troubleshooting", "### Replace a disk")
-    hosts.running[3].stop()
+    hosts.running[3].kill()
     assert "removed 0 files" not in follow(hosts, 3, wipe)
     hosts.start(3, start)
     wait_until_in_sync(*hosts.facades(*everyone))
@@ -128,11 +129,9 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     forgotten = hosts.attempt(1, wipe.replace(DATA, ""))
     assert (1, True) == (forgotten.returncode, f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr)
     follow(hosts, 1, save_erased, wipe, restore)
-    for number in (2, 3):
-        follow(hosts, number, wipe)
-    for number in everyone:
-        serve(hosts, number)
-    wait_until_in_sync(*hosts.facades(*everyone))
+    follow(hosts, 2, wipe)
+    for number in (1, 2):
+        serve(hosts, number).wait_for("ready")
     assert ["kept", "a password"] == hosts.read(2)
     follow(hosts, 1, erase_again)
     assert ["kept"] == hosts.read(2)

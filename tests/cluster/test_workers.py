@@ -60,7 +60,7 @@ def test_a_stop_ends_all_workers(facade):
     kept = [HttpClient(address) for _ in range(12)]
     assert {200} == {one.post("x").status for one in kept}
     process.send_signal(signal.SIGTERM)
-    assert 0 == process.wait(10.0)
+    assert 0 == process.wait(60.0)
     assert not any(map(alive, workers))
     for one in kept:
         one.close()

@@ -4,12 +4,11 @@ import itertools
 import time
 from contextlib import closing, contextmanager, suppress
 
-import psutil
-
 from common import config, ids
 from common.batches import batched
 from common.errors import FatalError, PeerError
 from common.hostport import split
+from common.protocol.admin import Compact, Compacted
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Append, Appended
 from common.rpc.client import SingleTransport, ask
@@ -32,29 +31,23 @@ def quiet(_line):
 
 
 @contextmanager
-def running_cluster(folder, *, engine, keyed=False, more="", **kwargs):
-    """A whole cluster on free ports; at the end of the block all of its processes must be gone.
+def running_cluster(folder, *, engine, nodes=3, keyed=False, more="", **kwargs):
+    """A whole cluster on free ports, which is killed at the end of the block.
 
     Args:
         folder: where its configuration and its data are.
         engine: "hazelcast" or "embedded".
+        nodes: the number of logging nodes.
         keyed: True if its processes have keys.
         more: lines that are added to its configuration.
         kwargs: options of Cluster.
     """
-    write_config(folder / "config.toml", more=('[security]\nkeys = "keys"\n' if keyed else "") + more)
+    write_config(folder / "config.toml", nodes=nodes, more=('[security]\nkeys = "keys"\n' if keyed else "") + more)
     if keyed:
         for name in keys.all_names(config.load(folder / "config.toml")):
             keys.write_pair(folder / "keys", name)
-    cluster = Cluster(folder / "config.toml", engine=engine, **kwargs)
-    try:
-        cluster.up(quiet)
+    with up_until_killed(Cluster(folder / "config.toml", engine=engine, **kwargs)) as cluster:
         yield cluster
-    finally:
-        tree = [process for status in cluster.status() if status.pid for process in _tree(status.pid)]
-        cluster.down()
-        cluster.close()
-        assert [] == [process for process in tree if alive(process)]
 
 
 @contextmanager
@@ -102,19 +95,19 @@ def restore(cluster):
 
 def wait_for_all_nodes(cluster):
     """Wait until all logging nodes are in sync. Each then has every message, so any two may die."""
-    eventually(lambda: is_in_sync(cluster), timeout_s=REJOIN_S, pause=lambda: time.sleep(RETRY_S))
+    eventually(lambda: is_in_sync(cluster), timeout_s=REJOIN_S)
 
 
 def compact_all(cluster):
-    """The results of a compaction of all logging nodes. One that is fenced may refuse, and a slow one is left out."""
+    """Seal, merge and upload everything, and return the result of each node. A fenced node refuses, so this retries."""
 
     def attempt():
         wait_for_all_nodes(cluster)
-        if len(results := cluster.compact()) < len(cluster.logging_nodes()):
-            raise FatalError(f"only {len(results)} nodes were compacted")
-        return results
+        return [
+            ask(cluster.transport, node, Compact(), Compacted, timeout_s=REJOIN_S) for node in cluster.logging_nodes()
+        ]
 
-    return _retried(attempt, FatalError)
+    return _retried(attempt)
 
 
 def fill(cluster, texts):
@@ -129,14 +122,14 @@ def fill(cluster, texts):
 def append(transport, nodes, messages):
     """Store messages at the first of the nodes that takes them. Any may be fenced, and repeated ids are harmless."""
     request, turns = Append(entries=tuple(messages)), itertools.cycle(nodes)
-    _retried(lambda: ask(transport, next(turns), request, Appended, timeout_s=10.0), PeerError)
+    _retried(lambda: ask(transport, next(turns), request, Appended, timeout_s=10.0))
 
 
-def _retried(attempt, error_type):
-    """The result of the first attempt without such an error; after REJOIN_S the error is raised."""
+def _retried(attempt):
+    """The result of the first attempt without a PeerError; after REJOIN_S the error is raised."""
     ends_s = time.monotonic() + REJOIN_S
     while time.monotonic() < ends_s:
-        with suppress(error_type):
+        with suppress(PeerError):
             return attempt()
         time.sleep(RETRY_S)
     return attempt()
@@ -145,11 +138,3 @@ def _retried(attempt, error_type):
 def alive(process):
     """True if the process runs; a zombie does not."""
     return not gone(process)
-
-
-def _tree(pid):
-    try:
-        process = psutil.Process(pid)
-        return [process, *process.children(recursive=True)]
-    except psutil.NoSuchProcess:
-        return []

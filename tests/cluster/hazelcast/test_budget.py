@@ -7,12 +7,13 @@ from contextlib import ExitStack
 from functools import partial
 from itertools import accumulate
 
+from common.config import Config
 from common.hostport import split
 from nodes.hazelcast.java import environment
 from nodes.hazelcast.window import ENTRY_BYTES
 from scripts.client import Client
 from scripts.launcher.ports import free_addresses
-from tests.support.clusters import fill, quiet, running_cluster
+from tests.support.clusters import fill, quiet, running_cluster, wait_for_all_nodes
 from tests.support.stock_client import stock_map, wait_for_members
 from tests.support.waiting import eventually
 
@@ -37,7 +38,7 @@ PLAIN_MEMBER = """hazelcast:
 def wait_for_the_newest(cluster, the_map):
     """Return the number of messages in the map when it has exactly the newest ones that fit, which are not all."""
     with Client(cluster.settings.facade.address) as api:
-        newest = list(api.read())[::-1]
+        newest = list(api.read(newest_first=True))
     used = accumulate(ENTRY_BYTES + len(message.text) for message in newest)
     count = sum(total <= cluster.settings.hazelcast.map_bytes for total in used)
     assert count < len(newest)
@@ -55,47 +56,55 @@ def test_floods_of_short_and_of_the_longest_texts_fit_the_smallest_heap(runtime,
     """The map has the newest messages without holes, also after a member has joined, and no heap is exhausted."""
     del runtime
     environ = {**os.environ, "THREEFOLD_HAZELCAST__HEAP_MB": "64"}
-    with running_cluster(tmp_path, engine="hazelcast", environ=environ) as cluster:
-        wait_for_members(cluster, 3)
+    with running_cluster(tmp_path, engine="hazelcast", nodes=2, environ=environ) as cluster:
+        wait_for_members(cluster, 2)
         with stock_map(cluster) as the_map:
-            fill(cluster, ["x" * 100] * 90_000)
+            fill(cluster, ["x" * 100] * 82_000)
             wait_for_the_newest(cluster, the_map)
+            wait_for_all_nodes(cluster)
             cluster.kill([1])
             cluster.start([1], quiet)
-            fill(cluster, ["x" * 65_536] * 1_500)
-            wait_for_members(cluster, 3)
+            fill(cluster, ["x" * 65_536] * 1_100)  # more than the heap
+            wait_for_members(cluster, 2)
             wait_for_the_newest(cluster, the_map)
     assert [] == [path.name for path in (cluster.folder / "logs").iterdir() if "OutOfMemory" in path.read_text()]
 
 
+def test_the_default_budget_has_room_for_200_000_ordinary_lines():
+    """The smallest heap shows that a budget fits, because each heap gives the map the same share."""
+    assert Config().hazelcast.map_bytes >= 200_000 * (ENTRY_BYTES + 200)
+
+
 def test_a_partitioned_cluster_of_the_users_own_is_fed_within_its_budget(runtime, tmp_path):
-    """Four members with one backup. When two die at once, the partitions that only they had are refilled."""
-    addresses, members = free_addresses(4), []
-    settings = {"LAUNCH": "false", "MAP_MB": "2", "HAZELCAST_CLIENTS": str(list(addresses))}
+    """Three members with one backup. When two die at once, the partitions that only they had are refilled."""
+    addresses, members = free_addresses(3), []
+    settings = {"LAUNCH": "false", "MAP_MB": "1", "HAZELCAST_CLIENTS": str(list(addresses))}
     environ = os.environ | {f"THREEFOLD_HAZELCAST__{key}": value for key, value in settings.items()}
     with ExitStack() as stack:
-        cluster = stack.enter_context(running_cluster(tmp_path, engine="hazelcast", environ=environ))
-        fill(cluster, map(str, range(10_000)))  # nodes serve before any member runs
+        cluster = stack.enter_context(running_cluster(tmp_path, engine="hazelcast", nodes=1, environ=environ))
+        fill(cluster, map(str, range(5_000)))  # nodes serve before any member runs
         for address in addresses:
             name, port = cluster.settings.hazelcast.cluster_name, split(address)[1]
             (path := tmp_path / f"{port}.yaml").write_text(
                 PLAIN_MEMBER.format(name=name, port=port, members=list(addresses))
             )
-            command = runtime.command(f"-Dhazelcast.config={path}", heap_mb=128)
+            command = runtime.command(
+                f"-Dhazelcast.config={path}", f"-XX:SharedArchiveFile={runtime.archive}", heap_mb=128
+            )
             members.append(stack.enter_context(subprocess.Popen(command, env=environment())))
             stack.callback(members[-1].kill)
-        wait_for_members(cluster, 4)
+        wait_for_members(cluster, 3)
         the_map = stack.enter_context(stock_map(cluster))
         api = stack.enter_context(Client(cluster.settings.facade.address))
         count = wait_for_the_newest(cluster, the_map)
 
         def is_shared_by_all():
             shares = [member["entries"] for member in api.cluster()["hazelcast"]["members"]]
-            return len(shares) == 4 and all(shares) and sum(shares) == count
+            return len(shares) == 3 and all(shares) and sum(shares) == count
 
         eventually(is_shared_by_all)
         for member in members[:2]:
             member.kill()
         fill(cluster, map(str, range(1_000)))
-        wait_for_members(cluster, 2)
+        wait_for_members(cluster, 1)
         wait_for_the_newest(cluster, the_map)

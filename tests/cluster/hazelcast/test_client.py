@@ -41,9 +41,9 @@ class LoneMember:
         self.runner.run(run())
 
     @asynccontextmanager
-    async def client(self):
-        """Our client, connected."""
-        ours = MapClient(CLUSTER, [self.address])
+    async def client(self, *others):
+        """Our client, connected; it also knows the addresses of other members."""
+        ours = MapClient(CLUSTER, [self.address, *others])
         task = asyncio.create_task(ours.run())
         try:
             await becomes_connected(ours)
@@ -205,46 +205,11 @@ def test_a_client_waits_for_no_member_that_hangs(member, monkeypatch):
     member.runner.run(run())
 
 
-def test_a_client_connects_while_another_member_is_frozen(runtime, tmp_path):
-    """It asks the member of its own node first, and does not wait for the answers of the others."""
-    addresses = free_addresses(2)
+def test_a_client_connects_beside_a_frozen_member_and_resends_a_request_when_that_dies(runtime, tmp_path, monkeypatch):
+    """It asks the member of its own node first, and does not wait for the answers of the others.
 
-    async def run():
-        async with AsyncExitStack() as stack:
-            for number, address in enumerate(addresses):
-                running = await stack.enter_async_context(
-                    running_member(
-                        runtime,
-                        address=address,
-                        members=addresses,
-                        cluster_name="frozen",
-                        heap_mb=128,
-                        log_path=tmp_path / f"{number}.log",
-                    )
-                )
-                await running.started()
-            option = f"-Dthreefold.port={addresses[1].rpartition(':')[2]}"
-            (frozen,) = [child for child in psutil.Process().children() if option in child.cmdline()]
-            try:
-                for _ in range(2):
-                    ours = MapClient("frozen", addresses)
-                    task = asyncio.create_task(ours.run())
-
-                    async def members(client=ours):
-                        return sorted(one.address for one in client.members())
-
-                    await becomes(sorted(addresses), members, timeout_s=30.0)
-                    task.cancel()
-                    await asyncio.wait([task])
-                    frozen.send_signal(signal.SIGSTOP)
-            finally:
-                frozen.send_signal(signal.SIGCONT)
-
-    asyncio.run(run())
-
-
-def test_a_request_is_sent_again_when_its_member_dies(runtime, tmp_path, monkeypatch):
-    """It does not wait for the library's periodic search, and the change of the members is reported."""
+    The request does not wait for the library's periodic search, and the change of the members is reported.
+    """
     monkeypatch.setattr(client_module, "SWEEP_S", 600.0)
     addresses, seen = free_addresses(2), []
 
@@ -264,6 +229,12 @@ def test_a_request_is_sent_again_when_its_member_dies(runtime, tmp_path, monkeyp
             await becomes(2, owners, timeout_s=60.0)
             dying = LoneMember(None, addresses[1]).process()
             dying.suspend()
+            async with LoneMember(None, addresses[0]).client(addresses[1]) as later:
+
+                async def members():
+                    return sorted(member.address for member in later.members())
+
+                await becomes(sorted(addresses), members)
             putting = asyncio.create_task(ours.put(new_entries(*"x" * 100)))
             assert not (await asyncio.wait([putting], timeout=0.2))[0]
             dying.kill()

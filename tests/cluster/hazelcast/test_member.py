@@ -37,20 +37,6 @@ async def becomes_served(address, *, timeout_s=60.0):
     await becomes(True, serves, timeout_s=timeout_s)
 
 
-def test_a_member_runs_while_the_block_runs(runtime, tmp_path):
-    """A member starts, serves, and ends with the block."""
-    (address,) = free_addresses(1)
-
-    async def run():
-        async with starting(runtime, address, tmp_path / "member.log") as running:
-            await running.started()
-            assert member.serves(address)
-
-    asyncio.run(run())
-    assert not member.serves(address)
-    assert "is STARTED" in (tmp_path / "member.log").read_text()
-
-
 def test_a_member_that_cannot_start_is_reported_with_the_reason(runtime, tmp_path):
     """A port of Hazelcast that is taken is one sentence with Hazelcast's own reason."""
 
@@ -130,6 +116,8 @@ def test_a_member_that_hangs_is_killed_and_started_again(runtime, tmp_path, monk
         await asyncio.wait([task])
 
     asyncio.run(run())
+    assert not member.serves(address)
+    assert "is STARTED" in (tmp_path / "member.log").read_text()
 
 
 def test_a_member_dies_with_its_parent(runtime, tmp_path):

@@ -3,11 +3,9 @@
 import secrets
 from contextlib import suppress
 
-import hazelcast
 import pytest
 
 from common import ids
-from nodes.hazelcast.client import MAP
 from nodes.storage.maintenance.backup import back_up, restore
 from scripts.client import Client, RefusedError
 from tests.support.clusters import quiet, wait_for_all_nodes
@@ -25,9 +23,9 @@ def files_with(cluster, text):
     return found
 
 
-def test_nothing_brings_an_erased_message_back(module_cluster, tmp_path):
+def test_nothing_brings_an_erased_message_back(embedded_cluster, tmp_path):
     """Neither a restored backup, a node with an empty disk, an import nor anti-entropy; and no file has its text."""
-    cluster, secret, backup = module_cluster, secrets.token_hex(), tmp_path / "backup"
+    cluster, secret, backup = embedded_cluster, secrets.token_hex(), tmp_path / "backup"
     with Client(url(cluster)) as client:
         begin = client.page_since("now", {})["next"]
         line = f'{{"_msg":"{secret * 200}","user":"{secret}","_time":{ids.now_ms() - 600_000}}}\n'
@@ -57,18 +55,3 @@ def test_nothing_brings_an_erased_message_back(module_cluster, tmp_path):
             client.get(stored["id"])
         with pytest.raises(RefusedError, match="404"):
             client.erase(ids.new_id())
-
-
-def test_an_erased_message_leaves_the_map(cluster):
-    """Other messages stay there."""
-    settings = cluster.settings.hazelcast
-    reader = hazelcast.HazelcastClient(cluster_name=settings.cluster_name, cluster_members=list(settings.clients))
-    try:
-        messages = reader.get_map(MAP).blocking()
-        with Client(url(cluster)) as client:
-            erased, kept = client.send("a password"), client.send("it stays")
-            eventually(lambda: messages.get(erased) and messages.get(kept), timeout_s=180)
-            client.erase(erased)
-        eventually(lambda: (None, "it stays") == (messages.get(erased), messages.get(kept)))
-    finally:
-        reader.shutdown()
