@@ -175,25 +175,11 @@ def cluster(runtime, tmp_path_factory):
 
 
 @pytest.fixture
-def restored_cluster(cluster):
-    """The shared cluster for a test that ends parts of it; what is missing after the test is started again."""
-    yield cluster
-    restore(cluster)
-
-
-@pytest.fixture
 def embedded_cluster(tmp_path_factory):
     """A shared cluster on the embedded engine; tests may end parts of it, and expect messages of others in it."""
     running = shared.get("embedded", tmp_path_factory)
     yield running
     restore(running)
-
-
-@pytest.fixture(scope="module")
-def module_cluster(tmp_path_factory):
-    """A cluster on the embedded engine for one file of tests, so that it counts for coverage if that is in MEASURED."""
-    with running_cluster(tmp_path_factory.mktemp("module"), engine="embedded") as running:
-        yield running
 
 
 @pytest.fixture

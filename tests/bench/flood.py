@@ -8,8 +8,8 @@ from pathlib import Path
 import click
 
 from nodes.storage.db.files import segments_of
+from tests.bench.load.flood import Flood, file_bytes, largest_bytes, topics_of
 from tests.bench.segments import report
-from tests.support.flood import Flood, file_bytes, largest_bytes, topics_of
 from tests.support.history import history_cluster, repeating, wait_until
 
 

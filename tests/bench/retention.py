@@ -11,7 +11,7 @@ import click
 from common import ids
 from common.telemetry.metrics import quantile
 from nodes.agreed_clock import LOOKS
-from nodes.retention import DAY_MS
+from nodes.retention import DAY_MS, EXPIRE_S
 from nodes.storage.db.files import segments_of
 from nodes.storage.segments import catalog
 from tests.bench.load.prefill import cluster_with, data_option, prefilled, realistic, wait_until_checked
@@ -20,9 +20,8 @@ from tests.bench.load.wrk import cpu_s, medians, processes_of
 from tests.bench.segments import report
 from tests.support.history import wait_until
 
-PASS_S = 4  # between two passes of retention, instead of a minute. Pass number LOOKS is the first that removes.
 REST_S = 10
-LEAD_S = 2  # by which the measurement starts before that pass
+LEAD_S = 2  # by which the measurement starts before pass number LOOKS of retention, the first that removes
 TAIL_S = 2  # for the rewrite of the segment in which the cut-off lies
 
 
@@ -31,7 +30,7 @@ TAIL_S = 2  # for the rewrite of the segment in which the cut-off lies
 @click.option("--count", default=10_000_000, show_default=True, help="Records before the removal.")
 @click.option("--rounds", default=3, show_default=True, help="Removals, each on a new copy of the log.")
 def main(data, count, rounds):
-    """Print the figures of each removal by `retention_days`, and their medians."""
+    """Print the figures of each removal by `retention_days`, and their medians. Each takes ten minutes."""
     with prefilled(data, f"records-{count}", realistic(count)) as journal:
         runs = []
         for number in range(1, rounds + 1):
@@ -53,11 +52,11 @@ def remove_half(journal, count):
 
     with cluster_with(journal) as cluster:
         cluster.configure(retention_days=(ids.now_ms() - newest_ms) / DAY_MS + count / 2 / PER_HOUR / 24)
-        cluster.shorten_minutes(PASS_S)
         cluster.launch()
-        rest_at_s = time.monotonic() + (LOOKS - 1) * PASS_S - LEAD_S - REST_S
+        rest_at_s = time.monotonic() + (LOOKS - 1) * EXPIRE_S - LEAD_S - REST_S
         wait_until_checked(cluster)
-        posts_during(cluster, partial(time.sleep, max(rest_at_s - time.monotonic(), 0)))
+        time.sleep(max(rest_at_s - REST_S - time.monotonic(), 0))
+        posts_during(cluster, partial(time.sleep, max(rest_at_s - time.monotonic(), 0)))  # warms up
         rest_ms, rest_cpu_s = posts_during(cluster, partial(time.sleep, REST_S))
         before, began_s = cluster.metric("threefold_journal_messages"), time.monotonic()
         assert before > count, "the removal began too early: the machine is too busy"

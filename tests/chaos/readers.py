@@ -10,7 +10,7 @@ from functools import partial
 from tests.support.http_client import CLIENT_ERRORS, HttpClient
 from tests.support.waiting import eventually
 
-POLL_S = 0.1  # between two polls of a reader
+POLL_S = 0.3  # between two polls of a reader
 IMPORT_S = 0.5  # between two imports
 
 

@@ -221,7 +221,7 @@ class Recorder:
 
     def _curl(self):
         counter = 0
-        while not self._stop.wait(CURL_PAUSE_S):
+        while not self._stop.wait(max(CURL_PAUSE_S, self.load.write_every_s)):
             self._note_write(self._curl_post, f"curl-{counter} payload")
             if counter % 10 == 0:
                 self._note_read(lambda: list(self._curl_request()["logs"]))

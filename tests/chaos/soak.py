@@ -150,7 +150,8 @@ class Soak:
     def _fault(self):
         """Inject one random fault, wait until the cluster has converged, and measure the outages."""
         chance, recorder = self.stage.chance, self.stage.recorder
-        name, began_s = chance.choice(list(FAULTS)), time.monotonic()
+        names = [name for name in FAULTS if self.stage.cluster.engine == "hazelcast" or "member" not in name]
+        name, began_s = chance.choice(names), time.monotonic()
         FAULTS[name](replace(self.stage, hang_s=chance.uniform(*HANG_S)))
         healed_s = time.monotonic()
         convergence.converge(self.stage.cluster)
@@ -168,15 +169,16 @@ class Soak:
         return (at_s - self.began_s) / 60
 
 
-def soak(plan, home, on_progress):
+def soak(plan, home, on_progress, engine=None):
     """Start a cluster in a folder, load it, inject faults, and check what clients saw.
 
     Args:
         plan: what to do, and for how long.
         home: the folder for its configuration, journals and logs.
         on_progress: called with the findings so far after each fault.
+        engine: "hazelcast" or "embedded"; None: that of the configuration.
     """
-    with on_this_machine(home, random.Random(plan.seed), HANG_S[1], plan.load) as stage:
+    with on_this_machine(home, random.Random(plan.seed), HANG_S[1], plan.load, engine=engine) as stage:
         began_s = time.monotonic()
         with sampling(stage.cluster, began_s) as samples:
             run = Soak(plan, stage, began_s, samples)
@@ -199,14 +201,16 @@ def soak(plan, home, on_progress):
 @click.option("--seed", default=1, show_default=True, help="Seed of the random choices.")
 @click.option("--every", "every_s", default=30.0, show_default=True, help="Seconds from one fault to the next.")
 @click.option("--rate", default=100.0, show_default=True, help="Posts a second.")
+@click.option("--engine", type=click.Choice(["hazelcast", "embedded"]), help="Storage engine.")
 @click.option("--report", type=click.Path(path_type=Path), help="JSON file for the findings.")
 @click.option("--data", type=click.Path(path_type=Path), help="New folder for journals and logs; it is kept.")
-def main(minutes, seed, every_s, rate, report, data):
+def main(minutes, seed, every_s, rate, engine, report, data):
     """Inject faults into a loaded cluster for a long time; exit with 1 if a promise was broken."""
     if data and data.exists():  # messages of an old journal would count as phantoms
         raise click.BadParameter(f"{data} exists already", param_hint="--data")
     process.exit_on_signal("soak")
-    prepare(click.echo)
+    if engine != "embedded":
+        prepare(click.echo)
 
     def save(found):  # after each fault, because a long soak may be interrupted
         if report:
@@ -215,7 +219,7 @@ def main(minutes, seed, every_s, rate, report, data):
     home = nullcontext(data) if data else tempfile.TemporaryDirectory()
     with home as folder:
         Path(folder).mkdir(parents=True, exist_ok=True)
-        found = soak(SoakPlan(minutes, seed, every_s, rate), Path(folder), save)
+        found = soak(SoakPlan(minutes, seed, every_s, rate), Path(folder), save, engine)
     save(found)
     _print_summary(found)
     sys.exit(f"soak: promises were broken {found.violations} times" if found.violations else 0)

@@ -194,7 +194,7 @@ def _inject(stage, name):
     "pause_s",
     default=0.0,
     show_default=True,
-    help="Least seconds between two posts of a writer, or two reads of a message.",
+    help="Least seconds between two posts of a writer, or two reads of a message; full reads wait 4 times as long.",
 )
 @click.option("--engine", type=click.Choice(["hazelcast", "embedded"]), help="Storage engine.")
 @click.option("--report", type=click.Path(path_type=Path), help="JSON file for all results.")
@@ -216,7 +216,12 @@ def main(
     process.exit_on_signal("torture")
     if engine != "embedded":
         prepare(click.echo)
-    load = replace(FULL, write_every_s=pause_s, look_pause_s=max(pause_s, FULL.look_pause_s or 0.0))
+    load = replace(
+        FULL,
+        write_every_s=pause_s,
+        look_pause_s=max(pause_s, FULL.look_pause_s),
+        read_pause_s=max(4 * pause_s, FULL.read_pause_s),
+    )
     results = []
     failed = []
     for faults, run in itertools.product(wanted.split(","), range(runs)):

@@ -1,4 +1,4 @@
-"""A real cluster for tests of old data, which they reach only by HTTP, commands, signals, metrics and files."""
+"""A real cluster for tests of old data, whose settings and version can change."""
 
 import contextlib
 import json
@@ -15,19 +15,10 @@ import urllib3
 from scripts.cluster import Cluster
 from scripts.launcher import processes
 from scripts.launcher.ports import write_config
-from tests.support.clusters import quiet
+from tests.support.clusters import quiet, wait_for_all_nodes
 from tests.support.waiting import eventually
 
 WAIT_S = 120.0  # for anything that takes seconds on an idle machine
-# Retention by age decides after ten passes, a minute apart, and no setting changes that. Faking the clock of a process
-# would also shorten its timeouts, so this module shortens only pauses of exactly one minute.
-_SHORT_MINUTES = """
-import asyncio
-
-sleep = asyncio.sleep
-asyncio.sleep = lambda delay, result=None: sleep({seconds} if delay == 60 else delay, result)
-"""
-_WITHOUT_FIRST_OPTION = 'shift; exec "$0" "$@"'  # the launcher runs `python -E`, which ignores PYTHONPATH
 
 
 class HistoryCluster(Cluster):
@@ -47,7 +38,7 @@ class HistoryCluster(Cluster):
         write_config(folder / "config.toml", nodes=nodes)
         self.checkouts, self.environ, self.numbers = {}, dict(os.environ), list(range(1, nodes + 1))
         super().__init__(folder / "config.toml", engine="embedded", environ=self.environ, within=self._prefix)
-        self._addresses, self._node_prefix = self.path.read_text(), ()
+        self._addresses = self.path.read_text()
         self._pools = urllib3.PoolManager(maxsize=16, timeout=WAIT_S, retries=False)
         self.configure(**settings)
 
@@ -58,16 +49,10 @@ class HistoryCluster(Cluster):
             lines += [f"[{table}]", *(f"{name} = {json.dumps(value)}" for name, value in values.items())]
         self.path.write_text(self._addresses + "\n".join(lines) + "\n")
 
-    def shorten_minutes(self, seconds=0.5):
-        """Let logging nodes that start from now on run their minutely tasks, such as retention, at this interval."""
-        (folder := self.path.parent / "site").mkdir()
-        (folder / "sitecustomize.py").write_text(_SHORT_MINUTES.format(seconds=seconds))
-        self._node_prefix = ("env", f"PYTHONPATH={folder}", "sh", "-c", _WITHOUT_FIRST_OPTION)
-
     def launch(self):
         """Start the parts that do not run, and wait until all nodes are in sync."""
         self.up(quiet)
-        self.wait_until_in_sync()
+        wait_for_all_nodes(self)
 
     def restart(self, *names):
         """Stop some parts with SIGTERM, by default all logging nodes, and start them again. That empties caches."""
@@ -78,7 +63,7 @@ class HistoryCluster(Cluster):
     def restore(self, source):
         """Kill all processes, wipe all disks, restore a backup or a bucket, and start again."""
         self.end()
-        self.operate("cluster", "wipe", "--yes")
+        self.wipe(self.numbers)
         self.operate("restore", source)
         self.launch()
 
@@ -99,13 +84,6 @@ class HistoryCluster(Cluster):
         ended = self.command(*arguments)
         assert 0 == ended.returncode, ended.stderr
         return ended.stdout
-
-    def compact_all(self):
-        """Seal, merge and upload everything. A node that a busy machine has fenced refuses, so this retries."""
-        ends_s = time.monotonic() + WAIT_S
-        self.wait_until_in_sync()
-        while (ended := self.command("cluster", "compact")).returncode or "no answer" in ended.stderr:
-            assert time.monotonic() < ends_s, ended.stderr
 
     def request(self, method, path, document=None, **query):
         """The status and the JSON document of one request to the facade."""
@@ -147,19 +125,10 @@ class HistoryCluster(Cluster):
         assert values, f"there is no metric {name}"
         return sum(map(float, values))
 
-    def cpu_s(self, number=1):
-        """The CPU time of a logging node since its start."""
-        times = self._process_named(f"logging-{number}").cpu_times()
-        return times.user + times.system
-
     def crashes(self):
         """The log lines of all processes that report an unexpected exception."""
         lines = (line for log in self.folder.glob("logs/*.log") for line in log.read_text(errors="replace").split("\n"))
         return [line for line in lines if "crashed" in line or "unexpected exception" in line]
-
-    def wait_until_in_sync(self):
-        """Wait until each logging node is in a set with all others."""
-        wait_until(lambda: all(self.metric("threefold_replica_in_sync", n) == len(self.numbers) for n in self.numbers))
 
     def close(self):
         self._pools.clear()
@@ -168,7 +137,7 @@ class HistoryCluster(Cluster):
     def _prefix(self, part):
         if part.name in self.checkouts:
             return "env", f"--chdir={self.checkouts[part.name]}"
-        return self._node_prefix if part.name.startswith("logging") else ()
+        return ()
 
     def _process_named(self, name):
         return self.process(next(part for part in self.parts if part.name == name))
@@ -189,7 +158,7 @@ def history_cluster(folder, *, nodes=3, checkout=None, **settings):
 
 
 @contextlib.contextmanager
-def repeating(*actions, pause_s=0.0):
+def repeating(*actions, pause_s=0.05):
     """Call each action again and again in a thread of its own during the block; their errors are raised after it."""
     stop = threading.Event()
 

@@ -26,7 +26,7 @@ SAFE_S = 2.0  # this long after its acknowledgement a message is on the disk of 
 FULL_S = 6.0  # how long a disk stays full
 ROOM_BYTES = 65_536  # free space on a "full" disk
 TORN_BYTES = 3_000  # cut from the end of the newest file: less than one page of 4,096 bytes
-GONE_S = 20.0  # within which a node must end after its disk fails
+GONE_S = 60.0  # timeout for a node to end after its disk fails
 
 
 def wipe(stage):

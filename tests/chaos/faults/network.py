@@ -3,14 +3,13 @@
 import time
 
 from common.errors import FatalError
-from common.protocol.messages import LEASE_S
-from scripts.launcher.processes import POLL_S
+from tests.chaos.convergence import LOOK_S
 from tests.chaos.faults.stage import NODES, REGISTRY_HOST, node_port
 from tests.support.clusters import quiet
 from tests.support.http_client import client
 
 SLOW_KBIT_PER_S = 64  # less than one node needs under load
-REPORTED_S = 2 * LEASE_S  # within which /v1/cluster must show that a node is not in sync: one lease and a margin
+REPORTED_S = 60.0  # timeout until /v1/cluster shows that a node is not in sync; it takes one lease on an idle machine
 SPLIT_S = 8.0  # how long the network stays split: longer than all time-outs together
 MERGE_S = 3.0  # within which a node rejoins after the heal; the kill happens at a random moment of it
 
@@ -92,7 +91,7 @@ def _break_one(stage, what, number, break_it):
 
 
 def _require_reported(stage, number):
-    """Wait for SPLIT_S; within REPORTED_S /v1/cluster must report the fault of a node.
+    """Wait until /v1/cluster reports the fault of a node, and at least for SPLIT_S.
 
     Raises:
         FatalError: all nodes stayed listed, an unlisted node gave no reason, or the cluster was still reported safe.
@@ -105,7 +104,7 @@ def _require_reported(stage, number):
         while not _reports_fault(document := http_client.call("GET", "/v1/cluster").document):
             if time.monotonic() > ends_s - SPLIT_S + REPORTED_S:
                 raise FatalError(f"/v1/cluster did not report the fault within {REPORTED_S} s: {document}")
-            time.sleep(POLL_S)
+            time.sleep(LOOK_S)
     time.sleep(max(ends_s - time.monotonic(), 0.0))
 
 

@@ -18,10 +18,10 @@ from common import process
 from common.protocol.alert_rules import TOPIC
 from scripts.launcher import processes
 from tests.chaos import convergence
+from tests.chaos.checker import Ledger, Query
 from tests.chaos.mixed.alerts import RULES, Notifications
 from tests.chaos.mixed.clients import ALL_PAGES, TRIES, Client
 from tests.chaos.mixed.faults import Faults
-from tests.chaos.mixed.ledger import Ledger, Query
 from tests.chaos.mixed.stage import AUDIT, DEBUG, LATENCY_S, LIMITS, NODES, staged
 from tests.support.clusters import quiet
 from tests.support.http_client import client

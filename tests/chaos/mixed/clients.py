@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 from common import ids
 from common.topics import DEFAULT
 from scripts.launcher import processes
-from tests.chaos.mixed.ledger import WORDS, Query, word_of
+from tests.chaos.checker import WORDS, Query, word_of
 from tests.chaos.mixed.stage import AUDIT, DEBUG, DEBUG_BYTES, LIMIT_BYTES, SCRATCH, SCRATCH_BYTES, SEGMENT_RECORDS
 from tests.support.http_client import CLIENT_ERRORS
 

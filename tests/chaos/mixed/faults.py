@@ -13,7 +13,7 @@ from common import ids
 from common.topics import shown_name
 from scripts.launcher import processes
 from tests.chaos import convergence
-from tests.chaos.mixed.ledger import Query
+from tests.chaos.checker import Query
 from tests.chaos.mixed.stage import LIMIT_BYTES, NODES
 from tests.support.clusters import quiet
 

@@ -95,7 +95,9 @@ def sampling(cluster, began_s):
 
 def sample(cluster, at_min):
     """The resource usage of a cluster now; `at_min` is the time to record."""
-    nodes = {f"-{hostport.split(part.address)[1]}": part.name for part in cluster.parts if part.member}
+    nodes = {
+        f"-{hostport.split(part.address)[1]}": part.name for part in cluster.parts if part.name.startswith("logging-")
+    }
     numbers = range(1, len(nodes) + 1)
     return Sample(
         at_min=at_min,

@@ -2,67 +2,75 @@
 
 from contextlib import closing
 
+import pytest
+
 from common import ids
 from tests.chaos.alerts import BACK_MS, DATED, NUMBERS, Site, Trial
 from tests.support.processes import run_program
+from tests.support.served import wait_until_in_sync
 from tests.support.waiting import eventually
 
 
-def test_every_match_is_reported_through_kills_an_outage_and_a_restore(tmp_path):
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    """Three running hosts."""
+    with closing(Site(tmp_path_factory.mktemp("alerts"))) as hosts:
+        hosts.start(*NUMBERS)
+        yield hosts
+
+
+def test_every_match_is_reported_through_kills_an_outage_and_a_restore(site, tmp_path):
     """Undelivered notifications survive the death of two hosts. A restored backup has the rules, which go on.
 
     Among them is a threshold, whose old window a late record completes.
     """
-    with closing(Site(tmp_path)) as site:
 
-        def threefold(*arguments):
-            ended = run_program("scripts.cli", *arguments, THREEFOLD_CONFIG=str(site.config))
-            assert 0 == ended.returncode, ended.stderr
+    def threefold(*arguments):
+        ended = run_program("scripts.cli", *arguments, THREEFOLD_CONFIG=str(site.config))
+        assert 0 == ended.returncode, ended.stderr
 
-        late = {"msg": "late", "status": 500, "time": ids.text_of_ms(ids.now_ms() - BACK_MS)}
-        threshold = {"query": "late", "by": "status", "above": 3, "window": "1m", "notify": ["ops"]}
-        site.start(*NUMBERS)
-        site.call("POST", DATED, [late | {"key": key} for key in "abc"] + [late | {"key": "d", "status": 501}])
-        site.call("PUT", "/v1/alerts/burst", threshold)
-        trial = Trial(site, fault_s=2)
-        trial.phase("no fault", 2)
-        trial.phase("faults", 6, trial.outage(0, [trial.kill_pair]))
+    late = {"msg": "late", "status": 500, "time": ids.text_of_ms(ids.now_ms() - BACK_MS)}
+    threshold = {"query": "late", "by": "status", "above": 3, "window": "1m", "notify": ["ops"]}
+    site.call("POST", DATED, [late | {"key": key} for key in "abc"] + [late | {"key": "d", "status": 501}])
+    site.call("PUT", "/v1/alerts/burst", threshold)
+    trial = Trial(site, fault_s=2)
+    trial.phase("no fault", 2)
+    trial.phase("faults", 6, trial.outage(0, [trial.kill_pair]))
 
-        threefold("backup", str(tmp_path / "backup"), *site.data(1))
-        site.kill(*NUMBERS)
-        for number in NUMBERS:
-            threefold("cluster", "wipe", "--yes", *site.data(number))
-        threefold("restore", str(tmp_path / "backup"), *site.data(1))
-        site.start(*NUMBERS)
-        assert ["burst", "lots", "probe"] == sorted(rule["name"] for rule in site.call("GET", "/v1/alerts")["alerts"])
-        trial.phase("restored", 2, [trial.probe])
-        assert [] == site.received("burst")
-        site.call("POST", DATED, [late | {"key": "e"}])
-        _, burst = eventually(lambda: site.received("burst"))[0]
-        assert (4, {"status": "500"}, 4) == (burst["count"], burst["group"], len(burst["lines"]))
+    wait_until_in_sync(*site.facades.values())
+    threefold("backup", str(tmp_path / "backup"), *site.data(1))
+    site.kill(*NUMBERS)
+    for number in NUMBERS:
+        threefold("cluster", "wipe", "--yes", *site.data(number))
+    threefold("restore", str(tmp_path / "backup"), *site.data(1))
+    site.start(*NUMBERS)
+    assert ["burst", "lots", "probe"] == sorted(rule["name"] for rule in site.call("GET", "/v1/alerts")["alerts"])
+    trial.phase("restored", 2, [trial.probe])
+    assert [] == site.received("burst")
+    site.call("POST", DATED, [late | {"key": "e"}])
+    _, burst = eventually(lambda: site.received("burst"))[0]
+    assert (4, {"status": "500"}, 4) == (burst["count"], burst["group"], len(burst["lines"]))
 
     assert [] == trial.violations
     assert 0 == trial.repeats["restored"][1]
 
 
-def test_a_rule_that_changes_while_no_node_evaluates_reports_the_matches_of_each_query(tmp_path):
+def test_a_rule_that_changes_while_no_node_evaluates_reports_the_matches_of_each_query(site):
     """Each query gets the records of its own time, and no others."""
-    with closing(Site(tmp_path)) as site:
-        site.start(*NUMBERS)
-        processes = [process for host in site.running.values() for process in host.descendants()]
-        stopped = [process for process in processes if "messages" in process.cmdline()]
-        assert len(NUMBERS) == len(stopped)
-        for process in stopped:
-            process.suspend()
-        for turn, word in enumerate(words := ("boom", "bang")):
-            site.call("PUT", "/v1/alerts/changed", {"query": word, "notify": ["ops"]}, [1])
-            site.call("POST", "/v1/messages", [{"msg": f"{text} {turn}"} for text in words], [1])
-        for process in stopped:
-            process.resume()
+    processes = [process for host in site.running.values() for process in host.descendants()]
+    stopped = [process for process in processes if "messages" in process.cmdline()]
+    assert len(NUMBERS) == len(stopped)
+    for process in stopped:
+        process.suspend()
+    for turn, word in enumerate(words := ("boom", "bang")):
+        site.call("PUT", "/v1/alerts/changed", {"query": word, "notify": ["ops"]}, [1])
+        site.call("POST", "/v1/messages", [{"msg": f"{text} {turn}"} for text in words], [1])
+    for process in stopped:
+        process.resume()
 
-        def texts():
-            return {line["msg"] for _, notification in site.received("changed") for line in notification["lines"]}
+    def texts():
+        return {line["msg"] for _, notification in site.received("changed") for line in notification["lines"]}
 
-        eventually(lambda: "bang 1" in texts())
-        eventually(lambda: len(texts()) > 1)
-        assert {"boom 0", "bang 1"} == texts()
+    eventually(lambda: "bang 1" in texts())
+    eventually(lambda: len(texts()) > 1)
+    assert {"boom 0", "bang 1"} == texts()

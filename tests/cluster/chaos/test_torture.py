@@ -9,7 +9,7 @@ from tests.chaos import checker, history
 from tests.support.processes import run_program
 
 LEAST = 300  # writes of a run
-LOAD = ("--least", str(LEAST), "--pause", "0.15", "--hang", "6", "--engine", "embedded")
+LOAD = ("--least", str(LEAST), "--pause", "0.3", "--hang", "6", "--engine", "embedded")
 
 
 @pytest.mark.parametrize(

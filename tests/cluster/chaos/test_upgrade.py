@@ -7,12 +7,13 @@ import time
 import pytest
 from msgspec.structs import replace
 
+from common import ids
 from common.protocol.messages import UPGRADE_ADVICE
 from tests.support.clusters import another_facade, compact_all, up_until_killed
 from tests.support.history import HistoryCluster, history_cluster, repeating, wait_until
-from tests.support.ledger import DAY_S, Consumer, Ledger, between
 from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
+from tests.support.shipper import DAY_S, Consumer, Shipper, between
 from tests.support.versions import checkout_of, start_unready
 
 pytestmark = pytest.mark.needs("git")
@@ -20,11 +21,11 @@ pytestmark = pytest.mark.needs("git")
 PREVIOUS, OUTDATED = "7f07e3c2", "4a33425"  # 0.3.0 and 0.2.0
 SCANS = (
     ("/v1/messages", {"limit": 50, "order": "desc"}),
-    ("/v1/messages", {"q": "failed -service=service-3", "limit": 50}),
-    ("/v1/messages", {"q": '| extract "request <number> failed <rest>" | number>2000', "limit": 5}),
+    ("/v1/messages", {"q": "failed -host=host-3", "limit": 50}),
+    ("/v1/messages", {"q": '| extract "request-<number> failed <rest>" | number>2000', "limit": 5}),
     ("/v1/counts", {"step": "1h"}),
-    ("/v1/counts", {"step": "1d", "by": "service", "tz": "Europe/Berlin"}),
-    ("/v1/counts", {"step": "all", "q": "failed", "group": "service,@topic", "of": "ms", "sort": "sum", "bins": 5}),
+    ("/v1/counts", {"step": "1d", "by": "host", "tz": "Europe/Berlin"}),
+    ("/v1/counts", {"step": "all", "q": "failed", "group": "host,@topic", "of": "ms", "sort": "sum", "bins": 5}),
     ("/v1/fields", {}),
     ("/v1/patterns", {"q": "failed"}),
 )
@@ -60,11 +61,11 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, s3, rec
     Rules that either facade has stored report every match. Afterwards the bucket alone restores the log.
     """
     cluster, checkout = previous, previous.checkouts["facade"]
-    ledger, consumer, audited, began_s = Ledger(cluster), Consumer(cluster), {}, time.time()
-    history = ledger.records(began_s - 2 * DAY_S + 10 * number for number in range(5_000))
-    ledger.ship([record | {"ms": number % 97} for number, record in enumerate(history)])
+    shipper, consumer, audited, began_s = Shipper(cluster), Consumer(cluster), [], time.time()
+    history = shipper.records(began_s - 2 * DAY_S + 10 * number for number in range(5_000))
+    shipper.ship([record | {"ms": number % 97} for number, record in enumerate(history)])
     compact_all(cluster)
-    ledger.ship(ledger.records([began_s - DAY_S] * 300, keyed=True))
+    shipper.ship(shipper.records([began_s - DAY_S] * 300, keyed=True))
 
     def scan(facade):
         return [answer(facade, path, query | between(began_s - 3 * DAY_S, began_s - 60)) for path, query in SCANS]
@@ -77,13 +78,15 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, s3, rec
         turns = itertools.cycle(facades.values())
 
         def write():
-            ledger.cluster = facade = next(turns)
-            ledger.erase(ledger.ship_now(200)[7])  # enough to be packed
-            ledger.ship_now(10, keyed=True)
-            record = {"msg": f"audited {len(audited)}", "fields": {"service": "audit"}}
+            shipper.cluster = facade = next(turns)
+            shipper.erase(shipper.ship_now(200)[7])  # enough to be packed
+            shipper.ship_now(10, keyed=True)
+            record = {"msg": f"audited {len(audited)}", "fields": {"host": "audit"}}
+            entry = shipper.ledger.add(record["msg"], record["fields"], ids.now_ms(), topic="audit")
             status, stored = facade.request("POST", "/v1/messages?topic=audit", record)
             assert 201 == status, stored
-            audited[stored["id"]] = record["msg"], '{"service": "audit"}'
+            shipper.ledger.acknowledged(entry, stored["id"])
+            audited.append(stored["id"])
 
         steps = [(), ("messages-1", "logging-1"), ("messages-1", "logging-1", "registry-1", "logging-2")]
         for names in (*steps, ("logging-3", "logging-1", "messages-1")):
@@ -99,15 +102,16 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, s3, rec
                 assert 403 == facade.request("DELETE", f"/v1/messages/{min(audited)}")[0]
                 assert ["new", "old"] == sorted(rule["name"] for rule in facade.get("/v1/alerts")["alerts"])
                 assert UPGRADE_ADVICE not in facade.warnings()
-            assert {*ledger.stored, *audited} <= consumer.catch_up().keys()
+            assert {*shipper.stored, *audited} <= consumer.catch_up().keys()
 
-    assert ({}, ["facade"]) == (ledger.unconfirmed, list(cluster.checkouts))
-    ledger.cluster, ledger.stored = cluster, ledger.stored | audited
-    ledger.assert_all_reads()
+    assert [] == [entry.text for entry in shipper.ledger.entries if not entry.id], "posts have failed"
+    assert ["facade"] == list(cluster.checkouts)
+    shipper.cluster = cluster
+    shipper.assert_all_reads()
     cluster.checkouts.clear()
     compact_all(cluster)
     cluster.restore(s3.url)
-    ledger.assert_messages()
+    shipper.assert_messages()
     assert 2 == len(cluster.get("/v1/alerts")["alerts"])
 
 
@@ -115,7 +119,7 @@ def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path)
     """An operator skips 0.3.0, and later forgets a node. After a full stop, nothing is missing."""
     checkout = checkout_of(OUTDATED, tmp_path)
     with history_cluster(tmp_path, nodes=2, checkout=checkout, assemble_s=1) as cluster:
-        ledger, (first, second) = Ledger(cluster), cluster.logging_nodes()
+        shipper, (first, second) = Shipper(cluster), cluster.logging_nodes()
         parts = {part.name: part for part in cluster.parts}
 
         def has_advised(name):
@@ -124,7 +128,7 @@ def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path)
         def says(facade, text):
             return any(text in line and UPGRADE_ADVICE in line for line in facade.warnings().split("\n"))
 
-        ledger.erase(ledger.ship_now(300, keyed=True)[7])
+        shipper.erase(shipper.ship_now(300, keyed=True)[7])
         cluster.kill([1])
         start_unready(cluster, parts["logging-1"])
         with another_facade(cluster, tmp_path, THREEFOLD_FACADE__DEADLINE_S="1") as address:
@@ -138,14 +142,14 @@ def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path)
             start_unready(cluster, parts["registry-1"])
             wait_until(lambda: says(new, second) and has_advised("logging-1") and has_advised("registry-1"))
             wait_until(lambda: UPGRADE_ADVICE in cluster.get("/v1/cluster")["reason"])  # even the old status says it
-            ledger.ship_now(10)  # only the old node has these
+            shipper.ship_now(10)  # only the old node has these
             assert (False, False) == (cluster.is_ready(1), new.get("/v1/cluster")["safe"])
 
             cluster.kill([2])
             wait_until(lambda: cluster.is_ready(1))
             start_unready(cluster, parts["logging-2"], checkout)
             wait_until(lambda: has_advised("logging-2"))
-            ledger.ship_now(10)  # only the new node has these
+            shipper.ship_now(10)  # only the new node has these
             assert not cluster.is_ready(2)
             wait_until(lambda: says(new, second))
             assert not says(new, first)
@@ -153,7 +157,7 @@ def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path)
         cluster.end()
         cluster.checkouts.clear()
         cluster.launch()
-        ledger.assert_all_reads()
+        shipper.assert_all_reads()
         assert UPGRADE_ADVICE not in cluster.warnings()
 
 

@@ -13,7 +13,7 @@ from common import ids
 from scripts.client import Client
 from scripts.launcher.processes import ROOT
 from scripts.shared.output import map_summary
-from tests.support.clusters import compact_all, wait_for_all_nodes
+from tests.support.clusters import compact_all, restore, wait_for_all_nodes
 from tests.support.http_client import client
 from tests.support.servers import metric_values, scrape
 from tests.support.stock_client import stock_map, wait_for_members
@@ -24,11 +24,13 @@ patiently = partial(eventually, timeout_s=180.0, pause=partial(time.sleep, 0.5))
 
 
 @pytest.fixture
-def api(restored_cluster):
+def api(cluster):
     """A client of the whole cluster, whose members have met."""
-    wait_for_members(restored_cluster, 3)
-    with Client(restored_cluster.settings.facade.address) as made:
+    wait_for_members(cluster, 3)
+    with Client(cluster.settings.facade.address) as made:
         yield made
+    restore(cluster)
+    wait_for_members(cluster, 3)  # for the tests of other files
 
 
 @pytest.fixture

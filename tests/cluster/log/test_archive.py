@@ -197,8 +197,7 @@ def test_the_bucket_alone_restores_the_cluster_without_erased_messages(archived,
     api.send("after the restore")
     compact_all(archived)
     wait_until_archived(archived)
-    texts = sorted([*texts, "after the restore"])  # merged objects stay for their grace period
-    eventually(lambda: texts == texts_in_bucket(), timeout_s=WAIT_S, pause=lambda: time.sleep(2))
+    assert {*texts, "after the restore"} == set(texts_in_bucket())  # merged objects stay for their grace period
 
 
 def test_the_spool_is_replaced_and_restored(server, tmp_path):

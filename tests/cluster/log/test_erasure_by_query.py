@@ -10,7 +10,7 @@ import pytest
 from scripts.client import Client, RefusedError
 from scripts.launcher.processes import ROOT
 from tests.cluster.log.test_erasure import files_with
-from tests.support.clusters import running_cluster
+from tests.support.clusters import compact_all, running_cluster
 from tests.support.commands import command, objects, run, url
 from tests.support.nodes.journals import sealed_texts
 from tests.support.waiting import eventually
@@ -32,8 +32,8 @@ def client(log):
 
 
 def compacted_texts(log):
-    """The texts in the segments of all nodes after a compaction, which may miss a node that is slow or catching up."""
-    log.compact()
+    """The texts in the segments of all nodes after a compaction."""
+    compact_all(log)
     while None in (texts := [sealed_texts(log.journal(number)) for number in (1, 2, 3)]):
         pass  # a file was replaced meanwhile
     return str(texts)

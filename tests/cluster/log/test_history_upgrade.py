@@ -13,10 +13,10 @@ from scripts.launcher.ports import write_config
 from tests.support.clusters import quiet
 from tests.support.history import history_cluster, wait_until
 from tests.support.http_client import CLIENT_ERRORS, client
-from tests.support.ledger import Ledger
 from tests.support.nodes.journals import execute
 from tests.support.processes import run_program
 from tests.support.s3 import s3_mock
+from tests.support.shipper import Shipper
 from tests.support.versions import checkout_of, start_unready, unpack
 
 pytestmark = pytest.mark.needs("git")
@@ -30,24 +30,24 @@ def test_the_journal_backup_and_bucket_of_a_release_with_segments_open_whole(tmp
     with s3_mock() as s3, s3.in_environment():
         settings = {"segment_records": 2_000, "archive": {"url": s3.url, "local_gb": 0.0001}}
         with history_cluster(tmp_path, nodes=1, checkout=checkout_of(release, tmp_path), **settings) as cluster:
-            ledger = Ledger(cluster)
+            shipper = Shipper(cluster)
             for _ in range(2):
-                ledger.ship_mixture()
+                shipper.ship_mixture()
             cluster.operate("cluster", "compact")
-            archived = ledger.copy(), dict(s3.objects)
-            for message_id in (min(ledger.stored), ledger.ship_now(300)[7], ledger.ship_now(50, keyed=True)[7]):
-                ledger.erase(message_id)  # in a segment, a block and a row
+            archived = shipper.copy(), dict(s3.objects)
+            for message_id in (min(shipper.stored), shipper.ship_now(300)[7], shipper.ship_now(50, keyed=True)[7]):
+                shipper.erase(message_id)  # in a segment, a block and a row
             cluster.operate("backup", tmp_path / "backup")
             cluster.end()
-            backed_up = ledger.copy(), dict(s3.objects)
+            backed_up = shipper.copy(), dict(s3.objects)
 
             cluster.checkouts.clear()
             cluster.launch()
-            ledger.assert_messages()
-            ledger.erase(min(ledger.stored))
-            ledger.ship_now(300)
+            shipper.assert_messages()
+            shipper.erase(min(shipper.stored))
+            shipper.ship_now(300)
             cluster.compact()
-            ledger.assert_all_reads()
+            shipper.assert_all_reads()
 
             for source, (expected, objects) in {tmp_path / "backup": backed_up, s3.url: archived}.items():
                 cluster.end()

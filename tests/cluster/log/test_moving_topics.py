@@ -10,9 +10,10 @@ import pytest
 
 from nodes.storage.segments.catalog import topic_of
 from tests.cluster.log.test_sealed import NODES, operate
-from tests.support.clusters import compact_all, quiet, running_cluster
+from tests.support.clusters import compact_all, quiet, running_cluster, wait_for_all_nodes
 from tests.support.http_client import client
 from tests.support.processes import run_on_cluster
+from tests.support.servers import metric_values, scrape
 from tests.support.versions import checkout_of
 from tests.support.waiting import eventually
 
@@ -22,6 +23,8 @@ assemble_s = 1
 [archive]
 url = "file://{}"
 [topics.audit]
+retention_days = 10000
+erasable = false
 [topics.debug]
 """
 WAIT_S = 120
@@ -84,7 +87,22 @@ def test_the_bucket_alone_restores_quiet_topics_that_have_no_object(flooded, buc
     flooded.start(NODES, quiet)
 
     assert (1_004, before) == (len(before), exported(flooded))
+    wait_for_all_nodes(flooded)
     operate(flooded, "cluster", "verify")
+
+
+def test_the_status_and_the_metrics_have_the_settings_and_the_content_of_a_topic(flooded):
+    """The nodes have them from config.toml, and agree on them."""
+    expected = {"name": "audit", "messages": 2, "retention_days": 10_000, "erasable": False}
+    with client(flooded.settings.facade.address) as http:
+        expected["oldest"] = http.call("GET", "/v1/messages?topic=audit").document["messages"][0]["time"]
+        eventually(
+            lambda: any(
+                expected.items() <= topic.items() for topic in http.call("GET", "/v1/cluster").document["topics"]
+            )
+        )
+    for address in flooded.settings.metrics.logging_service:
+        assert 10_000 * 86_400 == metric_values(scrape(address))['threefold_topic_retention_seconds{topic="audit"}']
 
 
 def test_the_previous_release_refuses_the_archive(flooded, bucket, tmp_path):

@@ -1,17 +1,22 @@
 """Sealed messages on real clusters: clients see no difference, and nodes copy, repair and restore segments."""
 
+import json
+import sqlite3
+import time
+from contextlib import closing
+
 import pytest
 
 from nodes.storage.db.files import segments_of
 from nodes.storage.maintenance.backup import manifest_of
 from scripts.client import Client, RefusedError
-from tests.chaos.convergence import converge, differing
-from tests.cluster.log.test_retention import query, ship
-from tests.support.clusters import fill, quiet, running_cluster
+from tests.chaos.convergence import differing
+from tests.support.clusters import compact_all, fill, quiet, running_cluster, wait_for_all_nodes
 from tests.support.commands import run, url
 from tests.support.http_client import client
 from tests.support.nodes.journals import is_whole, sealed_texts
 from tests.support.processes import run_on_cluster
+from tests.support.shipper import RECORDS
 from tests.support.waiting import eventually
 
 NODES = (1, 2, 3)
@@ -34,6 +39,20 @@ def api(sealed):
         yield made
 
 
+def ship(http, records):
+    """Post records that are two days old, and return their ids."""
+    body = json.dumps([record | {"time": time.time() - 172_800} for record in records]).encode()
+    reply = http.call("POST", RECORDS, body, {"Content-Type": "application/json"})
+    assert 200 == reply.status, reply
+    return [result["id"] for result in reply.document["results"]]
+
+
+def query(cluster, number, *statement):
+    """The rows of a statement on the journal of a node."""
+    with closing(sqlite3.connect(f"file:{cluster.journal(number)}?mode=ro", uri=True)) as journal:
+        return journal.execute(*statement).fetchall()
+
+
 def operate(cluster, command, *arguments):
     """Run a command of `threefold` that must succeed; return its output."""
     ended = run(cluster, command, "--config", str(cluster.path), *map(str, arguments))
@@ -43,8 +62,7 @@ def operate(cluster, command, *arguments):
 
 def compact(cluster):
     """Seal every message at every node."""
-    converge(cluster)
-    operate(cluster, "cluster", "compact")
+    compact_all(cluster)
     assert [[]] * 3 == [query(cluster, number, "SELECT id FROM messages") for number in NODES]
 
 
@@ -106,23 +124,30 @@ def test_damaged_segments_are_rebuilt(sealed):
 
     file = min(segments_of(sealed.journal(2)).iterdir())
     file.write_bytes(b"p" + file.read_bytes()[1:])
+    wait_for_all_nodes(sealed)
     operate(sealed, "cluster", "verify")
     assert is_whole(sealed.journal(2))
     assert 0 == differing(sealed, set(texts))
 
 
 def test_a_backup_restores_a_cluster(sealed, api, tmp_path):
-    """It has sealed and recent messages, and their keys; positions stay valid."""
+    """It has sealed and recent messages, and their keys; positions stay valid.
+
+    The facade notices by itself that a message which it has acknowledged is gone.
+    """
     operate(sealed, "backup", tmp_path)
     position, message_id = api.position(), api.send("recent", key="recent")
+    wait_for_all_nodes(sealed)
     operate(sealed, "backup", tmp_path)
     texts = texts_of(sealed)
+    api.send("after the backup")
     sealed.kill(NODES)
     operate(sealed, "cluster", "wipe", "-y")
     assert f"restored {len(texts):,} messages" in operate(sealed, "restore", tmp_path)
     sealed.start(NODES, quiet)
 
     assert 0 == differing(sealed, set(texts))
+    eventually(lambda: "session reset" in (sealed.folder / "logs" / "facade.log").read_text())
     assert ["recent"] == [message["msg"] for message in api.page_since(position, {})["messages"]]
     assert message_id == api.send("recent", key="recent")
 

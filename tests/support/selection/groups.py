@@ -7,23 +7,17 @@ from xdist.scheduler import LoadScopeScheduling
 GROUPS = (
     # Chromium aborts its requests when a network interface comes or goes, so it never runs beside the tests that make
     # network namespaces.
-    *(
-        (f"tests/cluster/test_{name}.py", "networks")
-        for name in ("hosts", "host_runbooks", "identity", "serve_runbooks")
-    ),
+    *((f"tests/cluster/test_{name}.py", "networks") for name in ("host_runbooks", "identity", "serve_runbooks")),
     ("tests/cluster/hazelcast/test_split.py", "networks"),
     ("tests/cluster/chaos/test_torture.py", "networks"),
     ("tests/interface/page/", "networks"),
     ("tests/interface/http/test_https.py", "networks"),
-    *((f"tests/cluster/test_{name}.py", "interface") for name in ("demo", "launcher", "serve")),
+    *((f"tests/cluster/test_{name}.py", "interface") for name in ("demo", "serve")),
     ("tests/cluster/chaos/", "interface"),
     *((f"tests/cluster/hazelcast/test_{name}.py", "nodes") for name in ("budget", "map")),
     ("tests/cluster/test_", "nodes"),
     ("tests/cluster/interface/", "nodes"),
     ("tests/interface/", "interface"),
-    # The tests of history start clusters of their own, so they are spread to make the groups about equally long.
-    ("tests/cluster/log/test_history_upgrade.py", "nodes"),
-    ("tests/cluster/log/test_history_reads.py", "networks"),
     ("tests/cluster/", "others"),
     ("tests/fuzz/", "others"),
 )

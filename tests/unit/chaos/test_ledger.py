@@ -1,4 +1,4 @@
-"""The judgements of the mixed workload, on whole and on broken histories."""
+"""The judgements of tests.chaos.checker.Ledger, on whole and on broken histories."""
 
 import itertools
 import math
@@ -6,7 +6,7 @@ import math
 import pytest
 
 from common import ids
-from tests.chaos.mixed.ledger import DELIVERY_S, Ledger, Query
+from tests.chaos.checker import DELIVERY_S, Ledger, Query, word_of
 
 LIMIT_BYTES = 100_000  # protects about the newest 180 messages
 START_MS = 1_800_000_000_000
@@ -60,7 +60,7 @@ def test_a_whole_history_breaks_no_promise():
     history.read(entries[:5], following=entries[4].id)
     history.read(entries[5:], after=entries[4].id)
     history.read(entries[9:4:-1], after=entries[10].id, following=entries[5].id, descending=True)
-    history.read([entries[0], entries[15]], Query(word=entries[0].word))
+    history.read([entries[0], entries[15]], Query(word=word_of(0)))
     ledger.count(Query(START_MS + 1_000, START_MS + 5_000), 3, history.now())
     ledger.by_id(erased, None, history.now())
     history.consume(entries + entries[:2])
@@ -75,9 +75,11 @@ def test_a_whole_history_breaks_no_promise():
         ("missing", lambda a, b, _c: [shown(a), shown(b)]),
         ("duplicate", lambda a, b, c: [shown(a), shown(b), shown(b), shown(c)]),
         ("disorder", lambda a, b, c: [shown(b), shown(a), shown(c)]),
-        ("altered", lambda a, b, c: [shown(a), shown(b, msg="other"), shown(c)]),
+        ("altered", lambda a, b, c: [shown(a), shown(b, fields={"n": True, "host": "web"}), shown(c)]),
+        ("altered", lambda a, b, c: [shown(a), shown(b, fields={"host": "web", "n": 1}), shown(c)]),
+        ("altered", lambda a, b, c: [shown(a), shown(b), shown(c), shown(c, msg=c.text[:-1])]),
         ("moved", lambda a, b, c: [shown(a), shown(b, topic="audit"), shown(c)]),
-        ("phantom", lambda a, b, c: [shown(a), shown(b), shown(c), shown(c, fields={})]),
+        ("phantom", lambda a, b, c: [shown(a), shown(b), shown(c), shown(c, msg="other")]),
     ],
 )
 def test_a_wrong_page_is_a_violation(kind, answer):
@@ -163,7 +165,7 @@ def test_a_flood_in_another_topic_excuses_nothing(read, broken):
     assert broken == history.broken
 
 
-@pytest.mark.parametrize(("time_ms", "broken"), [(START_MS - 1, {}), (START_MS + 299_000, {"duplicate": 1})])
+@pytest.mark.parametrize(("time_ms", "broken"), [(START_MS - 1, {}), (START_MS + 299_000, {"divided": 1})])
 def test_a_key_has_one_id_until_its_message_expires(time_ms, broken):
     """A retry stores an expired message again, which may then get a new id."""
     history = History(300)

@@ -6,8 +6,8 @@ import time
 from types import SimpleNamespace
 
 from common import ids
+from tests.chaos.checker import Ledger
 from tests.chaos.mixed.alerts import Notifications
-from tests.chaos.mixed.ledger import Ledger
 from tests.support.receiver import Received
 
 
