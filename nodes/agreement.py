@@ -11,6 +11,7 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
+from common.cluster.settings import UNDECLARED, agreed_settings
 from common.config import TopicSettings
 from common.errors import PeerError, StoreError
 from common.protocol.admin import TOPIC_SETTINGS
@@ -22,7 +23,6 @@ from nodes.storage.journal import SqliteJournal
 
 TIMEOUT_S = 1.0  # for a peer that is asked for its settings
 RETRY_S = 1.0  # pause before a silent peer is asked again, or a failed write of the answers is repeated
-UNDECLARED = TopicSettings(erasable=False)  # nothing is removed from a topic that a node does not know
 
 T = TypeVar("T")
 Declared = Mapping[str, TopicSettings]  # by the name in records; empty for a version without topics
@@ -84,7 +84,7 @@ class Agreement:
         nodes = [self.topics, *self._of_peers().values()]
         if self._unasked():
             nodes.append({})
-        return _common(topic, [topics.get(topic, UNDECLARED) for topics in nodes])
+        return agreed_settings(topic, [topics.get(topic, UNDECLARED) for topics in nodes])
 
     def dissenters(self, topic: str) -> list[str]:
         """The addresses of the peers whose last answers differ from this node's settings of a topic."""
@@ -164,13 +164,3 @@ def _decoded(text: str, kind: type[dict[str, T]]) -> dict[str, T]:
         return msgspec.json.decode(text, type=kind)
     except msgspec.DecodeError:
         return {}
-
-
-def _common(topic: str, nodes: Sequence[TopicSettings]) -> TopicSettings:
-    """What the settings of one topic on all nodes allow."""
-    days, gb = {node.retention_days for node in nodes}, {node.retention_gb for node in nodes}
-    return TopicSettings(
-        retention_days=days.pop() if len(days) == 1 else 0.0,
-        retention_gb=gb.pop() if len(gb) == 1 else 0.0,
-        erasable=not topic or all(node.erasable for node in nodes),
-    )

@@ -5,10 +5,11 @@ import contextlib
 from collections.abc import Collection, Sequence
 
 from common.batches import batched
+from common.cluster.settings import UNDECLARED
 from common.errors import Cause
 from common.protocol.messages import NOT_ERASABLE, Code, Failure, failure
 from common.protocol.replication import Record
-from nodes.agreement import UNDECLARED, Agreement
+from nodes.agreement import Agreement
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.runtime import Replicator
 from nodes.storage.journal import SqliteJournal

@@ -6,13 +6,14 @@ from typing import NamedTuple
 
 import msgspec
 
-from common.config import Config
+from common.config import Config, TopicSettings
 
 RETENTION = ("[storage] retention_days", "[storage] retention_gb")
 MIN_IN_SYNC, ARCHIVE_URL, TOKENS = "[storage] min_in_sync", "[archive] url", "[security] tokens"
 TOPICS = "[topics]"  # the declared topics as JSON; sent only for hosts of 0.3.0, which compare it when they join
 NOTIFY = "[notify]"  # the names and kinds of the destinations; nothing else, because URLs are secrets
 NO_ARCHIVE = json.dumps("")  # the value of ARCHIVE_URL
+UNDECLARED = TopicSettings(erasable=False)  # nothing is removed from a topic that a node does not know
 
 # If one of these differs, the cluster is not safe; each has the reason.
 PROMISED = {
@@ -53,12 +54,17 @@ def shared_settings(config: Config) -> dict[str, str]:
         MIN_IN_SYNC: storage.min_in_sync,
         **{f"[{table}] {key}": getattr(getattr(config, table), key) for table in ADVISED for key in ADVISED[table]},
     }
-    texts = {key: json.dumps(value, ensure_ascii=False).removesuffix(".0") for key, value in values.items()}
+    texts = {key: as_written(value) for key, value in values.items()}
     files = {TOKENS: config.security.tokens, "[facade] tls_cert": config.facade.tls_cert}  # paths may differ
     if config.topics:
         texts[TOPICS] = msgspec.json.encode(config.topics).decode()
     texts[NOTIFY] = ", ".join(f"{name} ({config.notify[name].kind})" for name in sorted(config.notify)) or "empty"
     return texts | {key: "set" if path else "not set" for key, path in files.items()}
+
+
+def as_written(value: object) -> str:
+    """A value as it is written in config.toml."""
+    return json.dumps(value, ensure_ascii=False).removesuffix(".0")
 
 
 def differences(settings: Mapping[str, Mapping[str, str]]) -> Iterator[Difference]:
@@ -70,6 +76,16 @@ def differences(settings: Mapping[str, Mapping[str, str]]) -> Iterator[Differenc
                 addresses.setdefault(values[key], []).append(address)
         if len(addresses) > 1:
             yield Difference(key, addresses)
+
+
+def agreed_settings(topic: str, nodes: Sequence[TopicSettings]) -> TopicSettings:
+    """The settings in effect for a topic: a limit applies, and erasure is allowed, only if all nodes agree."""
+    days, gb = {node.retention_days for node in nodes}, {node.retention_gb for node in nodes}
+    return TopicSettings(
+        retention_days=days.pop() if len(days) == 1 else 0.0,
+        retention_gb=gb.pop() if len(gb) == 1 else 0.0,
+        erasable=not topic or all(node.erasable for node in nodes),
+    )
 
 
 def why_not_join(own: Mapping[str, str], cluster: Sequence[Mapping[str, str]]) -> str:

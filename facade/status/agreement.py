@@ -9,13 +9,15 @@ from common.errors import ForeignError, OutdatedError
 from common.protocol.admin import Report
 from common.protocol.identity import Profile
 from common.protocol.messages import UPGRADE_ADVICE
-from facade.status.judgement import MAY_DIE, words
+from facade.status.judgement import MAY_DIE, describe_difference, words
 from facade.status.topics import removes_by_agreement
 
 
 def disagreements(nodes: Mapping[str, Report]) -> Iterator[str]:
     """The reasons why logging nodes that are in sync are not safe, given their reports by address."""
-    yield from (_sentence(difference) for difference in _differences(nodes) if difference.key in PROMISED)
+    yield from (
+        describe_difference(difference, PROMISED) for difference in _differences(nodes) if difference.key in PROMISED
+    )
     archives = {address: report.archive for address, report in nodes.items() if report.archive}
     failing = [address for address, archive in archives.items() if archive.problem]
     # If it fails at all nodes, the loss of two changes nothing.
@@ -38,7 +40,7 @@ def agreement_warnings(
     outdated.update(*(profile.outdated for profile in profiles))
     if outdated:
         yield f"a release before 0.3.0 runs at {words(sorted(outdated))}: {UPGRADE_ADVICE}"
-    yield from map(_sentence, _differences(nodes))
+    yield from (describe_difference(difference, PROMISED) for difference in _differences(nodes))
     yield from (f"{address} is not used: {foreign[address].reason}" for address in sorted(foreign.keys() - outdated))
     yield from (profile.foreign_calls for profile in profiles if profile.foreign_calls)
 
@@ -48,12 +50,6 @@ def _differences(nodes: Mapping[str, Report]) -> Iterator[Difference]:
     is_agreed = removes_by_agreement(nodes)
     settings = {address: report.profile.settings for address, report in nodes.items() if report.profile}
     return (difference for difference in differences(settings) if not (is_agreed and difference.key in RETENTION))
-
-
-def _sentence(difference: Difference) -> str:
-    values = ", but ".join(f"{value} at {words(addresses)}" for value, addresses in difference.addresses.items())
-    effect = f": {PROMISED[difference.key]}" if difference.key in PROMISED else ""
-    return f"{difference.key} is {values}{effect}"
 
 
 def listed_elsewhere(profiles: Mapping[str, Profile], node_count: int) -> list[str]:

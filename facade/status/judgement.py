@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import combinations
 
+from common.cluster.settings import Difference
 from common.protocol.admin import ArchiveReport, Report, Sealing
 from common.protocol.messages import State
 from facade.client.posts import CLOCKS_MS
@@ -95,6 +96,13 @@ def words(addresses: Sequence[str]) -> str:
     """The addresses as an enumeration: "a", "a and b", "a, b and c"."""
     *first, last = addresses
     return f"{', '.join(first)} and {last}" if first else last
+
+
+def describe_difference(difference: Difference, effects: Mapping[str, str]) -> str:
+    """A sentence that says who has which value of a setting, and the consequence if `effects` has its key."""
+    values = ", but ".join(f"{value} at {words(addresses)}" for value, addresses in difference.addresses.items())
+    effect = f": {effects[difference.key]}" if difference.key in effects else ""
+    return f"{difference.key} is {values}{effect}"
 
 
 def some_names(noun: str, names: Sequence[str], limit: int = 5) -> str:

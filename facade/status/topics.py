@@ -1,16 +1,17 @@
 """Sums up what the logging nodes report about topics, and says where their configurations differ."""
 
-import json
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import structs
 
 from common import ids
+from common.cluster.settings import UNDECLARED, agreed_settings, as_written, differences
+from common.config import TopicSettings
 from common.protocol.admin import Report, TopicReport
 from common.protocol.messages import State
 from common.topics import shown_name
-from facade.status.judgement import some_names, words
+from facade.status.judgement import describe_difference, some_names, words
 from facade.status.schema import TopicStatus
 
 # The settings of a topic, and what it means if they differ.
@@ -42,19 +43,14 @@ def combined(nodes: Mapping[str, Report]) -> list[TopicReport]:
     for topic, reports in by_topic.items():
         figures = next(reports[address] for address in ranked if address in reports)
         declared = [report for report in reports.values() if report.declared]
-        agreed = set(EFFECTS) if len(declared) == len(nodes) else set()
-        if _absent_dissenters(nodes, reports):  # only the nodes know what these had
-            agreed -= {key for report in declared for key in report.disputed}
-        days, gb = {report.retention_days for report in declared}, {report.retention_gb for report in declared}
-        topics.append(
-            structs.replace(
-                figures,
-                declared=bool(declared),
-                retention_days=days.pop() if "retention_days" in agreed and len(days) == 1 else 0.0,
-                retention_gb=gb.pop() if "retention_gb" in agreed and len(gb) == 1 else 0.0,
-                erasable=not topic or ("erasable" in agreed and all(report.erasable for report in declared)),
-            )
-        )
+        settings = [TopicSettings(**{key: getattr(report, key) for key in EFFECTS}) for report in declared]
+        if len(declared) < len(nodes):
+            settings.append(UNDECLARED)
+        elif _absent_dissenters(nodes, reports):  # only the nodes know which settings these dispute
+            disputed = EFFECTS.keys() & {key for report in declared for key in report.disputed}
+            settings.append(structs.replace(settings[0], **{key: getattr(UNDECLARED, key) for key in disputed}))
+        agreed = agreed_settings(topic, settings)
+        topics.append(structs.replace(figures, declared=bool(declared), **structs.asdict(agreed)))
     return topics
 
 
@@ -121,10 +117,7 @@ def _absent_dissenters(nodes: Mapping[str, Report], reports: Mapping[str, TopicR
 
 
 def _differences(topic: str, reports: Mapping[str, TopicReport]) -> Iterator[str]:
-    for key, effect in EFFECTS.items():
-        addresses: dict[str, list[str]] = {}
-        for address, report in reports.items():
-            addresses.setdefault(json.dumps(getattr(report, key)).removesuffix(".0"), []).append(address)
-        if len(addresses) > 1:
-            values = ", but ".join(f"{value} at {words(some)}" for value, some in addresses.items())
-            yield f"[{f'topics.{topic}' if topic else 'storage'}] {key} is {values}: {effect}"
+    table = f"topics.{topic}" if topic else "storage"
+    settings = {node: {key: as_written(getattr(report, key)) for key in EFFECTS} for node, report in reports.items()}
+    for difference in differences(settings):
+        yield f"[{table}] {describe_difference(difference, EFFECTS)}"
