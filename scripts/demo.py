@@ -23,7 +23,8 @@ from rich.table import Table
 from common import config, hostport, process
 from common.errors import FatalError
 from scripts.client import Client, Error
-from scripts.cluster import DEMO, Cluster
+from scripts.cluster import DEMO
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT, wait_until
 from scripts.prepare import prepare

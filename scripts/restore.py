@@ -14,7 +14,7 @@ from common.cluster.roster import RosterFile
 from common.config import config_option, expanded
 from common.errors import FatalError, StoreError
 from nodes.storage.maintenance import backup
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 
 
 @click.command()

@@ -39,9 +39,9 @@ from common.security import keyring, tokens
 from facade.server import certificate
 from nodes.alerts.destinations import Destinations
 from nodes.storage.maintenance import backup
-from scripts.cluster import ENGINES, FREED_S, Cluster, journal_name
 from scripts.launcher import host_files, ports, processes, secret
 from scripts.launcher.admission import MOVE_MESSAGES, check_own_archive
+from scripts.launcher.cluster import ENGINES, FREED_S, Cluster, journal_name
 from scripts.launcher.hosts import HostsClient
 from scripts.launcher.removal import RemovalWatch
 from scripts.launcher.supervisor import Supervisor
@@ -127,7 +127,7 @@ def main(
         host_files.remember(path, folder, os.environ)
         environ = config.without_overrides(os.environ)
         with closing(Cluster(host_files.write_config(folder, settings, path), environ=environ)) as cluster:
-            _run(cluster, Supervisor({part.name: part.arguments for part in cluster.parts}, environ), key)
+            _run(cluster, Supervisor({spec.name: spec.arguments for spec in cluster.specs}, environ), key)
 
 
 def _run(cluster: Cluster, supervisor: Supervisor, key: bytes | None) -> None:

@@ -16,7 +16,7 @@ import urllib3
 from common.protocol.alert_rules import TOPIC
 from common.protocol.messages import Count, Counted
 from common.rpc.client import ask
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
 from tests.bench.compare import Side, alternate, settle

@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from scripts.client import Client
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
 from scripts.shared.load import Writers

@@ -16,7 +16,7 @@ from common.rpc.client import SingleTransport, ask
 from common.telemetry.metrics import quantile
 from facade.api import query
 from facade.api.read import counts
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from tests.bench.load.prefill import cluster_with, data_option, prefilled, realistic, wait_until_checked
 from tests.bench.load.wrk import processes_of
 

@@ -16,7 +16,7 @@ import click
 
 from common.hostport import split
 from scripts.client import Client
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
 from tests.bench.load.wrk import cpu_s, processes_of

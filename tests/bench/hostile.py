@@ -32,7 +32,7 @@ class Node:
 
     def __init__(self, cluster, transport):
         self.address = cluster.settings.service_ips.logging_service[0]
-        (pid,) = [status.pid for status in cluster.status() if status.part.address == self.address]
+        (pid,) = [status.pid for status in cluster.status() if status.spec.address == self.address]
         self.process = psutil.Process(pid)
         self._transport = transport
 

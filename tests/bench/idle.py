@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.processes import ROOT
 from tests.bench.compare import Side, running
 from tests.bench.load.wrk import cpu_s

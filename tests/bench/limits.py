@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 from common import ids
 from scripts import export
 from scripts.client import Client
-from scripts.cluster import VERIFIED_AGE_MS
+from scripts.launcher.cluster import VERIFIED_AGE_MS
 from scripts.launcher.processes import gone
 from tests.bench.load.wrk import cpu_s, processes_of
 from tests.bench.measure import a_cluster, old_line

@@ -63,7 +63,7 @@ def measure(folder, count, rows, is_archived, idle_s):
     figures, sample = asyncio.run(fill(cluster, count, rows, url if is_archived else "")) if count else ({}, None)
     try:
         cluster.launch()
-        node = cluster.process(next(part for part in cluster.parts if part.name == "logging-1"))
+        node = cluster.process(next(spec for spec in cluster.specs if spec.name == "logging-1"))
         figures["start s"] = cpu_s(node)
         time.sleep(8)  # for the first round of each job
         figures["start and 8 s more, s"] = cpu_s(node)

@@ -181,7 +181,7 @@ def _back_s(load, good_ms):
 
 
 def _facade(cluster):
-    (pid,) = [status.pid for status in cluster.status() if status.part.name == "facade"]
+    (pid,) = [status.pid for status in cluster.status() if status.spec.name == "facade"]
     return psutil.Process(pid)
 
 

@@ -12,7 +12,7 @@ import click
 import urllib3
 
 from nodes.storage.journal import SqliteJournal
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from tests.bench.load.wrk import cpu_s, processes_of
 from tests.support.clusters import fill, up_until_killed

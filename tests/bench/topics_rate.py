@@ -14,7 +14,7 @@ import urllib3
 
 from nodes.storage.maintenance.seal.backlog import PAUSE_S
 from nodes.storage.maintenance.seal.sealer import TICK_S
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
 from tests.bench.compare import Side, alternate, settle

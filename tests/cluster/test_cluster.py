@@ -48,7 +48,7 @@ def test_a_node_outside_the_configuration_joins_and_leaves(cluster):
         stack.enter_context(started(*command, "--config", str(cluster.path)))
         eventually(lambda: node in listed(cluster.transport, cluster.settings.registry.addresses[0]), timeout_s=120.0)
         eventually(lambda: node in taken_by(http_client), timeout_s=60.0, pause=partial(time.sleep, 0.3))
-        eventually(lambda: {4} == {status.members for status in cluster.status() if status.part.member}, timeout_s=60.0)
+        eventually(lambda: {4} == {status.members for status in cluster.status() if status.spec.member}, timeout_s=60.0)
         transport = SingleTransport()
         stack.callback(transport.close)
         assert earliest == eventually(partial(first_message, transport, node))
@@ -91,7 +91,7 @@ def test_a_restarted_registry_lists_the_right_nodes(embedded_cluster, transport)
     """A node that died while the registry was away is not listed, since the others have fenced it."""
     (registry,) = embedded_cluster.settings.registry.addresses
     nodes = embedded_cluster.settings.service_ips.logging_service
-    (pid,) = [status.pid for status in embedded_cluster.status() if status.part.name == "registry-1"]
+    (pid,) = [status.pid for status in embedded_cluster.status() if status.spec.name == "registry-1"]
     wait_for_all_nodes(embedded_cluster)
     psutil.Process(pid).kill()
     embedded_cluster.kill([2])
@@ -107,7 +107,7 @@ def test_a_long_log_is_streamed_in_order_with_flat_memory(embedded_cluster):
     texts = [f"long-{number:05d}-" + "x" * 400 for number in range(5_000)]
 
     fill(embedded_cluster, texts)
-    (pid,) = [status.pid for status in embedded_cluster.status() if status.part.name == "facade"]
+    (pid,) = [status.pid for status in embedded_cluster.status() if status.spec.name == "facade"]
     process = psutil.Process(pid)
     with client(facade(embedded_cluster)) as reader:
         assert texts == [text for text in reader.read() if text.startswith("long-")]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import psutil
 
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from tests.support.http_client import client
 from tests.support.processes import run_program

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.processes import ROOT
 from tests.support.clusters import up_until_killed
 from tests.support.http_client import client

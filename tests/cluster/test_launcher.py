@@ -9,7 +9,7 @@ import pytest
 
 from common.errors import FatalError
 from common.hostport import local_url, split
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from tests.support.clusters import quiet, up_until_killed, wait_for_all_nodes
 from tests.support.commands import run

@@ -17,7 +17,7 @@ from common.errors import UnreachableError
 from common.protocol.messages import Ping
 from nodes.storage.maintenance.backup import manifest_of
 from scripts.client import Client, Error
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
 from tests.chaos.convergence import differing

@@ -46,7 +46,7 @@ def test_a_cluster_survives_fuzzing(embedded_cluster):
     assert {"200", "201", "400", "404", "405"} <= document["http"].keys()
     # no page: a fuzzed frame may join as a replica, and reads wait for its confirmations until it is fenced
     assert {"appended", "leasegranted", "lookupresult", "status", "failure invalid"} <= document["frames"].keys()
-    assert {part.name for part in embedded_cluster.parts} == document["processes"].keys()
+    assert {spec.name for spec in embedded_cluster.specs} == document["processes"].keys()
     assert msgspec.json.encode(document)
 
 

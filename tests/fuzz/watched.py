@@ -27,7 +27,7 @@ class Held:
 
 def held(cluster):
     """The resources of all running processes, by the name of the part."""
-    return {status.part.name: _held(status.pid) for status in cluster.status() if status.pid}
+    return {status.spec.name: _held(status.pid) for status in cluster.status() if status.pid}
 
 
 def _held(pid):

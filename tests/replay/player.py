@@ -18,7 +18,7 @@ from click.testing import CliRunner
 from common import config
 from common.errors import FatalError
 from scripts import cli
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
 from tests.replay.answers import masked, parsed

@@ -12,8 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 import psutil
 import urllib3
 
-from scripts.cluster import Cluster
 from scripts.launcher import processes
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from tests.support.clusters import quiet, wait_for_all_nodes
 from tests.support.waiting import eventually
@@ -140,7 +140,7 @@ class HistoryCluster(Cluster):
         return ()
 
     def _process_named(self, name):
-        return self.process(next(part for part in self.parts if part.name == name))
+        return self.process(next(spec for spec in self.specs if spec.name == name))
 
 
 @contextlib.contextmanager
@@ -148,7 +148,7 @@ def history_cluster(folder, *, nodes=3, checkout=None, **settings):
     """A running HistoryCluster, which is killed at the end of the block. `checkout` is an earlier version for it."""
     cluster = HistoryCluster(folder, nodes=nodes, **settings)
     if checkout:
-        cluster.checkouts = dict.fromkeys(["cli", *(part.name for part in cluster.parts)], checkout)
+        cluster.checkouts = dict.fromkeys(["cli", *(spec.name for spec in cluster.specs)], checkout)
     try:
         cluster.launch()
         yield cluster

@@ -27,6 +27,6 @@ def wait_for_members(cluster, count):
     """Return when each logging node that runs sees so many members."""
 
     def seen():
-        return {status.members for status in cluster.status() if status.pid and status.part.name.startswith("logging")}
+        return {status.members for status in cluster.status() if status.pid and status.spec.name.startswith("logging")}
 
     eventually(lambda: seen() == {count}, timeout_s=120.0)

@@ -18,7 +18,7 @@ def processes_of(cluster):
     parts = {}
     for status in cluster.status():
         process = psutil.Process(status.pid)
-        parts.setdefault(status.part.name.partition("-")[0], []).append(process)
+        parts.setdefault(status.spec.name.partition("-")[0], []).append(process)
         parts.setdefault("members", []).extend(process.children())
     return parts
 

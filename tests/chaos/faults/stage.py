@@ -9,8 +9,8 @@ from dataclasses import dataclass, field, replace
 import psutil
 
 from common import hostport
-from scripts.cluster import Cluster, Part
 from scripts.launcher import processes
+from scripts.launcher.cluster import Cluster, ProcessSpec
 from scripts.launcher.ports import write_config
 from tests.chaos.faults.hosts import Hosts
 from tests.chaos.recorder import FULL, ONE_SLOW_WRITER, Recorder
@@ -61,7 +61,7 @@ class Stage:
 
     def process(self, name):
         """The process of a part of the cluster."""
-        (pid,) = [status.pid for status in self.cluster.status() if status.part.name == name]
+        (pid,) = [status.pid for status in self.cluster.status() if status.spec.name == name]
         return psutil.Process(pid)
 
     def kill(self, numbers):
@@ -117,7 +117,7 @@ def on_hosts(folder, chance, hang_s, load=FULL, *, engine=None):
         hosts = stack.enter_context(Hosts(REGISTRY_HOST))
         _write_configs(folder, hosts)
         facades = [
-            Part(
+            ProcessSpec(
                 f"facade-{number}",
                 f"{hosts.address(number)}:5000",
                 ("facade", "--config", str(_facade_config(folder, number))),

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from common.topics import DEFAULT
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from tests.support.clusters import up_until_killed
 from tests.support.receiver import Receiver
@@ -105,8 +105,8 @@ class Stage:
             return subprocess.CompletedProcess(command, -1, "", f"not done within {COMMAND_S:.0f} s")
 
     def node(self, number):
-        """The Part of a logging node."""
-        return next(part for part in self.cluster.parts if part.name == f"logging-{number}")
+        """The ProcessSpec of a logging node."""
+        return next(spec for spec in self.cluster.specs if spec.name == f"logging-{number}")
 
     def crashes(self):
         """A description of each crash that a process has logged."""

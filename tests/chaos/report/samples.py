@@ -96,7 +96,7 @@ def sampling(cluster, began_s):
 def sample(cluster, at_min):
     """The resource usage of a cluster now; `at_min` is the time to record."""
     nodes = {
-        f"-{hostport.split(part.address)[1]}": part.name for part in cluster.parts if part.name.startswith("logging-")
+        f"-{hostport.split(spec.address)[1]}": spec.name for spec in cluster.specs if spec.name.startswith("logging-")
     }
     numbers = range(1, len(nodes) + 1)
     return Sample(
@@ -141,7 +141,7 @@ def tenths(values):
 
 def _running(cluster):
     """(name, process) of each running part; sends no request, so that hung processes are measured, too."""
-    for part in cluster.parts:
+    for part in cluster.specs:
         if (process := cluster.process(part)) is None:
             continue
         name = part.name

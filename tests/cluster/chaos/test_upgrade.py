@@ -50,7 +50,7 @@ def previous(tmp_path, s3, receiver):
     cluster = HistoryCluster(tmp_path, nodes=3, segment_records=2_000, archive=archive, topics=topics)
     settings = cluster.path.read_text().replace("[facade]", "[facade]\ndeadline_s = 60")  # a busy machine fails no post
     cluster.path.write_text(f'{settings}[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n')
-    cluster.checkouts = dict.fromkeys([part.name for part in cluster.parts], checkout_of(PREVIOUS, tmp_path))
+    cluster.checkouts = dict.fromkeys([spec.name for spec in cluster.specs], checkout_of(PREVIOUS, tmp_path))
     with up_until_killed(cluster):
         yield cluster
 
@@ -120,7 +120,7 @@ def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path)
     checkout = checkout_of(OUTDATED, tmp_path)
     with history_cluster(tmp_path, nodes=2, checkout=checkout, assemble_s=1) as cluster:
         shipper, (first, second) = Shipper(cluster), cluster.logging_nodes()
-        parts = {part.name: part for part in cluster.parts}
+        parts = {spec.name: spec for spec in cluster.specs}
 
         def has_advised(name):
             return UPGRADE_ADVICE in (cluster.folder / f"logs/{name}.log").read_text()

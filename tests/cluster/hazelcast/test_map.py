@@ -62,7 +62,7 @@ def read_facade(cluster):
 
 def member_of(cluster, number):
     """The Java process of a logging node."""
-    (part,) = (part for part in cluster.parts if part.name == f"logging-{number}")
+    (part,) = (part for part in cluster.specs if part.name == f"logging-{number}")
     (java,) = cluster.process(part).children()
     return java
 

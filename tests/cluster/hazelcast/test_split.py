@@ -27,7 +27,7 @@ def test_a_split_map_is_reported_and_merges_and_brings_back_nothing_that_was_era
         for number, sources in ((1, [3]), (2, [3]), (3, [1, 2])):
             stage.hosts.close(number, hostport.split(members[number - 1])[1], sources=sources)
         eventually(
-            lambda: [status.members for status in stage.cluster.status() if status.part.member] == [2, 2, 1],
+            lambda: [status.members for status in stage.cluster.status() if status.spec.member] == [2, 2, 1],
             timeout_s=180.0,
             pause=lambda: time.sleep(1.0),
         )

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
 from tests.support.clusters import wait_for_all_nodes

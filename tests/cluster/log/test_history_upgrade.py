@@ -8,7 +8,7 @@ import pytest
 from common.errors import PeerError
 from common.protocol.messages import Ping
 from nodes.storage.maintenance.migrations import must_be_converted
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from tests.support.clusters import quiet
 from tests.support.history import history_cluster, wait_until
@@ -61,7 +61,7 @@ def test_the_journal_backup_and_bucket_of_a_release_with_segments_open_whole(tmp
 def test_the_journal_of_a_release_without_segments_keeps_its_messages_and_keys(tmp_path, release):
     with stopped_cluster(tmp_path, nodes=1) as cluster:
         checkout, address = checkout_of(release, tmp_path), cluster.settings.facade.address
-        for part in cluster.parts:
+        for part in cluster.specs:
             start_unready(cluster, part, checkout)
         ids = [post_with_key(address, text) for text in TEXTS]
         cluster.end()
@@ -76,7 +76,7 @@ def test_the_journal_of_a_release_without_segments_keeps_its_messages_and_keys(t
 def test_no_journal_of_the_first_release_is_converted_before_a_full_stop(tmp_path):
     """A rolling restart ends at the first node, whose journal that release can still open."""
     with stopped_cluster(tmp_path, nodes=2) as cluster:
-        registry, _, own, peer, _ = cluster.parts
+        registry, _, own, peer, _ = cluster.specs
         unpack("db34e4d-hazelcast", cluster.journal(1))
         execute(cluster.journal(1), "DELETE FROM meta WHERE name = 'cluster'")
         checkout = checkout_of("db34e4d", tmp_path)

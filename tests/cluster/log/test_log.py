@@ -44,7 +44,7 @@ def test_fields_and_nodes_are_at_every_node(embedded_cluster):
         body = json.dumps({"msg": "with fields", "fields": fields}).encode()
         posted = http_client.call("POST", "/v1/messages", body, {"Content-Type": "application/json"})
         node = posted.headers["x-logging-node"]
-        number = 1 + [part.address for part in embedded_cluster.parts if part.name.startswith("logging")].index(node)
+        number = 1 + [spec.address for spec in embedded_cluster.specs if spec.name.startswith("logging")].index(node)
         wait_for_all_nodes(embedded_cluster)
         embedded_cluster.kill([number])
         for _ in range(6):

@@ -76,7 +76,7 @@ def test_a_follower_misses_nothing_when_nodes_die_and_its_facade_restarts(embedd
     wait_for_all_nodes(embedded_cluster)
     embedded_cluster.kill([1, 2])
     client.send("meanwhile")
-    end([embedded_cluster.process(embedded_cluster.parts[-1])], psutil.Process.terminate)
+    end([embedded_cluster.process(embedded_cluster.specs[-1])], psutil.Process.terminate)
     restore(embedded_cluster)
     client.send("after")
     headers = {"Accept": "text/event-stream", "Last-Event-ID": first.position}
@@ -138,7 +138,7 @@ def test_followers_get_back_dated_records_after_a_restart_of_the_facade(embedded
         try:
             eventually(printed.read_text)
             tail.send_signal(signal.SIGSTOP)  # so that it reconnects only after the records are stored
-            end([embedded_cluster.process(embedded_cluster.parts[-1])], psutil.Process.terminate)
+            end([embedded_cluster.process(embedded_cluster.specs[-1])], psutil.Process.terminate)
             restore(embedded_cluster)
             lines = [json.dumps({"_msg": text, "_time": time.time() - 120}).encode() + b"\n" for text in expected]
             list(client.store(lines, are_records=True))

@@ -80,7 +80,7 @@ def test_bench_counts_the_stored_messages(host):
 
 def test_following_continues_after_a_restart_of_the_facade(host):
     """A stopping facade ends its streams, and the client resumes where the stream ended."""
-    facade = next(status for status in host.status() if status.part.name == "facade")
+    facade = next(status for status in host.status() if status.spec.name == "facade")
     with following(host, "-n", "0") as found:
 
         def first():
@@ -100,7 +100,7 @@ def test_following_continues_after_a_restart_of_the_facade(host):
 
 def test_send_waits_for_a_facade_that_restarts(host):
     """Each line is stored once, although the facade is away at first."""
-    facade = next(status for status in host.status() if status.part.name == "facade")
+    facade = next(status for status in host.status() if status.spec.name == "facade")
     processes.end([psutil.Process(facade.pid)], psutil.Process.kill)
     sending = command(host, "--url", f"http://{free_addresses(1)[0]}", "--url", url(host), "send", "--retry", "60s")
     with subprocess.Popen(sending, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:

@@ -13,7 +13,7 @@ from playwright.sync_api import expect
 
 from facade.server.certificate import load
 from scripts.client import Client
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import free_addresses, write_config
 from scripts.launcher.processes import ROOT
 from scripts.shared.load import Writers

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from facade.api.openapi import OPERATIONS
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.processes import ROOT
 from tests.support.host import running_host
 from tests.support.receiver import Receiver

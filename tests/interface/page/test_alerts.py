@@ -134,7 +134,7 @@ def test_rules_without_an_evaluator_are_a_warning(page, alerting):
     cluster, client, _ = alerting
     client.put_alert("orphan", "never", notify="ops")
     sign_in(page, ADMIN)
-    next(cluster.process(part) for part in cluster.parts if part.name.startswith("messages")).kill()
+    next(cluster.process(spec) for spec in cluster.specs if spec.name.startswith("messages")).kill()
     try:
         page.goto(url(cluster, "/alerts"))
         expect(page.get_by_role("alert")).to_contain_text("No messages node evaluates")

@@ -32,7 +32,7 @@ def client(url):
 
 def kill_facade(cluster):
     """Kill the facade, and wait until it is gone."""
-    (pid,) = [status.pid for status in cluster.status() if status.part.name == "facade"]
+    (pid,) = [status.pid for status in cluster.status() if status.spec.name == "facade"]
     facade = psutil.Process(pid)
     facade.kill()
     eventually(lambda: not alive(facade))

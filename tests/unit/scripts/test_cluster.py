@@ -13,7 +13,7 @@ from common.errors import ConfigError, FatalError
 from common.protocol.messages import State
 from common.protocol.replication import Verified
 from scripts import cluster
-from scripts.cluster import Cluster, Part, PartStatus
+from scripts.launcher.cluster import Cluster, ProcessSpec, ProcessStatus
 from scripts.launcher.ports import write_config
 from tests.support.servers import handle, serving
 
@@ -29,15 +29,15 @@ def config(tmp_path):
 @pytest.fixture
 def down(config):
     """That cluster, with a second facade."""
-    with closing(Cluster(config, more=[Part("facade-2", "127.0.0.1:1", ("facade",))])) as made:
+    with closing(Cluster(config, more=[ProcessSpec("facade-2", "127.0.0.1:1", ("facade",))])) as made:
         yield made
 
 
 def test_each_process_of_the_configuration_is_a_part(config, down):
     """In the order of their start; a part knows its address, and where its configuration is."""
     names = ["registry-1", "registry-2", "messages-1", "logging-1", "logging-2", "logging-3", "facade", "facade-2"]
-    assert names == [part.name for part in down.parts]
-    second = down.parts[4]
+    assert names == [spec.name for spec in down.specs]
+    second = down.specs[4]
     assert down.settings.service_ips.logging_service[1] == second.address
     port = second.address.partition(":")[2]
     arguments = ("nodes", "logging", "--host", "127.0.0.1", "--port", port, "--engine", down.engine)
@@ -49,14 +49,14 @@ def test_a_node_starts_a_member_only_with_hazelcast(config, engine, members):
     """The option overrides the engine of the configuration, and a variable its folder."""
     environ = {"THREEFOLD_STORAGE__DIRECTORY": "elsewhere"}
     with closing(Cluster(config, engine=engine, environ=environ)) as one:
-        assert list(one.settings.hazelcast.clients[:members]) == [part.member for part in one.parts if part.member]
+        assert list(one.settings.hazelcast.clients[:members]) == [spec.member for spec in one.specs if spec.member]
         assert (engine, config.parent / "elsewhere") == (one.engine, one.folder)
 
 
 @pytest.mark.parametrize("state", ["", *State])
 def test_only_a_part_that_says_so_is_ready(down, state):
     """A process that runs, but does not answer, or has another state, cannot serve yet."""
-    assert (state == "ready") == PartStatus(down.parts[0], 1, state, 0).ready
+    assert (state == "ready") == ProcessStatus(down.specs[0], 1, state, 0).ready
 
 
 def test_a_cluster_without_processes_is_down(down):
@@ -72,7 +72,7 @@ def test_processes_are_known_by_their_command_lines(config, down):
 
     A stand-in that only waits has the command line of a node whose engine and order of options are others.
     """
-    port = down.parts[3].address.partition(":")[2]
+    port = down.specs[3].address.partition(":")[2]
     options = ("--port", port, f"--config={config}", "--engine", "embedded")
     wait = [sys.executable, "-c", "input()", "-m", "nodes", "logging", *options]
     with subprocess.Popen(wait, stdin=subprocess.PIPE) as node, closing(Cluster(config)) as found:
@@ -85,7 +85,7 @@ def test_processes_are_known_by_their_command_lines(config, down):
 
 def test_what_listens_at_the_address_of_a_node_may_use_its_journal(down):
     """It has another configuration, so it is left alone, and `down` does not say that the cluster is down."""
-    part = down.parts[3]
+    part = down.specs[3]
     with serving(handle, address=part.address):
         assert down.status()[3].pid is None
         with pytest.raises(FatalError, match="logging-1 is running: stop it first"):
@@ -172,7 +172,7 @@ def test_a_cluster_that_is_down_is_shown_as_such(config, down):
     rows = [line for line in ended.output.splitlines() if " down " in line]
 
     assert 1 == ended.exit_code
-    assert [(part.name, part.address) for part in down.parts[:-1]] == [(row.split()[1], row.split()[3]) for row in rows]
+    assert [(spec.name, spec.address) for spec in down.specs[:-1]] == [(row.split()[1], row.split()[3]) for row in rows]
 
 
 @pytest.mark.parametrize(
@@ -196,6 +196,6 @@ def test_verify_reports_the_journals_as_they_are_after_all_repairs(down, monkeyp
     """The second node's repair removes a message at the first, which has reported already."""
     rows = iter([("a:1", 5, 0), ("b:1", 4, 1), ("a:1", 4, 0), ("b:1", 4, 0)])
     replies = (Verified(node=node, messages=count, digest=count, repaired=repaired) for node, count, repaired in rows)
-    monkeypatch.setattr(down, "_own_nodes", lambda: (None, down.parts[3:5]))
-    monkeypatch.setattr(cluster, "ask", lambda *_, **__: next(replies))
+    monkeypatch.setattr(down, "_own_nodes", lambda: (None, down.specs[3:5]))
+    monkeypatch.setattr("scripts.launcher.cluster.ask", lambda *_, **__: next(replies))
     assert [(4, 0), (4, 1)] == [(row.messages, row.repaired) for row in down.verify()]

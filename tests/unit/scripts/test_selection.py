@@ -14,8 +14,8 @@ from common.cluster.roster import Roster, ports_of, write_roster
 from common.errors import FatalError
 from nodes.storage.journal import SqliteJournal
 from scripts import cli
-from scripts.cluster import Cluster, journal_name
 from scripts.launcher import host_files
+from scripts.launcher.cluster import Cluster, journal_name
 from scripts.launcher.ports import free_addresses, write_config
 
 COMMANDS = ["status", "read", "backup copy", "restore copy", "export", "import"]

@@ -14,7 +14,7 @@ from nodes.storage.db.files import segments_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
 from scripts import cli
-from scripts.cluster import Cluster
+from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from tests.support.nodes.journals import (
     commit_own,

@@ -1,0 +1,401 @@
+"""A cluster on this machine: starts, finds, queries and stops its processes."""
+
+import contextlib
+import os
+import time
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
+
+import psutil
+from msgspec import structs
+
+from common import config, hostport, ids, process
+from common.cluster.gate import BlockingGate
+from common.cluster.identity import IdFollower, profile_of
+from common.cluster.roster import Roster, RosterFile
+from common.errors import DisconnectedError, FatalError, PeerError, TimedOutError, UnreachableError
+from common.protocol.admin import Compact, Compacted
+from common.protocol.messages import Ping, State, Status
+from common.protocol.replication import Verified, Verify
+from common.rpc.client import SingleTransport, ask
+from common.security import keyring
+from nodes.storage.maintenance import backup
+from nodes.storage.maintenance.migrations import ADOPTED, EMBEDDED
+from scripts.launcher import ports, processes
+from scripts.launcher.hosts import HostsClient
+from scripts.launcher.ping import ask_facade
+
+Progress = Callable[[str], None]
+ENGINES = ("hazelcast", "embedded")
+UP_S = 120.0  # timeout of a start; 5 s measured on 2 cores, 60 s beside several other clusters
+MEET_S = 45.0  # how long a launch waits for the Hazelcast members to form one cluster; it usually takes 5 s
+PING_S = 0.25  # timeout of a ping on this machine
+BUSY_S = 5.0  # timeout of a ping that decides whether a node is left out
+# Timeouts for work that grows with the log. The connection's heartbeats notice a dead node much earlier.
+VERIFY_S = 3_600.0
+COMPACT_S = 86_400.0
+VERIFIED_AGE_MS = 30_000  # minimum age of messages that are compared: younger ones may be in flight
+FREED_S = 1.0  # wait for the ports of a process that was just killed: its threads end one after the other
+_STOP_ORDER = ("facade", "nodes logging", "nodes messages", "registry")
+
+
+@dataclass(frozen=True, slots=True)
+class ProcessSpec:
+    """Describes one process of the cluster, whether it runs or not.
+
+    Attributes:
+        name: "registry-1", "messages-1", "logging-1" …, "facade".
+        address: host:port at which it listens.
+        arguments: the command line after `python -m`.
+        member: host:port of the Hazelcast member that it starts, or None.
+    """
+
+    name: str
+    address: str
+    arguments: tuple[str, ...]
+    member: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ProcessStatus:
+    """The state of a process: its process id (None if it is down), and its reply to a ping ("" if there is none)."""
+
+    spec: ProcessSpec
+    pid: int | None
+    state: str
+    members: int
+
+    @property
+    def ready(self) -> bool:
+        return self.state == State.READY
+
+
+class Cluster:
+    """The processes of the cluster that config.toml describes; with the serve.toml of a host, those of that host.
+
+    Args:
+        path: the config.toml.
+        environ: the environment of the processes; its settings override those of the file.
+        engine: overrides `[storage] engine`; a running cluster keeps its engine.
+        more: processes in addition to those in the file.
+        within: returns a command prefix for a process, for example to run it in a network namespace.
+
+    Attributes:
+        path: the config.toml, absolute.
+        settings: its content.
+        engine: "hazelcast" or "embedded".
+        specs: all processes, also those that do not run.
+        transport: asks them, with the operator's key if there are keys.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        *,
+        environ: Mapping[str, str] = os.environ,
+        engine: str | None = None,
+        more: Iterable[ProcessSpec] = (),
+        within: Callable[[ProcessSpec], tuple[str, ...]] = lambda _spec: (),
+    ) -> None:
+        self._within = within
+        self._environ = environ
+        self.path = path.resolve()
+        self.settings = config.load(self.path, environ)
+        running = [arguments for arguments, _ in processes.running() if str(self.path) in arguments]
+        engines = (arguments[arguments.index("--engine") + 1] for arguments in running if "--engine" in arguments)
+        self.engine = next(engines, engine or self.settings.storage.engine)
+        self.specs = (*self._all_specs(), *more)
+        self._known: dict[tuple[str, ...], psutil.Process] = {}  # by _identity
+        self._started: dict[str, int] = {}  # the id of each process that was started here
+        self.transport = SingleTransport(process.keyring_of(self.settings, self.path.parent, keyring.OPERATOR))
+
+    def up(self, progress: Progress) -> None:
+        """Start all processes that do not run, and wait until all are ready.
+
+        Raises:
+            FatalError: a port is taken, or a process ended or was not ready within UP_S.
+        """
+        self._start([spec for spec in self.specs if self.process(spec) is None], progress)
+
+    def wait_for_members(self, progress: Progress, *, timeout_s: float = MEET_S) -> None:
+        """Wait until each logging node sees all Hazelcast members. A timeout is only reported, because nodes serve."""
+        if self.engine != "hazelcast":
+            return
+        nodes = [spec for spec in self.specs if spec.name.startswith("logging-")]
+        expected = len(nodes) if self.settings.hazelcast.launch else 1  # the size of the user's own cluster is unknown
+
+        def seen() -> int:
+            return min(self._status(node).members for node in nodes)
+
+        if processes.wait_until(lambda: seen() >= expected, timeout_s):
+            progress("the Hazelcast members have met")
+        else:
+            progress(
+                f"the Hazelcast members have not met within {timeout_s:.0f} s, so reads use the disk for now: "
+                f"see {self.folder / 'logs'}"
+            )
+
+    def start(self, numbers: Iterable[int], progress: Progress) -> None:
+        """Start logging nodes by number, 1 to N; raises FatalError if one runs already or does not become ready."""
+        specs = self._logging(numbers)
+        if running := [spec.name for spec in specs if self.process(spec)]:
+            raise FatalError(f"{', '.join(running)} is running already")
+        self._start(specs, progress)
+
+    def kill(self, numbers: Iterable[int]) -> list[int]:
+        """Kill logging nodes and their members with SIGKILL, all at once; returns the process ids.
+
+        Raises:
+            FatalError: a node does not exist or does not run; then nothing is killed.
+        """
+        victims = []
+        for spec in self._logging(numbers):
+            if (process := self.process(spec)) is None:
+                raise FatalError(f"{spec.name} is not running")
+            victims += processes.tree(process)
+        processes.end(victims, psutil.Process.kill)
+        return [victim.pid for victim in victims]
+
+    def wipe(self, numbers: Iterable[int]) -> list[Path]:
+        """Remove the journals of logging nodes, of all nodes if `numbers` is empty; returns the removed files.
+
+        Raises:
+            FatalError: a node runs, whoever started it, or does not exist; then nothing is removed.
+        """
+        specs = self._logging(numbers) or [spec for spec in self.specs if spec.name.startswith("logging-")]
+        if running := [spec.name for spec in specs if self.process(spec) or not ports.is_free(spec.address)]:
+            how = f", with SIGTERM to the `threefold serve` of {self.folder}" if self.settings.serve.host else ""
+            raise FatalError(f"{', '.join(running)} is running: stop it first{how}")
+        names = sorted(journal_name(spec.address) for spec in specs)
+        if len(specs) == len(self.settings.service_ips.logging_service):
+            names += [EMBEDDED, EMBEDDED + ADOPTED]  # else the next start would adopt an earlier version's messages
+        return [path for name in names for path in backup.remove(self.folder / name)]
+
+    def verify(self) -> list[Verified]:
+        """Let each logging node that answers compare its journal with those of the others, and repair it.
+
+        A repair at one node can change a node that has reported already. So if the reports differ after a repair, all
+        nodes compare once more, and `repaired` is the sum of both rounds.
+
+        Raises:
+            FatalError: no node answers, or one does not finish.
+        """
+        request = Verify(until=ids.last_id(ids.now_ms() - VERIFIED_AGE_MS))
+        gate, nodes = self._own_nodes()
+
+        def compare() -> list[Verified]:
+            try:
+                return [ask(gate, node.address, request, Verified, timeout_s=VERIFY_S) for node in nodes]
+            except PeerError as error:
+                raise FatalError(f"a node could not compare its journal: {error}") from error
+
+        first = compare()
+        if are_equal(first) or not any(row.repaired for row in first):
+            return first
+        rounds = zip(first, compare(), strict=True)
+        return [structs.replace(row, repaired=earlier.repaired + row.repaired) for earlier, row in rounds]
+
+    def compact(self) -> list[Compacted]:
+        """Let each logging node that answers seal and merge everything, one after the other.
+
+        Raises:
+            FatalError: no node answers, or one may not seal or fails.
+        """
+        gate, nodes = self._own_nodes()
+        try:
+            return [ask(gate, node.address, Compact(), Compacted, timeout_s=COMPACT_S) for node in nodes]
+        except PeerError as error:
+            raise FatalError(f"{error.address} was not compacted: {error.reason}") from error
+
+    def is_ready(self, number: int) -> bool:
+        """True if a logging node serves, whoever started it."""
+        (spec,) = self._logging([number])
+        try:
+            return ask(self.transport, spec.address, Ping(), Status, timeout_s=BUSY_S).state is State.READY
+        except PeerError:
+            return False
+
+    def hosts_client(self, roster: Roster) -> HostsClient:
+        """A client for the hosts of `threefold serve` that calls only those of the cluster of a roster."""
+        identity = IdFollower(profile_of(self.settings, roster=roster), roster)
+        return HostsClient(BlockingGate(identity, self.transport), self.settings.hazelcast.cluster_name)
+
+    def logging_nodes(self) -> tuple[str, ...]:
+        """The host:port of each logging node of the cluster, also of those on the other hosts of `threefold serve`."""
+        hosts = RosterFile.of(self.settings, self.path.parent)
+        return hosts.roster.nodes if hosts else self.settings.service_ips.logging_service
+
+    def _own_nodes(self) -> tuple[BlockingGate, list[ProcessSpec]]:
+        """A transport for this cluster alone, and those of its logging nodes that answer."""
+        hosts = RosterFile.of(self.settings, self.path.parent)
+        gate = BlockingGate(IdFollower.of(self.settings, hosts), self.transport)
+        specs = [spec for spec in self.specs if spec.name.startswith("logging-")]
+        if self.settings.serve.host:
+            specs = [ProcessSpec("logging", address, ()) for address in self.logging_nodes()]
+        nodes = [spec for spec in specs if self._answers(spec, BUSY_S, gate)]
+        if not nodes:
+            if self.settings.serve.host:
+                raise FatalError(f"no logging node answers: check that `threefold serve` runs in {self.folder}")
+            raise FatalError("no logging node answers: start the cluster with `up` first")
+        return gate, nodes
+
+    def status(self) -> list[ProcessStatus]:
+        return [self._status(spec) for spec in self.specs]
+
+    def end(self, specs: Iterable[ProcessSpec] | None = None) -> None:
+        """Kill processes with SIGKILL; None: all."""
+        found = self._find_all().values() if specs is None else filter(None, map(self.process, specs))
+        processes.end([child for process in found for child in processes.tree(process)], psutil.Process.kill)
+
+    def down(self) -> None:
+        """Stop all processes with SIGTERM, the facade first and the registry last; kill those that hang.
+
+        Raises:
+            FatalError: a process with another configuration answers at an address of the cluster.
+        """
+        # One after the other, so that the others confirm the last records of each.
+        found = self._find_all()
+        for key in sorted(found, key=lambda key: _STOP_ORDER.index(key[0])):
+            tree = processes.tree(found[key])
+            processes.end(tree[:1], psutil.Process.terminate)
+            processes.end(tree, psutil.Process.kill)
+        if others := [spec for spec in self.specs if not ports.is_free(spec.address) and self._answers(spec)]:
+            names = ", ".join(f"{spec.name} at {spec.address}" for spec in others)
+            raise FatalError(f"still running: {names}; stop them where they were started, such as in a service manager")
+
+    def process(self, spec: ProcessSpec) -> psutil.Process | None:
+        """The process with this spec; None if it does not run."""
+        key = _identity(spec.arguments)
+        if key not in self._known or processes.gone(self._known[key]):
+            self._known = self._find_all()
+        return self._known.get(key)
+
+    def last_line(self, name: str) -> str:
+        """The last line and path of the log of a process, and its exit status if it was started here and has ended."""
+        path = self.folder / "logs" / f"{name}.log"
+        lines = path.read_text(errors="replace").splitlines() if path.is_file() else []
+        status = processes.exit_status(self._started.get(name, 0))
+        ended = "" if status is None else f"exit status {status}, "
+        return f"{lines[-1] if lines else 'it wrote nothing'} ({ended}see {path})"
+
+    @property
+    def folder(self) -> Path:
+        """The folder of journals and logs."""
+        return self.path.parent / self.settings.storage.directory
+
+    def journal(self, number: int) -> Path:
+        """The path of the journal of a logging node, 1 to N."""
+        (spec,) = self._logging([number])
+        return self.folder / journal_name(spec.address)
+
+    def close(self) -> None:
+        """Close the sockets of this object; the processes keep running."""
+        self.transport.close()
+
+    def _all_specs(self) -> Iterable[ProcessSpec]:
+        settings, file = self.settings, ("--config", str(self.path))
+        for number, address in enumerate(settings.registry.addresses, 1):
+            yield ProcessSpec(f"registry-{number}", address, ("registry", *_at(address), *file))
+        for number, address in enumerate(settings.service_ips.messages_service, 1):
+            yield ProcessSpec(f"messages-{number}", address, ("nodes", "messages", *_at(address), *file))
+        launch = settings.hazelcast.launch and self.engine == "hazelcast"
+        members = settings.hazelcast.clients if launch else ()
+        for index, address in enumerate(settings.service_ips.logging_service):
+            command = ("nodes", "logging", *_at(address), "--engine", self.engine, *file)
+            yield ProcessSpec(f"logging-{index + 1}", address, command, members[index] if launch else None)
+        yield ProcessSpec("facade", settings.facade.address, ("facade", *file))
+
+    def _logging(self, numbers: Iterable[int]) -> list[ProcessSpec]:
+        by_name = {spec.name: spec for spec in self.specs}
+        nodes = len(self.settings.service_ips.logging_service)
+        wanted = sorted(set(numbers))
+        if wrong := [number for number in wanted if not 1 <= number <= nodes]:
+            raise FatalError(f"there is no logging node {wrong[0]}: they are numbered 1 to {nodes}")
+        return [by_name[f"logging-{number}"] for number in wanted]
+
+    def _start(self, specs: list[ProcessSpec], progress: Progress) -> None:
+        """Start processes that do not run, and wait until they are ready."""
+        for spec in specs:
+            for address in filter(None, (spec.address, spec.member)):
+                if not processes.wait_until(partial(ports.is_free, address), FREED_S):
+                    raise FatalError(f"{spec.name} cannot start: {address} {processes.owner(address)}")
+        try:
+            self._start_now(specs, progress)
+        except KeyboardInterrupt:
+            self.end(specs)
+            progress("interrupted: the processes that were started have been stopped")
+            raise
+
+    def _start_now(self, specs: list[ProcessSpec], progress: Progress) -> None:
+        for spec in specs:
+            log = self.folder / "logs" / f"{spec.name}.log"
+            pid = processes.start(spec.arguments, log, environ=self._environ, within=self._within(spec))
+            self._started[spec.name] = pid
+            with contextlib.suppress(psutil.NoSuchProcess):
+                self._known[_identity(spec.arguments)] = psutil.Process(pid)
+        for spec in specs:
+            ends_s = time.monotonic() + UP_S
+            while not (status := self._status(spec)).ready:
+                if status.pid is None or time.monotonic() > ends_s:
+                    what = "ended" if status.pid is None else f"is not ready after {UP_S:.0f} s"
+                    raise FatalError(f"{spec.name} {what}: {self.last_line(spec.name)}")
+                time.sleep(processes.POLL_S)
+            progress(f"{spec.name} at {spec.address}: ready")
+
+    def _find_all(self) -> dict[tuple[str, ...], psutil.Process]:
+        """The processes of this cluster, whoever started them: those of its specs, and others with its config.toml."""
+        specs = {_identity(spec.arguments) for spec in self.specs}
+        found = {_identity(arguments): process for arguments, process in processes.running()}
+        ours = {key: process for key, process in found.items() if key in specs or str(self.path) in key}
+        return {key: process for key, process in ours.items() if key[0] in _STOP_ORDER}
+
+    def _answers(self, spec: ProcessSpec, timeout_s: float = PING_S, gate: BlockingGate | None = None) -> bool:
+        """Whether a process of Threefold answers at the address of a spec; a service manager may have started it."""
+        try:
+            if spec.name.startswith("facade"):
+                ask_facade(spec.address, "/livez", tls=self.settings.facade.has_tls)
+            else:
+                ask(gate or self.transport, spec.address, Ping(), Status, timeout_s=timeout_s)
+        except (UnreachableError, TimedOutError, DisconnectedError, FatalError):
+            return False
+        except PeerError:
+            pass  # a refusal is an answer
+        return True
+
+    def _status(self, spec: ProcessSpec) -> ProcessStatus:
+        process = self.process(spec)
+        if process is None:
+            return ProcessStatus(spec, None, "", 0)
+        try:
+            if spec.name.startswith("facade"):
+                ask_facade(spec.address, "/readyz", tls=self.settings.facade.has_tls)
+                return ProcessStatus(spec, process.pid, State.READY, 0)
+            status = ask(self.transport, spec.address, Ping(), Status, timeout_s=PING_S)
+        except (PeerError, FatalError):
+            return ProcessStatus(spec, process.pid, "", 0)
+        return ProcessStatus(spec, process.pid, status.state, status.members)
+
+
+def _identity(arguments: tuple[str, ...]) -> tuple[str, ...]:
+    """Identify a process by its command line: the program, its host, its port and its config.toml."""
+    program = next((at for at, argument in enumerate(arguments) if argument.startswith("-")), len(arguments))
+    options = dict(pairwise(arguments))
+    host, port = options.get("--host", "127.0.0.1"), options.get("--port", "")
+    return " ".join(arguments[:program]), host, port, options.get("--config", "")
+
+
+def journal_name(address: str) -> str:
+    """The file name of the journal of the logging node at host:port."""
+    return f"journal-{hostport.split(address)[1]}.sqlite"
+
+
+def are_equal(journals: list[Verified]) -> bool:
+    return len({(journal.messages, journal.digest) for journal in journals}) <= 1
+
+
+def _at(address: str) -> tuple[str, ...]:
+    host, port = hostport.split(address)
+    return "--host", host, "--port", str(port)
