@@ -105,7 +105,6 @@ class Options(NamedTuple):
 
     @property
     def journal(self) -> Path:
-        """The path of its journal."""
         return self.directory / f"journal-{hostport.split(self.address)[1]}.sqlite"
 
 
@@ -270,7 +269,7 @@ async def _serve(
         await stack.enter_async_context(replicator.running())
 
         listening = asyncio.create_task(server.serve(stop))
-        broken = [asyncio.create_task(one.wait()) for one in (journal.broken, replicator.broken)]
+        broken = [asyncio.create_task(event.wait()) for event in (journal.broken, replicator.broken)]
         mapping = asyncio.create_task(
             _run_map(
                 settings, options, node, network, metrics, journal=journal, replicator=replicator, identity=identity

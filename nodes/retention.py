@@ -132,7 +132,7 @@ class RetentionJob:
         return self._problems.get((topic, SIZE)) or self._problems.get((topic, AGE), "")
 
     def flooded(self, topics: Iterable[str]) -> tuple[str, ...]:
-        """Those of some topics that have grown enough for a round, so that their next batches may have to wait."""
+        """The topics that have grown enough for a round of retention, so that their next batches may have to wait."""
         limited = sorted(self._sizes.keys() & topics)
         return tuple(topic for topic in limited if self._sizes[topic].new_bytes > self._sizes[topic].step_bytes)
 
@@ -144,7 +144,7 @@ class RetentionJob:
                 while limited:
                     seen = self._journal.changes.count
                     await self._note_sizes()
-                    if not any(self._sizes[one].is_behind and (one, SIZE) not in self._problems for one in limited):
+                    if not any(self._sizes[name].is_behind and (name, SIZE) not in self._problems for name in limited):
                         return
                     await self._journal.changes.wait(seen)
 
@@ -236,7 +236,7 @@ class RetentionJob:
             raise StoreError(f"{peer} must be upgraded" if error.code == Code.INVALID else str(error)) from error
 
     async def _unless_changed(self, members: Sequence[Member], work: Awaitable[T]) -> T | None:
-        """The result of some work; None if the in-sync set changes first."""
+        """Await `work`; returns None if the in-sync set changes first."""
         changed = asyncio.create_task(self._replicator.until(lambda: self._replicator.core.in_sync.members != members))
         task = asyncio.ensure_future(work)
         try:

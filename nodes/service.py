@@ -268,7 +268,6 @@ class LoggingNode:
         self._leaving = True
 
     def state(self) -> State:
-        """The state of this node now."""
         state = State.READY if self._replicator.core.phase is Phase.READY else State.JOINING
         if self._leaving:
             state = State.LEAVING
@@ -579,7 +578,6 @@ class LoggingNode:
         return await forecast.health(self._journal, self._now_ms(), limits)
 
     async def report(self) -> Report:
-        """The status report of this node."""
         core, size = self._replicator.core, await self._journal.size()
         state = self.state()
         return report(

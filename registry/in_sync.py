@@ -46,7 +46,6 @@ class ReplicaLease:
 
     @property
     def identity(self) -> Identity:
-        """The address and incarnation of the replica."""
         return Identity(self.renew.node, self.renew.incarnation)
 
 

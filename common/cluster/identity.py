@@ -90,7 +90,7 @@ class ProcessIdentity(ABC):
         self.profile = with_hosts(self.profile, roster)
 
     def hold(self, cluster_id: ClusterId) -> None:
-        """Use an id from now on."""
+        """Adopt a cluster id."""
         if cluster_id == (self.profile.cluster_id, self.profile.certainty):
             return
         if cluster_id.text != self.profile.cluster_id:
@@ -161,7 +161,7 @@ class ProcessIdentity(ABC):
         return ""
 
     def report(self) -> Profile:
-        """The profile for others."""
+        """The profile that this process sends to its peers."""
         return structs.replace(self.profile, foreign_calls=self.foreign_calls(), outdated=self.outdated())
 
 
@@ -215,7 +215,7 @@ class IdFollower(ProcessIdentity):
         return cls(profile_of(settings, address, roster), roster, is_registry=is_registry)
 
     def use_roster(self, roster: Roster) -> None:
-        """Also follow the own host of the roster from now on."""
+        """Follow the cluster id of this host's entry in the roster, too."""
         super().use_roster(roster)
         self._roster = roster
 

@@ -67,7 +67,6 @@ class Member(NamedTuple):
 
     @property
     def identity(self) -> Identity:
-        """The address and incarnation of the member."""
         return Identity(self.address, self.incarnation)
 
 

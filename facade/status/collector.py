@@ -232,7 +232,8 @@ class StatusCollector:
                 self._server(address, answers.get(address), address in leases) for address in self.client.registries
             ],
             facades=[
-                self._server(one.address, None, one.alive or one.address == self._own, one) for one in self._of(FACADE)
+                self._server(lease.address, None, lease.alive or lease.address == self._own, lease)
+                for lease in self._of(FACADE)
             ],
             messages_nodes=[
                 self._server(lease.address, answers.get(lease.address), lease.address in answers, lease)
@@ -263,7 +264,7 @@ class StatusCollector:
         return self._ask_leases.replies(self.client.registries, listed=self.client.registries, one_suffices=True)
 
     def _signs(self, leases: Mapping[str, TimedReply[Leases]]) -> object:
-        """What this facade can know without asking the nodes; a change of it is a reason to ask them."""
+        """A fingerprint of the state that needs no request to the nodes. When it changes, the nodes are asked."""
         return (
             {
                 address: [(lease.address, lease.listed, lease.alive) for lease in answer.reply.leases]
@@ -406,7 +407,9 @@ def _hazelcast(reports: Mapping[str, Report], configured: Sequence[str]) -> Haze
             uuid=seen[address].uuid if address in seen else "",
             node=owners.get(address, ""),
             partitions=seen[address].partitions if address in seen else 0,
-            seen_by=[node for node, report in reports.items() if address in {one.address for one in report.members}],
+            seen_by=[
+                node for node, report in reports.items() if address in {member.address for member in report.members}
+            ],
             entries=shares.get(seen[address].uuid) if address in seen else None,
         )
         for address in dict.fromkeys([*configured, *seen])
@@ -415,7 +418,7 @@ def _hazelcast(reports: Mapping[str, Report], configured: Sequence[str]) -> Haze
     entries = max((report.entries for report in counters), default=-1)
     messages = max(((report.topics or [report])[0].messages for report in counters), default=0)  # of `default`
     return HazelcastStatus(
-        partitions=max((sum(one.partitions for one in report.members) for report in reports.values()), default=0),
+        partitions=max((sum(member.partitions for member in report.members) for report in reports.values()), default=0),
         entries=entries if entries >= 0 else None,
         members=members if not reports or any(report.members for report in reports.values()) else [],
         messages=messages,

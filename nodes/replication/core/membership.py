@@ -190,7 +190,6 @@ class Membership:
         return self.replica.report(peer)
 
     def receive_heartbeat(self, request: Heartbeat) -> ReplicaState:
-        """Handle the heartbeat of a member."""
         peer = self.replica.note_alive(request)
         peer.complete = peer.complete or request.whole
         self._learn(peer, request)

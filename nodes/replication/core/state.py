@@ -118,7 +118,6 @@ class Peer:
 
     @property
     def identity(self) -> Identity:
-        """The address and incarnation of the peer."""
         return Identity(self.address, self.incarnation)
 
 
@@ -178,7 +177,6 @@ class Replica:
 
     @property
     def identity(self) -> Identity:
-        """The address and incarnation of this replica."""
         return Identity(self.own, self.incarnation)
 
     @property
@@ -251,7 +249,6 @@ class Replica:
             self.suspended = False
 
     def send(self, peer: Peer, message: Request) -> None:
-        """Send a request to a peer."""
         self._number += 1
         peer.unanswered[self._number] = self.now_s
         if isinstance(message, Replicate):
