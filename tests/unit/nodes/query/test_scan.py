@@ -11,6 +11,7 @@ from common.protocol.search import Search
 from common.query.parser import parse
 from common.query.text import folded
 from nodes.query import filters
+from nodes.storage import sqlite
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import MessageBatch
@@ -54,3 +55,10 @@ def test_every_value_of_an_indexed_field_is_found(tmp_path):
     ) as journal:
         journal.sealing, journal.scan_s = True, float("inf")
         asyncio.run(check())
+
+
+async def test_the_journal_under_its_earlier_name_searches(tmp_path):
+    with closing(sqlite.SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1")) as journal:
+        await journal.commit([range_of([Message(ids.new_id(), text) for text in ("disk 1", "cpu", "disk 2")])], None)
+        found, _ = await journal.read("", 10, newest_first=True, wanted=Search("disk"))
+        assert ["disk 2", "disk 1"] == [message.msg for message in found]
