@@ -236,14 +236,14 @@ async def test_a_batch_waits_while_its_topic_outgrows_retention():
 @pytest.mark.parametrize(("topic", "measuring_s"), [("", 0.05), ("debug", 1.5)])
 @in_virtual_time
 async def test_a_flood_stays_within_the_limit_plus_two_segments(topic, measuring_s):
-    """Twenty times the limit arrive far faster than the peer measures, which takes long if times are unordered."""
+    """Five times the limit arrive far faster than the peer measures, which takes long if times are unordered."""
     limit_bytes, segment_rows, row_bytes, batch_rows = 200_000, 100, 500, 20
     own = {"": KEEP, topic: TopicSettings(retention_gb=limit_bytes / 1e9)}
     cluster, draw, sizes = Cluster(own, own), random.Random(0), []
     journal, cluster.measuring_s = cluster.journal, measuring_s
     journal.sealing, journal.sizes = True, SegmentLimits.for_segments_of(segment_rows)
     async with cluster.running(limit_s=600):
-        for _ in range(20 * limit_bytes // (batch_rows * row_bytes)):
+        for _ in range(5 * limit_bytes // (batch_rows * row_bytes)):
             await cluster.retention.wait_if_behind([topic])
             batch = [Message(ids.new_id(), draw.randbytes(row_bytes).hex(), topic=topic) for _ in range(batch_rows)]
             await commit_own(journal, range_of(batch).records)

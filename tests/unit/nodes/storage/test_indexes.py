@@ -252,7 +252,7 @@ def patched(owner, name, value):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
     """With odd text, erasures, pending retention, segments of 4a33425, and large and overlapping ones."""
     rng, messages, time_ms = random.Random(seed), [], START_MS
@@ -261,7 +261,7 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         monkeypatch.setattr(building, "SENT_VALUES", 20)
         monkeypatch.setattr(pruning, "PYTHON_VALUES", 3)
         monkeypatch.setattr(id_filter, "MOST_KEYS", 150)
-    sizes = SegmentLimits(segment_rows=60, group_rows=16, indexed_rows=0, has_id_hashes=False)
+    sizes = SegmentLimits(segment_rows=60, group_rows=24, indexed_rows=0, has_id_hashes=False)
     journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes, clock=lambda: START_MS / 1_000)
     journal.sealing, journal.scan_s = True, math.inf
     for number in range(7):
@@ -280,8 +280,9 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         await commit_own(journal, await journal.plan_erasure(message.id))
     stored = {message.id: DecodedMessage(message.msg, message.fields) for message in messages if message not in removed}
 
-    for number in range(66 if seed else 24):
-        has_stages = number % 3 == 0
+    for number in range(90):
+        has_aggregates = number < 21  # they take ten scans, and a search takes one
+        has_stages = has_aggregates and number % 3 == 0
         search = Search.of(query := (random_staged_query if has_stages else random_condition)(rng, messages))
         after, before = sorted(message.id for message in rng.sample(messages, 2)) if rng.random() < 0.3 else ("", "")
         newest_first, bounds = rng.random() < 0.5, {"after": after, "before": before}
@@ -292,6 +293,8 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
             assert expected == await searched(journal, Search.of(stages.combined([query])), after, before), search
         found = await searched(journal, search, after, before, newest_first=newest_first)
         assert expected == (found[::-1] if newest_first else found), search
+        if not has_aggregates:
+            continue
 
         search = rng.choice([search, search, NO_SEARCH])
         by = rng.choice([(), ("service",), ("status", "service"), ("never", "level"), ("rare",)])

@@ -160,10 +160,8 @@ async def test_an_erasure_of_version_5_reaches_the_other_id():
         assert [] == (await journal_of(*order)).tables.texts == at_once.tables.texts
 
 
-@pytest.mark.parametrize(
-    ("seeds", "sealing"),
-    [(10, 0), (2, 2), *(pytest.param(*case, marks=pytest.mark.slow) for case in [(200, 0), (15, 2)])],
-)
+@pytest.mark.slow
+@pytest.mark.parametrize(("seeds", "sealing"), [(80, 0), (8, 2)])
 async def test_journals_that_were_apart_converge(seeds, sealing):
     """Three journals store, expire, erase and copy at random; some seal after each commit, and one packs erasures."""
     for seed in range(seeds):

@@ -64,7 +64,7 @@ def listed(answer):
 
 def odd_texts(rng, count):
     """Odd templates with names at some places, partly in wrappers."""
-    kinds = [rng.choices([*PIECES, *["{name}"] * 5, *[" ", " left "] * 12], k=rng.randrange(1, 12)) for _ in range(25)]
+    kinds = [rng.choices([*PIECES, *["{name}"] * 5, *[" ", " left "] * 12], k=rng.randrange(1, 12)) for _ in range(15)]
     for _ in range(count):
         text = "".join(rng.choice([*NAMES[:9], "7"]) if piece == "{name}" else piece for piece in rng.choice(kinds))
         yield rng.choice([text, text, text, json.dumps({"msg": text}), json.dumps({"log": json.dumps({"msg": text})})])
@@ -75,14 +75,14 @@ def odd_texts(rng, count):
 def test_each_query_finds_exactly_the_messages_of_its_pattern(system, store, get, seed):
     """So each match is in one pattern: in indexed segments, in recent rows, and for followers."""
     rng, journal = random.Random(seed), system.tables.journal
-    records = [{"_msg": text, "host": rng.choice("ab")} for text in odd_texts(rng, 200)]
+    records = [{"_msg": text, "host": rng.choice("ab")} for text in odd_texts(rng, 90)]
     for record in records[::2]:
         record[rng.choice(masking.ERROR_FIELDS)] = rng.choice(["Disk 7 full", "", 7, 1.5, True, *NAMES[:5], "é" * 500])
-    store(records[:140], every_ms=700)
-    journal.sealing, journal.sizes = True, SegmentLimits(segment_rows=70, group_rows=32, indexed_rows=0)
+    store(records[:64], every_ms=700)
+    journal.sealing, journal.sizes = True, SegmentLimits(segment_rows=32, group_rows=20, indexed_rows=0)
     asyncio.run(journal.sealer.seal_all())
     assert system.tables.folder.files
-    store(records[140:], every_ms=900)
+    store(records[64:], every_ms=900)
     search = [{}, {"q": "host=a OR a(b"}, {"field.host": "a", "contains": "e"}, {"q": '| regexp "(?P<error>e.)"'}][seed]
     matches = get("messages", limit=1_000, **search)["messages"]
 

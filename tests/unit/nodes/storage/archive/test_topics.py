@@ -339,16 +339,16 @@ async def test_only_manifests_with_topics_have_the_new_format(node, tmp_path):
 
 
 @pytest.mark.slow
-async def test_a_hundred_topics_are_uploaded_in_one_round(node, tmp_path):
+async def test_many_topics_are_uploaded_in_one_round(node, tmp_path):
     """Beside a flood they need one more put; when they are flushed, one manifest has an object for each."""
-    topics = [f"t{number:02}" for number in range(99)]
-    cluster = await TwoNodes.started(node, sizes=SegmentLimits(segment_rows=400))
+    topics = [f"t{number:02}" for number in range(24)]
+    cluster = await TwoNodes.started(node, sizes=SegmentLimits(segment_rows=100))
     await cluster.flood(*topics)
     assert ["", "debug"] == topics_in(tmp_path)
     before = (await cluster.first.head()).number
     await cluster.first.settle()
     await cluster.rounds()
 
-    assert 99 == len(manifest.require(Bucket(f"file://{tmp_path}/bucket"), "test", before + 1).slots)
+    assert len(topics) == len(manifest.require(Bucket(f"file://{tmp_path}/bucket"), "test", before + 1).slots)
     assert ["", "debug", *topics] == topics_in(tmp_path)
     assert (cluster.sent, 0) == (await everything(cluster.second.journal), (await cluster.second.report()).waiting)

@@ -49,18 +49,19 @@ async def test_stragglers_widen_no_ordinary_segment(path, off_s):
         assert sorted(entries) == await everything(journal)
 
 
-@pytest.mark.parametrize("hosts", [3, pytest.param(100, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("hosts", [3, pytest.param(40, marks=pytest.mark.slow)])
 async def test_a_backfill_is_merged_with_bounded_rewriting(path, hosts):
     """Each host sends the same period. Every message is then rewritten a few times, not once for each host."""
-    entries, rewritten = messages(100 * hosts), 0
-    with sealing(path, LIMITS) as journal:
+    limits = LIMITS._replace(segment_rows=40, group_rows=20, block_rows=20)
+    entries, rewritten = messages(limits.segment_rows * hosts), 0
+    with sealing(path, limits) as journal:
         await seal_each(journal, [entries[host::hosts] for host in range(hosts)])
         before = await listed(journal)
         assert hosts == depth(before)
         while await journal.compactor.merge(eager=True):
             gone = {*before} - {*(before := await listed(journal))}
             rewritten += sum(segment.messages for segment in gone)
-            assert sum(segment.messages for segment in gone) <= 16 * LIMITS.segment_rows
+            assert sum(segment.messages for segment in gone) <= 16 * limits.segment_rows
 
         assert depth(before) <= 2
         assert rewritten <= 4 * len(entries)

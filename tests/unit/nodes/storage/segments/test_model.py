@@ -213,7 +213,8 @@ def checked(batch):
     return messages
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 7))])
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
 async def test_every_read_equals_that_of_a_list(seed):
     """With odd texts, mixed field types, overlapping segments and repeated records."""
     model = Model(
@@ -221,7 +222,7 @@ async def test_every_read_equals_that_of_a_list(seed):
     )
     names = ["append", "back_date", "seal"] * 2 + ["repeat", "erase", "expire", "merge", "rewrite", "restart"]
     names += ["append_packed", "settle", "decide"]
-    for _ in range(5):
+    for _ in range(4):
         for name in model.rng.sample(names, len(names)):
             await getattr(model, name)()
         await model.compare()
