@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import errno
+import functools
 import sqlite3
 import threading
 import weakref
@@ -201,8 +202,20 @@ class MemoryJournal(SqliteJournal):
 
     def __init__(self, tables, draw, retention=KEEP_ALL, *, address="", short_s=0.0, **options):
         self.tables, tables.journal = tables, self
+        if not tables.folder.files and not tables.query("SELECT 1"):
+            _empty_journal().connection.backup(tables.connection)
         options = {"draw": lambda _known: draw(), "files": lambda *_: tables} | options
         super().__init__(tables.path, "test", address, retention=retention, short_s=short_s, **options)
+
+
+@functools.cache
+def _empty_journal():
+    """The tables of a new journal without its identity. Copying them is faster than creating them for each test."""
+    tables = MemoryTables()
+    SqliteJournal(tables.path, "test", "", files=lambda *_: tables)
+    tables.connection.execute("DELETE FROM meta WHERE name IN ('journal', 'address')")
+    tables.connection.execute("DELETE FROM incarnations")
+    return tables
 
 
 class SealingJournal(MemoryJournal):

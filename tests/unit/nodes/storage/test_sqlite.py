@@ -3,7 +3,6 @@
 import asyncio
 import sqlite3
 import threading
-import time
 from contextlib import closing
 from functools import partial
 
@@ -13,7 +12,7 @@ from common.errors import FatalError, StoreError
 from common.ids import new_id
 from common.protocol.replication import ERASURE, Record
 from nodes.storage import engine
-from nodes.storage.db.connections import BUSY_MS, Database
+from nodes.storage.db.connections import Database
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log import verification
 from nodes.storage.values import Range, digest
@@ -236,17 +235,16 @@ async def test_a_short_commit_is_done_within_the_call(tmp_path):
         assert not journal.commit_now([range_of(numbered_entries(1), after=4)], None)  # the commit before was slow
 
 
-async def test_commit_now_waits_for_no_lock(tmp_path):
+async def test_commit_now_waits_for_no_lock(tmp_path, monkeypatch):
     """It returns without a commit while another program has a lock, and after the journal was closed."""
+    monkeypatch.setattr("nodes.storage.db.connections.BUSY_MS", 700_000)  # a wait would exceed the timeout of tests
     with (
         opened(tmp_path / "x.sqlite", short_s=QUICK_S) as journal,
         closing(sqlite3.connect(tmp_path / "x.sqlite")) as other,
     ):
         await journal.commit([range_of(numbered_entries(1))], None)
         other.execute("BEGIN IMMEDIATE")
-        began_s = time.monotonic()
         assert not journal.commit_now([range_of(numbered_entries(1), after=1)], None)
-        assert time.monotonic() - began_s < BUSY_MS / 1_000
         other.rollback()
         await journal.commit([range_of(numbered_entries(1), after=1)], None)
         assert journal.commit_now([range_of(numbered_entries(1), after=2)], None)

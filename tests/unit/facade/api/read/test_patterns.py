@@ -75,9 +75,10 @@ def odd_texts(rng, count):
 def test_each_query_finds_exactly_the_messages_of_its_pattern(system, store, get, seed):
     """So each match is in one pattern: in indexed segments, in recent rows, and for followers."""
     rng, journal = random.Random(seed), system.tables.journal
-    records = [{"_msg": text, "host": rng.choice("ab")} for text in odd_texts(rng, 90)]
+    records = [{"_msg": text, "host": rng.choice("ab")} for text in odd_texts(rng, 70)]
     for record in records[::2]:
         record[rng.choice(masking.ERROR_FIELDS)] = rng.choice(["Disk 7 full", "", 7, 1.5, True, *NAMES[:5], "é" * 500])
+    records[40:40] = [{"_msg": f"user {name} left the room", "host": "a"} for name in NAMES[:30]]
     store(records[:64], every_ms=700)
     journal.sealing, journal.sizes = True, SegmentLimits(segment_rows=32, group_rows=20, indexed_rows=0)
     asyncio.run(journal.sealer.seal_all())

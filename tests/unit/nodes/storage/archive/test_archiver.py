@@ -26,7 +26,7 @@ from nodes.storage.maintenance import backup
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import ORIGIN, commit_own, expire, range_of
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects
-from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages, sealing
+from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY, erase, everything, messages, sealing
 
 ENTRIES = messages(50)
 IDS = [message.id for message in ENTRIES]
@@ -261,9 +261,9 @@ async def test_a_paused_uploader_cannot_list_an_object_that_was_swept(node, tmp_
 @pytest.mark.parametrize("cut", ["request", "transaction"])
 async def test_an_uploader_may_die_at_any_step(node, tmp_path, cut):
     """Of uploading, adopting, rewriting and sweeping: nothing is lost or doubled, and no orphan stays."""
-    entries = ENTRIES[:25]
+    entries, sizes = ENTRIES[:8], TINY._replace(segment_rows=6)  # two segments, and two steps to replace the first
     for steps in itertools.count():
-        first, second = await filled(node, entries)
+        first, second = await filled(node, entries, sizes=sizes)
         in_transaction, left = first.journal.in_transaction, itertools.count(steps, -1)
 
         async def failing(work, in_transaction=in_transaction, left=left):

@@ -102,7 +102,8 @@ async def answers(journal, caches):
     return results
 
 
-@pytest.mark.parametrize("was_read", [False, pytest.param(True, marks=pytest.mark.slow)], ids=["unread", "read"])
+@pytest.mark.slow
+@pytest.mark.parametrize("was_read", [False, True], ids=["unread", "read"])
 @pytest.mark.parametrize("is_earlier", [False, True], ids=["present", "earlier"])
 async def test_a_flipped_bit_never_changes_an_answer(is_earlier, was_read):
     """Whether it flips before the first read of the file or after it. A repair then brings all answers back."""

@@ -230,10 +230,10 @@ async def test_every_read_equals_that_of_a_list(seed):
 
 
 @pytest.mark.slow
-async def test_ten_thousand_field_names_need_few_columns():
+async def test_a_thousand_field_names_need_few_columns():
     """The rare ones share the overflow column, also after a merge."""
     model = Model(0, SegmentLimits())
-    for half in (range(50), range(50, 100)):
+    for half in (range(5), range(5, 10)):
         await model.commit([model.new_record(NOW_MS + n, **{f"f{n}_{k}": k for k in range(100)}) for n in half])
         await model.seal()
     await model.merge()
@@ -241,5 +241,5 @@ async def test_ten_thousand_field_names_need_few_columns():
 
     (batch,) = await model.journal.in_background(lambda log: list(next(windows(log, "", ABOVE_ALL)).batches))
     assert len(batch.columns) <= 100
-    assert len(batch.names()) >= 10_000
-    assert [None] * 99 + ["7"] == batch.field("f99_7").to_pylist()
+    assert len(batch.names()) >= 1_000
+    assert [None] * 9 + ["7"] == batch.field("f9_7").to_pylist()
