@@ -12,9 +12,9 @@ WITH_ARCHIVE = SEEDS[1::3]
 WITHOUT_ARCHIVE = [seed for seed in SEEDS if seed not in WITH_ARCHIVE]
 
 
-@pytest.mark.parametrize("seed", [202, 203, 207])
+@pytest.mark.parametrize("seed", [203, 207])
 def test_a_few_seeds_break_no_promise(seed):
-    """The quick form of the next tests: with an archive, with topics, and with segments."""
+    """The quick form of the next test: with topics, and with segments."""
     assert [] == run_seed(seed, light=True).problems
 
 

@@ -6,7 +6,7 @@ QUICK = (
     *(f"tests/simulation/test_{name}.py" for name in ("simulation", "core_schedules", "storage_schedules")),
     WALK,
 )
-# Files in which most tests build long histories or start programs. They take a third of the unit tests' CPU time.
+# Files in which most tests build long histories or start programs.
 SLOW = tuple(
     f"tests/unit/{folder}/test_{name}.py"
     for folder, names in {
@@ -14,8 +14,8 @@ SLOW = tuple(
         "facade": ["main", "wsgi"],
         "facade/api/read": ["divided_scans", "groups"],
         "nodes": ["main"],
-        "nodes/storage": ["backup", "feed", "indexes", "ranges"],
-        "nodes/storage/archive": ["archiver", "checkpoints", "independence", "large"],
+        "nodes/storage": ["backup", "feed", "indexes", "limits", "ranges"],
+        "nodes/storage/archive": ["archiver", "checkpoints", "compacted_topics", "damage", "independence", "large"],
         "nodes/storage/segments": ["large", "long_log", "merging", "steps"],
     }.items()
     for name in names

@@ -120,6 +120,7 @@ def test_each_coding_has_the_same_limit_and_refuses_damage(name, encode):
             coding.decoded(damaged, name, 10 * LIMIT)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "encode"), CODINGS)
 def test_each_route_takes_each_coding_and_refuses_its_bomb(http, name, encode):
     """Loki's protobuf is itself snappy, so another coding lies around that."""

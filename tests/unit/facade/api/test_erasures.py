@@ -171,6 +171,7 @@ def test_too_many_matches_are_refused(log, monkeypatch):
     assert (400, 8) == (log.post(confirm=True).status_code, len(log.left()))
 
 
+@pytest.mark.slow
 def test_an_interrupted_erasure_says_so_is_on_record_and_can_be_repeated(log):
     """A JSON answer is then an error, and a stream ends without a line that says `complete`."""
     log.add("ada", range(10, 2_003))

@@ -69,6 +69,7 @@ def topics_of(response):
     return {message.get("topic") for message in response.json["messages"]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "path", "operation"), [pytest.param(*one, id=" ".join(one[:2])) for one in route_walk.operations()]
 )

@@ -76,6 +76,7 @@ def test_an_import_that_is_pending_at_the_deadline_is_certainly_not_stored():
     assert ({NODES[0]}, ()) == (set(system.attempts()), system.client.detector.suspects())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "kind", "headers"),
     [

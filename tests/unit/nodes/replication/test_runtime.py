@@ -93,6 +93,7 @@ class DefectiveJournal(MemoryJournal):
         return super().commit_now(ranges, in_sync)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["request", "commit"])
 async def test_a_defect_ends_the_replica(where):
     """After an unexpected error nothing is certain about its state; its journal is sound."""
@@ -282,6 +283,7 @@ async def test_a_keyed_batch_is_one_append_at_each_owner(logged):
         await all_have(replicas, [entry.msg for entry in (plain, *new)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key_form", ["key-{}", "a" * 32 + "{:08x}"])
 async def test_a_packed_batch_with_keys_is_stored_once_wherever_it_is_sent(key_form):
     """Also by all replicas at the same time. A later batch has its own outcome for each key: known, taken or new."""

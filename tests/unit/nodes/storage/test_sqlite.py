@@ -12,7 +12,7 @@ from common.errors import FatalError, StoreError
 from common.ids import new_id
 from common.protocol.replication import ERASURE, Record
 from nodes.storage import engine
-from nodes.storage.db.connections import Database
+from nodes.storage.db.connections import Database, snapshot
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log import verification
 from nodes.storage.values import Range, digest
@@ -233,6 +233,22 @@ async def test_a_short_commit_is_done_within_the_call(tmp_path):
         assert 3 == journal.opened.vector[ORIGIN]
         await journal.commit([range_of(numbered_entries(1), after=3)], None)
         assert not journal.commit_now([range_of(numbered_entries(1), after=4)], None)  # the commit before was slow
+
+
+def test_a_half_read_query_does_not_keep_its_snapshot(tmp_path):
+    """A traceback may still refer to its cursor. The next read of the connection sees later commits."""
+    with (
+        closing(sqlite3.connect(tmp_path / "x.sqlite")) as writer,
+        closing(sqlite3.connect(tmp_path / "x.sqlite")) as reader,
+    ):
+        writer.executescript("PRAGMA journal_mode = WAL; CREATE TABLE t (n); INSERT INTO t VALUES (1), (2), (3)")
+        with snapshot(reader) as view:
+            half_read = view.execute("SELECT n FROM t")
+            assert (1,) == half_read.fetchone()
+        writer.executescript("INSERT INTO t VALUES (4)")
+
+        with snapshot(reader) as view:
+            assert (4,) == view.execute("SELECT count(*) FROM t").fetchone()
 
 
 async def test_commit_now_waits_for_no_lock(tmp_path, monkeypatch):

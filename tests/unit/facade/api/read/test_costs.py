@@ -15,6 +15,7 @@ from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["messages", "messages?position=", "counts", "fields"])
 def test_one_node_refuses_a_costly_search_for_all(system, http, store, path):
     """Another node would do the same work in vain."""

@@ -130,6 +130,7 @@ async def test_a_flipped_bit_never_changes_an_answer(is_earlier, was_read):
     assert right == await answers(journal, caches)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_earlier", [False, True])
 async def test_damage_during_a_large_merge_is_not_copied(path, is_earlier):
     """The merge has opened its sources long before it reads their last rows."""
