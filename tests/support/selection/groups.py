@@ -2,8 +2,8 @@
 
 from xdist.scheduler import LoadScopeScheduling
 
-# (start of a path, group). The tests of a group share clusters, and there are never more clusters at a time than two
-# cores can take. Tests without a group are spread file by file.
+# (start of a path, group). The tests of a group share clusters, or are too heavy to run beside each other.
+# Tests without a group are spread file by file.
 GROUPS = (
     # Chromium aborts its requests when a network interface comes or goes, so it never runs beside the tests that make
     # network namespaces.
@@ -12,16 +12,18 @@ GROUPS = (
     ("tests/cluster/chaos/test_torture.py", "networks"),
     ("tests/interface/page/", "networks"),
     ("tests/interface/http/test_https.py", "networks"),
-    *((f"tests/cluster/test_{name}.py", "interface") for name in ("demo", "serve")),
-    ("tests/cluster/chaos/", "interface"),
+    *((f"tests/cluster/test_{name}.py", "serve") for name in ("demo", "serve")),
+    ("tests/cluster/chaos/", "chaos"),
     *((f"tests/cluster/hazelcast/test_{name}.py", "nodes") for name in ("budget", "map")),
     ("tests/cluster/test_", "nodes"),
     ("tests/cluster/interface/", "nodes"),
     ("tests/interface/", "interface"),
     ("tests/cluster/", "others"),
-    ("tests/fuzz/", "others"),
+    ("tests/fuzz/", "fuzz"),
 )
-ORDER = list(dict.fromkeys(group for _, group in GROUPS))
+# The longest work starts first, so that no process runs alone at the end: the groups, long files, and all other files.
+ORDER = ["networks", "nodes", "others", "interface", "chaos", "serve", "fuzz"]
+LONG_FILES = ("tests/replay/", "tests/simulation/", "tests/unit/nodes/storage/")
 # The order of tests in a group, by the clusters that they use. A cluster ends when the next test does not use it.
 ENGINES = [(), ("embedded",), ("embedded", "hazelcast"), ("hazelcast",)]
 
@@ -39,7 +41,8 @@ def sort_key(item):
     """
     group, browser = _group(item.nodeid), item.nodeid.startswith("tests/interface/page/")
     engines = ENGINES.index(engines_of(item))
-    return ORDER.index(group) if group else len(ORDER), browser, -engines if browser else engines
+    rank = ORDER.index(group) if group else len(ORDER) + (not item.nodeid.startswith(LONG_FILES))
+    return rank, browser, -engines if browser else engines
 
 
 class GroupScheduling(LoadScopeScheduling):  # type: ignore[misc]  # pytest-xdist ships no types
