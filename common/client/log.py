@@ -6,6 +6,7 @@ the same code runs in a facade's greenlets, in the messages node and in the simu
 """
 
 import asyncio
+import math
 import random
 import secrets
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -39,8 +40,8 @@ log = structlog.get_logger()
 FIRST_PAUSE_S = 0.05  # after the first round in which every address failed ...
 LONGEST_PAUSE_S = 0.4  # ... doubled after each further round, up to this
 RESUME_S = 1.5 * PENDING_S  # a pending read is not resumed in less time: a timeout would make its node a suspect
-AHEAD_S = ids.AHEAD_MS // 1_000  # nodes refuse a message whose time is later than that
-REFUSAL_S = 10.0  # for which a refusal by a clock is remembered: load balancers notice it, and clocks are set again
+AHEAD_S = ids.AHEAD_MS // 1_000  # nodes refuse a message that is further ahead of their clocks
+REFUSAL_S = 10.0  # an AHEAD refusal is remembered this long, so that load balancers notice it
 
 
 class RetryPolicy(Struct, frozen=True):
@@ -51,12 +52,14 @@ class RetryPolicy(Struct, frozen=True):
         deadline_s: seconds for all attempts together.
         rounds: how often each address is tried at most.
         is_sticky: the node that answered last is tried first, before any lookup.
+        pending_s: a node that has answered PENDING for this long has failed, and the next one is tried.
     """
 
     attempt_timeout_s: float
     deadline_s: float
     rounds: int = 1_000  # practically no limit: the pauses allow about 30 in 10 s
     is_sticky: bool = False
+    pending_s: float = math.inf
 
     def pauses(self) -> Iterator[float]:
         """Yield the seconds to wait before each round."""
@@ -242,6 +245,7 @@ class LogClient:
 
     async def _call_while_pending(self, address: str, request: Request, exchange: _Exchange[ReplyType]) -> ReplyType:
         """Ask one node, and again at once while it answers PENDING. Raises PeerError, or as `ask`."""
+        fails_s = self._clock() + exchange.policy.pending_s
         while True:
             timeout_s = min(exchange.policy.attempt_timeout_s, exchange.ends_s - self._clock())
             try:
@@ -251,10 +255,9 @@ class LogClient:
                     raise CostlyQueryError(TOO_COSTLY) from error
                 if error.cause == Cause.NOT_ERASABLE:
                     raise NotErasableError(error.explanation) from error
-                if error.code != Code.PENDING:
+                if error.code != Code.PENDING or self._clock() > fails_s:
                     raise
                 if exchange.ends_s - self._clock() < RESUME_S or self._is_unwanted(request):
-                    self._last_nodes.pop(exchange.service, None)
                     raise UnavailableError(exchange.service, error.reason) from error  # others would take as long
 
 
@@ -263,7 +266,7 @@ def _raise_if_all_refuse(exchange: _Exchange[ReplyType], failures: Sequence[Peer
     codes = {getattr(error, "code", None) for error in failures if not isinstance(error, UnreachableError)}
     if codes == {Code.AHEAD}:
         raise AheadError(exchange.service, [error.address for error in failures])
-    if codes == {Code.INVALID} and not isinstance(exchange.request, Append):  # it is valid in this version
+    if codes == {Code.INVALID} and not isinstance(exchange.request, Append):  # so the nodes are older than we are
         reason = f"finish the upgrade, a process of an earlier version runs ({failures[-1]})"
         raise UnavailableError(exchange.service, reason)
 

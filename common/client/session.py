@@ -13,7 +13,7 @@ log = structlog.get_logger()
 
 SESSION_ORIGINS = 256  # most incarnations that a session remembers; each start of a node makes one
 RESET_AFTER_S = 10.0  # the default of `[storage] assemble_s`
-RESET_SHARE = 0.85  # of `reset_after_s` is waited; the rest is for noticing, and for the next attempt of a read
+RESET_SHARE = 0.85  # reset after this share of `reset_after_s`, which leaves time for the next attempt of a read
 
 
 class Session:

@@ -74,7 +74,7 @@ class RuleEvaluator:
         """Wait briefly for new records, match them, make the due notifications, and commit.
 
         Raises:
-            UnavailableError: no logging node has served a request. The next round makes up for it.
+            UnavailableError, CostlyQueryError: no logging node has served a request. The next round makes up for it.
         """
         try:
             await self._commit()  # if the last round could not, nothing more is made before this succeeds
@@ -92,7 +92,7 @@ class RuleEvaluator:
             if has_forgotten or self._store.needs_compaction:
                 await self._read_topic()
                 await self._store.compact(self._outbox.prune())
-        except UnavailableError:
+        except (UnavailableError, CostlyQueryError):
             for active in self._rules.values():
                 active.is_current = False
             raise

@@ -11,7 +11,7 @@ from common import ids
 from common.client.discovery import Discovery
 from common.client.log import LogClient, RetryPolicy, loop_time
 from common.client.session import Session
-from common.errors import UnavailableError
+from common.errors import CostlyQueryError, UnavailableError
 from common.protocol.alert_rules import TOPIC
 from common.protocol.alerts import AlertReport, Delivery, SentTest
 from common.protocol.messages import REASON_CHARACTERS, Code, Failure, Tail, Tailed, failure
@@ -25,7 +25,7 @@ log = structlog.get_logger()
 
 # A node holds a Tail for 1 s, and a recount may stay pending for long. The evaluator repeats a whole round after a
 # failure. It keeps its node, because Tail follows the journal of one node.
-POLICY = RetryPolicy(attempt_timeout_s=2.5, deadline_s=30.0, rounds=1, is_sticky=True)
+POLICY = RetryPolicy(attempt_timeout_s=2.5, deadline_s=math.inf, rounds=1, is_sticky=True, pending_s=30.0)
 ELECTION_S = 2.0  # between two looks at the other nodes
 RETRY_S = 0.25  # after a round that no logging node has served, and while waiting for a handover
 PROBLEM_RETRY_S = 1.0  # after such a round, once the failures have lasted
@@ -154,7 +154,7 @@ class AlertService:
     async def _round(self, evaluator: RuleEvaluator) -> None:
         try:
             await evaluator.round()
-        except UnavailableError as error:
+        except (UnavailableError, CostlyQueryError) as error:
             self._note_failure(str(error))
             await asyncio.sleep(PROBLEM_RETRY_S if self._problem() else RETRY_S)
         else:

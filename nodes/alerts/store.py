@@ -144,7 +144,6 @@ class AlertStore:
 
     @property
     def needs_compaction(self) -> bool:
-        """True if most of the topic is outdated."""
         return self.topic.needs_compaction
 
     async def compact(self, deliveries: Sequence[StoredDelivery]) -> None:

@@ -11,8 +11,9 @@ from structlog.testing import capture_logs
 from common.client import objects
 from common.client.discovery import Discovery
 from common.client.log import LogClient
+from common.errors import Cause
 from common.protocol.alerts import Forget, Match, SendTest
-from common.protocol.messages import Append, Code, Count, Failure, LookupResult, Read
+from common.protocol.messages import Append, Code, Count, Failure, LookupResult, Page, Read
 from common.protocol.notifications import Occasion
 from nodes.alerts import conditions, outbox, store
 from nodes.alerts.election import START_S
@@ -739,3 +740,42 @@ async def test_a_source_that_cannot_be_read_does_not_stop_the_rules(monkeypatch)
         await sleep(30)
 
         assert 3 == world.receivers.counted()
+
+
+@in_virtual_time
+async def test_a_match_that_is_refused_as_too_costly_is_retried_without_a_restart(monkeypatch):
+    """A restart of the evaluator would forget which deliveries are done, and pause all rules."""
+    handle, refusals = ModelLog.handle, []
+
+    async def refuse(log, request):
+        return refusals.pop() if refusals and isinstance(request, Match) else await handle(log, request)
+
+    monkeypatch.setattr(ModelLog, "handle", refuse)
+    async with AlertWorld() as world:
+        world.put("r")
+        await sleep(3)
+        refusals.append(Failure(code=Code.INVALID, reason="too costly", cause=Cause.COSTLY_SEARCH))
+        with capture_logs() as lines:
+            world.post("boom")
+            await sleep(3)
+
+        assert ([], 1) == (refusals, world.receivers.counted())
+        assert not [line for line in lines if line["log_level"] == "error"]
+
+
+@in_virtual_time
+async def test_a_read_that_stays_pending_at_one_node_goes_to_the_next():
+    """Such as at a host whose archive hangs."""
+
+    class Network:
+        async def call(self, address, request, **_):
+            if address == "registry":
+                return LookupResult(name=request.name, values=("hung", "healthy"))
+            await sleep(0.5)
+            if address == "hung":
+                return Failure(code=Code.PENDING, reason="still reading")
+            return Page(entries=(), next=None, node=address)
+
+    client = LogClient(Discovery(Network(), ["registry"]), POLICY, None, shuffled=list)
+
+    assert "healthy" == (await client.ask(Read(after="", limit=1), Page)).node
