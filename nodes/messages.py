@@ -43,11 +43,7 @@ class MessagesNode:
     """
 
     def __init__(
-        self,
-        discovery: Discovery,
-        now_ms: Callable[[], int] = ids.now_ms,
-        *,
-        alerts: AlertService | None = None,
+        self, discovery: Discovery, now_ms: Callable[[], int] = ids.now_ms, *, alerts: AlertService | None = None
     ) -> None:
         self._alerts = alerts
         self._client = LogClient(discovery, PROXY_POLICY, session=None)  # each request brings its sender's session

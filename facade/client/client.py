@@ -14,10 +14,7 @@ from common import ids
 from common.client.discovery import LOGGING, MESSAGES, ReplyType
 from common.client.log import RetryPolicy, in_random_order
 from common.client.session import RESET_AFTER_S, Session
-from common.errors import (
-    OverloadError,
-    UnavailableError,
-)
+from common.errors import OverloadError, UnavailableError
 from common.protocol.codec import Request
 from common.protocol.content import Message
 from common.protocol.messages import (
@@ -171,13 +168,7 @@ class Client:
         With a `search`, a page may be short, even empty, although `next` continues it; see `facade.client.scans`.
         Pass the node of the previous page as `first`, because it may have read ahead.
         """
-        request = Read(
-            after=after,
-            before=before,
-            limit=limit,
-            newest_first=newest_first,
-            search=search,
-        )
+        request = Read(after=after, before=before, limit=limit, newest_first=newest_first, search=search)
         return self.ask(LOGGING, request, Page, timing=timing, first=first)
 
     def since(

@@ -165,7 +165,7 @@ class ClusterConnection:
         elif self._clock() - next(iter(self._waiting_s.values())) > LATE_S:
             self.addresses(LOGGING)
 
-    # How the coroutines wait
+    # The transport and the sleep of `log`: both block the greenlet
 
     async def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
         return self.transport.call(address, request, timeout_s=timeout_s)

@@ -9,8 +9,8 @@ It looks for a `fresh` id only among recent arrivals. Only `append_all` takes id
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain, islice, repeat
-from operator import attrgetter, ne
+from itertools import accumulate, chain, islice, repeat
+from operator import ne
 
 import structlog
 from msgspec import Struct, structs
@@ -42,15 +42,12 @@ log = structlog.get_logger()
 SINGLE_POSTS = BatchLimits(messages=200, in_flight=2, idle_s=0.01)
 # With their ids, 2,500 messages stay far below PACKED_BYTES, and a facade parses them in about 25 ms.
 SMALL_BATCHES = BatchLimits(messages=2_500, in_flight=1, idle_s=0.025, hold_s=0.1)
-KEYED_BATCHES = SMALL_BATCHES._replace(messages=PAGE_MESSAGES)  # a request has no more keys
-BATCH_SHARE = 0.8  # of the deadline is the timeout of one attempt with a batch
-BATCH_BYTES = LIST_BYTES  # of texts and fields in one request to a node, unless it is packed
+KEYED_BATCHES = SMALL_BATCHES._replace(messages=PAGE_MESSAGES)  # the limit on the keys of a request
+BATCH_SHARE = 0.8  # the timeout of one attempt with a batch, as a share of the deadline
 RECENT_S = 0.5  # for this long after a single post, another one is expected
 CLOCKS_MS = 5_000  # clocks that differ by more are wrong: the order of messages of several facades depends on them
 FLOOD_S = 60.0  # how long a topic counts as flooded after a node has said so
 KEY_CONFLICT = "the idempotency key was sent with another message before"
-
-_key = attrgetter("key")
 
 
 class KeyTakenError(KeyConflictError):
@@ -113,7 +110,7 @@ class Posts:
         self._clock = clock
         self._now_ms = now_ms
         self._refusal, self._refusal_ends_s = "", 0.0
-        self._single_s = float("-inf")
+        self._last_single_s = float("-inf")
         self._single_posts = Batcher(scheduler, self._store_single_posts, SINGLE_POSTS, clock)
         self._small_batches: dict[tuple[str, bool] | None, Batcher[Packed, Iterable[Outcome]]] = {}
         self._throttle = Throttle(scheduler, policy.deadline_s, clock)
@@ -130,7 +127,7 @@ class Posts:
 
     def has_single_posts(self) -> bool:
         """True if a client has recently posted a single message. Large batches then leave room for the next one."""
-        return self._clock() - self._single_s < RECENT_S
+        return self._clock() - self._last_single_s < RECENT_S
 
     def is_flooded(self, topic: str) -> bool:
         """True if nodes may hold back the batches of a topic for retention, so other topics must not queue behind."""
@@ -151,7 +148,7 @@ class Posts:
 
     def outcome_of(self, entry: Message, timing: Timing) -> Outcome:
         """Like `append`, but a refusal is returned."""
-        self._single_s = self._clock()
+        self._last_single_s = self._clock()
         if not entry.key:
             try:
                 return self._single_posts.submit(entry, 1, content_bytes(entry), timing, self._policy.deadline_s)
@@ -165,7 +162,7 @@ class Posts:
     def append_all(self, entries: Sequence[Message], timing: Timing | None = None) -> list[Outcome]:
         """Import messages at any logging node as one request; a message whose id is already stored is ignored.
 
-        At most PAGE_MESSAGES messages, with at most BATCH_BYTES of texts and fields. Returns the outcome of each: an
+        At most PAGE_MESSAGES messages, with at most LIST_BYTES of texts and fields. Returns the outcome of each: an
         acknowledgement, or the error that `append` would raise for it. After an OutcomeUnknownError all may be sent
         again.
         """
@@ -174,23 +171,25 @@ class Posts:
     def outcomes_of(self, entries: Sequence[Message], timing: Timing, *, fresh: bool) -> Iterable[Outcome]:
         """Like `append_all`, but accepts a packed batch, and returns `Acknowledgements` if one node has stored all.
 
-        `fresh` says that this process has just made all ids, whatever their times are.
+        `fresh` says that this process has just made all ids, whatever their times are. A packed batch of fewer than
+        WORTH_PACKING messages is sent as a list, and must fit one.
         """
-        if type(entries) is Packed:
+        if type(entries) is Packed and len(entries) >= WORTH_PACKING:
             arrived_ms = self._arrived_ms(entries.columns.ids if entries.keys else ())
             request = Append(entries=(), arrived_ms=arrived_ms, fresh=fresh, **wire_fields(entries))
         else:
-            arrived_ms = self._arrived_ms([entry.id for entry in filter(_key, entries)])
-            request = Append(entries=tuple(entries), arrived_ms=arrived_ms, fresh=fresh)
+            entries = tuple(entries)
+            arrived_ms = self._arrived_ms([entry.id for entry in entries if entry.key])
+            request = Append(entries=entries, arrived_ms=arrived_ms, fresh=fresh)
         return self._store(request, self._clock(), timing)
 
-    def outcomes_in_group(self, batch: Packed, size_bytes: int, timing: Timing) -> Iterable[Outcome]:
+    def outcomes_of_small(self, batch: Packed, size_bytes: int, timing: Timing) -> Iterable[Outcome]:
         """Like `outcomes_of` for fresh messages that fit a list, but together with those of concurrent requests.
 
         A batch that nodes may refuse for its times goes alone, because they refuse a request as a whole.
         """
         if self.refusal or ids.time_ms(max(batch.columns.ids)) - self._now_ms() > CLOCKS_MS:
-            return self.outcomes_of(_packed_if_long(batch), timing, fresh=True)
+            return self.outcomes_of(batch, timing, fresh=True)
         # Batches that may wait, for the owners of their keys or in a flood, go topic by topic and delay no others.
         queue = (batch.topic, bool(batch.keys)) if batch.keys or self.is_flooded(batch.topic) else None
         if queue not in self._small_batches:
@@ -213,12 +212,10 @@ class Posts:
         topics = [*dict.fromkeys(post.item.topic for post in posts)]
         ordered = sorted(posts, key=lambda post: topics.index(post.item.topic))
         joined = _joined([post.item for post in ordered])
-        outcomes = self.outcomes_of(_packed_if_long(joined), timing, fresh=True)
+        outcomes = self.outcomes_of(joined, timing, fresh=True)
         if len(posts) > 1:  # the node knows only the first request
             log.info("sent together", messages=len(joined), **_log_fields([post.context for post in posts]))
-        starts, start = {}, 0
-        for post in ordered:
-            starts[post], start = start, start + len(post.item)
+        starts = dict(zip(ordered, accumulate((len(post.item) for post in ordered), initial=0), strict=False))
         return [_outcomes_from(starts[post], post.item, outcomes) for post in posts]
 
     def _store(self, request: Append, began_s: float, timing: Timing) -> Iterable[Outcome]:
@@ -228,12 +225,12 @@ class Posts:
         try:
             appended = self._send(request, began_s, failures, timing)
         except AheadError as error:
-            return self._store_oldest(request, error, began_s, failures, timing)
+            return self._store_all_but_ahead(request, error, began_s, failures, timing)
         except UnavailableError as error:
             return [_write_error(message_id, failures, error) for message_id in ids_of(entries)]
         return _outcomes(entries, appended)
 
-    def _store_oldest(
+    def _store_all_but_ahead(
         self, request: Append, refusal: AheadError, began_s: float, failures: list[PeerError], timing: Timing
     ) -> list[Outcome]:
         """Store the rest of a request that all nodes have refused, because a message is ahead of their clocks.
@@ -243,7 +240,7 @@ class Posts:
         entries = request.messages
         by_time = sorted(range(len(entries)), key=ids_of(entries).__getitem__)
         outcomes: dict[int, Outcome] = {}
-        stored, refused = 0, len(entries)  # so many of the oldest messages are stored, and include one that is ahead
+        stored, refused = 0, len(entries)  # by_time[:stored] are stored, and by_time[:refused] has one that is ahead
         while (middle := (stored + refused) // 2) > stored:
             indices = sorted(by_time[stored:middle])
             half = _with_only(request, indices)
@@ -342,10 +339,6 @@ def _joined(batches: Sequence[Packed]) -> Packed:
     return joined.in_topic("", tuple(runs.items())) if len(runs) > 1 else joined.in_topic(batches[0].topic)
 
 
-def _packed_if_long(batch: Packed) -> Sequence[Message]:
-    return batch if len(batch) >= WORTH_PACKING else list(batch)
-
-
 def _with_only(request: Append, indices: Sequence[int]) -> Append:
     """The request for the messages at some indices."""
     entries = request.messages
@@ -365,11 +358,11 @@ def _log_fields(contexts: Sequence[RequestContext]) -> dict[str, list[str]]:
 def _fullness(request: Append) -> float:
     """The size of a request as a multiple of the largest list, by messages or by text."""
     if request.packed:
-        return max(len(request.packed) / PAGE_MESSAGES, request.packed.content_bytes / BATCH_BYTES)
+        return max(len(request.packed) / PAGE_MESSAGES, request.packed.content_bytes / LIST_BYTES)
     if len(request.entries) == PAGE_MESSAGES:
         return 1.0
     characters = sum(len(entry.msg) + len(entry.fields) for entry in request.entries)
-    return max(len(request.entries) / PAGE_MESSAGES, characters / BATCH_BYTES)
+    return max(len(request.entries) / PAGE_MESSAGES, characters / LIST_BYTES)
 
 
 def _write_error(message_id: str, failures: Sequence[PeerError], error: UnavailableError) -> ServiceError:

@@ -8,14 +8,9 @@ from operator import add
 
 from common.errors import RequestError, ServiceError, ThreefoldError
 from common.protocol.content import Message, text_bytes
-from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES
 from common.protocol.packed import WORTH_PACKING, Packed
-from facade.client.posts import (
-    BATCH_BYTES,
-    Acknowledgement,
-    Acknowledgements,
-    Outcome,
-)
+from facade.client.posts import Acknowledgement, Acknowledgements, Outcome
 from facade.ingest.maker import MessageRun
 from facade.ingest.turns import checkpoint
 
@@ -92,7 +87,7 @@ class PreparedBatch:
     @property
     def is_small(self) -> bool:
         """True if it is a single chunk that can share its request to a node with other uploads."""
-        return len(self.columns.ids) <= PAGE_MESSAGES and self.size_bytes <= BATCH_BYTES
+        return 0 < len(self.columns.ids) <= PAGE_MESSAGES and self.size_bytes <= LIST_BYTES
 
     def chunk(self, start: int, share: float) -> Sequence[Message]:
         """The messages from index `start` on that fill this share of a request to a node; at least one.
@@ -102,7 +97,7 @@ class PreparedBatch:
         message_ids, texts, fields, keys, topic = self.columns
         stop = start if keys[start] else self._end(start, int(CHUNK_MESSAGES * share), int(CHUNK_BYTES * share))
         if stop - start < WORTH_PACKING or any(keys[start:stop]):  # they may travel as a list, which has lower limits
-            stop = self._end(start, int(PAGE_MESSAGES * share), int(BATCH_BYTES * share))
+            stop = self._end(start, int(PAGE_MESSAGES * share), int(LIST_BYTES * share))
         rows = slice(start, stop)
         if any(keys[rows]) != all(keys[rows]):
             return self.columns.messages(start, stop)

@@ -236,7 +236,6 @@ def line_of(text: object) -> str:
 
 
 def lines_of(texts: list[str]) -> list[str]:
-    """Apply `line_of` to each text."""
     joined = "".join(texts)
     return [text.removesuffix("\n").removesuffix("\r") for text in texts] if "\n" in joined or "\r" in joined else texts
 

@@ -19,18 +19,12 @@ from msgspec import Struct, field
 
 from common.errors import RequestError, ServiceError, TooLargeError
 from common.protocol.content import Message
-from common.protocol.packed import WORTH_PACKING, Packed
+from common.protocol.packed import Packed
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
 from facade import coding
 from facade.client.client import Client
-from facade.client.posts import (
-    Acknowledgement,
-    Acknowledgements,
-    KeyTakenError,
-    Outcome,
-    acknowledged,
-)
+from facade.client.posts import Acknowledgement, Acknowledgements, KeyTakenError, Outcome, acknowledged
 from facade.ingest import retries
 from facade.ingest.batch import NOT_SENT, BatchOutcome, PreparedBatch
 from facade.ingest.formats.table import Format, FormatOptions
@@ -183,8 +177,10 @@ class Upload:
 
     def _send_topic(self, batch: PreparedBatch) -> list[Iterable[Outcome]]:
         """Send one topic's messages in chunks. Beside single posts, a large batch sends one small chunk at a time."""
+        if batch.is_small and not self._has_failed:
+            return [self._send_chunk(batch.chunk(0, 1), batch)]
         outcomes: list[Iterable[Outcome]] = []
-        count, is_large = len(batch.columns.ids), not batch.is_small and batch.memory_bytes > MEDIUM_BYTES
+        count, is_large = len(batch.columns.ids), batch.memory_bytes > MEDIUM_BYTES
         context, sent = request_context.current(), 0
 
         def must_throttle() -> bool:
@@ -200,8 +196,8 @@ class Upload:
                     outcomes[index] = self._send_chunk(chunk, batch)
 
         while sent < count and not self._has_failed:
-            if (throttled := must_throttle()) or batch.is_small:
-                send_chunks(throttled=throttled)
+            if must_throttle():
+                send_chunks(throttled=True)
             else:
                 self._client.scheduler.all([partial(send_chunks, throttled=False)] * CHUNKS_AT_ONCE)
         return [*outcomes, [NOT_SENT] * (count - sent)]
@@ -210,9 +206,9 @@ class Upload:
         """The final outcomes of a chunk. If no node confirms any of it, the upload has failed."""
         posts, timing = self._client.posts, self._producer.timing
         if batch.is_small and isinstance(chunk, Packed):
-            outcomes = posts.outcomes_in_group(chunk, batch.size_bytes, timing)
+            outcomes = posts.outcomes_of_small(chunk, batch.size_bytes, timing)
         else:
-            outcomes = posts.outcomes_of(chunk if len(chunk) >= WORTH_PACKING else list(chunk), timing, fresh=True)
+            outcomes = posts.outcomes_of(chunk, timing, fresh=True)
         if isinstance(outcomes, Acknowledgements):
             return outcomes
         self._has_failed |= all(isinstance(outcome, ServiceError) for outcome in outcomes)

@@ -24,7 +24,7 @@ from msgspec import Meta, Struct
 from common.errors import KeyConflictError, MissingError, RequestError, ServiceError
 from facade.api import middleware
 from facade.api.services import Services
-from facade.api.write.upload import name_nodes, open_upload, reads_lines
+from facade.api.write.upload import open_upload, reads_lines, set_node_header
 from facade.client.posts import Acknowledgement, Outcome
 from facade.coding import JSON
 from facade.ingest.batch import BatchOutcome
@@ -87,7 +87,7 @@ def bulk(services: Services, request: falcon.Request, response: falcon.Response,
     options = FormatOptions(reads_lines=reads_lines(request), index=index)
     with open_upload(services, request, table.ELASTIC_BULK, options) as (upload, documents):
         batch, actions = upload.store_indexed(documents), documents.actions
-        name_nodes(response, batch)
+        set_node_header(response, batch)
         agent = (request.user_agent or "").lower()
         is_fluent_bit, error = agent.startswith("fluent-bit"), batch.error
         fails = isinstance(error, ServiceError) and (not batch.stored or is_fluent_bit or agent.startswith("vector/"))
@@ -149,7 +149,7 @@ def _store_one(services: Services, request: falcon.Request, response: falcon.Res
     options = FormatOptions(reads_lines=reads_lines(request), index=action.target, document_id=action.id)
     with open_upload(services, request, table.ELASTIC_DOCUMENT, options) as (upload, documents):
         batch = upload.store_indexed(documents)
-    name_nodes(response, batch)
+    set_node_header(response, batch)
     if isinstance(error := batch.error, ServiceError):
         raise error
     result = _result(action, batch.outcomes[0])

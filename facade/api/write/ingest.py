@@ -49,10 +49,8 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
         timestamps = Timestamps(zone_of(params["tz"]) if "tz" in params else UTC)
     except ValueError as error:
         raise RequestError(f"tz must be a time zone like Europe/Berlin or -05:00, not {params['tz'][:40]!r}") from error
-    shape, counts = (
-        RecordShape(query.field_name(params, "msg_field"), query.field_name(params, "time_field")),
-        LineCounts(),
-    )
+    shape = RecordShape(query.field_name(params, "msg_field"), query.field_name(params, "time_field"))
+    counts = LineCounts()
     options = FormatOptions(
         request.content_type, reads_lines(request), _added_fields(request), timestamps, shape, counts=counts
     )
@@ -80,9 +78,9 @@ def _without_topic(request: falcon.Request) -> query.Parameters:
     """
     url, _, attributes = f"&{request.query_string}".partition("&name=")
     others = {name: value for name, value in request.params.items() if name != "topic"}
-    own = cast("dict[str, str | list[str]]", request.params)
-    own.pop("topic", None)
-    for params, text in ((own, url), (others, attributes)):
+    of_request = cast("dict[str, str | list[str]]", request.params)
+    of_request.pop("topic", None)
+    for params, text in ((of_request, url), (others, attributes)):
         if (value := parse_query_string(text, keep_blank=True).get("topic")) is not None:
             params["topic"] = value
     return others

@@ -12,7 +12,7 @@ from common.errors import RequestError
 from common.protocol.search import NAME_CHARACTERS
 from facade.api import middleware, query, schema
 from facade.api.services import Services
-from facade.api.write.upload import name_nodes, open_upload, other_parameters
+from facade.api.write.upload import open_upload, other_parameters, set_node_header
 from facade.client.posts import Acknowledgement
 from facade.ingest import retries
 from facade.ingest.batch import BatchOutcome
@@ -52,7 +52,7 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
                 "Idempotency-Key applies to a single message; in a batch, give each message its own `key`"
             )
         batch = upload.store(parsed)
-    name_nodes(response, batch)
+    set_node_header(response, batch)
     body = _summary(batch) if shape and "results" not in params else {"results": list(_results(batch))}
     if error := batch.error:
         middleware.set_error(request, response, error, **body)

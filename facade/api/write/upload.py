@@ -27,10 +27,10 @@ def store_batch(
     body_format: Format[Iterable[Item]],
     options: FormatOptions | None = None,
 ) -> BatchOutcome:
-    """`Sink.store` for a request. By default, the options are those that all protocols of shippers have."""
+    """`Sink.store` for a request. The default options are its Content-Type and its `parse` parameter."""
     options = options or FormatOptions(request.content_type, reads_lines(request))
     batch = services.sink.store(body_format, _body(request), _producer(services, request), options)
-    name_nodes(response, batch)
+    set_node_header(response, batch)
     return batch
 
 
@@ -41,7 +41,7 @@ def open_upload(
     return services.sink.open(body_format, _body(request), _producer(services, request), options)
 
 
-def name_nodes(response: falcon.Response, batch: BatchOutcome) -> None:
+def set_node_header(response: falcon.Response, batch: BatchOutcome) -> None:
     response.set_header("X-Logging-Node", ", ".join(batch.nodes))
 
 

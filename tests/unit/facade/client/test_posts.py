@@ -9,8 +9,10 @@ from common import ids
 from common.client.log import REFUSAL_S, RetryPolicy
 from common.errors import OutcomeUnknownError, PeerError, RequestError, UnavailableError
 from common.protocol.content import Message
-from common.protocol.messages import Appended
-from facade.client.posts import BATCH_BYTES, SINGLE_POSTS, Acknowledgement, Posts
+from common.protocol.messages import LIST_BYTES, Appended
+from common.protocol.packed import Packed, ids_of
+from common.telemetry.metrics import Timing
+from facade.client.posts import SINGLE_POSTS, Acknowledgement, Posts
 from tests.support.facade import NODES, ManualScheduler
 
 
@@ -99,7 +101,7 @@ def test_the_size_of_a_batch_is_limited():
     """Messages that are too large together are sent one after the other."""
     node = Node()
     node.answer()
-    large = "x" * (BATCH_BYTES // 2)
+    large = "x" * (LIST_BYTES // 2)
     node.post(large, large, "y")
 
     assert [2, 1] == [len(batch) for batch in node.sent]
@@ -235,3 +237,20 @@ def test_a_write_that_failed_is_unknown_only_if_an_attempt_got_no_answer(system,
 
     assert getattr(caught.value, "message_id", message.id) == message.id
     assert system.now_s <= 10.0
+
+
+def test_batches_of_several_topics_lose_only_what_is_ahead_of_the_nodes(system):
+    """They share one packed request, and each accepted message keeps its topic when that request is divided."""
+    set_clocks_behind(system, 300, 300, 300)
+    batches = {}
+    for topic in ("a", "", "b"):
+        entries = [dated(f"{topic}{row}", 0 if (topic, row) == ("", 7) else -400 - row) for row in range(150)]
+        batches[topic] = Packed.of(ids_of(entries), [entry.msg for entry in entries], [""] * 150, topic=topic)
+    store = partial(system.client.posts.outcomes_of_small, size_bytes=1_000, timing=Timing())
+    outcomes = system.scheduler.all(partial(store, batch) for batch in batches.values())
+
+    assert isinstance(outcomes[1].pop(7), UnavailableError)
+    for (topic, batch), acknowledged in zip(batches.items(), outcomes, strict=True):
+        expected = [message.id for message in batch if message.msg != "7"]
+        assert expected == [outcome.id for outcome in acknowledged]
+        assert sorted(expected) == ids_of(system.client.within((topic,)).page("").entries)

@@ -53,7 +53,7 @@ class Node:
 
     def post(self, *batches, size_bytes=1):
         """Post batches in one turn of the loop; returns futures of their outcomes."""
-        calls = [partial(self.posts.outcomes_in_group, messages, size_bytes, Timing()) for messages in batches]
+        calls = [partial(self.posts.outcomes_of_small, messages, size_bytes, Timing()) for messages in batches]
         futures = list(map(self.scheduler.started, calls))
         self.turn()
         return futures

@@ -7,8 +7,7 @@ import pytest
 
 from common.errors import OverloadError
 from common.protocol.content import content_bytes
-from common.protocol.messages import Append
-from facade.client.posts import BATCH_BYTES
+from common.protocol.messages import LIST_BYTES, Append
 from facade.coding import NDJSON, PROTOBUF
 from facade.ingest import memory, sink, turns
 from facade.ingest.batch import CHUNK_BYTES
@@ -59,7 +58,7 @@ def test_a_single_post_overtakes_a_large_batch(system, http, monkeypatch, has_ne
     assert parts == [len(request.messages) for _, request in system.transport.called if isinstance(request, Append)]
 
 
-@pytest.mark.parametrize(("key", "limit"), [("id", BATCH_BYTES), ("none", CHUNK_BYTES)])
+@pytest.mark.parametrize(("key", "limit"), [("id", LIST_BYTES), ("none", CHUNK_BYTES)])
 def test_long_messages_travel_in_smaller_parts(system, http, key, limit):
     """Their bytes count, not their characters, and the order is kept. Messages with keys are not packed."""
     texts = [f"{number}" + "é" * 600 * (number > 700) for number in range(1_500)]
