@@ -3,6 +3,7 @@
 import copy
 import itertools
 import time
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
@@ -19,6 +20,12 @@ from tests.support.versions import checkout_of, start_unready
 pytestmark = pytest.mark.needs("git")
 
 PREVIOUS, OUTDATED = "7f07e3c2", "4a33425"  # 0.3.0 and 0.2.0
+SWITCHES = (  # the processes that change their release before each comparison; the second time, they go back
+    (),
+    ("messages-1", "logging-1", "logging-2"),
+    ("messages-1", "logging-3", "registry-1"),
+    ("messages-1", "logging-1"),
+)
 SCANS = (
     ("/v1/messages", {"limit": 50, "order": "desc"}),
     ("/v1/messages", {"q": "failed -host=host-3", "limit": 50}),
@@ -56,7 +63,7 @@ def previous(tmp_path, s3, receiver):
 
 
 def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, s3, receiver, tmp_path):
-    """An old and a new facade use old, mixed and new nodes, and some processes go back once on the way.
+    """An old and a new facade use old, mixed and new nodes, and two processes are rolled back.
 
     Rules that either facade has stored report every match. Afterwards the bucket alone restores the log.
     """
@@ -77,10 +84,11 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, s3, rec
             assert 201 == (reply := facade.request("PUT", f"/v1/alerts/{name}", rule))[0], reply
         turns = itertools.cycle(facades.values())
 
-        def write():
+        def write(batches):
             shipper.cluster = facade = next(turns)
-            shipper.erase(shipper.ship_now(200)[7])  # enough to be packed
-            shipper.ship_now(10, keyed=True)
+            if next(batches, None):
+                shipper.erase(shipper.ship_now(200)[7])  # enough to be packed
+                shipper.ship_now(10, keyed=True)
             record = {"msg": f"audited {len(audited)}", "fields": {"host": "audit"}}
             entry = shipper.ledger.add(record["msg"], record["fields"], ids.now_ms(), topic="audit")
             status, stored = facade.request("POST", "/v1/messages?topic=audit", record)
@@ -88,9 +96,9 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, s3, rec
             shipper.ledger.acknowledged(entry, stored["id"])
             audited.append(stored["id"])
 
-        steps = [(), ("messages-1", "logging-1"), ("messages-1", "logging-1", "registry-1", "logging-2")]
-        for names in (*steps, ("logging-3", "logging-1", "messages-1")):
-            with repeating(write, pause_s=1.0):
+        for names in SWITCHES:
+            batches = iter([True] * max(2, len(names)))  # limited, so that a slow machine does not get more work
+            with repeating(partial(write, batches), pause_s=1.0):
                 for name in names:
                     if not cluster.checkouts.pop(name, None):
                         cluster.checkouts[name] = checkout
@@ -105,7 +113,7 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, s3, rec
             assert {*shipper.stored, *audited} <= consumer.catch_up().keys()
 
     assert [] == [entry.text for entry in shipper.ledger.entries if not entry.id], "posts have failed"
-    assert ["facade"] == list(cluster.checkouts)
+    assert ["facade", "logging-1"] == list(cluster.checkouts)
     shipper.cluster = cluster
     shipper.assert_all_reads()
     cluster.checkouts.clear()
@@ -120,7 +128,7 @@ def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path)
     checkout = checkout_of(OUTDATED, tmp_path)
     with history_cluster(tmp_path, nodes=2, checkout=checkout, assemble_s=1) as cluster:
         shipper, (first, second) = Shipper(cluster), cluster.logging_nodes()
-        parts = {spec.name: spec for spec in cluster.specs}
+        specs = {spec.name: spec for spec in cluster.specs}
 
         def has_advised(name):
             return UPGRADE_ADVICE in (cluster.folder / f"logs/{name}.log").read_text()
@@ -130,7 +138,7 @@ def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path)
 
         shipper.erase(shipper.ship_now(300, keyed=True)[7])
         cluster.kill([1])
-        start_unready(cluster, parts["logging-1"])
+        start_unready(cluster, specs["logging-1"])
         with another_facade(cluster, tmp_path, THREEFOLD_FACADE__DEADLINE_S="1") as address:
             new = through(cluster, address)
             wait_until(lambda: says(new, cluster.settings.registry.addresses[0]))
@@ -138,8 +146,8 @@ def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path)
             assert (503, True) == (status, UPGRADE_ADVICE in problem["message"]), problem
 
             del cluster.checkouts["registry-1"]
-            cluster.end([parts["registry-1"]])
-            start_unready(cluster, parts["registry-1"])
+            cluster.end([specs["registry-1"]])
+            start_unready(cluster, specs["registry-1"])
             wait_until(lambda: says(new, second) and has_advised("logging-1") and has_advised("registry-1"))
             wait_until(lambda: UPGRADE_ADVICE in cluster.get("/v1/cluster")["reason"])  # even the old status says it
             shipper.ship_now(10)  # only the old node has these
@@ -147,7 +155,7 @@ def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path)
 
             cluster.kill([2])
             wait_until(lambda: cluster.is_ready(1))
-            start_unready(cluster, parts["logging-2"], checkout)
+            start_unready(cluster, specs["logging-2"], checkout)
             wait_until(lambda: has_advised("logging-2"))
             shipper.ship_now(10)  # only the new node has these
             assert not cluster.is_ready(2)

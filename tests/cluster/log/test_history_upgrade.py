@@ -1,4 +1,4 @@
-"""What each earlier release has stored opens after a full stop."""
+"""What each earlier release has stored opens after a full stop. chaos/test_upgrade.py has the archive of 0.3.0."""
 
 import contextlib
 import json
@@ -10,7 +10,6 @@ from common.protocol.messages import Ping
 from nodes.storage.maintenance.migrations import must_be_converted
 from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
-from tests.support.clusters import quiet
 from tests.support.history import history_cluster, wait_until
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.nodes.journals import execute
@@ -24,12 +23,11 @@ pytestmark = pytest.mark.needs("git")
 TEXTS = ["first", "zweite Zeile\nÄÖß 😀", "last"]
 
 
-@pytest.mark.parametrize("release", ["4a33425", "7f07e3c2"])
-def test_the_journal_backup_and_bucket_of_a_release_with_segments_open_whole(tmp_path, release):
+def test_the_first_format_of_segments_backups_and_buckets_opens_whole(tmp_path):
     """Keys are still replayed and erased messages stay erased, also after this version has added to the data."""
     with s3_mock() as s3, s3.in_environment():
         settings = {"segment_records": 2_000, "archive": {"url": s3.url, "local_gb": 0.0001}}
-        with history_cluster(tmp_path, nodes=1, checkout=checkout_of(release, tmp_path), **settings) as cluster:
+        with history_cluster(tmp_path, nodes=1, checkout=checkout_of("4a33425", tmp_path), **settings) as cluster:
             shipper = Shipper(cluster)
             for _ in range(2):
                 shipper.ship_mixture()
@@ -57,20 +55,22 @@ def test_the_journal_backup_and_bucket_of_a_release_with_segments_open_whole(tmp
                 expected.assert_keys_are_replayed()
 
 
-@pytest.mark.parametrize("release", ["db34e4d", "50c0d90", "b5032b9"])
-def test_the_journal_of_a_release_without_segments_keeps_its_messages_and_keys(tmp_path, release):
+@pytest.mark.parametrize("release", ["db34e4d", "50c0d90", "b5032b9", "7f07e3c2"])
+def test_the_journal_of_a_release_keeps_its_messages_and_keys(tmp_path, release):
     with stopped_cluster(tmp_path, nodes=1) as cluster:
         checkout, address = checkout_of(release, tmp_path), cluster.settings.facade.address
-        for part in cluster.specs:
-            start_unready(cluster, part, checkout)
+        registry, _, node, facade = cluster.specs
+        for spec in (registry, node, facade):
+            start_unready(cluster, spec, checkout)
         ids = [post_with_key(address, text) for text in TEXTS]
         cluster.end()
-        cluster.up(quiet)
+        for spec in (registry, node, facade):
+            start_unready(cluster, spec)
 
+        assert ids == [post_with_key(address, text) for text in TEXTS]
         with client(address) as http:
             messages = http.call("GET", "/v1/messages").document["messages"]
         assert list(zip(ids, TEXTS, strict=True)) == [(message["id"], message["msg"]) for message in messages]
-        assert ids == [post_with_key(address, text) for text in TEXTS]
 
 
 def test_no_journal_of_the_first_release_is_converted_before_a_full_stop(tmp_path):
@@ -80,8 +80,8 @@ def test_no_journal_of_the_first_release_is_converted_before_a_full_stop(tmp_pat
         unpack("db34e4d-hazelcast", cluster.journal(1))
         execute(cluster.journal(1), "DELETE FROM meta WHERE name = 'cluster'")
         checkout = checkout_of("db34e4d", tmp_path)
-        for part in (registry, peer):
-            start_unready(cluster, part, checkout)
+        for spec in (registry, peer):
+            start_unready(cluster, spec, checkout)
 
         def peer_answers():
             with contextlib.suppress(PeerError):

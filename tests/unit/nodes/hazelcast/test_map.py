@@ -308,6 +308,25 @@ async def test_a_put_that_lands_after_an_erasure_is_taken_back():
 
 
 @in_virtual_time
+async def test_a_copy_in_another_partition_is_removed():
+    """0.0.2 put a partition hash into each key, so an erasure by id would miss its entries in the user's own map."""
+    async with running(elected=False) as node:
+        (message,), scan = node.log.add(new_entries("a")), node.client.scan
+        node.client.texts["hashed"] = "a"
+
+        async def with_copy(partition):
+            async for page in scan(partition):
+                yield [entry for entry in page if entry.key != "hashed"]
+            if "hashed" in node.client.texts and partition == (Text(message.id).partition(PARTITIONS) + 1) % PARTITIONS:
+                yield [MapEntry(message.id, "a", "hashed")]
+
+        node.client.scan = with_copy
+        node.elect(True)
+        await asyncio.sleep(300)
+        assert map_items([message]) == node.client.texts
+
+
+@in_virtual_time
 async def test_foreign_entries_stay_and_are_not_counted():
     """They cause no repeated work. Only a key that looks like a message id is taken for a removed message."""
     async with running() as node:
