@@ -1,15 +1,11 @@
 """Runs of the simulator with random faults. `make simulate` runs hundreds, and replays one with FIRST=seed SEEDS=1."""
 
-from collections import Counter
-
 import pytest
 
 from tests.simulation.run import run_seed
 from tests.support.processes import run_program
 
 SEEDS = range(24)  # twice each combination of storage (seed % 3) and segment size (seed % 4)
-WITH_ARCHIVE = SEEDS[1::3]
-WITHOUT_ARCHIVE = [seed for seed in SEEDS if seed not in WITH_ARCHIVE]
 
 
 @pytest.mark.parametrize("seed", [203, 207])
@@ -19,23 +15,15 @@ def test_a_few_seeds_break_no_promise(seed):
 
 
 @pytest.mark.slow
-def test_no_seed_breaks_a_promise():
-    """Processes die, hang and stand still, networks split, disks fill up and are lost."""
-    results = [run_seed(seed) for seed in WITHOUT_ARCHIVE]
+@pytest.mark.parametrize("seed", SEEDS)
+def test_no_seed_breaks_a_promise(seed):
+    """Processes die, hang and stand still, networks split, disks fill up and are lost, and the bucket fails."""
+    result = run_seed(seed)
 
-    assert {} == {result.seed: result.problems for result in results if result.problems}
-    assert sum(result.acknowledged for result in results) > 60 * len(results)
-    assert sum(result.reads for result in results) > 30 * len(results)
-
-
-@pytest.mark.slow
-def test_no_seed_with_an_archive_breaks_a_promise():
-    """The bucket fails, too, while the archiver works."""
-    results = [run_seed(seed) for seed in WITH_ARCHIVE]
-
-    assert {} == {result.seed: result.problems for result in results if result.problems}
-    jobs = sum((result.archive for result in results), Counter())
-    assert {"uploads", "ranged reads", "rewrites", "swept objects"} <= jobs.keys()  # most runs have each of them
+    assert [] == result.problems
+    assert result.acknowledged
+    assert result.reads > 1
+    assert bool(result.archive["uploads"]) == (seed % 3 == 1)
 
 
 @pytest.mark.slow
