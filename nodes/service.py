@@ -536,7 +536,7 @@ class LoggingNode:
                         await self._replicator.until(lambda: journal.last_arrival() > request.after)
             last = journal.last_arrival()
             reply = Tailed(journal=journal.name, entries=(), next=last, more=False, node=self._address)
-            if request.prefetch:
+            if request.prefetch and request.wire:  # else `codec.for_sender` may drop the positions from the reply
                 await self._replicator.may_be_shown(dict(replica.pending))  # then the vector includes `last`
                 wanted = ReadSince(position=request.prefetch, limit=PAGE_MESSAGES, each=True, topics=request.topics)
                 page = await self._scanner.since(wanted, dict(replica.vector), sorted(replica.live_origins()))

@@ -28,7 +28,7 @@ from common.config import config_option
 from common.errors import FatalError, InvalidMessageError, RequestError, ServiceError, without_pattern
 from common.files import arriving_lines, why_no_text
 from common.protocol.content import Message, MessageId, Text, canonical, content_bytes
-from common.protocol.search import fields_of
+from common.query.text import fields_of
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.security import keyring
 from common.topics import DEFAULT, NAME, NAME_RULE, shown_name, stored_name

@@ -5,7 +5,8 @@ a request may also have `context`: the context of the client request for which i
 
 A server refuses a request with an unknown field. To add a field, give it a default and name it in the message's
 `ADDED`: it is left out of the frame while it has that default, so the previous release refuses only requests that use
-it. This module has all that depends on the release of the other side.
+it. The ADDED fields of a reply are also withheld from some senders; see `for_sender`. This module has all that depends
+on the release of the other side.
 """
 
 import re

@@ -45,7 +45,5 @@ class ShareHosts(WireMessage, frozen=True, kw_only=True):
 class HostsShared(WireReply, frozen=True, kw_only=True):
     """The roster of a registry, as it is on its disk after the merge."""
 
-    ADDED = ("invited",)
-
     hosts: HostEntries
     invited: HostAddresses = ()

@@ -11,10 +11,8 @@ from common.protocol.content import Content
 from common.query.cost import cost_of, stage_cost
 from common.query.message import DecodedMessage
 from common.query.stages import Stage, StagedQuery
-from common.query.text import as_text, composed, fields_of, folded
+from common.query.text import composed, folded
 from common.query.tree import And, Builtin, Condition, Contains, Equals
-
-__all__ = ["NO_SEARCH", "Matcher", "Search", "as_text", "composed", "condition_of", "fields_of", "folded", "matcher"]
 
 CONTAINS_CHARACTERS = 1_000  # limit on a text that is searched for
 NAME_CHARACTERS = 128  # limit on the name of a field
@@ -35,8 +33,7 @@ class Search(NamedTuple):
     Attributes:
         contains: a part of its text; "" for any text.
         fields: names of its fields, each with its value.
-        tree: an expression tree as JSON, or "". Nodes before wire version 6 refuse a search that has one, and
-            those before version 7 a tree with stages, with a topic, or with a wildcard inside a word.
+        tree: an expression tree as JSON, or "".
     """
 
     contains: Wanted = ""
@@ -89,13 +86,10 @@ def search_cost(search: Search) -> int:
 
 
 class Matcher:
-    """Tests single messages against a search, as a facade does for its followers."""
+    """Tests single messages against a search, without pyarrow."""
 
     def __init__(self, search: Search) -> None:
         self._staged = staged_of(search)
 
     def matches(self, content: Content) -> bool:
         return DecodedMessage(content.msg, content.fields, getattr(content, "topic", "")).passes(self._staged)
-
-
-matcher = Matcher

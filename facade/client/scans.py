@@ -21,13 +21,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.messages import (
-    CUT_ROUNDS,
-    SCANNERS,
-    BaseScanReply,
-    Read,
-    ScanRequest,
-)
+from common.protocol.messages import CUT_ROUNDS, SCANNERS, BaseScanReply, Read, ScanRequest
 from common.protocol.search import stages_of
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
@@ -174,8 +168,12 @@ class DividedScan(Generic[ReplyT]):
         limit_s: float,
         must_end: Callable[[], bool],
         clock: Callable[[], float] = time.monotonic,
+        *,
+        drains: bool = True,
     ) -> str | None:
         """Merge at least one reply, and more until the merger is done, the client has left or `limit_s` is over.
+
+        If it `drains`, it still waits for the splits that have started by `limit_s`, so that their work is not wasted.
 
         Returns: the cursor from which to continue; None if the scan is complete. The rest is abandoned.
         """
@@ -187,7 +185,7 @@ class DividedScan(Generic[ReplyT]):
                     break
                 if merger.has_answer() and clock() >= ends_s:
                     self._runs_ahead = False
-                    if not self._splits[0].reply:  # else it has started, and stopping now would waste it
+                    if not (drains and self._splits[0].reply):
                         break
         return reply.next
 

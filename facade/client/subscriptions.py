@@ -216,7 +216,7 @@ class Subscriptions:
         self._retry_s = retry_s
         self.max_store_ms = max_store_ms
         self._open: set[Subscription] = set()
-        self._is_reading = self.stopped = False
+        self._is_reading = self._is_stopped = False
 
     def within(self, topics: Topics) -> "TopicSubscriptions":
         """These subscriptions for a request that covers only some topics."""
@@ -228,7 +228,7 @@ class Subscriptions:
         subscription = Subscription(self._scheduler.event(), topics=topics)
         self._open.add(subscription)
         try:
-            if self.stopped:
+            if self._is_stopped:
                 subscription.end()
             elif not self._is_reading:
                 self._is_reading = True
@@ -239,7 +239,7 @@ class Subscriptions:
 
     def stop(self) -> None:
         """End all subscriptions, including later ones."""
-        self.stopped = True
+        self._is_stopped = True
         for subscription in self._open:
             subscription.end()
 
@@ -287,11 +287,6 @@ class TopicSubscriptions:
     def __init__(self, shared: Subscriptions, topics: Topics) -> None:
         self._shared, self._topics = shared, topics
         self.max_store_ms = shared.max_store_ms
-
-    @property
-    def stopped(self) -> bool:
-        """True if all subscriptions have been ended."""
-        return self._shared.stopped
 
     def within(self, topics: Topics) -> "TopicSubscriptions":
         """The same, limited further."""

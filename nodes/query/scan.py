@@ -28,7 +28,7 @@ from nodes.storage.log.windows import ScanWindow, Shortcuts, windows
 from nodes.storage.segments.arrow.batch import Batch
 from nodes.storage.values import ABOVE_ALL
 
-NARROWING = 8  # by which a reducer's cost grows when the first window does not fit into a reply
+NARROWING = 8  # factor by which a reducer's cost grows when the first window does not fit into a reply
 
 for _module in pkgutil.iter_modules(reducers.__path__, f"{reducers.__name__}."):
     importlib.import_module(_module.name)  # registers its reducer
@@ -59,13 +59,13 @@ def _reduce(log: Log, reducer: Reducer[Any]) -> BaseScanReply | None:
         return extracted
 
     for batches, end in _windows(log, reducer):
-        earlier = len(unmatched)
+        before_window = len(unmatched)
         try:
             stop = reducer.add(map(with_extracted_fields, batches) if stages_of(search) else batches)
         except WindowOverflowError:
             if cursor is None:
                 return None
-            del unmatched[earlier:]
+            del unmatched[before_window:]  # the next reply covers this window
             break
         cursor = stop or end
         if stop or reducer.is_full() or limits.is_late():

@@ -129,10 +129,8 @@ class SealingGate:
         if self._setting == "auto" and self._journal.inherited:
             return Sealing.OPT_IN, "an earlier version made this log: set [storage] seal = true on every node"
         # A silent node may hold the data of an earlier version, unless the cluster has decided before, or is new.
-        was_decided = self._journal.has_sealed or Sealing.ON in (
-            self.state,
-            *(report.sealing for report in reports.values()),
-        )
+        states = {self.state, *(report.sealing for report in reports.values())}
+        was_decided = self._journal.has_sealed or Sealing.ON in states
         is_new = self._began_empty and all(peer.address in reports for peer in self._core.replica.members)
         if silent and not (was_decided or is_new):
             return Sealing.WAITING, f"the version of {', '.join(silent)} is unknown until it answers"

@@ -11,7 +11,7 @@ import mmh3
 from common.ids import AHEAD_MS, time_ms
 from common.protocol.content import Content, Message
 from common.protocol.replication import InSyncSet, PackedRecords, Record
-from common.protocol.search import fields_of
+from common.query.text import fields_of
 
 ABOVE_ALL = "g"  # greater than every id, because ids are hexadecimal
 EVERY_TOPIC = ("*",)  # as the topics of a read: all, also internal ones. No frame can have it.

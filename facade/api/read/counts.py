@@ -40,7 +40,7 @@ _UNITS_MS = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 
 class _LossyDivisionError(Exception):
-    """Raised if a step has too many values to add up its replies exactly, and one reply may hold the whole step."""
+    """A step has too many values to merge its replies exactly. Without a probe, one reply may hold the whole step."""
 
 
 class Question(NamedTuple):

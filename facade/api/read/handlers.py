@@ -180,7 +180,7 @@ def _page(services: Services, request: falcon.Request, response: falcon.Response
 
 def _everything(services: Services, request: falcon.Request, response: falcon.Response, wanted: query.Query) -> None:
     scan = DividedScan(services.client, wanted.request(), Page, request.context.timing)
-    first = next(scan)  # no part runs ahead before the next page is requested
+    first = next(scan)  # no split runs ahead before the next page is requested
     presenter = _presenter(services, wanted)
     response.set_header("X-Logging-Node", first.node)
     response.content_type = coding.NDJSON

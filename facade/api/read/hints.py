@@ -108,9 +108,8 @@ def for_search(services: Services, wanted: query.Query, must_end: Callable[[], b
     if hint := _for_topics(services, staged):
         return hint
     proven = _required_fields(staged.condition) if has_matches else set()
-    if name := _missing_field(
-        services, whole, (field for field in _stored_fields(staged) if field not in proven), must_end
-    ):
+    unproven = (field for field in _stored_fields(staged) if field not in proven)
+    if name := _missing_field(services, whole, unproven, must_end):
         return f"{_for_field(services, whole, name)}To search the text, quote it."
     if re.search(_ESCAPE_IN_PATH, typed):
         return r'Inside quotes, double each backslash of a path, such as "C:\\temp\\new".'
@@ -121,14 +120,9 @@ def for_search(services: Services, wanted: query.Query, must_end: Callable[[], b
 def for_dimensions(services: Services, search: Search, by: Iterable[str], must_end: Callable[[], bool]) -> str:
     """The hint for grouping by a field that no message has, and that the search does not extract; else ""."""
     whole, extracted = query.Query(), {name for stage in staged_of(search).stages for name in stage.names}
-    fields = (
-        dimension if is_field(dimension) else shaped_field(dimension)
-        for dimension in by
-        if dimension != f"@shape({TEXT})"
-    )
-    if name := _missing_field(
-        services, whole, (field for field in fields if field and field not in extracted), must_end
-    ):
+    fields = (name if is_field(name) else shaped_field(name) for name in by if name != f"@shape({TEXT})")
+    stored = (field for field in fields if field and field not in extracted)
+    if name := _missing_field(services, whole, stored, must_end):
         return f"{_for_field(services, whole, name)}Grouping by it keeps no matches apart."
     return ""
 

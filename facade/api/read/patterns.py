@@ -232,7 +232,7 @@ class PatternSearch:
     def _tallies(self, request: Classify, limit_s: float) -> dict[str, _PatternTally]:
         """The messages of each form."""
         scan, merger = DividedScan(self._client, request, Classified, self._timing), _FormMerger(self._paced)
-        cursor = scan.merge(merger, limit_s, self._must_end, self._clock)
+        cursor = scan.merge(merger, limit_s, self._must_end, self._clock, drains=False)
         self._unmatched = scan.unmatched()
         if cursor:
             reason = "they have too many different texts" if merger.is_done() else "time ran out"
@@ -246,7 +246,7 @@ class PatternSearch:
         """The templates of those forms whose kind does not occur in the history."""
         scan = DividedScan(self._client, history, Classified, self._timing)
         merger = _HistoryMerger(tallies, self._paced)
-        cursor = scan.merge(merger, HISTORY_S, self._must_end, self._clock)
+        cursor = scan.merge(merger, HISTORY_S, self._must_end, self._clock, drains=False)
         if merger.is_done():
             return
         if cursor:

@@ -82,7 +82,7 @@ class CountReducer(Reducer[Count], answers=Count):
         return not self.request.of and self._cubes.steps(part) is not None
 
     def stops(self, cursor: str | None) -> list[str]:
-        """Before each step. The step in which the reply ends may have matches in the next reply only."""
+        """The cursor before each step, including the step in which the reply ends, which may have no matches yet."""
         starts = set(self._finished)
         if end := cursor or self.request.before:
             starts.add(self._step_at(ids.time_ms(end))[0])

@@ -15,7 +15,7 @@ from common.ids import time_ms
 from common.protocol.content import canonical
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.replication import ERASURE, Record
-from common.protocol.search import fields_of
+from common.query.text import fields_of
 from common.topics import includes
 from nodes.storage.db.cache import Change
 from nodes.storage.db.erasure_pages import Tombstone

@@ -525,6 +525,14 @@ async def test_a_long_poll_also_reads_from_a_position():
         assert (entries, entries[1:]) == (bare(tailed.entries), bare(rest.entries))
 
 
+async def test_a_long_poll_without_wire_ignores_prefetch():
+    """Its reply has no position, so the sender would take the prefetched page for that of the journal."""
+    async with on() as one:
+        entries = await appended(one, "a", "b")
+        tailed = await one.node.handle(Tail(journal=one.journal.name, after=0, prefetch="now"))
+        assert (entries, 2) == (bare(tailed.entries), tailed.next)
+
+
 async def test_a_follower_gets_a_message_as_soon_as_it_is_stored():
     """The long poll waits for a message, and returns it with the node that accepted it."""
     async with on() as one:

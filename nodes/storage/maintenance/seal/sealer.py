@@ -50,7 +50,7 @@ class Sealer:
 
     def __init__(self, journal: JobHost) -> None:
         self._journal = journal
-        # A page counts like a message: all nodes seal at once after a flood, just when somebody looks at it.
+        # Page reads count as load, because all nodes seal at once after a flood, just when clients start to read it.
         self._pace = Pace(lambda: journal.last_arrival() + journal.client_pages, journal.sleep)
         self._hurrying = 0
         self._has_freed = bool(journal.segments.last_id)  # SQLite may have free pages

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.content import canonical
-from common.protocol.search import fields_of
+from common.query.text import fields_of
 
 _CHARACTER = r'[^"\\\x00-\x1f]'
 _ESCAPE = r'\\(["\\bfnrt]|u00(0[0-7bef]|1[0-9a-f]))'  # only those that `canonical` writes

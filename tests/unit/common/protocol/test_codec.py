@@ -9,6 +9,7 @@ from common.errors import Cause, InvalidMessageError
 from common.protocol import codec, messages
 from common.protocol.admin import HazelcastMember, Inspect, LeaseInfo, Leases, ListLeases, Report
 from common.protocol.content import Message, VectorEntry, canonical
+from common.protocol.hosts import HostsShared, ShareHosts
 from common.protocol.messages import (
     Append,
     Appended,
@@ -312,6 +313,12 @@ def test_only_a_sender_that_tolerates_added_fields_gets_them(sign):
 
     assert bool(sign) == ("truncated" in frame_of(codec.for_sender(request, ARRIVED)))
     assert bool(sign) == ("cause" in frame_of(codec.for_sender(request, refusal)))
+
+
+def test_a_joining_host_learns_the_invited_hosts_before_it_has_a_cluster_id():
+    reply = HostsShared(hosts=(), invited=("b:5000",))
+
+    assert reply == codec.for_sender(ShareHosts(cluster="test", hosts=()), reply)
 
 
 @pytest.mark.parametrize(

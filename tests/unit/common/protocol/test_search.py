@@ -6,7 +6,8 @@ from unicodedata import normalize
 import pytest
 
 from common.protocol.content import Message
-from common.protocol.search import NO_SEARCH, Search, as_text, fields_of, matcher
+from common.protocol.search import NO_SEARCH, Matcher, Search
+from common.query.text import as_text, fields_of
 
 ENTRY = Message("i", "Disk FULL on straße", '{"level":"Error","n":5,"load":0.5,"on":true,"a.b":"%_"}')
 
@@ -33,7 +34,7 @@ ENTRY = Message("i", "Disk FULL on straße", '{"level":"Error","n":5,"load":0.5,
 )
 def test_all_parts_of_a_search_must_match(search, *, found):
     """The text contains a part, and each field has a value; case does not matter, but in the names of fields."""
-    assert found == matcher(search).matches(ENTRY)
+    assert found == Matcher(search).matches(ENTRY)
 
 
 @pytest.mark.parametrize("text", ["saved Résumé.pdf", "GRÖSSE", "ΐ", "한국어", "Việt Nam", "å", "Ǆ"])
@@ -42,22 +43,22 @@ def test_letters_are_found_however_they_are_composed(text):
     forms = [normalize(form, text) for form in ("NFC", "NFD")]
     for stored in forms:
         for typed in (*forms, *(form.lower() for form in forms)):
-            assert matcher(Search(typed)).matches(Message("i", f"a {stored} b"))
+            assert Matcher(Search(typed)).matches(Message("i", f"a {stored} b"))
             fields = json.dumps({stored: stored}, ensure_ascii=False)
-            assert matcher(Search(fields=((forms[0], typed),))).matches(Message("i", "a", fields))
-            assert matcher(Search(fields=((forms[1], typed),))).matches(Message("i", "a", fields))
+            assert Matcher(Search(fields=((forms[0], typed),))).matches(Message("i", "a", fields))
+            assert Matcher(Search(fields=((forms[1], typed),))).matches(Message("i", "a", fields))
 
 
 def test_an_accent_is_a_part_of_its_letter():
     """So a search for an e does not find an é."""
     for stored in (normalize(form, "café") for form in ("NFC", "NFD")):
-        assert not matcher(Search("cafe")).matches(Message("i", stored))
+        assert not Matcher(Search("cafe")).matches(Message("i", stored))
 
 
 def test_a_message_without_fields_has_no_values():
     """So a search for a field does not find it."""
     assert {} == fields_of("")
-    assert not matcher(Search(fields=(("level", "error"),))).matches(Message("i", "error"))
+    assert not Matcher(Search(fields=(("level", "error"),))).matches(Message("i", "error"))
 
 
 @pytest.mark.parametrize(("value", "text"), [("a", "a"), (5, "5"), (0.5, "0.5"), (True, "true")])

@@ -12,7 +12,8 @@ from common.protocol.alerts import WATCHES, Match, Matched, Watch
 from common.protocol.content import Message, canonical
 from common.protocol.messages import REPLY_BYTES, ReadSince
 from common.protocol.position import EPOCH_S, NOW, draw_incarnation
-from common.protocol.search import Search, fields_of
+from common.protocol.search import Search
+from common.query.text import fields_of
 from nodes.query.scanner import Scanner
 from nodes.query.watches import match_tallies, matching, prefilter
 from nodes.storage.values import Range, SegmentLimits

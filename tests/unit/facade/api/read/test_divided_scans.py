@@ -17,7 +17,7 @@ from common.protocol.content import Message, canonical
 from common.protocol.messages import Code, Page, Read, ScanRequest
 from common.protocol.search import Search
 from common.telemetry.metrics import Timing
-from facade.api.read import counts
+from facade.api.read import counts, patterns
 from facade.client import scans
 from facade.client.scans import DividedScan
 from nodes.storage.values import SegmentLimits
@@ -241,6 +241,17 @@ def test_an_abandoned_split_is_not_resumed(system, network, journal_of):
     with DividedScan(system.client, Read(after="", limit=1_000, search=Search("text")), Page) as scan:
         assert all(page.entries for page in itertools.islice(scan, 2))
         assert system.client.scan_load.ahead
+    network.assert_idle()
+
+
+def test_patterns_wait_for_no_split_after_their_time_limit(system, network, journal_of):
+    """Their limits add up to almost the time after which proxies close the connection."""
+    journal_of(ordered_batches(20, 20))
+    times_s = itertools.chain([0.0, 0.0], itertools.repeat(patterns.RANGE_S))  # late at the second reply
+    search = patterns.PatternSearch(system.client, Timing(), bool, clock=times_s.__next__)
+    answer = search.answer(patterns.parse({}))
+
+    assert (20, True, 3) == (answer.messages, answer.approximate, network.most_running)
     network.assert_idle()
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message, canonical
-from common.protocol.search import as_text
+from common.query.text import as_text
 from nodes.storage.segments.arrow import fields as field_arrays
 from nodes.storage.segments.arrow.batch import MessageBatch
 
