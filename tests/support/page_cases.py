@@ -24,10 +24,10 @@ def times(now, count, span=SPAN):
     return [now - span * (1 - at / count) for at in range(count)]
 
 
-def store_slow_endpoint(url, now):
+def store_slow_endpoint(url, now, count=ACCESS_LINES):
     """Access lines: `/api/orders/ID` is 25 times slower since SLOW_SINCE, and `/api/report` is always slow."""
     chance, lines = random.Random(1), []
-    for time in times(now, ACCESS_LINES):
+    for time in times(now, count):
         endpoints = {
             f"/api/orders/{chance.randrange(10_000, 20_000)}": 1.0 if time > now - SLOW_SINCE else 0.04,
             f"/api/users/{chance.randrange(5_000)}": 0.03,
@@ -44,7 +44,7 @@ def store_slow_endpoint(url, now):
     ingest(url, lines, "nginx")
 
 
-def store_deploy(url, now):
+def store_deploy(url, now, count=6_000):
     """Thousands of errors of old kinds, and since DEPLOY 34 and 5 of two new ones."""
     chance = random.Random(2)
     old = [
@@ -54,7 +54,7 @@ def store_deploy(url, now):
         ("warn", "slow query took {large} ms on shard {small}"),
         ("info", "order {large} shipped in {small} parcels"),
     ]
-    kinds = [(time, *chance.choice(old)) for time in times(now, 6_000)]
+    kinds = [(time, *chance.choice(old)) for time in times(now, count)]
     kinds += [(time, "error", "column discount_code of order {large} is missing") for time in times(now, 34, DEPLOY)]
     kinds += [(time, "error", "cannot parse the price list, version {small}") for time in times(now, 5, DEPLOY)]
     records = [

@@ -1,6 +1,5 @@
 """Tests of the OpenAPI document against a running facade."""
 
-import contextlib
 import subprocess
 import sys
 from pathlib import Path
@@ -9,13 +8,12 @@ import msgspec
 import pytest
 
 from facade.api.openapi import OPERATIONS
-from scripts.launcher.cluster import Cluster
 from scripts.launcher.processes import ROOT
 from tests.support.host import running_host
 from tests.support.receiver import Receiver
 from tests.support.servers import facade_on
 
-EXAMPLES = 15  # of each operation, and the cases at the borders of its schema
+EXAMPLES = 5  # random ones of each operation, beside about 1,500 cases at the borders of the schemas
 HOOKS = ROOT / "tests" / "fuzz" / "schemathesis"
 
 
@@ -30,32 +28,29 @@ def module_host(tmp_path_factory):
 
 def test_a_running_facade_answers_as_the_document_says(module_host, tmp_path):
     """All responses to the requests that schemathesis generates, valid and invalid ones, are as documented."""
-    found = schemathesis_report(module_host, tmp_path / "report.json", EXAMPLES)
+    found = schemathesis_report(module_host.settings.facade.address, tmp_path / "report.json", EXAMPLES)
 
     assert found["complete"]
     operations = sum(map(len, OPERATIONS.values())) - 1  # it leaves out the description itself
     assert {operations} == {found["operations"][name] for name in ("total", "selected", "tested")}
-    assert found["test_cases"]["generated"] > 100
+    assert found["test_cases"]["generated"] > 1_000
     assert [] == found["failures"]
 
 
 def test_waitress_answers_as_the_openapi_document_says(module_host, tmp_path):
     """Random requests at the other server. The borders of schemas do not depend on the server."""
-    with (
-        facade_on("waitress", module_host.path) as (address, _),
-        contextlib.closing(Cluster(module_host.path, environ={"THREEFOLD_FACADE__ADDRESS": address})) as cluster,
-    ):
-        report = schemathesis_report(cluster, tmp_path / "report.json", EXAMPLES, "--phases=fuzzing,stateful")
+    with facade_on("waitress", module_host.path) as (address, _):
+        report = schemathesis_report(address, tmp_path / "report.json", EXAMPLES, "--phases=fuzzing,stateful")
     assert report["test_cases"]["generated"] > 100
     assert [] == report["failures"]
 
 
-def schemathesis_report(cluster, report, examples, *options):
-    """What schemathesis reports about the facade of a cluster."""
+def schemathesis_report(address, report, examples, *options):
+    """What schemathesis reports about a facade."""
     command = [str(Path(sys.executable).with_name("schemathesis")), "--config-file", str(HOOKS / "schemathesis.toml")]
     run = subprocess.run(
         [
-            *(*command, "run", f"http://{cluster.settings.facade.address}/openapi.json", "--no-color"),
+            *(*command, "run", f"http://{address}/openapi.json", "--no-color"),
             *("-n", str(examples), "--report", "json", "--report-json-path", str(report), *options),
         ],
         cwd=ROOT,

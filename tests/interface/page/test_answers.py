@@ -24,8 +24,9 @@ def now():
 @pytest.fixture(scope="module")
 def log(module_host, now):
     """A host with three incidents, and a file from 2005."""
-    for store in (cases.store_slow_endpoint, cases.store_deploy, cases.store_requests):
-        store(url(module_host, ""), now)
+    cases.store_slow_endpoint(url(module_host, ""), now, 10_000)
+    cases.store_deploy(url(module_host, ""), now, 2_000)
+    cases.store_requests(url(module_host, ""), now)
     post_at(module_host, *((OLD + timedelta(seconds=at), {"msg": f"FATAL ancient {at}"}) for at in range(250)))
     return module_host
 
