@@ -24,7 +24,7 @@ MARKS = {
 
 
 def read_text(path: Path) -> str:
-    """The text of a file in UTF-8, or in UTF-16 or UTF-32 with their mark; without the mark, and with plain line ends.
+    """Read a file in UTF-8, or in UTF-16 or UTF-32 with a BOM. The BOM is removed, and line ends become LF.
 
     Raises:
         OSError: it cannot be read.
@@ -56,11 +56,11 @@ def chunks_of(file: IO[Any]) -> Iterator[bytes]:
 
 
 def arriving_lines(chunks: Iterable[bytes], *, longest: int | None = None) -> Iterator[list[bytes]]:
-    """Yield the lines of a text in UTF-8, without their ends and marks; after each chunk those that are complete.
+    """After each chunk, yield the lines that it completes, in UTF-8 and without line ends or BOMs.
 
     Args:
         chunks: the text, in one of the encodings of MARKS. What cannot be decoded stays invalid; see `why_no_text`.
-        longest: of a longer line about so many bytes are kept, so that it costs no more memory.
+        longest: longer lines are truncated to about this many bytes, which bounds memory.
     """
     rest = b""
     for chunk in _in_utf8(chunks):
@@ -130,7 +130,7 @@ def version_of(file: Path) -> tuple[int, int, int] | None:
 
 
 def write_private(path: Path, text: str) -> None:
-    """Replace a file at once, for readers at the same time, by one that only its present owner may read.
+    """Replace a file atomically. It keeps its owner, and only that owner may read it.
 
     Raises:
         FatalError: it cannot be written.

@@ -106,7 +106,7 @@ def take_option(name: str, arguments: list[str]) -> tuple[str | None, list[str]]
 
 
 def _run_to_its_last_output(main: Callable[[], None]) -> None:
-    """Run a program, and write the rest of its output: Python would do it at the very end, and could only complain."""
+    """Run a program and flush stdout. If Python flushed it at exit, a write error could not be handled."""
     try:
         main()
     except SystemExit:
@@ -119,7 +119,7 @@ def _run_to_its_last_output(main: Callable[[], None]) -> None:
 
 
 def discard_output() -> None:
-    """Write what follows to nowhere, when stdout cannot be written: else Python fails once more when it ends."""
+    """Redirect a broken stdout to the null device, so that Python's flush at exit does not fail again."""
     with contextlib.suppress(OSError):
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
 
@@ -169,7 +169,7 @@ def printable(text: str, stream: TextIO) -> str:
 
 
 def _open_standard_streams() -> None:
-    """Open what the caller has closed of stdin, stdout and stderr: else a later file or socket would get its number."""
+    """Reopen closed standard streams on the null device, so that no later file or socket gets their descriptors."""
     for number, name, mode in ((0, "stdin", "r"), (1, "stdout", "w"), (2, "stderr", "w")):
         try:
             os.fstat(number)

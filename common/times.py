@@ -56,7 +56,7 @@ def ns_of_text(text: str, zone: Zone | None = None) -> int:
     """Nanoseconds since 1970, negative before it.
 
     Args:
-        text: the time; without a time of day, it is the begin of the day.
+        text: the time; without a time of day, it is the start of the day.
         zone: that of times without an offset; None if they are an error.
 
     Raises:
@@ -124,7 +124,7 @@ def ns_of_number(value: float | Decimal) -> int:
 
 
 def _iso_of_named(text: str) -> str:
-    """A time with the name of its month, in lower case, as RFC 3339 has it; "" if a part of it is not understood.
+    """Convert a lower-case timestamp with a month name to RFC 3339; "" if any part of it is not understood.
 
     CET and the like are not understood, because zones share such names.
     """

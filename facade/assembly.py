@@ -34,8 +34,6 @@ class Assembly:
     """The parts of a facade, wired together. Their background work runs on the scheduler until `stop` is set.
 
     Args:
-        scheduler: runs the requests.
-        settings: the configuration.
         stop: set when the facade begins to shut down.
         own: host:port at which it listens; None if a WSGI server decides that.
         tokens, keys: the credentials of clients and of processes; None: no authentication.

@@ -46,7 +46,6 @@ class Event:
         return self._set.done()
 
     def set(self) -> None:
-        """Set the event, and wake all waiters."""
         if not self._set.done():
             self._set.set_result(None)
 
@@ -204,7 +203,6 @@ class Scheduler:
         return [self.wait(ended) for ended in [self.started(call) for call in calls]]
 
     def event(self) -> Event:
-        """A new event, which is not set."""
         return Event(self)
 
     def wait(self, future: "asyncio.Future[T]", timeout_s: float | None = None) -> T:
@@ -222,7 +220,6 @@ class Scheduler:
         return future.result()
 
     def sleep(self, seconds: float) -> None:
-        """Wait for some seconds while other greenlets run."""
         with suppress(TimeoutError):
             self.wait(self.create_future(), seconds)
 

@@ -44,7 +44,6 @@ class Agreement:
     Args:
         topics: the settings of this node, as in `Config.all_topics`.
         replicator: has the in-sync set.
-        network: reaches the peers.
         peers: host:port of the other nodes of the cluster; the caller may change the list.
         journal: keeps the last answers of these peers across a restart.
     """

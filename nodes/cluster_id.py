@@ -75,7 +75,6 @@ class IdKeeper(ProcessIdentity):
 
     @property
     def held(self) -> ClusterId:
-        """The current id."""
         return ClusterId(self.profile.cluster_id, self.profile.certainty)
 
     def use_roster(self, roster: Roster) -> None:
@@ -85,7 +84,6 @@ class IdKeeper(ProcessIdentity):
         self.changes.notify()
 
     def refusal(self, mismatch: Mismatch) -> Failure:
-        """Note a call with another id, and return its answer."""
         self.changes.notify()
         return super().refusal(mismatch)
 

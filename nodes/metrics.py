@@ -31,11 +31,7 @@ AskHealth = Callable[[], Coroutine[Any, Any, Health]]
 
 
 class NodeMetrics:
-    """The metrics of one node, with a registry of their own, so that several nodes may run in one process.
-
-    Attributes:
-        registry: the Prometheus registry of these metrics.
-    """
+    """The metrics of one node, with a registry of their own, so that several nodes may run in one process."""
 
     def __init__(self) -> None:
         self.registry = new_registry()
@@ -68,7 +64,6 @@ class NodeMetrics:
         )
 
     def committed(self, seconds: float) -> None:
-        """Record the duration of a commit of the journal."""
         self._commit_s.observe(seconds)
 
     def mapped(self, seconds: float) -> None:

@@ -181,8 +181,6 @@ class LoggingNode:
     Args:
         address: host:port of this node, included in replies and log lines.
         engine: "hazelcast" or "embedded".
-        journal: the journal of this node.
-        replicator: replicates the journal.
         anti_entropy: compares the journal with the journals of other replicas.
         gate: decides about sealing; without one, the node does not seal.
         agreement: on the settings of topics; without one, the node reports none.
@@ -573,7 +571,6 @@ class LoggingNode:
         return (await self.health()).result()
 
     async def health(self) -> Health:
-        """The clock and the disk of this node."""
         limits = self._agreement.known_settings() if self._agreement else None
         return await forecast.health(self._journal, self._now_ms(), limits)
 

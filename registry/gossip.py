@@ -61,7 +61,6 @@ class Gossip:
             identity.on_change = lambda _id: self._merge(())
 
     async def handle(self, request: Request) -> Reply:
-        """Answer any request to this registry."""
         if not isinstance(request, ShareHosts):
             return await self._directory.handle(request)
         if request.cluster != self._cluster:

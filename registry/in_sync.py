@@ -120,7 +120,6 @@ class InSyncDirectory:
     # Requests of replicas
 
     def handle(self, request: Renew | Fence | Admit | Bootstrap) -> Renewed:
-        """Answer a request of a replica."""
         match request:
             case Renew():
                 return self.renew(request)

@@ -56,7 +56,6 @@ class _Hook(BaseHTTPRequestHandler):
     timeout = 5.0
 
     def do_POST(self) -> None:
-        """Keep the notification."""
         self.server.notifications.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
         self.send_response(HTTPStatus.NO_CONTENT)
         self.end_headers()

@@ -29,7 +29,6 @@ class Discovery:
     """What one process knows about the others. Its owner must call `probe_suspects` regularly.
 
     Args:
-        transport: sends the requests.
         registries: host:port of each registry, in the order in which they are asked.
         on_suspect: called when an address stops answering.
         log_level: of the lines about failed attempts. Background work retries all the time, and would flood the log.

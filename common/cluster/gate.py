@@ -164,8 +164,6 @@ class BlockingGate:
     """A Transport that calls only processes of this cluster; a call to any other one raises ForeignError.
 
     Args:
-        identity: this process's identity.
-        transport: sends the requests.
         run_all: runs calls of `transport` at the same time.
         profile_s: timeout for a profile.
     """

@@ -90,7 +90,6 @@ class ProcessIdentity(ABC):
         self.profile = with_hosts(self.profile, roster)
 
     def hold(self, cluster_id: ClusterId) -> None:
-        """Adopt a cluster id."""
         if cluster_id == (self.profile.cluster_id, self.profile.certainty):
             return
         if cluster_id.text != self.profile.cluster_id:

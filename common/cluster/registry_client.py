@@ -27,8 +27,6 @@ class Registration:
     """Renews the lease of one address at each registry. Logging nodes use InSyncRegistries instead.
 
     Args:
-        loop: the event loop of this process.
-        transport: sends the requests.
         registries: host:port of each registry.
         name: the service that is offered at the address.
         address: host:port of this process.
@@ -83,7 +81,6 @@ class InSyncRegistries:
     """Sends the requests of one replica to the registries: the first one that answers, in their order, decides.
 
     Args:
-        transport: sends requests.
         addresses: host:port of each registry, in the configured order.
         renewal: makes a renewal with an in-sync set that this replica is about to adopt.
         answer_s: timeout for the answer of one registry.

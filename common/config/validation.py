@@ -154,7 +154,7 @@ def with_service_ips(config: Config, services: dict[str, list[str]]) -> Config:
 
 
 def expanded(path: str | Path) -> Path:
-    """The path, with the home folder for `~`, which shells replace only at the begin of a word."""
+    """The path, with the home folder for `~`, which shells replace only at the start of a word."""
     try:
         return Path(path).expanduser()
     except RuntimeError as error:

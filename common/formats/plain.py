@@ -89,7 +89,7 @@ def logfmt_line(line: str) -> dict[str, Any] | None:
 
 
 def _fields_of(pairs: list[tuple[str, ...]]) -> dict[str, Any]:
-    """The first of equal names wins, because a later one may be part of a value that lacks its quotes."""
+    """Convert logfmt pairs. The first duplicate wins, because a later one may be part of an unquoted value."""
     fields: dict[str, Any] = {}
     for name, integer, fraction, plain, word, escaped in pairs:
         if name in fields:

@@ -124,7 +124,7 @@ class EntryJoiner:
         self._flat = 0  # held lines since the last indented one
 
     def look_ahead(self, lines: Iterable[str]) -> None:
-        """Take the first lines of a log before they are added, so that those above its first time get that time."""
+        """Peek at the first lines of a log, so that lines before its first timestamp get that time."""
         for line, _ in zip(lines, range(FLAT_LINES), strict=False):
             start = _start(line)
             time_ns = self._timestamps.leading(start) if self._timestamps else None
@@ -220,7 +220,7 @@ class EntryJoiner:
 
 
 def shows_time(line: str) -> bool:
-    """True if a line starts with something like a timestamp, so that the time of its neighbours is not its own."""
+    """True if a line starts with something like a timestamp. It must then not inherit a neighbour's time."""
     return bool(_UNREAD_TIME.match(_start(line)))
 
 

@@ -57,7 +57,6 @@ class Message(NamedTuple):
 
     Attributes:
         id, msg: its id and its text.
-        fields: its fields.
         key: its idempotency key, only in an Append.
         node: host:port of the node that accepted it, "" if unknown; never in an Append.
         topic: see `common.topics`. A frame leaves it out if it is "".

@@ -170,7 +170,6 @@ class Append(WireMessage, frozen=True, kw_only=True):
 
     @property
     def topics_written(self) -> set[str]:
-        """The topics of its messages."""
         if self.packed:
             return {topic for topic, _ in self.runs} or {self.topic}
         return {entry.topic for entry in self.entries}
@@ -276,7 +275,6 @@ class Read(BaseScan, frozen=True, kw_only=True):
 
     @property
     def needs_scan(self) -> bool:
-        """False if there is no search."""
         return bool(self.search)
 
 
@@ -524,7 +522,6 @@ class Tailed(WireReply, frozen=True, kw_only=True):
 
     Attributes:
         journal: the name of the journal.
-        entries: the messages.
         next: the number in the journal up to which these are all messages, for the next Tail.
         more: the journal has more messages already.
         node: host:port of the node that answers.
@@ -547,7 +544,7 @@ class Tailed(WireReply, frozen=True, kw_only=True):
 
 
 class StepCount(NamedTuple):
-    """The messages of one step: its begin in milliseconds since 1970, their number, and the most frequent values."""
+    """The messages of one step: its start in milliseconds since 1970, their number, and the most frequent values."""
 
     begin_ms: Annotated[int, Meta(ge=0)]
     messages: Annotated[int, Meta(ge=0)]

@@ -164,7 +164,6 @@ class Packed(Sequence[Message]):
 
     @cached_property
     def columns(self) -> Columns:
-        """The messages, column by column."""
         return _decode(cramjam.lz4.decompress_block(self.data))
 
     @property

@@ -36,7 +36,7 @@ _CRC_BYTES = 4
 
 
 class Fold(NamedTuple):
-    """The origins after those of the fold before it, except named ones; each is read whole, or not at all.
+    """A compact form of consecutive origins that a position does not name. Each is read whole, or not at all.
 
     Attributes:
         last: the newest of them.

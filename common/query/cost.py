@@ -56,7 +56,6 @@ def cost_of(condition: Condition) -> int:
 
 
 def term_cost(term: Term) -> int:
-    """The cost of a single term of a search."""
     if isinstance(term, HasShape):
         return SHAPE_COST
     if isinstance(term, Pattern):
@@ -65,5 +64,4 @@ def term_cost(term: Term) -> int:
 
 
 def stage_cost(stage: Stage) -> int:
-    """The cost of the pattern of a stage."""
     return max(1, int(compiled(stage.expression, captures=True).programsize) // 2)

@@ -39,7 +39,6 @@ def characters_of(dimension: str) -> int:
 
 
 def key_of(values: Iterable[str | None]) -> str:
-    """The key of the group with some values."""
     return "".join(END if value is None else PRESENT + _replaced(value, ESCAPES) + END for value in values)
 
 

@@ -46,7 +46,7 @@ class Wrapper(NamedTuple):
 
 
 def _wrapper(before: str) -> Wrapper:
-    """Leaves the quoted string that follows an expression, without its escapes."""
+    """A wrapper that extracts and unescapes the quoted string after the expression `before`."""
     expression = f"(?s)^{before}{_STRING}.*"
     escapes = Step(r"\\r", ""), Step(r"\\n", "\n"), Step(r"\\t", "\t"), Step(r'\\(["\\/])', r"\1")
     return Wrapper(expression, (Step(expression, r"\1"), *escapes))
@@ -84,7 +84,6 @@ _WORDS = re.compile(f"({_WORD})")
 
 
 def form_of(text: str) -> str:
-    """The form of a text."""
     form = _RUN.sub(VALUE, folded(text))
     for expression, steps in WRAPPERS:
         if _compiled(expression).search(form):
@@ -103,7 +102,7 @@ def with_error(form: str, error: str) -> str:
 
 
 def split(template: str) -> list[str]:
-    """The words of a template at the odd places, and what is around them at the even ones."""
+    """Split a template into words (odd indices) and separators (even indices)."""
     return _WORDS.split(template)
 
 
@@ -113,7 +112,6 @@ def expression_of(template: str) -> str:
 
 
 def fits(form: str, template: str) -> bool:
-    """True if a form fits a template."""
     return bool(_compiled(expression_of(template)).search(form)) if ANY_WORD in template else form == template
 
 

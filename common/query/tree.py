@@ -57,7 +57,6 @@ class Contains(Term, frozen=True):
     text: str
 
     def accepts(self, value: str) -> bool:
-        """Search the folded value."""
         return self.text in folded(value)
 
 
@@ -67,7 +66,6 @@ class Equals(Term, frozen=True):
     text: str
 
     def accepts(self, value: str) -> bool:
-        """Compare the folded value."""
         return self.text == folded(value)
 
 
@@ -112,7 +110,6 @@ class WildWord(Term, frozen=True):
         return r"\S*?".join(map(re2.escape, self.parts))
 
     def accepts(self, value: str) -> bool:
-        """Search the folded value."""
         return bool(compiled(self.expression).search(folded(value)))
 
 
@@ -131,7 +128,6 @@ class Regex(Term, frozen=True):
         return f"(?i){self.pattern}"
 
     def accepts(self, value: str) -> bool:
-        """Search the composed value."""
         return bool(compiled(self.expression).search(composed(value)))
 
 
@@ -167,7 +163,6 @@ class HasShape(Term, frozen=True):
     shape: str
 
     def accepts(self, value: str) -> bool:
-        """Compare the shape."""
         return shape_of(value) == self.shape
 
 

@@ -31,9 +31,7 @@ class Dialer:
     """What all client connections of a transport share.
 
     Attributes:
-        context: the ZeroMQ context.
         keyring: the keys of this process and of the servers; None: neither encryption nor authentication.
-        resolver: resolves host names.
         in_flight: limit on the unanswered requests to one address.
     """
 
@@ -109,7 +107,6 @@ class ClientSocket:
             return None
 
     def close(self) -> None:
-        """Close the socket and its monitor."""
         self.socket.disable_monitor()
         self.monitor.close(linger=0)
         self.socket.close(linger=0)

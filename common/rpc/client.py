@@ -113,7 +113,6 @@ class LoopTransport(ABC, Generic[LinkType]):
         keyring: the keys of this process and of the servers; None: neither encryption nor authentication.
         loop: the event loop of the process; None: the running asyncio loop.
         in_flight: limit on the unanswered requests to one address.
-        resolver: resolves host names.
     """
 
     def __init__(
@@ -147,7 +146,6 @@ class LoopTransport(ABC, Generic[LinkType]):
             self._links[address].fail(DisconnectedError(address, "it is no longer listed"))
 
     def close(self) -> None:
-        """Close all sockets."""
         for link in self._links.values():
             link.close()
         self._links.clear()
@@ -280,7 +278,6 @@ class SingleTransport:
 
     Args:
         keyring: the keys of this process and of the servers; None: neither encryption nor authentication.
-        resolver: resolves host names.
     """
 
     def __init__(self, keyring: Keyring | None = None, *, resolver: Resolver = SYSTEM_RESOLVER) -> None:

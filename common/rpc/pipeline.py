@@ -28,7 +28,6 @@ class Pipeline:
         in_flight: limit on unanswered requests; one more is refused at once.
         watch: called with (address, True) when the connection is established, with (address, False) when it is lost.
         replace: called with the address when `given_up` has become true.
-        resolver: resolves host names.
 
     Attributes:
         up: True while there is a connection; None until the first attempt to connect has ended.

@@ -212,7 +212,6 @@ class Server:
     # Requests
 
     def _receive(self) -> None:
-        """Receive and accept the requests that have arrived."""
         self._receive_scheduled = False
         ends_s = time.perf_counter() + RECEIVE_S
         for _ in range(RECEIVE_FRAMES):

@@ -40,7 +40,6 @@ class Timing:
     spent_s: dict[str, float] = field(default_factory=dict.fromkeys(PARTS, 0.0).copy)
 
     def add(self, part: str, seconds: float) -> None:
-        """Add `seconds` to the duration of a phase of the request."""
         self.spent_s[part] += seconds
 
     def include(self, other: "Timing") -> None:

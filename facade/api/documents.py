@@ -78,19 +78,16 @@ def facade_documents(
 
 
 def constant(document: Document) -> MakeDocument:
-    """A document that is the same for all parameters."""
     return lambda _: document
 
 
 def failure(status: int, message: str, **more: Any) -> Document:
-    """A problem document."""
     return Document(
         problem.body(status, message, **more), problem.MEDIA_TYPE, status, headers=dict(problem.headers(status))
     )
 
 
 def client_limits(settings: config.Config) -> ClientLimits:
-    """The limits that clients of a facade with this configuration can read."""
     return ClientLimits(
         **msgspec.structs.asdict(settings.limits),
         page_messages=PAGE_MESSAGES,

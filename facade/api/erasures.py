@@ -212,7 +212,7 @@ def _selection(body: ErasureRequest, services: Services) -> tuple[query.Query, i
 
 
 def _confirmation(body: ErasureRequest, client: Client, wanted: query.Query, messages: int) -> str:
-    """What binds an erasure to its preview. It guards against mistakes and is no permission, so it needs no secret."""
+    """A token that binds an erasure to its preview. It only guards against mistakes, so it needs no secret."""
     bounds = f"c1.{wanted.after}.{wanted.before}.{messages}"
     asked = (bounds, wanted.search, client.topics and sorted(client.topics), str(body.since), str(body.until))
     return f"{bounds}.{hashlib.sha256(msgspec.json.encode(asked)).hexdigest()[:16]}"

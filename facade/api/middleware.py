@@ -39,7 +39,6 @@ class Middleware:
     """Counts requests, checks their permission, and adds the headers that every response has.
 
     Args:
-        routes: the route table.
         metrics: counts requests.
         access: decides which requests are allowed.
         origins: decides which pages of other sites may use this facade.

@@ -14,7 +14,6 @@ from facade.api.services import Services
 
 
 def list_topics(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    """Answer with the topics that the request may read."""
     names = map(shown_name, readable(services.topics, request))
     response.data = msgspec.json.encode(TopicList(tuple(map(TopicEntry, names))))
     response.set_headers(NO_STORE)

@@ -190,7 +190,7 @@ class Origins:
 
 
 def cors_headers(origin: str) -> dict[str, str]:
-    """The headers of each answer to a page of an allowed origin, which allow its browser to hand over the answer."""
+    """The response headers that let a page of an allowed origin read the response."""
     return {"Access-Control-Allow-Origin": origin, "Access-Control-Expose-Headers": _EXPOSED}
 
 
@@ -214,7 +214,7 @@ def host_name(host: str) -> str:
 def is_of_browser(header: Callable[[str], str | None]) -> bool:
     """True if a browser may have sent a request with these headers.
 
-    Browsers send the languages of their user, and a page cannot keep them from it. So does the `fetch` of Node, but it
+    Browsers always send Accept-Language, and a page cannot suppress it. Node's `fetch` sends it too, but it
     also sends Sec-Fetch-Mode without Sec-Fetch-Site, which no page can.
     """
     if header("Sec-Fetch-Mode") is not None and header("Sec-Fetch-Site") is None:

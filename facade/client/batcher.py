@@ -61,7 +61,6 @@ class Batcher(Generic[Item, Result]):
     """A queue of batches.
 
     Args:
-        scheduler: runs the requests.
         send: stores a batch within its own deadline, and returns a result for each submission, in their order.
         limits: when a batch leaves.
         clock: seconds from any start.

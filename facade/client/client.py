@@ -63,8 +63,6 @@ class Client:
     """Appends to the log, scans it, follows it and erases from it; shared by all requests of a facade.
 
     Args:
-        scheduler: runs the requests.
-        transport: carries the requests.
         registries: host:port of each registry; one of them is asked before every access.
         policy: the time limits of one request.
         reset_after_s: see `Session`.
@@ -74,7 +72,6 @@ class Client:
         shuffled: returns addresses in random order.
 
     Attributes:
-        connection: sends the requests.
         detector, statistics: which addresses are suspected, and the counts of attempts.
         scan_load: what the scans of this facade occupy.
         session: the session vector of this facade.

@@ -89,7 +89,6 @@ class Posts:
     """Stores messages for all requests of a facade.
 
     Args:
-        scheduler: runs the requests.
         ask: `ClusterConnection.ask`.
         policy: the time limits for one message, including its wait for a batch.
         clock: seconds from any start.
@@ -198,7 +197,7 @@ class Posts:
         return self._small_batches[queue].submit(batch, len(batch), size_bytes, timing)
 
     def _arrived_ms(self, keyed_ids: Sequence[str]) -> int:
-        """The time from which keys count, if that is not about the time in their ids; else 0."""
+        """`Append.arrived_ms`: the current time if a keyed id is older than CLOCKS_MS, else 0."""
         now_ms = self._now_ms()
         return now_ms if keyed_ids and now_ms - ids.time_ms(min(keyed_ids)) > CLOCKS_MS else 0
 

@@ -91,7 +91,6 @@ class DividedScan(Generic[ReplyT]):
     returned: UnavailableError or CostlyQueryError. Reads without a search and precomputed counts are not divided.
 
     Args:
-        client: sends the requests.
         request: the whole scan.
         expect: the type of the replies.
         timing: records how long the caller waits.

@@ -164,7 +164,6 @@ class Subscription:
         self._changed.set()
 
     def put(self, batch: FeedDelivery) -> None:
-        """Add a batch to the backlog, and wake the follower."""
         if self._ended or not (self.is_attached or self._topics is None or batch.within(self._topics).entries):
             return
         self._backlog.append(batch)
@@ -293,5 +292,4 @@ class TopicSubscriptions:
         return TopicSubscriptions(self._shared, intersection(topics, self._topics))
 
     def subscribed(self) -> AbstractContextManager[Subscription]:
-        """A subscription to these topics for the duration of the block."""
         return self._shared.subscribed(self._topics)

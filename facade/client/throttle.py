@@ -24,7 +24,6 @@ class Throttle:
     """A congestion window over the batches that a facade has in flight. Batches are admitted in order of arrival.
 
     Args:
-        scheduler: runs the requests.
         patience_s: a queued batch gives up when the nodes have stored no batch for this long.
         clock: seconds from any start.
     """

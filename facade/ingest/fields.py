@@ -287,7 +287,7 @@ def _add_columns(columns: dict[str, Sequence[Any]], prefix: str, objects: Sequen
 
 
 def _members(objects: Sequence[Any], shapes: set[tuple[str, ...]]) -> Iterable[tuple[str, Sequence[Any]]]:
-    """Each name with its values, in an order that keeps that of each shape; raises ValueError if there is none."""
+    """Each name with its values, in an order consistent with every shape; raises ValueError if they conflict."""
     longest = max(shapes, key=len)
     if all(shape == longest[: len(shape)] for shape in shapes):
         return zip(longest, zip_longest(*map(dict.values, objects)), strict=True)

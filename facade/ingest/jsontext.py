@@ -303,7 +303,7 @@ def _not_json(name: str) -> NoReturn:
 
 
 def _has_unique_names(data: bytes, values: list[Any]) -> bool:
-    """A repeated name loses its colon in decoding, which only an escaped colon could make up for."""
+    """Detect duplicate names by counting colons after re-encoding. An escaped colon could hide one, so it fails."""
     encoded = _encode_lines(values)
     return encoded == data or (data.count(b":") == encoded.count(b":") and not _ESCAPED_COLON.search(data))
 

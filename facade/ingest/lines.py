@@ -188,7 +188,7 @@ def _is_plain(run: RecordRun) -> bool:
 
 
 def _are_apart(members: Mapping[str, Any], outer: Mapping[str, Any]) -> bool:
-    """True if no member can get the name of an outer field, also when nested ones get dotted names."""
+    """True if no member collides with an outer field, even after nested objects are flattened to dotted names."""
     if not members.keys().isdisjoint(outer) or dict in map(type, members.values()):
         return False
     return dict not in map(type, outer.values()) or "." not in "".join(members)

@@ -49,7 +49,6 @@ class MessageRun(NamedTuple):
     topic: str = ""
 
     def messages(self, start: int = 0, stop: int | None = None) -> list[Message]:
-        """The messages between two indices."""
         rows = slice(start, stop)
         columns = self.ids[rows], self.texts[rows], self.fields[rows], self.keys[rows]
         return list(map(Message, *columns, repeat(""), repeat(self.topic)))

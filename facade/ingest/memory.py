@@ -57,6 +57,5 @@ class Reservation:
                 self._held.append(slots)
 
     def release(self) -> None:
-        """Give all slots back."""
         while self._held:
             self._held.pop().release()

@@ -52,7 +52,7 @@ class Dated(enum.Enum):
 
     @staticmethod
     def by(name: str, members: Mapping[str, Any]) -> "Dated":
-        """That of the time in one of the members.
+        """Whether a shipper or the application wrote the time in the member `name`.
 
         Beats, Logstash, Vector and Fluent Bit add the listed names, but no level. An object with a level is that of an
         application, whose text may be what a visitor has sent.
@@ -110,7 +110,6 @@ class RecordRun(Struct, gc=False):
         )
 
     def records(self) -> Iterator[LogRecord]:
-        """Each record on its own."""
         return map(LogRecord, self.texts, self.fields, self.times, self.time_fields, self.keys, repeat(self.shared))
 
     def between(self, start: int, end: int) -> "RecordRun":

@@ -78,12 +78,12 @@ def same_document(retry: Message, stored: Message | None, limits: Limits) -> Mes
 
 
 def same_text(retry: Message, stored: Message | None) -> Message:
-    """Reconcile whatever the fields are: in 0.0.2, `/facade` stored none."""
+    """Give a retry the stored fields, so that only texts are compared. In 0.0.2, `/facade` stored no fields."""
     return retry._replace(fields=stored.fields if stored else "")
 
 
 def _is_crowded_version(fields: str, kept: dict[str, object]) -> bool:
-    """True if the fields were truncated, perhaps because of those of their line, and contradict none that was kept."""
+    """True if `fields` were truncated, perhaps to make room for parsed ones, and otherwise agree with `kept`."""
     given = json.loads(fields or "{}")
     cut, dropped = given.pop(CUT, ""), given.pop(DROPPED, 0)
     return bool(cut or dropped) and all(

@@ -24,7 +24,6 @@ class Bridge:
 
     Args:
         scheduler: runs the requests; from now on it belongs to the thread of the bridge.
-        application: the WSGI application of the facade.
         limits: the limits on URL, headers and body.
         watch_client: for the environment of a request, returns a function that tells whether its client has left.
     """

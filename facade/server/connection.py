@@ -248,7 +248,7 @@ class Connection(asyncio.BufferedProtocol):
             self._send(b"HTTP/1.1 100 Continue\r\n\r\n")
 
     def _read_on(self) -> None:
-        """Read on while few requests wait."""
+        """Pause reading while more than AHEAD requests are queued, and resume it otherwise."""
         if self._transport.is_closing():
             return
         if len(self.requests) <= AHEAD:

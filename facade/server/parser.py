@@ -69,7 +69,7 @@ class Rejection:
 
 
 def ambiguities(request_line: bytes, headers: Mapping[str, str], hosts: int) -> Iterator[str]:
-    """What other servers and proxies read differently in a request.
+    """Yield an error message for each part of a request that servers and proxies may interpret differently.
 
     Args:
         request_line: the first line, without its line end.
@@ -319,14 +319,14 @@ def query_in_utf_8(query: bytes) -> str:
 
 
 def _with_escapes(piece: bytes, *, new: bool) -> bytes:
-    """A piece of a head with escapes for the letters in the first line; `new` if it begins the request."""
+    """Percent-encode the non-ASCII bytes in the request line. `new` is True if `piece` starts the request."""
     blank = len(piece) - len(piece.lstrip(b"\r\n")) if new else 0
     line, end, rest = piece[blank:].partition(b"\n")
     return piece[:blank] + _LETTERS.sub(lambda found: b"%%%02X" % ord(found[0]), line) + end + rest
 
 
 def _in_utf_8(escaped: re.Match[bytes]) -> bytes:
-    """Escaped letters in UTF-8; those in another character set are taken for that of Windows, whose curl uses it."""
+    """Convert percent-escapes to UTF-8. Invalid UTF-8 is read as Windows-1252, which curl sends on Windows."""
     letters = unquote_to_bytes(escaped[0])
     try:
         letters.decode()

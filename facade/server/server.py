@@ -38,11 +38,8 @@ class HttpServer:
     """Serves an application on a listening socket, while the loop of its scheduler runs.
 
     Args:
-        scheduler: runs the requests.
-        application: the WSGI application.
         listening: the socket; other processes may share it.
         requests: limit on the requests that run at once.
-        limits: the limits on clients.
         tls: returns the context for a new connection; None: plain HTTP.
 
     Attributes:

@@ -45,7 +45,6 @@ class HandshakeQueue:
         self._steps: deque[Callable[[], None]] = deque()
 
     def add(self, step: Callable[[], None]) -> None:
-        """Run a step after those that wait."""
         if not self._steps:
             self._loop.call_soon(self._run)
         self._steps.append(step)
@@ -172,7 +171,7 @@ class TlsConnection(Connection):
             super()._send(b"".join(records))
 
     def _flush(self) -> None:
-        """Send what OpenSSL has to say by itself."""
+        """Send the records that OpenSSL has generated itself, such as handshake messages and alerts."""
         if self._outgoing.pending:
             super()._send(self._outgoing.read())
 

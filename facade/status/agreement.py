@@ -46,7 +46,7 @@ def agreement_warnings(
 
 
 def _differences(nodes: Mapping[str, Report]) -> Iterator[Difference]:
-    """Limits that differ remove nothing, unless an earlier version applies its own; see `topics`."""
+    """The settings that differ. Retention limits are left to `topics`, unless an earlier release applies its own."""
     is_agreed = removes_by_agreement(nodes)
     settings = {address: report.profile.settings for address, report in nodes.items() if report.profile}
     return (difference for difference in differences(settings) if not (is_agreed and difference.key in RETENTION))

@@ -80,7 +80,6 @@ class RequestRate:
         self._samples: deque[RequestRateSample] = deque(maxlen=SAMPLES)
 
     def record(self, seconds: float) -> None:
-        """Count a request that took `seconds`."""
         self._count += 1
         if len(self._spent_s) < LATENCIES:
             self._spent_s.append(seconds)
@@ -117,7 +116,6 @@ class StatusCollector:
         now_ms: milliseconds since 1970.
 
     Attributes:
-        request_rate: the request rate of this facade.
         last: the last status, without events; None before the first collection.
         topics, alerts: those of the last collection.
     """
@@ -372,7 +370,7 @@ class StatusCollector:
         )
 
     def _last_health(self, address: str, answer: TimedReply[LookupResult] | None, *, up: bool) -> dict[str, Any]:
-        """The health of a node as fields of its status: the last one while the node is too busy to tell it."""
+        """The health fields of a node's status. A node that is up but too busy to answer keeps its last values."""
         health = self._healths.pop(address, {}) if answer is None else _health(answer)
         if up and health:
             self._healths[address] = health

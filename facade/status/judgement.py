@@ -84,7 +84,6 @@ def _out_of_sync(nodes: Sequence[NodeStatus]) -> Iterator[str]:
 
 
 def _too_few(count: int) -> Iterator[str]:
-    """A reason if there are too few logging nodes for two to die."""
     if count == 0:
         yield "no logging node is known"
     elif count <= MAY_DIE:

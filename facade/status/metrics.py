@@ -56,7 +56,6 @@ class FacadeMetrics:
         self._registry.register(_Scraped(metrics))
 
     def request_began(self) -> None:
-        """Count a request as in flight."""
         self._in_flight.inc()
 
     def request_ended(self, method: str, route: str | None, status: int, seconds: float, *, in_history: bool) -> None:
@@ -79,8 +78,6 @@ class FacadeMetrics:
 
 
 class _Scraped(Collector):
-    """Metrics that a function makes at each scrape."""
-
     def __init__(self, metrics: Callable[[], Iterable[Metric]]) -> None:
         self._metrics = metrics
 

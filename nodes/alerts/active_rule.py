@@ -81,16 +81,16 @@ class ActiveRule:
         return replace(watch, also=self.also, until=self.later[0].changed_at if self.later else None)
 
     def recounted_to_ms(self) -> int:
-        """Where a recount ends. It goes by time, and would else include the records of the next entry."""
+        """The end of a recount. A recount selects by time, so without it the next entry's records would count."""
         return max(ids.time_ms(self.later[0].revision) + 1, self.seen_to_ms) if self.later else ids.HIGHEST_MS
 
     def join(self, entry: str, position: str, state: conditions.ConditionState) -> None:
-        """Skip the records before another position of the same entry, if its deliveries have all their matches."""
+        """Skip the records that another evaluator has read for this entry, if it has reported all their matches."""
         if entry == self.entry.version and position != self.position and conditions.has_reported_all(state):
             self.also, self.is_current = (*self.also, position)[-JOINED:], False
 
     def follow(self, entries: Sequence[RuleEntry], now_ms: int) -> None:
-        """Apply the first of these entries, or the last one that follows it without a change of what is watched."""
+        """Switch to the latest entry that watches the same records as the first one, and keep the rest in `later`."""
         entry, *later = entries
         while later and later[0].revision <= entry.revision:
             entry = later.pop(0)

@@ -194,7 +194,7 @@ class RuleEvaluator:
         return bool(stored and stored.entry <= last.version and stored.rank > (active.entry.version, active.version))
 
     def _change(self) -> None:
-        """Go on with the next entry where a rule has finished the one before it, or cannot finish it."""
+        """Advance each changed rule to its next entry once it has finished the current one, or keeps failing."""
         for active in self._rules.values():
             if not active.later or active.recount:
                 continue
@@ -227,7 +227,7 @@ class RuleEvaluator:
         )
 
     def _lagging(self, now_ms: int) -> list[ActiveRule]:
-        """The rules that may have records to match. A rule waits for its recount, which must include all it saw."""
+        """The rules that may have records to match, except those in a recount, which must cover all observed ones."""
         return [
             active
             for active in self._rules.values()

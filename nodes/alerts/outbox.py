@@ -111,7 +111,6 @@ class Outbox:
 
     @property
     def has_changes(self) -> bool:
-        """True if there is something to store."""
         return bool(self._changed)
 
     def forget(self, erased: Container[RuleGroup]) -> None:
@@ -122,7 +121,7 @@ class Outbox:
                 delivery.had_values = delivery.state != "pending"
 
     def prune(self) -> list[StoredDelivery]:
-        """Drop what is neither pending, nor failed lately, nor unresolved, nor in a history. Returns the rest."""
+        """Keep and return only the deliveries that are pending, recently failed, unresolved, or in a history."""
         kept: list[StoredDelivery] = []
         for deliveries in self.by_rule().values():
             finished = dict.fromkeys(delivery.notification.id for delivery in deliveries if delivery.state != "pending")
@@ -175,7 +174,7 @@ class Outbox:
             self._since_ms.pop(delivery.key, None)
 
     def _gathered(self, delivery: StoredDelivery) -> Notification:
-        """The notification of a new delivery; if many wait, one with a new id that also replaces an untried one."""
+        """The notification for a new delivery. In a long queue it absorbs an unsent one, and gets a new id."""
         new = delivery.notification
         waiting = self._pending.get(delivery.destination, {}).get(new.rule, {})
         if len(waiting) < (GATHER_MATCHES if new.kind is RuleKind.ANY else GATHER_CHANGES):

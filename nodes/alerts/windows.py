@@ -142,7 +142,7 @@ class Windows(Struct, omit_defaults=True):
         return digest(count.group) in fired or _SHARED in fired
 
     def _fire(self, window: CountedWindow, group: Group, counts: list[WindowCount]) -> Burst:
-        """Marks a group as fired, with its own count; or (), with the counts of all groups beyond the limit."""
+        """Mark a group as fired, and return its burst. The group () combines all groups beyond the limit."""
         ids: list[str] = []
         for count in counts:
             ids += (*self.samples.pop(digest(count.start_ms, count.group), ()), *count.ids)

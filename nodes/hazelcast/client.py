@@ -79,7 +79,6 @@ class MapClient:
 
     @property
     def is_connected(self) -> bool:
-        """Whether a member can be reached."""
         return self._map is not None and not self._away
 
     async def put(self, messages: Iterable[Message]) -> None:
@@ -129,7 +128,6 @@ class MapClient:
         return int(size)
 
     def partitions(self) -> int:
-        """The number of partitions."""
         return int(self._proxy()._partition_service.partition_count)
 
     def owners(self) -> list[str]:

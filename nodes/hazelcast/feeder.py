@@ -51,7 +51,6 @@ class Source(NamedTuple):
     """The log as a feeder reads it.
 
     Attributes:
-        journal: has the messages.
         confirmed: returns when all that the journal has may be shown to readers.
         arrived: returns when the journal's last arrival is above a number, or earlier.
     """

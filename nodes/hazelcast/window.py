@@ -16,7 +16,6 @@ class Window:
 
     Args:
         budget_bytes: limit on the heap that one copy of the messages takes in the members.
-        partitions: the number of partitions of the map.
 
     Attributes:
         floor: the highest id that is left out; "" if the whole log fits. It starts above all ids; `extend` lowers it.

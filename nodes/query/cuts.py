@@ -92,7 +92,10 @@ class _Density:
         return (self._sums[index] + self._slopes[index] * (place - self._places[index])) / _ONE
 
     def id_at(self, messages: float, tolerance: float) -> str:
-        """The id up to which there are some but not all messages; the bound of a segment if one is that near."""
+        """The id below which about `messages` lie, rounded to a segment bound within `tolerance` messages.
+
+        "Below" follows the direction of the scan. `messages` must be above 0 and below the total.
+        """
         wanted = int(messages * _ONE)
         index = bisect.bisect(self._sums, wanted) - 1
         nearest = min(index, index + 1, key=lambda bound: abs(self._sums[bound] - wanted))

@@ -81,7 +81,6 @@ class ExtractedBatch(Batch):
         return self.stored.times()
 
     def time_bounds(self) -> tuple[int, int]:
-        """Times between which all messages lie."""
         return self.stored.time_bounds()
 
     def texts(self) -> pa.Array:

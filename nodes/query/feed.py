@@ -122,13 +122,13 @@ def is_repeat(log: Log, record: _Arrival, got: Mapping[int, int], *, has_aliases
 
 
 def text_of(position: Position, gaps: Sequence[tuple[int, int, str]], got: Mapping[int, int]) -> str:
-    """The text of a position whose reader has been told of some gaps."""
+    """Encode a position with a hash of the `gaps` that are still ahead, so that they are reported only once."""
     ahead = [gap for gap in gaps if gap[1] > got.get(gap[0], 0)]
     return (position._replace(named=position.named | {GAPS: hash_of(ahead)}) if ahead else position).text()
 
 
 def gaps_ahead(log: Log, lacking: Sequence[int], got: Mapping[int, int]) -> list[tuple[int, int, str]]:
-    """The origin, the sequence and the bound of each cut-off in the topics of a log that is ahead of a vector."""
+    """(origin, sequence, bound) of each cut-off in the log's topics that the vector `got` has not passed."""
     cutoffs = pending.cutoffs_of_origins(log.sql, lacking) if lacking else []
     return sorted(
         (origin, upto, bound)
@@ -167,7 +167,7 @@ def _was_read_as_alias(log: Log, record: Record, got: Mapping[int, int]) -> bool
 def _tested(
     log: Log, records: Iterator[_Arrival], search: Search, limits: ScanLimits
 ) -> tuple[Iterator[tuple[_Arrival, bool, bool]], int, int]:
-    """Each record, whether it is found, and whether it misses a stage; the records and bytes that a page may test."""
+    """An iterator of (record, matches, misses a stage), and how many records and bytes one page may test."""
     if not search:
         return ((record, True, False) for record in records), SCANNED, PAGE_BYTES
     from nodes.query import filters  # noqa: PLC0415

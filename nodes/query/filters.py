@@ -89,7 +89,6 @@ class Evaluator:
         self._folded: dict[tuple[int, ...], tuple[pa.Array, pa.Array]] = {}
 
     def evaluate(self, condition: tree.Condition) -> pa.Array:
-        """Whether each message meets a condition."""
         length = len(self._batch)
         match condition:
             case tree.Not(operand):
@@ -232,6 +231,5 @@ def _any_of(length: int, masks: Iterable[pa.Array]) -> pa.Array:
 
 
 def constant(length: int, *, value: bool) -> pa.Array:
-    """A mask with one value."""
     bits = (b"\xff" if value else b"\0") * (length // 8 + 1)
     return pa.Array.from_buffers(pa.bool_(), length, [None, pa.py_buffer(bits)])

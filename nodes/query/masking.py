@@ -49,7 +49,6 @@ def of_texts(texts: pa.Array) -> pa.Array:
 
 
 def fitting(distinct: pa.Array, template: str) -> pa.Array:
-    """Whether each of some forms fits a template."""
     if masking.ANY_WORD in template:
         return pc.match_substring_regex(distinct, masking.expression_of(template))
     return pc.equal(distinct, template)

@@ -89,7 +89,7 @@ def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
 
 
 def by_shape(term: tree.Term, distinct: pa.Array, joined: bytes) -> tuple[pa.Array, pa.Array]:
-    """For each of some shapes, also given joined: whether all texts with it pass a term, and whether some may."""
+    """Two masks over the `distinct` shapes: all texts of the shape pass the term, or they must be tested."""
     none = pa.repeat(pa.scalar(value=False), len(distinct))
 
     @functools.cache

@@ -54,7 +54,6 @@ class AntiEntropy:
 
     Args:
         replicator: knows the in-sync set, and stores the messages that are missing here.
-        journal: the journal of this node.
         transport: sends requests to the other replicas.
         now_ms: milliseconds since 1970.
         settle_s: seconds for which a difference must last; see SETTLE_S.

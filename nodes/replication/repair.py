@@ -69,7 +69,10 @@ class SegmentRepair:
         return repaired
 
     async def _repair(self, name: str) -> int:
-        """Segments are cut by time, so a span reaches into many. Only those with the same ids must be readable."""
+        """Rebuild a segment from peers, and return the number of records fetched.
+
+        A span overlaps many of a peer's segments. Requests name an id range, so only those within it must be readable.
+        """
         peers, ranges = self._core.known_peers(), []
         first_id, last_id = await self._journal.repairs.ids(name)
         topics = await self._journal.repairs.topics(name)

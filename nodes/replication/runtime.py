@@ -58,14 +58,11 @@ class Replicator:
     """One replica: the core with its runtime.
 
     Args:
-        core: the state machine.
-        journal: stores the records.
         network: sends requests to peers and registries.
         registries: host:port of each registry.
         on_change: called when the phase or the in-sync set has changed.
 
     Attributes:
-        core: the state machine.
         broken: set after an internal error: the state of the core cannot be trusted, and the node must end.
     """
 
@@ -301,7 +298,6 @@ class Replicator:
             self._on_change()
 
     def _check_waiting(self) -> None:
-        """Wake the coroutines whose condition is true."""
         waiting, self._waiting = self._waiting, []
         for condition, future in waiting:
             if future.done():  # the waiting coroutine was cancelled

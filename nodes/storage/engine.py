@@ -90,7 +90,6 @@ class StorageEngine:
         retention: what the journal keeps.
         sizes: of its segments.
         remote: the bucket of the archive, if there is one.
-        files: opens the files.
         keeps_reserve: hold back disk space, with which the journal opens and removes messages on a full disk. If that
             is missing or too small, the journal opens as a copy in memory, and refuses all writes.
 

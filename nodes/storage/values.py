@@ -46,7 +46,6 @@ class Claim(NamedTuple):
     """The message that owns an idempotency key.
 
     Attributes:
-        message_id: its id.
         digest: its `digest` or its `fingerprint`; "" if it was erased.
         term, made_ms: the term of the replica that decided about the key, and when the key arrived.
     """

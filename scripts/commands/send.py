@@ -31,7 +31,6 @@ class Duration(click.ParamType[float]):
     name = "duration"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """Parse a duration into seconds."""
         found = re.fullmatch(r"(\d+(?:\.\d+)?)(ms|s|m|h)?", str(value))
         if found is None:
             self.fail(f"{value!r} is not a duration such as 60s or 2m", param, ctx)

@@ -50,7 +50,7 @@ def shifts(steps: Sequence[Step]) -> list[Shift]:
 
 
 def onset(shift: Shift, shorter: Sequence[Step]) -> datetime:
-    """When a change began, by some shorter steps around it. A median follows only if most of its step has changed."""
+    """Locate the start of a shift in `shorter` steps, because a median moves only once most of a step has changed."""
     middle, sign = math.sqrt(shift.before * shift.after), 1 if shift.after > shift.before else -1
     time, best, changed = shift.time, 0.0, 0.0
     for point in reversed(_series(shorter, shift.statistic).get(shift.values, [])):

@@ -33,7 +33,6 @@ class Supervisor:
 
     Args:
         programs: the command line after `python -m` by name, in the order of starting.
-        environ: their environment.
     """
 
     def __init__(self, programs: Mapping[str, Sequence[str]], environ: Mapping[str, str]) -> None:

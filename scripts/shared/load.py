@@ -43,7 +43,6 @@ class Writers:
     _threads: list[threading.Thread] = field(default_factory=list)
 
     def __enter__(self) -> Self:
-        """Start posting."""
         self._threads = [threading.Thread(target=self._write, args=(number,)) for number in range(self.clients)]
         for thread in self._threads:
             thread.start()
@@ -52,7 +51,6 @@ class Writers:
     def __exit__(
         self, _kind: type[BaseException] | None, _error: BaseException | None, _at: TracebackType | None
     ) -> None:
-        """Stop posting and wait for the last replies."""
         self.stop()
 
     def stop(self) -> None:

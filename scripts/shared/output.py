@@ -102,7 +102,7 @@ def listing(document: dict[str, Any], member: str, form: Format) -> None:
 
 
 def results(found: Iterable[dict[str, Any]], form: Format) -> None:
-    """Print the results of messages that were sent. All are taken, also when nobody reads the output any more."""
+    """Print the results of sent messages. `found` is consumed to its end, even if the output pipe is closed."""
     if form == "json":
         _document(list(found))
         return
@@ -213,7 +213,6 @@ def _cells(node: dict[str, Any], columns: Iterable[str]) -> list[str]:
 
 
 def record(found: dict[str, Any], form: Format) -> None:
-    """Print names and values."""
     if form == "table":
         rows(("what", "value"), [[name, str(value)] for name, value in found.items()])
     else:

@@ -77,9 +77,9 @@ def _is_variable(words: set[str]) -> bool:
 def new_among(
     recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Paced = iter
 ) -> Iterator[tuple[str, list[str]]]:
-    """Templates for those of some recent forms that are of a new kind. No other form of either time fits them.
+    """Yield a template for each new kind among the `recent` forms, with all recent forms that fit it.
 
-    A form that has not occurred is still of an old kind if it only has another name where names keep changing.
+    No `earlier` form fits these templates. An unseen form is not new if it differs only in a word that often varies.
     """
     for template, members in merged([*recent, *(form for form in earlier if form not in recent)], paced):
         old = [earlier[form] for form in members if form in earlier]

@@ -50,7 +50,6 @@ Body = TypeVar("Body")
 
 
 def list_all(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    """Answer with the rules and their states."""
     query.refuse_unknown(request.params, ("topic",))
     entries = objects.read(services.client, RULES, request.context.timing)
     address, report = alerts.evaluator(services.client) or (None, None)

@@ -53,7 +53,7 @@ def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], b
 
 
 def _step_ms(rule: Rule) -> int:
-    """The window of a threshold; else a tenth of the time that matters, in whole seconds from 1 s or 5 s to 1 min."""
+    """The window of a threshold; else a tenth of the absence or cooldown, in whole seconds and at most a minute."""
     least_s = 1 if rule.absent_ms else 5  # most rules have no cooldown, and a day has too many seconds
     return rule.window_ms or 1_000 * min(max((rule.absent_ms or rule.cooldown_ms) // 10_000, least_s), 60)
 

@@ -60,7 +60,6 @@ def get_message(services: Services, request: falcon.Request, response: falcon.Re
 
 
 def count_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    """Answer with the number of messages in each step of time."""
     question, context = counts.parse(request.params, has_topics=services.has_topics), request.context
     answer = counts.count(services.client, question, context.timing, context.must_end)
     hint = _hint(services, request, question.messages, has_matches=bool(answer.counts), has_next=bool(answer.next))
@@ -71,7 +70,6 @@ def count_messages(services: Services, request: falcon.Request, response: falcon
 
 
 def list_fields(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    """Answer with the fields of the matching messages, and their most frequent values."""
     wanted, survey, top = fields.parse(request.params, has_topics=services.has_topics)
     answer = fields.survey(services.client, survey, top, request.context.timing, request.context.must_end)
     hint = _hint(services, request, wanted, has_matches=answer.messages > 0)
@@ -79,7 +77,6 @@ def list_fields(services: Services, request: falcon.Request, response: falcon.Re
 
 
 def list_patterns(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    """Answer with the kinds of the matching messages."""
     question = patterns.parse(request.params, has_topics=services.has_topics)
     answer = patterns.PatternSearch(services.client, request.context.timing, request.context.must_end).answer(question)
     hint = _hint(services, request, question.messages, has_matches=answer.messages > 0 or answer.approximate)
@@ -93,7 +90,7 @@ def _presenter(services: Services, wanted: query.Query) -> Presenter:
 def _hint(
     services: Services, request: falcon.Request, wanted: query.Query, *, has_matches: bool, has_next: bool = False
 ) -> str | msgspec.UnsetType:
-    """The hint of a response. Those between the first and the last one of a search do not look for fields again."""
+    """The hint of a response. Only the first and the last page of a search check for missing fields."""
     if has_next and "after" in wanted.given:
         return hints.for_text(wanted) or msgspec.UNSET
     return hints.for_search(services, wanted, request.context.must_end, has_matches=has_matches) or msgspec.UNSET

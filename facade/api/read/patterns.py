@@ -112,7 +112,7 @@ class _FormMerger(Merger[Classified]):
 
 
 class _HistoryMerger(Merger[Classified]):
-    """The forms of the history. It is done when each of some recent forms has occurred there, so that none is new."""
+    """Collects the forms in the history. It stops once all `recent` forms have occurred, because then none is new."""
 
     def __init__(self, recent: Iterable[str], paced: Paced) -> None:
         self.earlier: dict[str, Seen] = {}
@@ -230,7 +230,6 @@ class PatternSearch:
         return totals
 
     def _tallies(self, request: Classify, limit_s: float) -> dict[str, _PatternTally]:
-        """The messages of each form."""
         scan, merger = DividedScan(self._client, request, Classified, self._timing), _FormMerger(self._paced)
         cursor = scan.merge(merger, limit_s, self._must_end, self._clock, drains=False)
         self._unmatched = scan.unmatched()

@@ -72,7 +72,7 @@ def get(services: Services, request: falcon.Request, response: falcon.Response) 
 
 
 def _without_topic(request: falcon.Request) -> query.Parameters:
-    """The parameters of an HTTPHandler without the `topic` of its URL, which alone stays among those of the request.
+    """The record attributes in the query of an HTTPHandler. `request.params` keeps only the `topic` of the URL.
 
     The handler appends the attributes of a record to its URL, beginning with `name`. One of them may be `topic`, too.
     """

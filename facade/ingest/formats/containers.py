@@ -127,7 +127,10 @@ class ContainerLines:
         yield from self._lines_of(self._joiner.add(text))
 
     def _is_later(self, line: Line) -> bool:
-        """Without times, a stack trace goes on, but not a crash, which would take any line."""
+        """True if a line comes too late to continue the current entry.
+
+        Without timestamps a stack trace continues, but a crash report ends, because it would absorb every line.
+        """
         try:
             now_ns, before_ns = map(_time_ns, (line, self._waiting[-1]))
         except (KeyError, ValueError, OverflowError):

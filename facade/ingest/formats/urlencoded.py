@@ -39,7 +39,7 @@ def is_of_handler(form: Mapping[str, object]) -> bool:
 
 
 def record_in(form: dict[str, str]) -> dict[str, str]:
-    """The members of a record. That of the handler gets its formatted text, and loses its empty attributes."""
+    """The members of a record. For Python's HTTPHandler, the text is formatted and empty attributes are dropped."""
     if not is_of_handler(form):
         return form
     members = {

@@ -40,9 +40,7 @@ class Destinations:
     """The destinations of a configuration. Secrets are read for each attempt, so files may change at any time.
 
     Args:
-        config: the configuration.
         folder: that of config.toml.
-        environ: the environment variables.
         now_ms: milliseconds since 1970.
 
     Attributes:

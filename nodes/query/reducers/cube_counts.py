@@ -50,7 +50,7 @@ class CubeCounter:
         self._counted: dict[PartIndex, list[tuple[int, StepMatches]] | None] = {}
 
     def steps(self, part: PartIndex) -> list[tuple[int, StepMatches]] | None:
-        """The steps with matches by their starts, if all rows of a part are meant; None if no cube can tell."""
+        """(start, matches) for each step, counted over the whole part; None if no cube can answer the request."""
         if self._is_possible and part not in self._counted:
             found = part.cube([name for name in self._fields if not part.lacks(name)])
             self._counted[part] = found and self._count(*found, part.topic)

@@ -38,7 +38,10 @@ class RecordChunk(NamedTuple):
 
 
 def read(log: Log, got: Mapping[int, int], stored: Mapping[int, int], records: int, *, is_exact: bool) -> RecordChunk:
-    """About so many records beyond `got`; with `is_exact`, no more. `stored` has the origins that it lacks, by age."""
+    """Read about `records` records beyond `got`, or at most that many if `is_exact`.
+
+    `stored` has the origins in which `got` is behind, the oldest first.
+    """
     if not (is_exact or log.pending.has_unresolved):
         # A position names all origins that are begun, so those are finished first.
         origins = sorted(stored, key=lambda origin: origin not in got)[: feed.MERGED]
@@ -75,7 +78,7 @@ def _by_columns(log: Log, got: Mapping[int, int], stored: Mapping[int, int], rec
 
 
 def _extent(log: Log, span: Span, records: float, size_bytes: float) -> tuple[Span, list[Segment], list[Message]]:
-    """The beginning of a span with about so many records and bytes, its segments, and its rows."""
+    """Truncate a span to about `records` and `size_bytes`, and return it with its segments and its rows."""
     origin, after, upto = span
     reached = []
     for first, segment in catalog.of_origin(log.sql, span, log.topic_filter):

@@ -60,7 +60,6 @@ class MatchTallies:
         return sum(_size_of(key) for key, _ in addition._tallies.keys() - self._tallies.keys())
 
     def update(self, addition: "MatchTallies") -> None:
-        """Add the matches of an `addition`."""
         for (key, step), tally in addition._tallies.items():
             self.add(key, step, tally)
 

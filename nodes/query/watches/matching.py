@@ -255,7 +255,7 @@ def _evaluate(
 
 
 def _interleaved(orders: Iterable[Sequence[int]]) -> list[int]:
-    """The origins of some lists, each as near to the end as it is in any of them."""
+    """Merge lists of origins, ordering each origin by its smallest distance from the end of any list."""
     ranked = sorted((rank, origin) for order in orders for rank, origin in enumerate(reversed(order)))
     return list(dict.fromkeys(origin for _, origin in ranked))[::-1]
 

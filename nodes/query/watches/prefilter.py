@@ -108,7 +108,6 @@ class SharedFilter(filters.Evaluator):
         return self._batch, filters.constant(len(self._batch), value=True)
 
     def evaluate(self, condition: tree.Condition) -> pa.Array:
-        """Whether each message meets a condition."""
         if not isinstance(condition, tree.Term):
             return super().evaluate(condition)
         if condition not in self._masks:

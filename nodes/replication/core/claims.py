@@ -48,7 +48,6 @@ class Claims:
     that it misses is either new or in `_uncommitted`.
 
     Args:
-        replica: the state of this replica.
         records: accepts the messages.
     """
 

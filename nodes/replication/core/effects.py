@@ -153,7 +153,6 @@ class FinishAppend:
 
     Attributes:
         token: identifies the append.
-        outcome: how it ended.
         origin, upto: the origin of the records, and the sequence number of the last one.
         stored_as, conflicts: for keyed messages, as in Appended.
         reason: why they are not stored.

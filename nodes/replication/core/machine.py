@@ -46,7 +46,6 @@ class Core:
         own: host:port of this node.
         opened: the contents of its journal when it was opened.
         configured: host:port of every logging node in the configuration.
-        settings: times and limits.
         now_s: the time, in seconds since any fixed moment.
 
     Attributes:

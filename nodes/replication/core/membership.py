@@ -33,8 +33,6 @@ class Membership:
     """Keeps or brings this replica into the in-sync set, and fences members that do not confirm.
 
     Args:
-        replica: the state of this replica.
-        records: its records.
         configured: host:port of every logging node in the configuration.
 
     Attributes:
@@ -245,7 +243,7 @@ class Membership:
             self._fence_alone(suspects)
 
     def _ask_the_others(self) -> None:
-        """Let the members that owe no answer show that they live, before a silent one is fenced."""
+        """Send a heartbeat to the idle members, to learn which are alive before a silent one is fenced."""
         for peer in self.replica.members:
             if not peer.unanswered and self.replica.now_s - peer.heard_s > self.replica.settings.confirm_s / 2:
                 self.replica.heartbeat(peer)
@@ -381,7 +379,7 @@ class Membership:
         return peer.state is not None and self.replica.now_s - peer.state_s < 5 * self.replica.settings.retry_s
 
     def _reaches_this(self, peer: Peer) -> bool:
-        """True unless a peer that is in no set has sent no Join lately: then its records do not arrive here either."""
+        """True if a peer is ready or has recently sent a Join. Otherwise its records cannot arrive here either."""
         is_ready = peer.state is not None and peer.state.ready
         return is_ready or self.replica.now_s - peer.join_s < 5 * self.replica.settings.retry_s
 
@@ -440,7 +438,7 @@ class Membership:
     # Founding
 
     def _others_of_last_set(self) -> InSyncSet:
-        """The other members of its last set; all configured nodes if there was a later set, which it does not know."""
+        """The other members of the last set; all other configured nodes if the journal could not store that set."""
         replica = self.replica
         members = replica.last.members if replica.last else ()
         if replica.last and not members:
@@ -455,7 +453,7 @@ class Membership:
     def _found(self) -> None:
         """Found the next in-sync set with all others that have every record of any reachable replica, and may serve.
 
-        The one with the lowest address does it. Who lacks records, room or a registry joins afterwards.
+        The replica with the lowest address does it. One that lacks records, disk space or a registry joins later.
         """
         replica, settings = self.replica, self.replica.settings
         gives_up = replica.now_s - self._none_listed_s >= settings.assemble_s
@@ -566,7 +564,7 @@ class Membership:
     def _is_renamed(self, joiner: Identity, reply: Renewed | None) -> bool:
         """True if the registry has replaced the incarnation of this replica by a new one.
 
-        Without a registry, one that is alone does it itself: it continues as it did before its disk failed.
+        Without a registry, a sole member makes the change itself, and continues as before its disk failed.
         """
         replica = self.replica
         if joiner.address != replica.own or joiner == replica.identity:

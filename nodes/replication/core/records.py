@@ -27,9 +27,6 @@ class _Append(NamedTuple):
 class Records:
     """Numbers own records, stores those of peers, sends what peers lack, and tells what is on all in-sync disks.
 
-    Args:
-        replica: the state of this replica.
-
     Attributes:
         recent: the newest own records, as they were accepted, for sending without a read of the journal.
         pending_bytes: bytes of the messages of appends that wait for confirmations.
@@ -51,7 +48,6 @@ class Records:
 
     @property
     def next_sequence(self) -> int:
-        """The number of the next own record."""
         return self.replica.pending.get(self.replica.incarnation, 0) + 1
 
     def append(self, token: Token, entries: Sequence[Message | Record]) -> None:
@@ -112,7 +108,6 @@ class Records:
 
     @property
     def unwritten(self) -> bool:
-        """True if there are records to commit."""
         return bool(self._writes or self._own_writes)
 
     def committed(self, ranges: Sequence[Range]) -> None:

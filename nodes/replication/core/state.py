@@ -127,7 +127,6 @@ class Replica:
     Args:
         own: host:port of this node.
         opened: what its journal held when it was opened.
-        settings: times and limits.
 
     Attributes:
         in_sync: the current in-sync set, as it is stored; without members while this replica is in none.
@@ -244,7 +243,7 @@ class Replica:
         return "" if listed >= least else f"{listed} replicas are in sync, and min_in_sync is {least}"
 
     def resume_if_all_agree(self) -> None:
-        """End a suspension if all members have since reported the same set: none has acknowledged without this one."""
+        """End a suspension once all members report the same set, which proves that this replica was not fenced."""
         if self.members and all(peer.agreed_s >= self.suspended_s for peer in self.members):
             self.suspended = False
 

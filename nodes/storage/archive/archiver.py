@@ -99,7 +99,6 @@ class Archiver:
     Args:
         journal: the journal of this node, which was opened with `bucket`.
         bucket, limits: the archive.
-        role: the place of this node in its cluster.
         clock, now_ms: return seconds from any start, and milliseconds since 1970.
     """
 
@@ -150,7 +149,7 @@ class Archiver:
                         await self._journal.changes.wait(seen, ends_s - self._clock())
 
     async def _make_checkpoints(self) -> None:
-        """Sum up the manifests from time to time while this node uploads. No round waits for that."""
+        """Checkpoint the manifests periodically while this node is the uploader, without blocking its rounds."""
         last: int | None = None
         while True:
             seen = self._journal.changes.count
@@ -440,7 +439,7 @@ class Archiver:
     async def _may_drop(self, name: str, head: Head, vector: Mapping[int, int]) -> bool:
         """False while this node waits for the erasures or cut-offs for which an object may have been replaced.
 
-        It cannot read that object for long, and may never get them if their node is lost.
+        The wait is limited: the object is soon deleted, and the removals never arrive if their origin is lost.
         """
         if covers(vector, head.removals):
             return True

@@ -39,7 +39,7 @@ async def all_of(journal: SqliteJournal, calls: Iterable[Callable[[], T]]) -> li
 
 
 async def read_sum(journal: SqliteJournal, bucket: Bucket, last: int) -> ArchiveManifest:
-    """The sum of the manifests up to a number or beyond, from a checkpoint and those after it; raises StoreError."""
+    """Combine the latest checkpoint with the manifests after it, at least up to `last`; raises StoreError."""
     checkpoint = await journal.request(partial(checkpoints.latest, bucket, journal.cluster_name))
     manifests = [checkpoint] if checkpoint else []
     for start in range(checkpoint.head.number + 1 if checkpoint else 1, last + 1, AT_ONCE):

@@ -244,7 +244,7 @@ class Uploader:
         return False
 
     def _may_merge(self, segment: Segment) -> bool:
-        """The result of a merge could span a slot that is held up, and would then be held up with it."""
+        """False in a topic with a held-up slot, because the merged object could overlap it and be held up, too."""
         topics = {other.topic for change in self.held_up for other in change.segments}
         return segment.topic not in topics and self._is_replaceable(segment)
 

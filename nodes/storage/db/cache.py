@@ -121,7 +121,6 @@ class WriterCache:
 
 
 def read_cache(connection: sqlite3.Connection, packed: ErasureIndex) -> WriterCache:
-    """Read the part of the tables that the writer caches."""
     rows = connection.execute("SELECT incarnation, number, upto FROM incarnations")
     packed.load(connection)
     announced = [row[0] for row in connection.execute(f"SELECT id FROM {erasure_rows(connection)}")]  # noqa: S608

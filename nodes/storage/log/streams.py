@@ -82,7 +82,6 @@ def decoded(messages: Iterable[Stored | Place], read_ahead: int = READ_AHEAD) ->
 
 
 def by_reader(places: Iterable[Place]) -> dict[Reader, list[int]]:
-    """Group the row numbers of `places` by reader."""
     rows = defaultdict(list)
     for reader, row in places:
         rows[reader].append(row)

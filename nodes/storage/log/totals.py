@@ -157,7 +157,7 @@ def _oldest_ms(log: Log, topic: str) -> int:
 
 
 def _first_visible_id(log: Log, segment: Segment) -> str:
-    """Where that would need the bucket or a damaged file, it returns a lower bound within the same hour."""
+    """The first visible id. For a remote or damaged segment, a lower bound within the same hour."""
     if not segment.mask:
         return segment.first_id
     if not log.segments.is_remote(segment):

@@ -56,7 +56,7 @@ class RowStep(NamedTuple):
 
 
 def count_default(log: Log, topics: Mapping[str, Mapping[str, Totals]]) -> int:
-    """The number of rows of `default`, given `catalog.topic_totals`: the messages that these leave out."""
+    """The number of rows of `default`: all messages minus those in `catalog.topic_totals`."""
     return catalog.all_messages(log.sql) - sum(tier.messages for tiers in topics.values() for tier in tiers.values())
 
 

@@ -271,7 +271,7 @@ class LogWriter(Log):
             self.finish_cutoffs()
 
     def finish_cutoffs(self) -> None:
-        """Tidy up after cut-offs were applied."""
+        """Delete the sums of empty hours, and lower the journal's format if no removal is pending."""
         self.sql.execute("DELETE FROM hours WHERE messages = 0")
         self._lower_format()
 

@@ -192,12 +192,10 @@ class BlockReader(Reader):
         self._connection, self._segments = connection, segments
 
     def rows_between(self, after: str, before: str) -> range:
-        """Searches the cached ids."""
         rows = range(self.segment.length)
         return rows[bisect.bisect_right(rows, after, key=self.id_of) : bisect.bisect_left(rows, before, key=self.id_of)]
 
     def by_id(self, after: str, before: str, *, newest_first: bool) -> Iterator[tuple[str, int]]:
-        """Reads the cached ids."""
         rows = self.visible_between(after, before)
         return ((self.id_of(row), row) for row in (reversed(rows) if newest_first else rows))
 
@@ -230,12 +228,10 @@ class BlockReader(Reader):
         return sorted(row for _, row in self.by_number(cutoff.origin, -1, cutoff.upto) if row < stop)
 
     def last_sequences(self, before: str) -> dict[int, int]:
-        """Has at most one entry."""
         rows = self.visible_between("", before)
         return {self._content.origin: max(self.values("sequence", rows))} if rows else {}
 
     def stored(self, rows: Sequence[int]) -> list[Stored]:
-        """Takes the records from the cached columns."""
         origin, columns, order = self._content
         indices = list(map(order.__getitem__, rows))
         attributes = (map(columns[name].__getitem__, indices) for name in RECORD_COLUMNS)
@@ -275,7 +271,6 @@ class BlockReader(Reader):
         return [list(map(columns[name].__getitem__, indices)) for name in names]
 
     def id_of(self, row: int) -> str:
-        """The id in a row."""
         return self._ids[row * ID_CHARACTERS : (row + 1) * ID_CHARACTERS]
 
     def row_bytes(self, row: int | None = None) -> int:  # noqa: ARG002
@@ -302,7 +297,6 @@ class BlockReader(Reader):
         return self._segments.hashes.get(self.segment.name, lambda: ("".join(self.values("id", rows)), size))
 
     def _hashes(self, name: str) -> Sequence[int]:
-        """The hashes of a column."""
         return self._segments.hashes.get(
             (self.segment.name, name), lambda: _cached(map(hash, self._content.columns[name]))
         )

@@ -206,7 +206,6 @@ def is_intact(name: str, data: bytes) -> bool:
 
 
 def find(connection: sqlite3.Connection, name: str) -> Segment | None:
-    """The segment with this name, if it is listed."""
     return next(_select(connection, f"{_BY_ENTRY} name = ?", name), None)
 
 
@@ -357,7 +356,7 @@ def wasteful(connection: sqlite3.Connection, tiers: Iterable[Tier], waste: float
 
 
 def page(connection: sqlite3.Connection, before: int | None, limit: int) -> list[tuple[int, Segment]]:
-    """The entries that were listed last before a place in the catalog, or before its end; each with its place."""
+    """Up to `limit` (rowid, segment) pairs below the rowid `before`, in descending order; None starts at the end."""
     query = f"""SELECT segments.rowid, {", ".join(Segment._fields)} FROM segments CROSS JOIN segment_states USING (name)
         WHERE segments.rowid < ? ORDER BY segments.rowid DESC LIMIT ?"""  # noqa: S608 (constants)
     rows = connection.execute(query, (2**63 - 1 if before is None else before, limit))
@@ -365,7 +364,7 @@ def page(connection: sqlite3.Connection, before: int | None, limit: int) -> list
 
 
 def place_at(connection: sqlite3.Connection, share: float) -> int:
-    """The place for `page` that lies about a share of the way from the first entry to the last."""
+    """The rowid for `page` at about the fraction `share` of the catalog."""
     query = "SELECT coalesce((SELECT min(rowid) FROM segments), 0), coalesce((SELECT max(rowid) FROM segments), 0)"
     first, last = connection.execute(query).fetchone()
     return int(first + 1 + share * (last - first + 1))
@@ -397,7 +396,6 @@ def total_hours(connection: sqlite3.Connection, names: Iterable[str]) -> list[Su
 
 
 def totals(connection: sqlite3.Connection, tier: Tier) -> Totals:
-    """The size of a tier."""
     return Totals._make(connection.execute("SELECT * FROM totals WHERE tier = ?", (tier,)).fetchone()[1:])
 
 
@@ -520,12 +518,10 @@ def add_stale(connection: sqlite3.Connection, name: str, count: int) -> None:
 
 
 def mark_claimed(connection: sqlite3.Connection, name: str) -> None:
-    """Set `Segment.has_claims`."""
     connection.execute("UPDATE segment_states SET has_claims = 1 WHERE name = ?", (name,))
 
 
 def mark_indexed(connection: sqlite3.Connection, names: Iterable[str]) -> None:
-    """Set `Segment.has_index`."""
     connection.executemany("UPDATE segment_states SET has_index = 1 WHERE name = ?", [(name,) for name in names])
 
 

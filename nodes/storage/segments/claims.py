@@ -129,7 +129,7 @@ def forget(connection: sqlite3.Connection, before_ms: int) -> int:
 
 
 def surplus_pages(connection: sqlite3.Connection, topic: str, below_id: str, above_bytes: float) -> list[int]:
-    """Up to FORGOTTEN_PAGES of the oldest pages of a topic below an id, as far as those take over `above_bytes`."""
+    """Up to FORGOTTEN_PAGES of a topic's oldest pages below an id. The newest `above_bytes` of those are spared."""
     query = """SELECT number, size_bytes + ? FROM claim_pages INDEXED BY claim_pages_by_topic
         WHERE topic = ? AND topic <> '' AND last_id < ? ORDER BY last_id DESC"""
     pages = connection.execute(query, (SLACK_BYTES, topic, below_id)).fetchall()

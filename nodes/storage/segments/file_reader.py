@@ -134,7 +134,6 @@ class FileReader(Reader):
         return bytes(flags)
 
     def covered(self, cutoff: Cutoff) -> list[int]:
-        """Reads the columns `origin` and `sequence`."""
         rows = list[int]()
         for start, numbers in self._numbers_before(f"{cutoff.bound}~"):
             is_covered = pc.and_(
@@ -145,7 +144,6 @@ class FileReader(Reader):
         return rows
 
     def last_sequences(self, before: str) -> dict[int, int]:
-        """Reads the columns `origin` and `sequence`."""
         pairs = list[tuple[int, int]]()
         for start, numbers in self._numbers_before(before):
             visible = pa.table(numbers.filter(self.mask().slice(start, len(numbers))))
@@ -313,7 +311,6 @@ class FileReader(Reader):
 
     @cached_property
     def footer(self) -> Footer:
-        """The description of the file."""
         return self._metadata.footer
 
     @cached_property
@@ -548,7 +545,7 @@ class FileReader(Reader):
         return data[start - first : end - first]
 
     def _tail(self, start: int, least_share: float) -> ByteRange:
-        """An end of the object that includes a position: one that is at hand, or else one of at least some share."""
+        """A suffix of the object that includes `start`: a fetched one, or else at least `least_share` of its size."""
         size = self.segment.size_bytes
         tails = {share: (max(size - max(TAIL_BYTES, int(size * share)), 0), size) for share in TAIL_SHARES}
         tails = {share: tail for share, tail in tails.items() if tail[0] <= max(start, 0)}

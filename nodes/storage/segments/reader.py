@@ -111,7 +111,6 @@ class Reader(ABC):
         return ()
 
     def shows_all(self, rows: range) -> bool:
-        """True if no row in the range is hidden."""
         return not self.segment.mask or self.visible.find(0, rows.start, rows.stop) < 0
 
     # Reading rows

@@ -44,7 +44,6 @@ class ChangedRanges:
         self._lock = threading.Lock()
 
     def note(self, segment: Segment) -> None:
-        """Add the bounds of a segment."""
         with self._lock:
             ranges = self._ranges.setdefault(segment.topic, set())
             ranges.add(IdRange(segment.first_id, segment.last_id))

@@ -33,7 +33,6 @@ def total(sums: Iterable[Sums]) -> list[Sums]:
 
 
 def negated(sums: Iterable[Sums]) -> list[Sums]:
-    """The sums that undo these."""
     return [(hour, -messages, -digest) for hour, messages, digest in sums]
 
 

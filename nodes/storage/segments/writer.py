@@ -277,7 +277,7 @@ def content_sizes(records: pa.RecordBatch) -> pa.Array:
 
 
 def _sorted(hashes: pa.Array) -> pa.Array:
-    """Sorting takes 12 bytes for each value, even for nulls, and most logs have no keys."""
+    """Skip the sort if all hashes are null, as in logs without keys: it takes 12 bytes a value, even for nulls."""
     return hashes if hashes.null_count == len(hashes) else hashes.sort()
 
 

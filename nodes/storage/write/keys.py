@@ -172,7 +172,7 @@ def forget(connection: sqlite3.Connection, now_s: float) -> int:
 
 
 def surplus_pages(log: Log, topic: str, above_bytes: float) -> list[int]:
-    """The oldest pages of claims whose messages have left a topic, as far as those take over `above_bytes`."""
+    """The oldest pages of claims whose messages have left a topic. The newest `above_bytes` of those are spared."""
     first = next(catalog.overlapping(log.sql, "", ABOVE_ALL, topic=topic), None)
     oldest_id = min(unsealed.oldest_id(log, topic), first.first_id if first else ABOVE_ALL)
     return claims.surplus_pages(log.sql, topic, oldest_id, above_bytes)

@@ -143,7 +143,7 @@ class Compactor:
         raise StoreError("a long read, such as a backup, keeps the space in use; it is freed when that read ends")
 
     async def settle(self) -> None:
-        """Apply the pending removals, and resolve duplicates. A segment that cannot be read holds up only its own."""
+        """Apply the pending removals, and resolve duplicates. An unreadable segment does not block the others."""
         try:
             if await self._journal.in_background(lambda log: log.pending.has_unresolved):
                 async with self.lock:
@@ -273,7 +273,7 @@ class Compactor:
         return False
 
     def _may_merge(self, segment: Segment) -> bool:
-        """A compaction that merged each new segment would never end under steady writes."""
+        """False for a segment newer than the running compactions, which would never end under steady writes."""
         return self._is_replaceable(segment) and segment.first_arrival <= max(self._compactions, default=math.inf)
 
     def _is_replaceable(self, segment: Segment) -> bool:

@@ -157,7 +157,7 @@ class MergePlanner:
 
 
 def _after(segments: Iterable[Segment], count: int, limits: SegmentLimits) -> Segment | None:
-    """The segment that follows the content of `count` full ones, or eight times as many small ones."""
+    """The first segment after `count` full segments of content. Each segment counts as at least an eighth."""
     passed = 0.0
     for segment in segments:
         if passed >= count:

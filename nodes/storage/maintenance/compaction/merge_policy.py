@@ -122,7 +122,7 @@ def _small(ordered: Sequence[Segment], limits: SegmentLimits, *, eager: bool) ->
 def _large(ordered: Sequence[Segment], limits: SegmentLimits, history: IdRange, *, eager: bool) -> Sequence[Segment]:
     """The first run of neighbours in history that fills a large segment, or that can grow no longer.
 
-    Stragglers would widen it. So it has no segment that contains a full one, and begins and ends with full ones.
+    To keep its id range narrow, the run begins and ends with full segments, and skips any that spans a full one.
     """
     narrow, next_end = list[Segment](), ""
     for segment in reversed(ordered):
@@ -154,7 +154,7 @@ def _is_small(segment: Segment, limits: SegmentLimits) -> bool:
 
 
 def _small_neighbours(ordered: Sequence[Segment], limits: SegmentLimits) -> list[list[Segment]]:
-    """The small segments between each two full ones, and apart from them all stragglers: those that overlap one."""
+    """Group the small segments by the gap between full ones. Stragglers, which overlap a full one, form one group."""
     is_small = partial(_is_small, limits=limits)
     full = list(itertools.filterfalse(is_small, ordered))
     first_ids = [segment.first_id for segment in full]

@@ -61,7 +61,6 @@ class Replacement:
         return True
 
     async def finish(self) -> None:
-        """Do all remaining steps, and replace the sources."""
         while await self._journal.in_thread(self._step):
             pass
         await self._journal.in_transaction(self._swap)
@@ -119,7 +118,6 @@ class LargeMerger:
         return True
 
     async def advance(self) -> None:
-        """Do the next step of the running merge, if there is one."""
         current, self._current = self._current, None
         if not current:
             return

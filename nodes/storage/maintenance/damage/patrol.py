@@ -69,7 +69,7 @@ def verify_listed(log: Log, name: str) -> None:
 
 
 async def _from_place(journal: JobHost, start: float) -> AsyncIterator[Segment]:
-    """The segments on the disk, from a share of the catalog down to its first entry, and then from its last one."""
+    """Yield the local segments in reverse catalog order, beginning at the fraction `start` and wrapping around."""
 
     def step(log: Log, before: int | None, lowest: int) -> tuple[list[Segment], int | None]:
         entries = [entry for entry in catalog.page(log.sql, before, STEP_FILES) if entry[0] >= lowest]

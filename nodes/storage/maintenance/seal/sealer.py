@@ -194,7 +194,7 @@ class Sealer:
             self._pace.rest()
 
     async def _end_retries(self, arrival: int) -> None:
-        """Note that no retry can repeat the messages up to an arrival number, if that spares commits a segment."""
+        """Record that retries up to an arrival number are over, if commits then have fewer segments to check."""
 
         def is_passed(log: Log) -> bool:
             recent = catalog.recent(log.sql, meta_number(log.sql, RECENT_AFTER))

@@ -148,7 +148,6 @@ class JsonBatch(Batch):
         return self._length
 
     def ids(self) -> pa.Array:
-        """The ids, as strings."""
         return self._array("id")
 
     def texts(self) -> pa.Array:
@@ -174,7 +173,6 @@ class JsonBatch(Batch):
         return self._levels
 
     def messages(self, rows: Sequence[int]) -> list[Message]:
-        """The whole messages at some indices."""
         return self._messages(rows)
 
 

@@ -39,7 +39,6 @@ class FieldArrays(NamedTuple):
     is_text: pa.Array
 
     def filter(self, mask: pa.Array) -> "FieldArrays":
-        """The members for which the mask is true."""
         return FieldArrays(*(array.filter(mask) for array in self))
 
 

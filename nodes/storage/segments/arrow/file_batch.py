@@ -34,7 +34,6 @@ class FileBatch(Batch):
         return len(self._rows) if self._mask is None else int(self._mask.true_count)
 
     def ids(self) -> pa.Array:
-        """The ids, as strings."""
         return self._column("id")
 
     def times(self) -> pa.Array:

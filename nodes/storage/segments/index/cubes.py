@@ -34,7 +34,7 @@ class _Combinations(NamedTuple):
 def build(
     times: pa.Array, levels: pa.Array, fields: Mapping[str, pa.Array], rest: Callable[[], None]
 ) -> list[tuple[list[str], Cube]]:
-    """The cubes of rows with ascending times, each after its fields, the smallest first; from dictionary arrays."""
+    """(field names, cube) pairs, the smallest first. `times` ascend; the other columns are dictionary arrays."""
     cells = next(filter(lambda cells: len(cells.dictionary) <= MOST_CELLS, map(_cells(times), GRAINS_MS)))
     starts = pc.search_sorted(cells.indices, pa.arange(0, len(cells.dictionary) + 1).cast(pa.int32())).to_pylist()
     bounds = [(times[start].as_py(), times[stop - 1].as_py(), stop) for start, stop in itertools.pairwise(starts)]

@@ -102,7 +102,6 @@ def checksums(records: pa.RecordBatch) -> Iterator[tuple[str, int]]:
 
 
 def tuples(batch: pa.RecordBatch) -> Iterator[Any]:
-    """The rows of a batch as tuples."""
     return zip(*(column.to_pylist() for column in batch.columns), strict=True)
 
 
