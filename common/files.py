@@ -150,6 +150,14 @@ def write_private(path: Path, text: str) -> None:
         raise FatalError(f"cannot write {error.filename or path}: {error.strerror}") from error
 
 
+def write_flushed(path: Path, data: bytes) -> None:
+    """Write a file and flush its content to the disk. Only the owner may read a new file. Raises OSError."""
+    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+        file.write(data)
+        file.flush()
+        os.fsync(file.fileno())
+
+
 def flush_folder(path: Path) -> None:
     """Make the names in a folder durable."""
     descriptor = os.open(path, os.O_RDONLY)

@@ -15,7 +15,7 @@ from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedEr
 from obstore.store import LocalStore, S3Store
 
 from common.errors import StoreError
-from common.files import flush_folder
+from common.files import flush_folder, write_flushed
 
 if TYPE_CHECKING:
     from obstore.store import S3Config
@@ -257,10 +257,7 @@ def _create_file(path: Path, draft: Path, data: bytes) -> bool:
     for folder in (path.parent, draft.parent):
         folder.mkdir(mode=0o700, exist_ok=True)
     try:
-        with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
+        write_flushed(draft, data)
         os.link(draft, path)
     except FileExistsError:
         if path.read_bytes() != data:

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from common.files import flush_folder
+from common.files import flush_folder, write_flushed
 
 _PATTERN = "[0-9]*-*.parquet*"
 _PARTIAL = ".partial"  # suffix of a file that is being written, so that readers of *.parquet do not see it
@@ -54,10 +54,7 @@ class Folder:
         partial = self.path / f"{name}{_PARTIAL}"
         partial.parent.mkdir(mode=0o700, exist_ok=True)
         try:
-            with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
-                file.write(data)
-                file.flush()
-                os.fsync(file.fileno())
+            write_flushed(partial, data)
             partial.replace(self.path / name)
         finally:
             partial.unlink(missing_ok=True)
