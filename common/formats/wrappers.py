@@ -118,7 +118,7 @@ def unwrapped(line: str) -> tuple[str, dict[str, Any]]:
             line += newline + trace
         if layer.syntax is not CRI:
             others = layer.prefix | layer.members | others
-    return _encodable(line), others
+    return as_unicode(line), others  # JSON may escape half of a surrogate pair
 
 
 def split_prefix(line: str) -> tuple[str, dict[str, str]]:
@@ -158,9 +158,13 @@ def hoisted(members: dict[str, Any]) -> dict[str, Any]:
     return members
 
 
-def _encodable(text: str) -> str:
-    """JSON may escape half of a surrogate pair, which no response or terminal can encode."""
-    return text if text.isascii() else text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+def as_unicode(text: str) -> str:
+    """The text with a replacement character for each lone surrogate, which UTF-8 cannot encode."""
+    try:
+        text.encode()
+    except UnicodeEncodeError:
+        return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+    return text
 
 
 def _object_in(text: str) -> dict[str, Any] | None:

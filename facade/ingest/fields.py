@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from common.config import Limits
+from common.formats.wrappers import as_unicode
 from common.protocol.content import canonical, is_plain_float
 from common.protocol.search import NAME_CHARACTERS
 from facade.ingest.turns import checkpoint
@@ -102,15 +103,6 @@ class FieldEncoder:
         ):
             raise ValueError("too large")
         return encoded
-
-
-def as_unicode(text: str) -> str:
-    """The text with a replacement character for each lone surrogate, which UTF-8 cannot encode."""
-    try:
-        text.encode()
-    except UnicodeEncodeError:
-        return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
-    return text
 
 
 def exceeds(texts: list[str], most_bytes: int) -> bool:
