@@ -214,7 +214,7 @@ def checked(batch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(7))
 async def test_every_read_equals_that_of_a_list(seed):
     """With odd texts, mixed field types, overlapping segments and repeated records."""
     model = Model(
@@ -222,7 +222,7 @@ async def test_every_read_equals_that_of_a_list(seed):
     )
     names = ["append", "back_date", "seal"] * 2 + ["repeat", "erase", "expire", "merge", "rewrite", "restart"]
     names += ["append_packed", "settle", "decide"]
-    for _ in range(4):
+    for _ in range(5):
         for name in model.rng.sample(names, len(names)):
             await getattr(model, name)()
         await model.compare()
