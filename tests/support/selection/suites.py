@@ -14,7 +14,8 @@ SLOW = tuple(
         "facade": ["main", "wsgi"],
         "facade/api/read": ["divided_scans", "groups"],
         "nodes": ["main"],
-        "nodes/storage": ["backup", "feed", "indexes", "limits", "ranges"],
+        "nodes/query": ["limits"],
+        "nodes/storage": ["backup", "feed", "indexes", "ranges"],
         "nodes/storage/archive": ["archiver", "checkpoints", "compacted_topics", "damage", "independence", "large"],
         "nodes/storage/segments": ["large", "long_log", "merging", "steps"],
     }.items()

@@ -34,7 +34,7 @@ def drawn_parents():
 
 def test_the_drawn_tree_is_that_of_the_classes():
     """The tree at the top of the module has every error, each below the class that it extends."""
-    classes = [one for one in vars(errors).values() if isinstance(one, type) and one is not ThreefoldError]
+    classes = [one for one in vars(errors).values() if isinstance(one, type) and ThreefoldError in one.__mro__[1:]]
     elsewhere = (UnusableError, ChangedError, ApiError)
 
     assert {one.__name__: one.__base__.__name__ for one in (*classes, *elsewhere) if one.__base__} == dict(

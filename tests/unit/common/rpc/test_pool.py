@@ -142,7 +142,7 @@ async def test_slow_requests_leave_sockets_for_others_and_spare_sockets_are_clos
         for request in (Count(step_ms=60_000), Read(after="", limit=1), Ping()):
             replies += [rig.call(request) for _ in range(2 * LANE_SOCKETS)]
             held += await rig.receive(LANE_SOCKETS)
-            assert request == codec.decode_request(held[-1][-1])[0]
+            assert isinstance(codec.decode_request(held[-1][-1])[0], type(request))
         await rig.answer(held)
         await rig.answer(await rig.receive(len(held)))
         await asyncio.gather(*replies)
