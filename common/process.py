@@ -37,9 +37,6 @@ DESCRIPTORS = 16_384
 RESERVED_DESCRIPTORS = 1_024  # descriptors for files and for connections to other processes, which take three each
 PRIVATE_UMASK, SHARED_UMASK = 0o077, 0o022
 _PR_SET_PDEATHSIG = 1  # <sys/prctl.h>
-# Thresholds of the cyclic garbage collector. Python's defaults (700, 10, 10) make it scan the thousands of short-lived
-# objects of a batch repeatedly, which took 2 to 8 % of the CPU time of a batch of 100 messages.
-_GC_THRESHOLDS = (20_000, 20, 50)
 
 
 def entry(name: str, main: Callable[P, None], *, serves: bool = False, umask: int = PRIVATE_UMASK) -> Callable[P, None]:
@@ -59,7 +56,7 @@ def entry(name: str, main: Callable[P, None], *, serves: bool = False, umask: in
         if serves:
             signal.signal(signal.SIGHUP, signal.SIG_IGN)
         logs.configure(name)
-        gc.set_threshold(*_GC_THRESHOLDS)
+        gc.freeze()  # modules live as long as the process, so collections and the exit can skip them
         output = sys.stdout
         if not serves:
             sys.argv[1:] = _with_early_config(sys.argv[1:])

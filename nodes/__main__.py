@@ -1,5 +1,8 @@
 """The command line: `python -m nodes logging --port 5002` and `python -m nodes messages --port 5001`."""
 
+import common.gc_tuning  # noqa: F401
+
+# isort: split
 import asyncio
 import contextlib
 import logging

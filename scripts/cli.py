@@ -4,6 +4,9 @@ Those that talk to a facade are in `scripts.commands`. The others are imported o
 `threefold send` must not wait for the libraries of a server.
 """
 
+import common.gc_tuning  # noqa: F401
+
+# isort: split
 import contextlib
 import importlib
 import os

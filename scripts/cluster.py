@@ -1,5 +1,8 @@
 """`threefold cluster`, or `python -m scripts.cluster`: runs and maintains a cluster on this machine."""
 
+import common.gc_tuning  # noqa: F401
+
+# isort: split
 import contextlib
 import shutil
 import sys
