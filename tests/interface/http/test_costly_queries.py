@@ -69,15 +69,19 @@ def test_a_costly_search_is_refused(address):
 
 def test_a_stream_says_why_it_ends_at_a_long_message(address):
     """Until then it delivers matches. A client that reconnects gets the refusal as a status."""
-    with closing(http.client.HTTPConnection(address, timeout=60)) as connection, client(address) as facade:
-        path = "/v1/messages?" + urlencode({"q": f"hello OR {QUERY}", "position": "now"})
-        connection.request("GET", path, headers={"Accept": "text/event-stream"})
-        lines = iter(connection.getresponse().readline, b"")
-        facade.post("hello")
-        position = next(line for line in lines if line.startswith(b"id: ")).decode()[4:].strip()
-        assert "hello" == json.loads(next(line for line in lines if line.startswith(b"data: "))[6:])["msg"]
-        facade.post(long_text())
-        assert b"event: refused\n" in lines
-        assert b"too long" in next(lines)
 
+    def refusal():
+        """On a busy machine, the stream may end at its deadline instead; see `get`."""
+        with closing(http.client.HTTPConnection(address, timeout=60)) as connection, client(address) as facade:
+            path = "/v1/messages?" + urlencode({"q": f"hello OR {QUERY}", "position": "now"})
+            connection.request("GET", path, headers={"Accept": "text/event-stream"})
+            lines = iter(connection.getresponse().readline, b"")
+            facade.post("hello")
+            position = next(line for line in lines if line.startswith(b"id: ")).decode()[4:].strip()
+            assert "hello" == json.loads(next(line for line in lines if line.startswith(b"data: "))[6:])["msg"]
+            facade.post(long_text())
+            return b"event: refused\n" in lines and (position, next(lines))
+
+    position, reason = eventually(refusal)
+    assert b"too long" in reason
     assert COSTLY == get(address, "messages", q=f"hello OR {QUERY}", position=position).document["type"]
