@@ -128,6 +128,16 @@ def registry_counts(fault, event):
     return (1 + ([*FAULTS].index(fault) + [*EVENTS].index(event)) % 2,)
 
 
+def is_written(simulation, within_s):
+    """True if a write is acknowledged in time. It is refused at once while only a node with a slow clock is listed."""
+    ends_s = simulation.world.now_s + within_s
+    while (left_s := ends_s - simulation.world.now_s) > 0:
+        if simulation.written(f"{left_s:.1f} s before the limit", within_s=left_s):
+            return True
+        simulation.pass_time(0.5)
+    return False
+
+
 def why_not_served(fault, event, registries):
     """Why the service does not come back while the fault lasts; "" if it does."""
     simulation = Simulation(1, registries=registries)
@@ -136,12 +146,7 @@ def why_not_served(fault, event, registries):
     FAULTS[fault](simulation)
     simulation.written("under the fault", within_s=3.0)
     EVENTS[event](simulation)
-    began_s, within_s = simulation.world.now_s, DEFAULT.assemble_s + MARGIN_S
-    problems = []
-    if not simulation.written("after", within_s=within_s) and not simulation.written(
-        "again", within_s=began_s + within_s - simulation.world.now_s
-    ):
-        problems.append("no write")
+    problems = [] if is_written(simulation, DEFAULT.assemble_s + MARGIN_S) else ["no write"]
     simulation.pass_time(2.0)
     texts = simulation.read(within_s=5.0)
     if texts is None:

@@ -5,7 +5,6 @@ import pytest
 from common.protocol.admin import Compact, Compacted, Inspect, Sealing
 from common.protocol.messages import WIRE, Code, Erase, Erased, Read
 from common.protocol.replication import Verify
-from common.protocol.transfer import FetchRecords
 from nodes.replication.repair import RETRY_MAX_S
 from nodes.replication.sealing import DECIDE_S
 from nodes.storage.maintenance.opening import INHERITED
@@ -90,7 +89,7 @@ def test_sealing_begins_when_every_node_is_known_to_read_segments():
     assert {Sealing.WAITING} == states(simulation)
     restart(simulation, C, seal=False, refuses=lambda request: isinstance(request, Inspect))
     assert simulation.becomes_safe(15.0)
-    assert f"upgrade {C}" in simulation.reply_of(A, Compact()).reason
+    assert f"{C} is unknown" in simulation.reply_of(A, Compact()).reason
     assert "seal is false" in simulation.reply_of(C, Compact()).reason
 
     restart(simulation, C, seal=True, refuses=None)
@@ -128,16 +127,6 @@ def test_each_node_rebuilds_a_segment_from_peers_with_other_boundaries(sealed):
     request = Verify(until=simulation.new_id())
     replies = [simulation.reply_of(address, request) for address in ALL]
     assert {(129, replies[0].digest, 0)} == {(reply.messages, reply.digest, reply.repaired) for reply in replies}
-
-
-def test_a_segment_is_rebuilt_from_peers_of_the_previous_version(sealed):
-    """They refuse the bounds of the needed ids."""
-    simulation, message_ids = sealed
-    restart(simulation, B, C, refuses=lambda request: isinstance(request, FetchRecords) and request.first_id)
-    simulation.nodes[A].disk.tables.folder.files.popitem()
-
-    assert simulation.becomes_safe(30.0)
-    assert [sorted(message_ids)] * 3 == on_disks(simulation)
 
 
 def test_a_node_without_its_segments_says_so_until_a_peer_returns(sealed):

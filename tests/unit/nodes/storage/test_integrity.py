@@ -5,6 +5,7 @@ import random
 import sqlite3
 from contextlib import closing
 
+import cramjam
 import pytest
 
 from common import ids
@@ -52,9 +53,11 @@ def intact(tmp_path_factory):
 
 
 def content(path):
-    """All tables, as SQL."""
+    """All tables, as SQL. Blocks are decompressed, because LZ4 can copy the same bytes from another offset."""
     with closing(sqlite3.connect(f"file:{path}?immutable=1", uri=True)) as connection:
-        return list(connection.iterdump())
+        blocks = connection.execute("SELECT name, header, packed FROM blocks").fetchall()
+        rows = [row for row in connection.iterdump() if not row.startswith('INSERT INTO "blocks"')]
+    return rows + [repr((*block, bytes(cramjam.lz4.decompress_block(packed)))) for *block, packed in blocks]
 
 
 @pytest.mark.parametrize("flips", [40, pytest.param(1_000, marks=pytest.mark.slow)])

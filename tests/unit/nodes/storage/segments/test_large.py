@@ -28,7 +28,7 @@ from tests.unit.nodes.storage.segments.test_merging import listed, seal_each
 ALL = messages(220)
 OLD_READER = """
 import asyncio, pathlib, sys
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.sqlite import SqliteJournal
 async def main(journal):
     print(len((await journal.read("", 1000)).entries), *(message.msg for message in await journal.get(sys.argv[2:])))
 journal = SqliteJournal(pathlib.Path(sys.argv[1]), "test", "a:1")
