@@ -18,6 +18,7 @@ from typing import Any, ParamSpec, TextIO
 
 import structlog
 
+import common.gc_tuning  # noqa: F401 (for programs that have not imported it first)
 from common.config import CONFIG_FILE, Config
 from common.errors import ConfigError, FatalError
 from common.rpc import sockets
