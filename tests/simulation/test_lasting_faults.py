@@ -134,7 +134,8 @@ def is_written(simulation, within_s):
     while (left_s := ends_s - simulation.world.now_s) > 0:
         if simulation.written(f"{left_s:.1f} s before the limit", within_s=left_s):
             return True
-        simulation.pass_time(0.5)
+        if ends_s - simulation.world.now_s > left_s - 0.5:  # it was refused at once
+            simulation.pass_time(0.5)
     return False
 
 

@@ -130,9 +130,10 @@ def test_an_erasure_by_query_works_on_a_full_disk(tmp_path, small_disk):
 def test_a_disk_that_fills_while_the_node_seals_loses_nothing(tmp_path, small_disk, s3):
     """The space ends at different steps, and once the node is killed then. It resumes when there is room again."""
     archive = {"url": s3.url, "local_gb": 0.0001}
-    with history_cluster(tmp_path, nodes=1, segment_records=2_500, archive=archive) as cluster:
+    with history_cluster(tmp_path, nodes=1, segment_records=5_000, archive=archive) as cluster:
         shipper, ballast, failures = Shipper(cluster), small_disk / "ballast", 0
-        for room_bytes in (0, 60_000, 200_000):
+        for room_bytes in (0, 60_000, 200_000, 500_000):
+            shipper.ship_mixture()
             shipper.ship_mixture()
             reserve_of(cluster.journal(1)).unlink(missing_ok=True)  # with it, sealing would succeed
             with contextlib.suppress(OSError):  # the node may take some of the space meanwhile
