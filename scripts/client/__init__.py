@@ -10,9 +10,12 @@
 `Handler` stores the records of Python's `logging`. Both may be used by several threads, and after a fork.
 """
 
+import sys
+
+from . import connection, search, summaries
 from .client import Client
 from .errors import Error, HintWarning, RefusedError, TruncatedWarning, UnavailableError
-from .handler import Handler
+from .handler import Handler, configuration, exits, sender
 from .messages import Message, Sent
 from .search import Results
 from .summaries import Bin, Counts, Field, Fields, Group, Pattern, Patterns, Step
@@ -37,3 +40,15 @@ __all__ = [
     "TruncatedWarning",
     "UnavailableError",
 ]
+
+# Programs and pickles of 0.2.0 and 0.3.0 may name these modules. Each is an alias of the one that has its content.
+_MOVED = {
+    "configuration": configuration,
+    "context": search,
+    "exits": exits,
+    "patterns": summaries,
+    "sender": sender,
+    "urls": connection,
+}
+globals().update(_MOVED)
+sys.modules.update({f"{__name__}.{name}": module for name, module in _MOVED.items()})

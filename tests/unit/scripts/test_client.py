@@ -6,6 +6,7 @@ import os
 import pickle
 import ssl
 import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import PurePath
@@ -18,6 +19,7 @@ from scripts.client import Client, RefusedError, Sent, TruncatedWarning, Unavail
 from scripts.client import api as earlier
 from scripts.client.connection import checked_url
 from scripts.launcher.ports import free_addresses
+from scripts.launcher.processes import ROOT
 from tests.support.collector import collecting
 from tests.support.servers import respond
 from tests.support.waiting import ManualClock
@@ -420,3 +422,21 @@ def test_programs_of_an_earlier_release_work(serve):
     assert [["a"]] == list(earlier.batched(texts=["a"]))
     with pytest.raises(ApiError, match="refused"):
         Api(NOBODY).cluster()
+
+
+def test_the_modules_of_earlier_releases_can_be_imported(tmp_path):
+    """Under the installed name, in each form of import, and by a pickle. A constant that is set there takes effect."""
+    (tmp_path / "threefold").symlink_to(ROOT / "scripts" / "client")
+    program = r"""
+from threefold.urls import checked_url, proxy_for, redacted, split_credentials, split_urls
+from threefold.configuration import is_configuring, register, unlocked, watch
+from threefold.context import arriving_context, stored_context
+from threefold.exits import ENDING, ExitHooks
+from threefold.patterns import PATTERNS, Pattern, Patterns
+from threefold import alerts, client, connection, erasures, errors, handler, keys, messages, records, search, summaries
+import pickle, threefold.patterns, threefold.sender
+
+assert threefold.Pattern is threefold.patterns.Pattern is pickle.loads(b"cthreefold.patterns\nPattern\n.")
+assert threefold.sender is handler.sender
+"""
+    assert 0 == subprocess.call([sys.executable, "-c", program], cwd=tmp_path)
