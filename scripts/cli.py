@@ -140,8 +140,10 @@ class Program(click.Group):
             with own_errors():
                 return super().invoke(ctx)
         except ApiError as error:
-            client_error = error.__cause__ or error
-            symptom = SYMPTOMS.get(type(client_error.__cause__))
+            cause: BaseException = error
+            while cause.__cause__:
+                cause = cause.__cause__
+            symptom = SYMPTOMS.get(type(cause))
             if not symptom or LOCAL not in ctx.meta:
                 raise
             advice = selection.why_no_facade(_client_config_path(), ctx.meta[LOCAL])

@@ -156,6 +156,7 @@ def _rules_in(file: Path) -> dict[str, dict[str, Any]]:
 def _plan(client: Client, rules: dict[str, dict[str, Any]], file: Path) -> dict[str, str]:
     """What storing each rule would change; raises ApiError with the mistakes of all rules."""
     planned, mistakes = {}, []
+    refusal: RefusedError | None = None
     for name, rule in rules.items():
         try:
             if unknown := sorted(rule.keys() - set(MEMBERS)):
@@ -166,8 +167,10 @@ def _plan(client: Client, rules: dict[str, dict[str, Any]], file: Path) -> dict[
                 planned[name] = client.put_alert(name, **{"notify": ()} | rule, dry_run=True)["change"]
         except (RefusedError, ValueError) as error:
             mistakes.append(f"[alerts.{name}] {error}")
+            if isinstance(error, RefusedError):
+                refusal = error
     if mistakes:
-        raise ApiError("\n  ".join([f"nothing was changed, because of these rules in {file}:", *mistakes]))
+        raise ApiError("\n  ".join([f"nothing was changed, because of these rules in {file}:", *mistakes])) from refusal
     return planned
 
 

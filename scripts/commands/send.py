@@ -5,6 +5,7 @@ import re
 import select
 import shlex
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import IO, Any
@@ -165,8 +166,9 @@ def _parsed(arguments: tuple[str, ...], store: Store, report: _Report) -> Result
 @click.pass_obj
 def bench(terminal: Terminal, clients: int, seconds: float, batch: int) -> None:
     """Store messages of 60 characters as fast as one Python process can. The messages stay in the log."""
-    with output.time_progress(seconds, "storing messages"):
-        found = load.measure(partial(terminal.new_client, 0.0), clients=clients, seconds=seconds, batch=batch)
-    output.record(found, terminal.form)
-    if found["errors"]:
-        raise ApiError(f"{found['errors']} errors, the first: {found['first error']}")
+    writers = load.Writers(partial(terminal.new_client, 0.0), clients, batch=batch)
+    with output.time_progress(seconds, "storing messages"), writers:
+        time.sleep(seconds)
+    output.record(load.throughput(writers, seconds), terminal.form)
+    if error := writers.first_error:
+        raise ApiError(f"{len(writers.failures)} errors, the first: {error}") from error

@@ -7,7 +7,6 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
-from types import TracebackType
 from typing import Any, Self
 
 from common.telemetry.metrics import quantile
@@ -29,6 +28,7 @@ class Writers:
         acknowledged: (monotonic seconds, text) of each request whose messages are all stored, in order of the replies.
         took_s: the seconds of each of them.
         failures: why each other message or request was not stored.
+        first_error: the first of these failures, with its cause.
     """
 
     new_client: Callable[[], Client]
@@ -39,6 +39,7 @@ class Writers:
     acknowledged: list[tuple[float, str]] = field(default_factory=list)
     took_s: list[float] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
+    first_error: Error | None = None
     _stop: threading.Event = field(default_factory=threading.Event)
     _threads: list[threading.Thread] = field(default_factory=list)
 
@@ -48,9 +49,7 @@ class Writers:
             thread.start()
         return self
 
-    def __exit__(
-        self, _kind: type[BaseException] | None, _error: BaseException | None, _at: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.stop()
 
     def stop(self) -> None:
@@ -88,11 +87,12 @@ class Writers:
             lines = [json.dumps({"msg": text}).encode() + b"\n"] * self.batch
             try:
                 results = client.store(lines, may_repeat=False)
-                failures = [result["message"] for result in results if "message" in result]
+                failures = [Error(result["message"]) for result in results if "message" in result]
             except Error as error:
-                failures = [str(error)]
+                failures = [error]
             if failures:
-                self.failures += failures
+                self.first_error = self.first_error or failures[0]
+                self.failures += map(str, failures)
             else:
                 ended_s = time.monotonic()
                 self.took_s.append(ended_s - began_s)
@@ -106,16 +106,14 @@ def outage_s(times_s: Sequence[float], since_s: float = 0.0, until_s: float = fl
     return max((after - before for before, after in pairwise(overlapping)), default=0.0)
 
 
-def measure(new_client: Callable[[], Client], *, clients: int, seconds: float, batch: int) -> dict[str, Any]:
-    """Store messages for `seconds`; returns the number per second, the latency of a request in ms, and errors."""
-    with Writers(new_client, clients, batch=batch) as writers:
-        time.sleep(seconds)
-    stored, took_s = len(writers.took_s) * batch, sorted(writers.took_s)
+def throughput(writers: Writers, seconds: float) -> dict[str, Any]:
+    """The figures of writers that ran for `seconds`: messages a second, the latency of a request in ms, and errors."""
+    stored, took_s = len(writers.took_s) * writers.batch, sorted(writers.took_s)
     return {
         "messages": stored,
         "messages a second": round(stored / seconds),
         "p50 ms": round(1_000 * quantile(took_s, 0.5), 2),
         "p99 ms": round(1_000 * quantile(took_s, 0.99), 2),
         "errors": len(writers.failures),
-        "first error": next(iter(writers.failures), ""),
+        "first error": str(writers.first_error or ""),
     }

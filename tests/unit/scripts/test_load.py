@@ -8,8 +8,16 @@ import pytest
 from scripts.client import Client
 from scripts.shared import load
 from tests.support.servers import respond
+from tests.support.waiting import eventually
 
-SECONDS = 0.15  # of a run; long enough for a thread to start on a busy machine
+SECONDS = 0.15
+
+
+def measure(url, batch):
+    """The figures of two clients that have got some responses, as if that had taken SECONDS."""
+    with load.Writers(partial(Client, url, "secret", retry_s=0.0), 2, batch=batch) as writers:
+        eventually(lambda: writers.acknowledged or writers.failures)
+    return load.throughput(writers, SECONDS)
 
 
 def answering(refusal="", status="200 OK"):
@@ -35,7 +43,7 @@ def answering(refusal="", status="200 OK"):
 def test_the_stored_messages_and_the_latency_are_reported(serve):
     """Messages are counted, not requests, and each client presents the token."""
     facade, sizes = answering()
-    found = load.measure(partial(Client, serve(facade), "secret", retry_s=0.0), clients=2, seconds=SECONDS, batch=3)
+    found = measure(serve(facade), batch=3)
 
     assert {3} == {*sizes}
     assert sum(sizes) == found["messages"] > 0
@@ -50,7 +58,7 @@ def test_the_stored_messages_and_the_latency_are_reported(serve):
 def test_a_batch_that_is_not_stored_is_an_error(serve, refusal, status, reason):
     """It does not count as stored, and its latency is left out; the first reason is reported."""
     facade, sizes = answering(refusal, status)
-    found = load.measure(partial(Client, serve(facade), "secret", retry_s=0.0), clients=2, seconds=SECONDS, batch=2)
+    found = measure(serve(facade), batch=2)
 
     assert len(sizes) == found["errors"] > 0
     assert (0, 0.0, 0.0) == (found["messages"], found["p50 ms"], found["p99 ms"])

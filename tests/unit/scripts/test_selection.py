@@ -14,9 +14,11 @@ from common.cluster.roster import Roster, ports_of, write_roster
 from common.errors import FatalError
 from nodes.storage.journal import SqliteJournal
 from scripts import cli
+from scripts.client.errors import HttpsRequiredError, RefusedError, UnavailableError
 from scripts.launcher import host_files
 from scripts.launcher.cluster import Cluster, journal_name
 from scripts.launcher.ports import free_addresses, write_config
+from tests.support.waiting import eventually
 
 COMMANDS = ["status", "read", "backup copy", "restore copy", "export", "import"]
 COMMANDS += [f"cluster {words}" for words in ("wipe -y", "status", "verify", "compact", "down", "remove 10.0.0.1")]
@@ -138,6 +140,31 @@ def test_an_unused_folder_is_named(machine, line):
 
     assert code == int("wipe" not in line)
     assert (True, True) == (str(machine.folder / "data" / "serve") in text, "--data" in text), text
+
+
+@pytest.mark.parametrize("cause", cli.SYMPTOMS)
+@pytest.mark.parametrize("line", ["bench --clients 1 --seconds 0.1", "alerts apply copy"])
+def test_an_error_that_a_command_rewords_keeps_the_advice(machine, monkeypatch, line, cause):
+    """The facade stops after `alerts apply` has checked its rules, or its port serves HTTPS."""
+
+    def answer(_connection, method, path, *_, **__):
+        if cause is HttpsRequiredError:
+            raise RefusedError(400, cli.SYMPTOMS[cause]) from cause()
+        if method == "GET" or "dry_run" in path:
+            return {"alerts": [], "change": "created"}, {}
+        raise UnavailableError(cli.SYMPTOMS[cause]) from cause()
+
+    def stop_after_a_failure(writers, *_):
+        eventually(lambda: writers.failures)
+        writers.stop()
+
+    monkeypatch.setattr("scripts.client.connection.Connection.answer", answer)
+    monkeypatch.setattr("scripts.shared.load.Writers.__exit__", stop_after_a_failure)
+    (machine.folder / "copy").write_text('[alerts.errors]\nquery = "error"\nnotify = "ops"\n')
+    folder = machine.host("elsewhere")
+    code, text = machine.run(line)
+
+    assert (1, True) == (code, f"--data {folder}" in text), text
 
 
 def test_no_command_reaches_another_cluster_at_the_address_of_a_stopped_host(machine):
