@@ -18,7 +18,7 @@ from typing import Any, ParamSpec, TextIO
 
 import structlog
 
-import common.gc_tuning  # noqa: F401 (for programs that have not imported it first)
+from common import startup
 from common.config import CONFIG_FILE, Config
 from common.errors import ConfigError, FatalError
 from common.rpc import sockets
@@ -57,6 +57,7 @@ def entry(name: str, main: Callable[P, None], *, serves: bool = False, umask: in
         if serves:
             signal.signal(signal.SIGHUP, signal.SIG_IGN)
         logs.configure(name)
+        startup.tune_gc()
         gc.freeze()  # modules live as long as the process, so collections and the exit can skip them
         output = sys.stdout
         if not serves:

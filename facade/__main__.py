@@ -1,8 +1,5 @@
 """`python -m facade`: serves the HTTP interface in front of the nodes."""
 
-import common.gc_tuning  # noqa: F401
-
-# isort: split
 import os
 import signal
 import socket

@@ -10,7 +10,7 @@ from common.config import Config, TopicSettings
 from common.errors import ThreefoldError
 from facade.api import middleware, openapi, responses
 from facade.api import topics as request_topics
-from facade.api.documents import REVALIDATE, constant
+from facade.api.documents import REVALIDATE
 from facade.api.responses import Document, MakeDocument, StreamSemaphore
 from facade.api.route import Operation
 from facade.api.routes import ROUTES
@@ -61,7 +61,7 @@ def create_app(
     app.add_error_handler(Exception, middleware.on_defect)
     app.add_error_handler(ThreefoldError, middleware.on_error)
     check_interval_s = responses.CHECK_INTERVAL_S if access.may_be_revoked else responses.KEEP_ALIVE_S
-    documents = {**documents, "/openapi.json": constant(Document(openapi.description(), headers=REVALIDATE))}
+    documents = {**documents, "/openapi.json": lambda _: Document(openapi.description(), headers=REVALIDATE)}
     services = Services(
         client,
         subscriptions,

@@ -1,71 +1,25 @@
-"""The command line: `python -m nodes logging --port 5002` and `python -m nodes messages --port 5001`."""
+"""The command line: `python -m nodes logging --port 5002` and `python -m nodes messages --port 5001`.
 
-import common.gc_tuning  # noqa: F401
+Each command imports only what it runs, which saves a third of a start. It does so before the event loop runs, because
+a node that stands still for an import would be fenced.
+"""
 
-# isort: split
-import asyncio
-import contextlib
+# ruff: noqa: PLC0415
 import logging
 import os
-from collections.abc import Collection, Iterator, Sequence
-from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
 
 import click
 import structlog
 import uvloop
 
 from common import config, hostport, process, processor
-from common.client.discovery import Discovery
-from common.cluster.gate import NetworkGate
-from common.cluster.identity import IdFollower, profile_of
-from common.cluster.registry_client import Registration
-from common.cluster.roster import Roster, RosterFile
+from common.cluster.identity import IdFollower
+from common.cluster.roster import RosterFile
 from common.config import config_option
-from common.errors import Cause, FatalError, StoreError
-from common.protocol.messages import Failure, Ping, State
-from common.rpc.client import PipelinedTransport
-from common.rpc.server import IN_FLIGHT, Server
-from common.security import keyring
-from nodes import archiving, upkeep
-from nodes.agreement import Agreement
-from nodes.alerts.destinations import Destinations
-from nodes.alerts.service import AlertService
-from nodes.cluster_id import IdKeeper
-from nodes.hazelcast.client import MapClient
-from nodes.hazelcast.feeder import Budget, Source
-from nodes.hazelcast.map import MessageMap, feeder_of, quiet_abandoned_calls
-from nodes.hazelcast.member import (
-    HazelcastCluster,
-    cluster_of,
-    find_cluster,
-    keep_running,
-    running_member,
-)
-from nodes.hazelcast.separation import run_apart
-from nodes.messages import MessagesNode
-from nodes.metrics import NodeMetrics
-from nodes.replication import transfer
-from nodes.replication.anti_entropy import AntiEntropy
-from nodes.replication.core.effects import Settings
-from nodes.replication.core.machine import Core
-from nodes.replication.runtime import Replicator
-from nodes.replication.sealing import SealingGate
-from nodes.retention import RetentionJob
-from nodes.service import LoggingNode
-from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance.migrations import must_be_converted
-from nodes.storage.maintenance.seal.sealer import RETRIES_S
-from nodes.storage.segments.remote import Remote
-from nodes.storage.values import Retention, SegmentLimits
+from common.errors import FatalError
 
 log = structlog.get_logger()
-
-SETTLE_S = 2.0  # limit on applying pending removals at a stop
-LEAVE_S = 3.0  # limit for leaving the in-sync set; accepted records are confirmed within a fraction of it
-EMPTY_S = 0.5  # in which an empty node finds out whether it will copy the files of a peer
-PEER_S = 2.0  # for a peer that is asked for its version to connect, and as long to answer
 
 _port = click.option("--port", type=click.IntRange(1, 65_535), required=True, help="Port to listen on.")
 _host = click.option("--host", default="127.0.0.1", show_default=True, help="Address to listen on.")
@@ -83,6 +37,9 @@ def main() -> None:
 @config_option
 def run_messages(port: int, host: str, path: Path) -> None:
     """Run a messages node, which counts messages and evaluates alert rules."""
+    from nodes.alerts.destinations import Destinations
+    from nodes.run import messages_node
+
     settings = config.load(path, os.environ)
     address = _reachable(host, port)
     keys = process.keyring_of(settings, path.parent, address)
@@ -92,23 +49,7 @@ def run_messages(port: int, host: str, path: Path) -> None:
     destinations = Destinations(settings, path.parent)
     for problem in destinations.problems():
         log.warning(problem)
-    uvloop.run(_run_messages(settings, IdFollower.of(settings, hosts, address), destinations, keys, hosts))
-
-
-class Options(NamedTuple):
-    """The options of one logging node; each address is a host:port."""
-
-    address: str
-    engine: str  # "hazelcast" or "embedded"
-    directory: Path  # of its journal and logs
-    member: str | None  # of its Hazelcast member, if that is not in the configuration
-    metrics: str | None  # where Prometheus scrapes its metrics
-    keys: keyring.Keyring | None  # None if the processes talk in clear
-    hosts: RosterFile | None = None  # set if `threefold serve` has started the node
-
-    @property
-    def journal(self) -> Path:
-        return self.directory / f"journal-{hostport.split(self.address)[1]}.sqlite"
+    uvloop.run(messages_node.run(settings, IdFollower.of(settings, hosts, address), destinations, keys, hosts))
 
 
 @main.command("logging")
@@ -120,12 +61,14 @@ class Options(NamedTuple):
 @click.option("--metrics", help="host:port at which it serves Prometheus metrics; overrides [metrics].")
 def run_logging(*, port: int, host: str, path: Path, name: str | None, member: str | None, metrics: str | None) -> None:
     """Run a logging node, which stores and reads messages, and its Hazelcast member."""
+    from nodes.run import logging_node
+
     processor.check()
     settings, address = config.load(path, os.environ), _reachable(host, port)
     keys = process.keyring_of(settings, path.parent, address)
     for warning in hostport.server_warnings(address, keys=keys is not None):
         log.warning(warning)
-    options = Options(
+    options = logging_node.Options(
         address=address,
         engine=name or settings.storage.engine,
         directory=path.parent / settings.storage.directory,
@@ -134,7 +77,12 @@ def run_logging(*, port: int, host: str, path: Path, name: str | None, member: s
         keys=keys,
         hosts=RosterFile.of(settings, path.parent),
     )
-    uvloop.run(_run_logging(settings, options))
+    if options.engine == "embedded":
+        uvloop.run(logging_node.run(settings, options, logging_node.without_map))
+    else:
+        from nodes.run import hazelcast_map
+
+        uvloop.run(logging_node.run(settings, options, hazelcast_map.run))
 
 
 def _reachable(host: str, port: int) -> str:
@@ -148,317 +96,6 @@ def _reachable(host: str, port: int) -> str:
             f"--host {host} is not an address at which other processes can connect: give the host that they use"
         )
     return hostport.join(host, port)
-
-
-async def _run_messages(
-    settings: config.Config,
-    identity: IdFollower,
-    destinations: Destinations,
-    keys: keyring.Keyring | None,
-    hosts: RosterFile | None,
-) -> None:
-    stopping, stop, address = process.stop_on_signal(), asyncio.Event(), identity.profile.address
-    transport = PipelinedTransport(keys)
-    network = NetworkGate(identity, transport)
-    registries = settings.registry.addresses
-    discovery = Discovery(network, registries)
-    heartbeat_s = settings.alerts.heartbeat_s if settings.alerts.has_heartbeat else None
-    alerts = AlertService(address, discovery, destinations, heartbeat_s=heartbeat_s)
-    node = MessagesNode(discovery, alerts=alerts)
-    serving = asyncio.create_task(Server(address, network.guard(node.handle), keys).serve(stop))
-    registration = Registration(
-        asyncio.get_running_loop(), network, registries, name="messages-service", address=address
-    )
-
-    def use_roster(roster: Roster) -> None:
-        identity.use_roster(roster)
-        discovery.use_roster(roster)
-        registration.use_registries(roster.registries)
-
-    registration.renew()
-    tasks = process.in_background(alerts.run(), *([hosts.follow(use_roster)] if hosts else []))
-    await asyncio.wait({asyncio.create_task(stopping.wait()), serving}, return_when=asyncio.FIRST_COMPLETED)
-    for task in tasks:
-        task.cancel()
-    await asyncio.wait(tasks)  # the evaluator stores its last deliveries before another node takes over
-    if answers := registration.deregister():
-        await asyncio.wait(answers)
-    stop.set()
-    await serving
-    transport.close()
-
-
-async def _run_logging(settings: config.Config, options: Options) -> None:
-    """Serve until the process is stopped.
-
-    Raises:
-        FatalError: the journal was lost, or the configuration has no Hazelcast member for this node.
-    """
-    asyncio.get_running_loop().set_exception_handler(quiet_abandoned_calls)
-    stopping = asyncio.create_task(process.stop_on_signal().wait())
-    nodes = options.hosts.roster.nodes if options.hosts else settings.service_ips.logging_service
-    peers = [address for address in nodes if address != options.address]
-    await _refuse_early_conversion(options.journal, peers, options.keys)
-    has_copied = False
-    while not stopping.done():
-        if copy := await _serve(settings, options, peers, stopping, has_copied=has_copied):
-            await _download(options, *copy, stopping)
-            has_copied = True
-
-
-async def _download(options: Options, source: str, identity: IdKeeper, stopping: "asyncio.Task[Any]") -> None:
-    """Replace the closed journal by a copy of a peer's files, unless that fails or the process is stopped."""
-    with contextlib.closing(PipelinedTransport(options.keys)) as transport:
-        network = NetworkGate(identity, transport)
-        download, stop = transfer.Download(options.journal.resolve(), source, network), asyncio.Event()
-        server = Server(options.address, network.guard(download.handle), options.keys)
-        listening = asyncio.create_task(server.serve(stop))
-        copying = asyncio.create_task(download.run())
-        await asyncio.wait({stopping, copying}, return_when=asyncio.FIRST_COMPLETED)
-        copying.cancel()
-        stop.set()
-        await asyncio.wait({listening, copying})
-
-
-async def _serve(
-    settings: config.Config, options: Options, peers: list[str], stopping: "asyncio.Task[Any]", *, has_copied: bool
-) -> tuple[str, IdKeeper] | None:
-    """Serve until the process is stopped, its journal must be reopened, or it should copy the files of a peer.
-
-    Returns: the address of that peer, and the identity with which to call it.
-    """
-    loop, stop, storage = asyncio.get_running_loop(), asyncio.Event(), settings.storage
-    metrics, configured = NodeMetrics(), settings.service_ips.logging_service
-    async with contextlib.AsyncExitStack() as stack:
-        bucket = await archiving.bucket_of(settings.archive)
-        journal = await asyncio.to_thread(_open_journal, settings, options, metrics, bucket)
-        stack.push_async_callback(asyncio.to_thread, journal.close)
-        roster = options.hosts.roster if options.hosts else None
-        identity = IdKeeper(profile_of(settings, options.address, roster), journal, roster)
-        network = NetworkGate(identity, stack.enter_context(contextlib.closing(PipelinedTransport(options.keys))))
-        await identity.establish(network)
-        limits = Settings(
-            assemble_s=storage.assemble_s, min_in_sync=storage.min_in_sync, newcomer=bool(roster and roster.has_joined)
-        )
-        core = Core(options.address, identity.opened, configured, limits, now_s=loop.time())
-        replicator = Replicator(core, journal, network, settings.registry.addresses, on_change=identity.changes.notify)
-        if options.hosts:
-            stack.enter_context(_following(options.hosts, identity, replicator, peers))
-        anti_entropy = AntiEntropy(replicator, journal, network)
-        sealing = SealingGate(replicator, journal, network, storage.seal, allow_rollback=storage.allow_rollback)
-        agreement = Agreement(settings.all_topics, replicator, network, peers, journal)
-        node = LoggingNode(
-            options.address,
-            options.engine,
-            journal,
-            replicator,
-            anti_entropy,
-            gate=sealing,
-            agreement=agreement,
-            logs_texts=settings.logs.texts,
-        )
-        node.use_retention(retention := RetentionJob(journal, replicator, network, agreement, sealing))
-        node.offer_snapshots(snapshots := transfer.SnapshotSource(options.journal.resolve()))
-        server = Server(
-            options.address,
-            network.guard(metrics.measured(node.handle)),
-            options.keys,
-            direct=network.guard_direct(metrics.measured_direct(replicator.direct)),
-            peer_in_flight=IN_FLIGHT,
-        )
-        metrics.watch(node.report, node.health, lambda: server.refused)
-        metrics.count_reads(node.reads)
-        stack.enter_context(metrics.served(options.metrics))
-        await stack.enter_async_context(replicator.running())
-
-        listening = asyncio.create_task(server.serve(stop))
-        broken = [asyncio.create_task(event.wait()) for event in (journal.broken, replicator.broken)]
-        mapping = asyncio.create_task(
-            _run_map(
-                settings, options, node, network, metrics, journal=journal, replicator=replicator, identity=identity
-            )
-        )
-        least_lag = min(transfer.FAR_BEHIND, storage.segment_records)
-        behind = asyncio.create_task(
-            transfer.wait_for_source(replicator, journal, network, sealing, least_lag=least_lag, has_copied=has_copied)
-        )
-        works = (
-            sealing.run(),
-            journal.sealer.run(retries_s=max(RETRIES_S, 3 * settings.facade.deadline_s)),
-            journal.compactor.run(),
-            snapshots.run(),
-            anti_entropy.repair.run(),
-            anti_entropy.run(),
-            retention.run(),
-            agreement.run(),
-            upkeep.scrub(journal, replicator),
-            upkeep.measure_keys(journal),
-            upkeep.check(journal),
-            *([archiving.run(settings.archive, bucket, journal, replicator, node, peers=peers)] if bucket else []),
-        )
-        agreeing = asyncio.create_task(identity.run(network, lambda: core.in_sync))
-        watched = [mapping, agreeing, behind, asyncio.create_task(journal.wait_for_room()), *broken]
-        background = [*watched, *process.in_background(*works)]
-        try:
-            await asyncio.wait({stopping, listening, *watched}, return_when=asyncio.FIRST_COMPLETED)
-            node.leave()
-            await replicator.leave(timeout_s=LEAVE_S)
-            for failed in filter(asyncio.Task.done, (mapping, agreeing)):
-                failed.result()
-            _require_intact(journal, replicator)
-            await _settle(journal)
-            return (behind.result(), identity) if behind.done() and not stopping.done() else None
-        finally:
-            for task in background:
-                task.cancel()
-            await asyncio.wait(background)
-            stop.set()
-            await listening
-
-
-def _require_intact(journal: SqliteJournal, replicator: Replicator) -> None:
-    if journal.broken.is_set():
-        raise FatalError(f"the journal cannot be used any more: {journal.why}")
-    if replicator.broken.is_set():
-        raise FatalError("replication failed with an internal error, which is logged above; restart the node")
-
-
-async def _settle(journal: SqliteJournal) -> None:
-    """Apply the pending removals before a stop. 0.2.0 refuses a journal that has some, and a rollback may follow."""
-    with contextlib.suppress(StoreError, TimeoutError):
-        await asyncio.wait_for(journal.compactor.settle(), SETTLE_S)
-
-
-def _open_journal(
-    settings: config.Config, options: Options, metrics: NodeMetrics, bucket: Remote | None
-) -> SqliteJournal:
-    storage = settings.storage
-    return SqliteJournal(
-        options.journal,
-        settings.hazelcast.cluster_name,
-        options.address,
-        on_commit=metrics.committed,
-        retention=Retention(storage.retention_days, storage.retention_gb),
-        sizes=SegmentLimits.for_segments_of(storage.segment_records),
-        remote=bucket,
-        keeps_reserve=True,
-    )
-
-
-@contextlib.contextmanager
-def _following(hosts: RosterFile, identity: IdKeeper, replicator: Replicator, peers: list[str]) -> Iterator[None]:
-    """Keep the identity, the replicator and the list `peers` up to date with the hosts, while the block runs."""
-
-    def use_roster(roster: Roster) -> None:
-        identity.use_roster(roster)
-        replicator.use_roster(roster)
-        peers[:] = [node for node in roster.nodes if node != identity.profile.address]
-
-    use_roster(hosts.roster)  # before the replicator's first step
-    (task,) = process.in_background(hosts.follow(use_roster))
-    try:
-        yield
-    finally:
-        task.cancel()
-
-
-async def _refuse_early_conversion(path: Path, peers: Sequence[str], keys: keyring.Keyring | None) -> None:
-    """Raise FatalError if the journal would be converted while peers run that this version cannot join."""
-    if not must_be_converted(path):
-        return
-    with contextlib.closing(PipelinedTransport(keys)) as transport:
-        for peer in peers:
-            transport.watch(peer, lambda _address, _up: None)
-        await asyncio.sleep(PEER_S)  # a request would wait only briefly for its connection
-        pings = (transport.call(peer, Ping(), timeout_s=PEER_S) for peer in peers)
-        answers = await asyncio.gather(*pings, return_exceptions=True)
-    for peer, answer in zip(peers, answers, strict=True):
-        if isinstance(answer, Failure) and answer.cause == Cause.OUTDATED_PEER:
-            raise FatalError(
-                f"{peer} runs a version that this one cannot run beside, so {path} is not converted: "
-                "stop every process, then start them all with this version"
-            )
-
-
-async def _run_map(
-    settings: config.Config,
-    options: Options,
-    node: LoggingNode,
-    network: NetworkGate,
-    metrics: NodeMetrics,
-    *,
-    journal: SqliteJournal,
-    replicator: Replicator,
-    identity: IdKeeper,
-) -> None:
-    """Run the Hazelcast member of the node and use the map, unless the engine is embedded, until this is cancelled.
-
-    Raises:
-        FatalError: the configuration has no member for this node.
-    """
-    if options.engine == "embedded":
-        log.warning("embedded engine: no Hazelcast cluster, messages are stored on disk only")
-        await asyncio.Future()
-    if not journal.opened.vector:  # a copy of a peer's files would have to wait until the member has stopped again
-        await asyncio.sleep(EMPTY_S)
-    hosts, launch = options.hosts, settings.hazelcast.launch
-    if hosts and launch:
-        cluster = cluster_of(hosts.roster, settings.hazelcast.cluster_name)
-    else:
-        registries = settings.registry.addresses
-        cluster = await find_cluster(network, registries, options.address, launch=launch, member=options.member)
-
-    def current() -> HazelcastCluster:
-        return cluster_of(hosts.roster, cluster.cluster_name) if hosts and launch else cluster
-
-    def is_feeder(visible: Collection[str]) -> bool:
-        listed = [replica.address for replica in replicator.core.in_sync.listed]
-        return node.state() is State.READY and feeder_of(current(), listed, visible) == options.address
-
-    def members() -> list[str]:
-        return sorted(current().members, key=lambda member: member != cluster.own)
-
-    async def connect() -> None:
-        client.seeds = members()
-        await client.run()
-
-    client = MapClient(cluster.cluster_name, members())
-    client.on_change = identity.changes.notify
-    message_map = MessageMap(
-        client,
-        Source(
-            journal,
-            confirmed=lambda: replicator.may_be_shown(dict(replicator.core.replica.pending)),
-            arrived=lambda number: replicator.until(lambda: journal.last_arrival() > number),
-        ),
-        Budget(settings.hazelcast.map_bytes, age_s=60 * settings.storage.hot_minutes),
-        is_feeder=is_feeder,
-        changed=identity.changes.wait,
-        on_put=metrics.mapped,
-    )
-    node.use_map(message_map, own_member=cluster.own or "")
-    metrics.count_missed(lambda: message_map.missed)
-    apart = partial(run_apart, hosts if launch else None, identity)
-    works = [message_map.run(), apart(connect)]
-    if cluster.own:
-        log_path = options.directory / "logs" / f"hazelcast-{hostport.split(options.address)[1]}.log"
-        with contextlib.suppress(OSError):  # if it can be neither removed nor written, no member starts
-            log_path.unlink()
-        start = partial(
-            running_member,
-            address=cluster.own,
-            cluster_name=cluster.cluster_name,
-            heap_mb=settings.hazelcast.heap_mb,
-            log_path=log_path,
-        )
-        works.append(apart(partial(keep_running, lambda: start(members=current().members))))
-    tasks = process.in_background(*works)
-    try:
-        await asyncio.Future()
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.wait(tasks)
 
 
 if __name__ == "__main__":

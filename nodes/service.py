@@ -62,7 +62,6 @@ from common.telemetry import logs
 from common.topics import ERASURES_TOPIC, is_internal, shown_name
 from nodes import erasure, forecast, retention, topic_reports
 from nodes.agreement import Agreement
-from nodes.hazelcast.map import MessageMap
 from nodes.query.scanner import Scanner
 from nodes.replication.anti_entropy import ANSWER_S, AntiEntropy
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
@@ -76,6 +75,7 @@ from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import DiskUsage, covers
 
 if TYPE_CHECKING:
+    from nodes.hazelcast.map import MessageMap
     from nodes.storage.archive.archiver import Archiver
 
 log = structlog.get_logger()
@@ -257,7 +257,7 @@ class LoggingNode:
         self._retention = job
         self._answers[FindExcess] = (job.find_excess, retention.MEASURE_S)
 
-    def use_map(self, message_map: MessageMap, *, own_member: str) -> None:
+    def use_map(self, message_map: "MessageMap", *, own_member: str) -> None:
         """Use the Hazelcast map for posts and reads; `own_member` (host:port) is this node's member."""
         self._map, self._own_member = message_map, own_member
 

@@ -1,8 +1,5 @@
 """`python -m registry`: runs a registry."""
 
-import common.gc_tuning  # noqa: F401
-
-# isort: split
 import asyncio
 import contextlib
 import os

@@ -4,9 +4,11 @@ Those that talk to a facade are in `scripts.commands`. The others are imported o
 `threefold send` must not wait for the libraries of a server.
 """
 
-import common.gc_tuning  # noqa: F401
+# ruff: noqa: E402
+from common import startup
 
-# isort: split
+startup.speed_up_imports()
+
 import contextlib
 import importlib
 import os

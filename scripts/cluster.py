@@ -1,8 +1,5 @@
 """`threefold cluster`, or `python -m scripts.cluster`: runs and maintains a cluster on this machine."""
 
-import common.gc_tuning  # noqa: F401
-
-# isort: split
 import contextlib
 import shutil
 import sys

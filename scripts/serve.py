@@ -1,8 +1,5 @@
 """`threefold serve`: runs the registry, messages node, logging node and facade of this host in the foreground."""
 
-import common.gc_tuning  # noqa: F401
-
-# isort: split
 import ipaddress
 import os
 import re

@@ -28,7 +28,9 @@ _ACCESS = re.compile(
     rf'(?: "(?P<referer>{_QUOTED})" "(?P<agent>{_QUOTED})")?(?P<rest>[ \t].*)?',
     re.ASCII,
 )
-_NAME = r"[A-Za-z_@\xc0-\U0010ffff][\w.@/#\xc0-\U0010ffff-]{0,99}+"
+# A name starts with a letter, `_`, `@` or any character from U+00C0 on; then digits and `./#-` are allowed, too.
+# The classes list what is excluded, because `re` takes 4 ms to compile each range that ends at U+10FFFF.
+_NAME = r"[^\x00-?\[-^`{-\xbf][^\x00-\x22$-,:-?\[-^`{-\xbf]{0,99}+"
 _PAIR = (  # its groups are the name, and the value as one of: an integer, a fraction, a plain text, a word, any text
     rf"({_NAME})=(?:(0|-?[1-9]\d{{0,14}}+)(?!\S)|(-?(?:0|[1-9]\d{{0,14}}+)\.\d{{1,15}}+)(?!\S)"
     rf'|"([^"\\]*+)"|(?!")(\S*+)|"({_QUOTED})")'

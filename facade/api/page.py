@@ -5,10 +5,11 @@ import gzip
 import hashlib
 import re
 from collections.abc import Mapping
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
-from facade.api.documents import REVALIDATE, constant, failure
+from facade.api.documents import REVALIDATE, failure
 from facade.api.responses import Document, MakeDocument
 
 FOLDER = Path(__file__).parents[1] / "page"
@@ -19,17 +20,23 @@ _IMPORT_MAP = re.compile(rb'<script type="importmap">(.*?)</script>', re.DOTALL)
 
 
 def page_documents() -> dict[str, MakeDocument]:
-    """The pages and the files that they load, by path; each file is read once, now."""
-    assets = {file.name: _document(file) for file in sorted(FOLDER.rglob("*")) if file.suffix in (".css", ".js")}
+    """The pages and the files that they load, by path; each is read now, and compressed at its first request."""
+    assets = {file.name: _read(file) for file in sorted(FOLDER.rglob("*")) if file.suffix in (".css", ".js")}
 
     def asset(params: Mapping[str, Any]) -> Document:
-        return assets.get(params["name"]) or failure(404, f"there is nothing at /assets/{params['name'][:100]}")
+        if make := assets.get(params["name"]):
+            return make(params)
+        return failure(404, f"there is nothing at /assets/{params['name'][:100]}")
 
-    return {"/assets/{name}": asset, **{path: constant(_document(FOLDER / name)) for path, name in PAGES.items()}}
+    return {"/assets/{name}": asset, **{path: _read(FOLDER / name) for path, name in PAGES.items()}}
 
 
-def _document(file: Path) -> Document:
-    body = file.read_bytes()
+def _read(file: Path) -> MakeDocument:
+    document = cache(partial(_document, file, file.read_bytes()))
+    return lambda _: document()
+
+
+def _document(file: Path, body: bytes) -> Document:
     headers = dict(REVALIDATE)  # so that browsers notice a new version at once
     if file.suffix == ".html":
         headers["Content-Security-Policy"] = content_security_policy(body)

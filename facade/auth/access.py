@@ -8,10 +8,6 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from urllib.parse import urlsplit
 
-import limits
-from limits.storage import MemoryStorage
-from limits.strategies import SlidingWindowCounterRateLimiter
-
 from common.errors import CrossSiteError, ForbiddenError, MisdirectedError, RateError, UnauthenticatedError
 from common.security.tokens import Scope, Token, Tokens
 from facade.auth.seal import Seal
@@ -40,8 +36,13 @@ class Access:
     def __init__(self, tokens: Tokens | None = None, rate: str = "", *, clock: Callable[[], float] = time.time) -> None:
         self._clock = clock
         self._tokens = tokens
-        self._rate = limits.parse(rate) if rate else None
-        self._limiter = SlidingWindowCounterRateLimiter(MemoryStorage()) if rate else None
+        self._rate = None
+        self._limiter = None
+        if rate:
+            import limits  # noqa: PLC0415 (takes 30 ms, and most facades have no limit)
+
+            self._rate = limits.parse(rate)
+            self._limiter = limits.strategies.SlidingWindowCounterRateLimiter(limits.storage.MemoryStorage())
 
     @property
     def may_be_revoked(self) -> bool:

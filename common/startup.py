@@ -1,0 +1,31 @@
+"""Makes a process start faster. It imports no library, so that it can run before all of them."""
+
+import gc
+import importlib
+import os
+import sys
+
+
+def speed_up_imports() -> None:
+    """Call this before a program imports its libraries; a later call is harmless."""
+    tune_gc()
+    if not os.isatty(2) and "rich" not in sys.modules:
+        _import_structlog_without_rich()
+
+
+def tune_gc() -> None:
+    """Run the cyclic garbage collector less often.
+
+    Python's defaults (700, 10, 10) scan the same objects again and again: those of the imports, which is about a fifth
+    of the CPU time of a start, and those of a batch, which is 2 to 8 % of its CPU time.
+    """
+    gc.set_threshold(20_000, 20, 50)
+
+
+def _import_structlog_without_rich() -> None:
+    """If structlog finds rich, it spends 80 ms on importing it, only to colour tracebacks on a terminal."""
+    sys.modules["rich"] = None  # type: ignore[assignment]  # makes `import rich` raise ImportError
+    try:
+        importlib.import_module("structlog")
+    finally:
+        del sys.modules["rich"]

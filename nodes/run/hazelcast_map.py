@@ -1,0 +1,108 @@
+"""Runs the Hazelcast member and client of a logging node."""
+
+import asyncio
+import contextlib
+from collections.abc import Collection
+from functools import partial
+
+from common import config, hostport, process
+from common.cluster.gate import NetworkGate
+from common.protocol.messages import State
+from nodes.cluster_id import IdKeeper
+from nodes.hazelcast.client import MapClient
+from nodes.hazelcast.feeder import Budget, Source
+from nodes.hazelcast.map import MessageMap, feeder_of, quiet_abandoned_calls
+from nodes.hazelcast.member import (
+    HazelcastCluster,
+    cluster_of,
+    find_cluster,
+    keep_running,
+    running_member,
+)
+from nodes.hazelcast.separation import run_apart
+from nodes.metrics import NodeMetrics
+from nodes.replication.runtime import Replicator
+from nodes.run.logging_node import Options
+from nodes.service import LoggingNode
+from nodes.storage.journal import SqliteJournal
+
+EMPTY_S = 0.5  # in which an empty node finds out whether it will copy the files of a peer
+
+
+async def run(
+    settings: config.Config,
+    options: Options,
+    node: LoggingNode,
+    network: NetworkGate,
+    metrics: NodeMetrics,
+    *,
+    journal: SqliteJournal,
+    replicator: Replicator,
+    identity: IdKeeper,
+) -> None:
+    """Run the Hazelcast member of the node and use the map, until this is cancelled.
+
+    Raises:
+        FatalError: the configuration has no member for this node.
+    """
+    asyncio.get_running_loop().set_exception_handler(quiet_abandoned_calls)
+    if not journal.opened.vector:  # a copy of a peer's files would have to wait until the member has stopped again
+        await asyncio.sleep(EMPTY_S)
+    hosts, launch = options.hosts, settings.hazelcast.launch
+    if hosts and launch:
+        cluster = cluster_of(hosts.roster, settings.hazelcast.cluster_name)
+    else:
+        registries = settings.registry.addresses
+        cluster = await find_cluster(network, registries, options.address, launch=launch, member=options.member)
+
+    def current() -> HazelcastCluster:
+        return cluster_of(hosts.roster, cluster.cluster_name) if hosts and launch else cluster
+
+    def is_feeder(visible: Collection[str]) -> bool:
+        listed = [replica.address for replica in replicator.core.in_sync.listed]
+        return node.state() is State.READY and feeder_of(current(), listed, visible) == options.address
+
+    def members() -> list[str]:
+        return sorted(current().members, key=lambda member: member != cluster.own)
+
+    async def connect() -> None:
+        client.seeds = members()
+        await client.run()
+
+    client = MapClient(cluster.cluster_name, members())
+    client.on_change = identity.changes.notify
+    message_map = MessageMap(
+        client,
+        Source(
+            journal,
+            confirmed=lambda: replicator.may_be_shown(dict(replicator.core.replica.pending)),
+            arrived=lambda number: replicator.until(lambda: journal.last_arrival() > number),
+        ),
+        Budget(settings.hazelcast.map_bytes, age_s=60 * settings.storage.hot_minutes),
+        is_feeder=is_feeder,
+        changed=identity.changes.wait,
+        on_put=metrics.mapped,
+    )
+    node.use_map(message_map, own_member=cluster.own or "")
+    metrics.count_missed(lambda: message_map.missed)
+    apart = partial(run_apart, hosts if launch else None, identity)
+    works = [message_map.run(), apart(connect)]
+    if cluster.own:
+        log_path = options.directory / "logs" / f"hazelcast-{hostport.split(options.address)[1]}.log"
+        with contextlib.suppress(OSError):  # if it can be neither removed nor written, no member starts
+            log_path.unlink()
+        start = partial(
+            running_member,
+            address=cluster.own,
+            cluster_name=cluster.cluster_name,
+            heap_mb=settings.hazelcast.heap_mb,
+            log_path=log_path,
+        )
+        works.append(apart(partial(keep_running, lambda: start(members=current().members))))
+    tasks = process.in_background(*works)
+    try:
+        await asyncio.Future()
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)

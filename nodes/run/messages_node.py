@@ -1,0 +1,54 @@
+"""Runs a messages node until the process is stopped."""
+
+import asyncio
+
+from common import config, process
+from common.client.discovery import Discovery
+from common.cluster.gate import NetworkGate
+from common.cluster.identity import IdFollower
+from common.cluster.registry_client import Registration
+from common.cluster.roster import Roster, RosterFile
+from common.rpc.client import PipelinedTransport
+from common.rpc.server import Server
+from common.security import keyring
+from nodes.alerts.destinations import Destinations
+from nodes.alerts.service import AlertService
+from nodes.messages import MessagesNode
+
+
+async def run(
+    settings: config.Config,
+    identity: IdFollower,
+    destinations: Destinations,
+    keys: keyring.Keyring | None,
+    hosts: RosterFile | None,
+) -> None:
+    stopping, stop, address = process.stop_on_signal(), asyncio.Event(), identity.profile.address
+    transport = PipelinedTransport(keys)
+    network = NetworkGate(identity, transport)
+    registries = settings.registry.addresses
+    discovery = Discovery(network, registries)
+    heartbeat_s = settings.alerts.heartbeat_s if settings.alerts.has_heartbeat else None
+    alerts = AlertService(address, discovery, destinations, heartbeat_s=heartbeat_s)
+    node = MessagesNode(discovery, alerts=alerts)
+    serving = asyncio.create_task(Server(address, network.guard(node.handle), keys).serve(stop))
+    registration = Registration(
+        asyncio.get_running_loop(), network, registries, name="messages-service", address=address
+    )
+
+    def use_roster(roster: Roster) -> None:
+        identity.use_roster(roster)
+        discovery.use_roster(roster)
+        registration.use_registries(roster.registries)
+
+    registration.renew()
+    tasks = process.in_background(alerts.run(), *([hosts.follow(use_roster)] if hosts else []))
+    await asyncio.wait({asyncio.create_task(stopping.wait()), serving}, return_when=asyncio.FIRST_COMPLETED)
+    for task in tasks:
+        task.cancel()
+    await asyncio.wait(tasks)  # the evaluator stores its last deliveries before another node takes over
+    if answers := registration.deregister():
+        await asyncio.wait(answers)
+    stop.set()
+    await serving
+    transport.close()
