@@ -84,6 +84,24 @@ def test_a_batch_waits_until_the_loop_is_idle():
     assert [["a", "b"]] == node.sent
 
 
+@pytest.mark.parametrize(("clients", "returning"), [(1, 1), (3, 3), (3, 2), (20, SINGLE_POSTS.gather)])
+def test_a_batch_waits_briefly_for_the_clients_of_the_last_one(clients, returning):
+    node = Node()
+    node.post(*"a" * clients)
+    node.scheduler.now_s += 1
+    node.answer()
+
+    for _ in range(returning):
+        assert 1 == len(node.sent)
+        node.post("b")
+    if returning < min(clients, SINGLE_POSTS.gather):
+        assert 1 == len(node.sent)
+        node.scheduler.now_s += 1.1 * SINGLE_POSTS.idle_s
+        node.turn()
+
+    assert [["b"] * returning] == node.sent[1:]
+
+
 def test_posts_wait_while_all_batches_are_in_flight():
     """The next batch fills meanwhile, up to its limits, and no message is left out."""
     node = Node()
