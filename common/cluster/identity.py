@@ -195,10 +195,9 @@ class IdFollower(ProcessIdentity):
     ) -> None:
         if is_registry and profile.address not in profile.registries:  # it was started with --host or --port
             profile = structs.replace(profile, registries=(*profile.registries, profile.address))
+        # Such a process does not use the list of nodes, so a single entry may be a placeholder.
         if not (is_registry or roster) and len(profile.nodes) == 1:
-            profile = structs.replace(
-                profile, nodes=()
-            )  # it does not use the list, so a single entry may be a placeholder
+            profile = structs.replace(profile, nodes=())
         super().__init__(profile, clock)
         self._is_registry = is_registry
         self._roster = roster

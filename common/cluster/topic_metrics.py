@@ -2,9 +2,10 @@
 
 from collections.abc import Iterator, Sequence
 
-from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.core import Metric
 
 from common.protocol.admin import TopicReport
+from common.telemetry.metrics import gauges
 from common.topics import shown_name
 
 _GAUGES = {
@@ -20,11 +21,8 @@ def topic_metrics(topics: Sequence[TopicReport]) -> Iterator[Metric]:
     """A gauge for each figure of some topics; nothing if `default` is the only one."""
     if not any(report.topic for report in topics):
         return
-    gauges = [GaugeMetricFamily(name, text, labels=["topic"]) for name, text in _GAUGES.items()]
+    rows = {}
     for report in topics:
-        oldest_s = report.oldest_ms / 1_000 or None
-        values = report.messages, report.size_bytes, oldest_s, 86_400 * report.retention_days, 1e9 * report.retention_gb
-        for gauge, value in zip(gauges, values, strict=True):
-            if value is not None:
-                gauge.add_metric([shown_name(report.topic)], value)
-    yield from gauges
+        limits = 86_400 * report.retention_days, 1e9 * report.retention_gb
+        rows[shown_name(report.topic)] = report.messages, report.size_bytes, report.oldest_ms / 1_000 or None, *limits
+    yield from gauges(_GAUGES, "topic", rows)

@@ -1,12 +1,13 @@
 """Figures of a process: its Prometheus metrics, quantiles, and the time of a request in each part of the system."""
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 import prometheus_client
 from prometheus_client import CollectorRegistry
+from prometheus_client.core import GaugeMetricFamily, Metric
 
 PARTS = ("queue", "registry", "node", "store")  # of the header `Server-Timing`
 
@@ -24,6 +25,16 @@ def new_registry() -> CollectorRegistry:
     for kind in (prometheus_client.ProcessCollector, prometheus_client.PlatformCollector):
         kind(registry=registry)
     return registry
+
+
+def gauges(descriptions: Mapping[str, str], label: str, rows: Mapping[str, Sequence[float | None]]) -> Iterator[Metric]:
+    """A gauge for each name in `descriptions`. `rows` has their values by label value; None is left out."""
+    for (name, description), *values in zip(descriptions.items(), *rows.values(), strict=True):
+        family = GaugeMetricFamily(name, description, labels=[label])
+        for key, value in zip(rows, values, strict=True):
+            if value is not None:
+                family.add_metric([key], value)
+        yield family
 
 
 @dataclass(slots=True)

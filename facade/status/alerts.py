@@ -10,7 +10,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from common.client.object_kinds import RULES
 from common.errors import ServiceError
 from common.protocol.alerts import AlertReport, RuleReport
-from common.telemetry.metrics import Timing
+from common.telemetry.metrics import Timing, gauges
 from facade.client import objects
 from facade.client.client import Client
 from facade.status.inquiry import Inquiry
@@ -19,6 +19,14 @@ from facade.status.judgement import duration, some_names
 LAG_S = 60.0  # a takeover or a burst of records is made up for sooner
 MISSED_MS = 86_400_000  # for how long a gap in what a rule has read is a warning
 RECOUNT_S = 10.0  # between two reads of the stored rules while no node evaluates them
+_RULE_GAUGES = {
+    "threefold_alert_firing_groups": "Groups of a rule that are firing",
+    "threefold_alert_lag_seconds": "For how long a rule has not been at the end of the log",
+    "threefold_alert_broken": "1 if a rule cannot be evaluated",
+    "threefold_alert_deliveries_pending": "Deliveries of a rule that are being retried",
+    "threefold_alert_deliveries_failed": "Deliveries of a rule that were given up",
+    "threefold_alert_missed_time_seconds": "When retention last removed records that a rule had not seen; 0 for never",
+}
 
 
 class AlertStatus(NamedTuple):
@@ -128,31 +136,11 @@ def alert_metrics(status: AlertStatus) -> Iterator[Metric]:
         "Messages nodes that evaluate the rules without a problem; 1 when all is well",
         0 if status.problem else status.evaluators,
     )
-    gauges: tuple[tuple[str, str, Callable[[RuleReport], float]], ...] = (
-        ("threefold_alert_firing_groups", "Groups of a rule that are firing", lambda rule: rule.firing),
-        (
-            "threefold_alert_lag_seconds",
-            "For how long a rule has not been at the end of the log",
-            lambda rule: rule.lag_s,
-        ),
-        ("threefold_alert_broken", "1 if a rule cannot be evaluated", lambda rule: rule.is_broken),
-        (
-            "threefold_alert_deliveries_pending",
-            "Deliveries of a rule that are being retried",
-            lambda rule: rule.pending,
-        ),
-        ("threefold_alert_deliveries_failed", "Deliveries of a rule that were given up", lambda rule: rule.failed),
-        (
-            "threefold_alert_missed_time_seconds",
-            "When retention last removed records that a rule had not seen; 0 for never",
-            lambda rule: rule.missed_ms / 1_000,
-        ),
-    )
-    for name, documentation, value in gauges:
-        family = GaugeMetricFamily(name, documentation, labels=["rule"])
-        for rule in status.reports:
-            family.add_metric([rule.name], float(value(rule)))
-        yield family
+    rows = {
+        rule.name: (rule.firing, rule.lag_s, rule.is_broken, rule.pending, rule.failed, rule.missed_ms / 1_000)
+        for rule in status.reports
+    }
+    yield from gauges(_RULE_GAUGES, "rule", rows)
 
 
 def _named(rules: Sequence[RuleReport]) -> str:

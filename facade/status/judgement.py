@@ -37,7 +37,11 @@ def why_not_safe(
     """
     yield from _problems(nodes, registry_answers=registry_answers)
     yield from disagreements
-    yield from _too_few(len(nodes))
+    if not nodes:
+        yield "no logging node is known"
+    elif len(nodes) <= MAY_DIE:
+        subject = "is only 1 logging node" if len(nodes) == 1 else f"are only {len(nodes)} logging nodes"
+        yield f"there {subject}, but three are needed to survive the loss of two"
 
 
 def is_one_copy(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> bool:
@@ -81,14 +85,6 @@ def _out_of_sync(nodes: Sequence[NodeStatus]) -> Iterator[str]:
         elif first.term != other.term:
             terms = f"{first.term} and {other.term}"
             yield f"{first.address} and {other.address} report in-sync sets of different terms, {terms}"
-
-
-def _too_few(count: int) -> Iterator[str]:
-    if count == 0:
-        yield "no logging node is known"
-    elif count <= MAY_DIE:
-        subject = "is only 1 logging node" if count == 1 else f"are only {count} logging nodes"
-        yield f"there {subject}, but three are needed to survive the loss of two"
 
 
 def words(addresses: Sequence[str]) -> str:
@@ -237,13 +233,11 @@ def _registries(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]
     """Registries that stopped or began to answer."""
     was = {server.address: server.status for server in before.registries}
     for server in after.registries:
-        if "down" in (server.status, was.get(server.address)) and server.status != was.get(server.address):
-            down = server.status == "down"
-            yield (
-                "registry-down" if down else "registry-up",
-                server.address,
-                f"registry {server.address} {'does not answer' if down else 'answers'}",
-            )
+        is_down, was_down = server.status == "down", was.get(server.address) == "down"
+        if is_down and not was_down:
+            yield "registry-down", server.address, f"registry {server.address} does not answer"
+        elif was_down and not is_down:
+            yield "registry-up", server.address, f"registry {server.address} answers"
 
 
 def _nodes(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:

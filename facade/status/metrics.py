@@ -10,7 +10,7 @@ from prometheus_client.openmetrics import exposition as openmetrics
 from prometheus_client.registry import Collector
 
 from common.cluster.topic_metrics import topic_metrics
-from common.telemetry.metrics import new_registry
+from common.telemetry.metrics import gauges, new_registry
 from facade.client.client import Client
 from facade.status.alerts import alert_metrics
 from facade.status.collector import StatusCollector
@@ -19,6 +19,17 @@ SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.
 METHODS = ("GET", "HEAD", "POST", "DELETE", "OPTIONS")  # all other methods share one label
 TEXT, OPENMETRICS = prometheus_client.CONTENT_TYPE_PLAIN_0_0_4, openmetrics.CONTENT_TYPE_LATEST
 FORMATS = (TEXT, prometheus_client.CONTENT_TYPE_PLAIN_1_0_0, OPENMETRICS)  # the first one for who names none
+_NODE_GAUGES = {
+    "threefold_node_clock_ahead_seconds": (
+        "How far the clock of a node is ahead of that of this facade; negative: behind"
+    ),
+    "threefold_node_disk_free_bytes": "Free space on the disk of a node's journal",
+    "threefold_node_disk_full_seconds": (
+        "Time until that disk is full, if messages arrive as in the last day; none if it does not fill"
+    ),
+    "threefold_node_key_bytes": "Size of a node's idempotency keys",
+    "threefold_node_erasure_bytes": "Size of a node's erasures",
+}
 
 
 class FacadeMetrics:
@@ -118,31 +129,14 @@ def _of_client(client: Client) -> Iterator[Metric]:
 
 def _of_cluster(collector: StatusCollector) -> Iterator[Metric]:
     """From the last status: the number of warnings, the clock and the disk of each node, the topics and the alerts."""
-    clocks = GaugeMetricFamily(
-        "threefold_node_clock_ahead_seconds",
-        "How far the clock of a node is ahead of that of this facade; negative: behind",
-        labels=["node"],
-    )
-    free = GaugeMetricFamily(
-        "threefold_node_disk_free_bytes", "Free space on the disk of a node's journal", labels=["node"]
-    )
-    full = GaugeMetricFamily(
-        "threefold_node_disk_full_seconds",
-        "Time until that disk is full, if messages arrive as in the last day; none if it does not fill",
-        labels=["node"],
-    )
-    keys = GaugeMetricFamily("threefold_node_key_bytes", "Size of a node's idempotency keys", labels=["node"])
-    erasures = GaugeMetricFamily("threefold_node_erasure_bytes", "Size of a node's erasures", labels=["node"])
-    families = (clocks, free, full, keys, erasures)
     if status := collector.last:
         yield GaugeMetricFamily(
             "threefold_warnings", "Warnings about the cluster; /v1/cluster has the sentences", len(status.warnings)
         )
-        for node in status.logging_nodes:
-            values = (node.clock_ahead_s, node.free_bytes, node.full_in_s, node.key_bytes, node.erasure_bytes)
-            for family, value in zip(families, values, strict=True):
-                if value is not None:
-                    family.add_metric([node.address], value)
-    yield from families
+    rows = {
+        node.address: (node.clock_ahead_s, node.free_bytes, node.full_in_s, node.key_bytes, node.erasure_bytes)
+        for node in (status.logging_nodes if status else ())
+    }
+    yield from gauges(_NODE_GAUGES, "node", rows)
     yield from topic_metrics(collector.topics)
     yield from alert_metrics(collector.alerts)

@@ -22,14 +22,9 @@ EFFECTS = {
 }
 
 
-def are_declared(nodes: Mapping[str, Report]) -> bool:
-    """True if any node declares a topic, given their reports by address."""
-    return any(topic.topic and topic.declared for report in nodes.values() for topic in report.topics)
-
-
 def removes_by_agreement(nodes: Mapping[str, Report]) -> bool:
     """False if a node applies its own limits to all hosts, as 0.3.0 does in a cluster without topics."""
-    has_topics = are_declared(nodes)
+    has_topics = any(topic.topic and topic.declared for report in nodes.values() for topic in report.topics)
     return all(report.topics and (has_topics or report.topics[0].problem is not None) for report in nodes.values())
 
 
