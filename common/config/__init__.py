@@ -3,18 +3,22 @@
 Each `__main__` and the launcher call `load`; all other code gets the settings that it needs as arguments.
 """
 
-from common.config.environment import ADDRESS, CONFIG_FILE, overrides, variable_of, without_overrides
 from common.config.loading import (
+    ADDRESS,
     CHECKOUT,
+    CONFIG_FILE,
     NAME,
     PACKAGED,
     config_option,
     default_path,
     is_set,
     load,
+    overrides,
     readable,
     state_folder,
     tables_in,
+    variable_of,
+    without_overrides,
 )
 from common.config.schema import (
     ALL_TABLES,
