@@ -52,7 +52,6 @@ class Api:
             self._follower = self._new_client(retry_s=TRIES_S * pause_s / PAUSE_S)
 
     def close(self) -> None:
-        """Close the connections."""
         self._client.close()
         self._follower.close()
 

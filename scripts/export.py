@@ -133,7 +133,6 @@ def import_lines(
     lines: Iterable[str | bytes],
     report: Report = lambda _count: None,
     *,
-    oldest: str = "",
     topic: str = "",
     declared: Mapping[str, str] | None = None,
 ) -> int:
@@ -143,15 +142,15 @@ def import_lines(
         client: of the cluster.
         lines: of an export.
         report: gets the number of stored messages.
-        oldest: the lowest id that retention keeps in `default`. The first message below it is reported.
         topic: of the lines that name none.
-        declared: the topics of the cluster, each with such an id; only `default` if it is None.
+        declared: the topics of the cluster, each with the lowest id that retention keeps; only `default` if it is
+            None. The first message below such an id is reported.
 
     Raises:
         FatalError: a line is invalid or has an undeclared topic (the error names it), or no node answered. Earlier
             messages may be stored.
     """
-    messages = _messages(lines, topic, {"": oldest, **(declared or {})})
+    messages = _messages(lines, topic, {"": "", **(declared or {})})
     requests: list[asyncio.Future[list[Outcome]]] = []
     count = 0
     refused: list[str] = []  # why messages were not stored, such as those that retention would remove at once
@@ -210,10 +209,8 @@ def _messages(lines: Iterable[str | bytes], topic: str, oldest: dict[str, str]) 
                         f"line {number}: {_undeclared(message.topic, oldest)}. Declare it on all hosts, or change or "
                         "remove `topic` in the lines; the import is safe to repeat"
                     )
-                if item.fields:
-                    message = msgspec.convert(
-                        message._replace(fields=canonical(item.fields)), Message
-                    )  # checks their length
+                if item.fields:  # the conversion checks their length
+                    message = msgspec.convert(message._replace(fields=canonical(item.fields)), Message)
                 content_bytes(message)  # raises for text that UTF-8 cannot carry
                 if message.id < oldest[message.topic]:
                     when = f"line {number} is from {ids.time_text(message.id)}"

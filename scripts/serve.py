@@ -10,7 +10,6 @@ import sys
 import time
 from collections.abc import Sequence
 from contextlib import closing
-from functools import partial
 from pathlib import Path
 
 import click
@@ -32,16 +31,16 @@ from common.cluster.roster import (
     write_roster,
 )
 from common.cluster.settings import shared_settings
-from common.config import config_option, expanded
+from common.config import config_option, data_folder, expanded
 from common.errors import FatalError, StoreError
 from common.rpc.client import SingleTransport
 from common.security import keyring, tokens
 from facade.server import certificate
 from nodes.alerts.destinations import Destinations
 from nodes.storage.maintenance import backup
-from scripts.launcher import host_files, ports, processes, secret
+from scripts.launcher import host_files, processes, secret
 from scripts.launcher.admission import MOVE_MESSAGES, check_own_archive
-from scripts.launcher.cluster import ENGINES, FREED_S, Cluster, journal_name
+from scripts.launcher.cluster import ENGINES, Cluster, journal_name
 from scripts.launcher.hosts import HostsClient
 from scripts.launcher.removal import RemovalWatch
 from scripts.launcher.supervisor import Supervisor
@@ -108,7 +107,7 @@ def main(
     given = certificate.with_files(config.load(path, os.environ), path.parent, tls)
     if given.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
-    folder = (expanded(data) if data else host_files.default_folder(path, os.environ)).resolve()
+    folder = (expanded(data) if data else data_folder.default_folder(path, os.environ)).resolve()
     secrets = expanded(secrets).resolve() if secrets else None
     key = secret.read_secret(secrets) if secrets else None
 
@@ -124,7 +123,7 @@ def main(
         for problem in Destinations(settings, folder).problems():  # the log must be served nevertheless
             log.warning("a destination of alerts cannot be used", reason=problem)
         _store_roster(folder, _enter(settings, folder, others, stored, key))
-        host_files.remember(path, folder, os.environ)
+        data_folder.remember(path, folder, os.environ)
         environ = config.without_overrides(os.environ)
         with closing(Cluster(host_files.write_config(folder, settings, path), environ=environ)) as cluster:
             _run(cluster, Supervisor({spec.name: spec.arguments for spec in cluster.specs}, environ), key)
@@ -396,8 +395,8 @@ def _check_listeners(settings: config.Config) -> None:
                 probe.bind((host, 0))
         except OSError as error:
             raise FatalError(f"cannot listen at {host}: {error.strerror}; use an address of this machine") from error
-        if not processes.wait_until(partial(ports.is_free, address), FREED_S):
-            raise FatalError(f"{address} {processes.owner(address)}: stop that process, or choose another --port")
+        if reason := processes.why_taken(address):
+            raise FatalError(f"{reason}: stop that process, or choose another --port")
 
 
 def _warn_if_open(settings: config.Config) -> None:

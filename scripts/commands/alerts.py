@@ -76,7 +76,7 @@ def list_rules(terminal: Terminal) -> None:
 def remove(terminal: Terminal, name: str) -> None:
     """Remove a rule."""
     terminal.client().remove_alert(name)
-    _say(terminal.form, f"removed {name}", {"name": name, "change": "removed"})
+    output.outcome(terminal.form, f"removed {name}", {"name": name, "change": "removed"})
 
 
 @alerts.command()
@@ -88,7 +88,7 @@ def mute(terminal: Terminal, name: str, duration: str) -> None:
     """Hold back a rule's notifications for a DURATION such as 2h; 0s ends that."""
     alert = terminal.client().mute_alert(name, duration)
     until = alert["muted_until"]
-    _say(terminal.form, f"muted {name} until {until}" if until else f"{name} is not muted any more", alert)
+    output.outcome(terminal.form, f"muted {name} until {until}" if until else f"{name} is not muted any more", alert)
 
 
 @alerts.command("test")
@@ -172,13 +172,6 @@ def _plan(client: Client, rules: dict[str, dict[str, Any]], file: Path) -> dict[
     if mistakes:
         raise ApiError("\n  ".join([f"nothing was changed, because of these rules in {file}:", *mistakes])) from refusal
     return planned
-
-
-def _say(form: output.Format, text: str, document: dict[str, Any]) -> None:
-    if form == "table":
-        click.echo(text)
-    else:
-        output.record(document, form)
 
 
 def _condition(alert: dict[str, Any]) -> str:

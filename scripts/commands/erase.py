@@ -75,10 +75,7 @@ def _erase_matches(client: Client, text: str, since: str, until: str, form: outp
             erased = client.erase_matching(text, confirm=confirm, since=since, until=until, on_progress=on_progress)
     except KeyboardInterrupt as error:
         raise ApiError("the erasure is incomplete; repeat the command to erase the rest") from error
-    if form == "table":
-        click.echo(f"erased {_messages(erased)}")
-    else:
-        output.record({"kind": "erasure", "state": "complete", "erased": erased}, form)
+    output.outcome(form, f"erased {_messages(erased)}", {"kind": "erasure", "state": "complete", "erased": erased})
 
 
 def _show(preview: dict[str, Any], form: output.Format) -> None:

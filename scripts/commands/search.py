@@ -12,6 +12,7 @@ from rich.cells import cell_len
 
 from common import ids, times
 from common.process import printable
+from scripts import api
 from scripts.api import ApiError, field_options
 from scripts.client import RefusedError
 from scripts.client.search import Parameters
@@ -92,27 +93,19 @@ def time_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def query(fields: Iterable[str] = (), **given: str | None) -> dict[str, str]:
-    """The query parameters that are given; `since` and `until` are named `from` and `to` in a query.
-
-    These two and `new_since` are times as people type them, in the time zone of this machine.
-
-    Args:
-        fields: each NAME=VALUE that a field must have.
-        given: parameters by name; those that are None are left out.
+    """As `api.query`, but `since`, `until` and `new_since` are times as people type them, in the local time zone.
 
     Raises:
         ApiError: a field has no value, or a text is no time.
     """
-    found = {name: value for name, value in given.items() if value is not None}
-    for option, name in (("since", "from"), ("until", "to"), ("new_since", "new_since")):
-        if text := found.pop(option, ""):
+    for name, flag in (("since", "--from"), ("until", "--to"), ("new_since", "--new-since")):
+        if text := given.pop(name, ""):
             try:
                 typed_ns = times.ns_of_typed(text, time.time_ns(), "local")
             except (ValueError, OverflowError) as error:
-                flag = f"--{name.replace('_', '-')}"
                 raise ApiError(f"{flag} is {text!r}: use a time such as 2026-11-24, 14:30 or 1h (ago)") from error
-            found[name] = ids.text_of_ms(max(-(-typed_ns // 10**6), 0))
-    return found | {f"field.{name}": value for name, value in field_options(fields).items()}
+            given[name] = ids.text_of_ms(max(-(-typed_ns // 10**6), 0))
+    return api.query(fields, **given)
 
 
 class SearchProgress:

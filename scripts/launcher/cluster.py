@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -38,7 +37,6 @@ BUSY_S = 5.0  # timeout of a ping that decides whether a node is left out
 VERIFY_S = 3_600.0
 COMPACT_S = 86_400.0
 VERIFIED_AGE_MS = 30_000  # minimum age of messages that are compared: younger ones may be in flight
-FREED_S = 1.0  # wait for the ports of a process that was just killed: its threads end one after the other
 _STOP_ORDER = ("facade", "nodes logging", "nodes messages", "registry")
 
 
@@ -108,6 +106,7 @@ class Cluster:
         engines = (arguments[arguments.index("--engine") + 1] for arguments in running if "--engine" in arguments)
         self.engine = next(engines, engine or self.settings.storage.engine)
         self.specs = (*self._all_specs(), *more)
+        self._nodes = [spec for spec in self.specs if spec.name.startswith("logging-")]
         self._known: dict[tuple[str, ...], psutil.Process] = {}  # by _identity
         self._started: dict[str, int] = {}  # the id of each process that was started here
         self.transport = SingleTransport(process.keyring_of(self.settings, self.path.parent, keyring.OPERATOR))
@@ -124,11 +123,10 @@ class Cluster:
         """Wait until each logging node sees all Hazelcast members. A timeout is only reported, because nodes serve."""
         if self.engine != "hazelcast":
             return
-        nodes = [spec for spec in self.specs if spec.name.startswith("logging-")]
-        expected = len(nodes) if self.settings.hazelcast.launch else 1  # the size of the user's own cluster is unknown
+        expected = len(self._nodes) if self.settings.hazelcast.launch else 1  # the user's own cluster has any size
 
         def seen() -> int:
-            return min(self._status(node).members for node in nodes)
+            return min(self._status(node).members for node in self._nodes)
 
         if processes.wait_until(lambda: seen() >= expected, timeout_s):
             progress("the Hazelcast members have met")
@@ -165,12 +163,12 @@ class Cluster:
         Raises:
             FatalError: a node runs, whoever started it, or does not exist; then nothing is removed.
         """
-        specs = self._logging(numbers) or [spec for spec in self.specs if spec.name.startswith("logging-")]
+        specs = self._logging(numbers) or self._nodes
         if running := [spec.name for spec in specs if self.process(spec) or not ports.is_free(spec.address)]:
             how = f", with SIGTERM to the `threefold serve` of {self.folder}" if self.settings.serve.host else ""
             raise FatalError(f"{', '.join(running)} is running: stop it first{how}")
         names = sorted(journal_name(spec.address) for spec in specs)
-        if len(specs) == len(self.settings.service_ips.logging_service):
+        if len(specs) == len(self._nodes):
             names += [EMBEDDED, EMBEDDED + ADOPTED]  # else the next start would adopt an earlier version's messages
         return [path for name in names for path in backup.remove(self.folder / name)]
 
@@ -232,9 +230,7 @@ class Cluster:
         """A transport for this cluster alone, and those of its logging nodes that answer."""
         hosts = RosterFile.of(self.settings, self.path.parent)
         gate = BlockingGate(IdFollower.of(self.settings, hosts), self.transport)
-        specs = [spec for spec in self.specs if spec.name.startswith("logging-")]
-        if self.settings.serve.host:
-            specs = [ProcessSpec("logging", address, ()) for address in self.logging_nodes()]
+        specs = [ProcessSpec("logging", address, ()) for address in self.logging_nodes()]
         nodes = [spec for spec in specs if self._answers(spec, BUSY_S, gate)]
         if not nodes:
             if self.settings.serve.host:
@@ -309,41 +305,38 @@ class Cluster:
         yield ProcessSpec("facade", settings.facade.address, ("facade", *file))
 
     def _logging(self, numbers: Iterable[int]) -> list[ProcessSpec]:
-        by_name = {spec.name: spec for spec in self.specs}
-        nodes = len(self.settings.service_ips.logging_service)
         wanted = sorted(set(numbers))
-        if wrong := [number for number in wanted if not 1 <= number <= nodes]:
-            raise FatalError(f"there is no logging node {wrong[0]}: they are numbered 1 to {nodes}")
-        return [by_name[f"logging-{number}"] for number in wanted]
+        if wrong := [number for number in wanted if not 1 <= number <= len(self._nodes)]:
+            raise FatalError(f"there is no logging node {wrong[0]}: they are numbered 1 to {len(self._nodes)}")
+        return [self._nodes[number - 1] for number in wanted]
 
     def _start(self, specs: list[ProcessSpec], progress: Progress) -> None:
         """Start processes that do not run, and wait until they are ready."""
         for spec in specs:
             for address in filter(None, (spec.address, spec.member)):
-                if not processes.wait_until(partial(ports.is_free, address), FREED_S):
-                    raise FatalError(f"{spec.name} cannot start: {address} {processes.owner(address)}")
+                if reason := processes.why_taken(address):
+                    raise FatalError(f"{spec.name} cannot start: {reason}")
         try:
-            self._start_now(specs, progress)
+            for spec in specs:
+                log = self.folder / "logs" / f"{spec.name}.log"
+                pid = processes.start(spec.arguments, log, environ=self._environ, within=self._within(spec))
+                self._started[spec.name] = pid
+                with contextlib.suppress(psutil.NoSuchProcess):
+                    self._known[_identity(spec.arguments)] = psutil.Process(pid)
+            for spec in specs:
+                if not processes.wait_until(partial(self._has_started, spec), UP_S):
+                    raise FatalError(f"{spec.name} is not ready after {UP_S:.0f} s: {self.last_line(spec.name)}")
+                progress(f"{spec.name} at {spec.address}: ready")
         except KeyboardInterrupt:
             self.end(specs)
             progress("interrupted: the processes that were started have been stopped")
             raise
 
-    def _start_now(self, specs: list[ProcessSpec], progress: Progress) -> None:
-        for spec in specs:
-            log = self.folder / "logs" / f"{spec.name}.log"
-            pid = processes.start(spec.arguments, log, environ=self._environ, within=self._within(spec))
-            self._started[spec.name] = pid
-            with contextlib.suppress(psutil.NoSuchProcess):
-                self._known[_identity(spec.arguments)] = psutil.Process(pid)
-        for spec in specs:
-            ends_s = time.monotonic() + UP_S
-            while not (status := self._status(spec)).ready:
-                if status.pid is None or time.monotonic() > ends_s:
-                    what = "ended" if status.pid is None else f"is not ready after {UP_S:.0f} s"
-                    raise FatalError(f"{spec.name} {what}: {self.last_line(spec.name)}")
-                time.sleep(processes.POLL_S)
-            progress(f"{spec.name} at {spec.address}: ready")
+    def _has_started(self, spec: ProcessSpec) -> bool:
+        """True if a process is ready; raises FatalError if it has ended."""
+        if (status := self._status(spec)).pid is None:
+            raise FatalError(f"{spec.name} ended: {self.last_line(spec.name)}")
+        return status.ready
 
     def _find_all(self) -> dict[tuple[str, ...], psutil.Process]:
         """The processes of this cluster, whoever started them: those of its specs, and others with its config.toml."""

@@ -5,21 +5,18 @@ import errno
 import fcntl
 import json
 import stat
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
 
 from common import config
-from common.config.data_folder import CONFIG, LOCK, default_folder, remember, running_config, started_with_line
+from common.config.data_folder import CONFIG, LOCK, started_with_line
 from common.errors import FatalError
 from common.files import read_text, write_private
-
-__all__ = ["CONFIG", "LOCK", "default_folder", "locked", "remember", "running_config", "update", "write_config"]
+from scripts.launcher.processes import wait_until
 
 LOCK_S = 1.0  # wait for the lock, which other commands take for a moment to test it
-LOCK_PAUSE_S = 0.05
 
 
 @contextlib.contextmanager
@@ -34,16 +31,16 @@ def locked(folder: Path) -> Iterator[None]:
         file = (folder / LOCK).open("ab")
     except OSError as error:
         raise FatalError(f"cannot write to {folder}: {error.strerror}; choose another folder with --data") from error
+
+    def try_lock() -> bool:
+        with contextlib.suppress(BlockingIOError):
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return True
+        return False
+
     with file:
-        ends_s = time.monotonic() + LOCK_S
-        while True:
-            try:
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                break
-            except BlockingIOError:
-                if time.monotonic() > ends_s:
-                    raise FatalError(f"another `threefold serve` uses {folder}: stop it, or use --data") from None
-                time.sleep(LOCK_PAUSE_S)
+        if not wait_until(try_lock, LOCK_S):
+            raise FatalError(f"another `threefold serve` uses {folder}: stop it, or use --data")
         yield
 
 

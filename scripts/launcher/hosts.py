@@ -84,7 +84,11 @@ class HostsClient:
         known = {own, *(entry.address for entry in stored.entries)} if stored else {own}
         others = [peer for peer in peers if peer not in known]
         can_start = stored is not None or own in peers or not peers
-        answers = self._first_rosters(others, FOUND_S if can_start else JOIN_S) if others else {}
+        answers: dict[str, HostsShared] = {}
+        if others:
+            timeout_s = FOUND_S if can_start else JOIN_S
+            log.info("looking for a running peer", peers=others, timeout_s=timeout_s)
+            answers = self._poll(lambda: self._rosters(others, is_strict=True), timeout_s, until=True)
         profiles = self.profiles(answers)
         running = [RunningPeer(host, shared, profiles.get(host)) for host, shared in answers.items()]
         if stored and any(has_strayed_from(stored, journal_id, peer) for peer in running):
@@ -158,7 +162,7 @@ class HostsClient:
                 reports = self._reports([host, *after.active])
                 return why_needed_by(reports, host, force=force) or why_writes_stop(reports, host, min_in_sync)
 
-            if reason := self._settled(why_not, SETTLE_S) or self._claim_removal(roster.active, after):
+            if reason := self._poll(why_not, SETTLE_S, until=False) or self._claim_removal(roster.active, after):
                 raise FatalError(f"{host} was not removed: {reason}")
         if not self._rosters(after.active, after.entries):
             raise FatalError(f"no remaining host has confirmed the removal of {host}: run the command again")
@@ -185,22 +189,18 @@ class HostsClient:
         """Why a removed host must not stop yet; empty if a host that stays, and knows of that, has all its messages."""
         answers = self._rosters(roster.active, roster.entries)
         staying = [host for host, shared in answers.items() if host in roster.merged(shared.hosts).active]
-        return self.why_needed(roster.own, staying)
+        return why_needed_by(self._reports([roster.own, *staying]), roster.own)
 
     def wait_until_stopped(self, host: str) -> bool:
         """Wait until the logging node of a removed host no longer answers; False if it still does after LEAVE_S."""
-        return not self._settled(lambda: "it runs" if self._reports([host]) else "", LEAVE_S)
+        return not self._poll(lambda: self._reports([host]), LEAVE_S, until=False)
 
-    def why_needed(self, host: str, others: Sequence[str], *, force: bool = False) -> str:
-        """Ask a host and the others for their state, and apply `why_needed_by`."""
-        return why_needed_by(self._reports([host, *others]), host, force=force)
-
-    def _settled(self, why_not: Callable[[], str], timeout_s: float) -> str:
-        """Repeat a check until it returns no reason, or until the timeout; returns its last result."""
+    def _poll(self, check: Callable[[], T], timeout_s: float, *, until: bool) -> T:
+        """Repeat a check until the truth of its result is `until`, or until the timeout; returns its last result."""
         ends_s = self._clock() + timeout_s
-        while (reason := why_not()) and self._clock() < ends_s:
+        while bool(result := check()) != until and self._clock() < ends_s:
             self._sleep(PAUSE_S)
-        return reason
+        return result
 
     def _claim_removal(self, hosts: Sequence[str], after: Roster) -> str:
         """Store a removal at the first host that can; returns why that host refuses it, or an empty string.
@@ -219,14 +219,6 @@ class HostsClient:
             else:
                 break
         return ""
-
-    def _first_rosters(self, peers: Sequence[str], timeout_s: float) -> dict[str, HostsShared]:
-        """The rosters of the peers that answer, as soon as any does; none after the timeout."""
-        log.info("looking for a running peer", peers=peers, timeout_s=timeout_s)
-        ends_s = self._clock() + timeout_s
-        while not (answers := self._rosters(peers, is_strict=True)) and self._clock() < ends_s:
-            self._sleep(PAUSE_S)
-        return answers
 
     def _rosters(
         self, hosts: Iterable[str], entries: tuple[HostEntry, ...] = (), *, is_strict: bool = False
@@ -288,9 +280,8 @@ def why_writes_stop(reports: Mapping[str, Report], host: str, min_in_sync: int) 
     settings = [report.profile.settings for report in reports.values() if report.profile]
     least = max([min_in_sync, *(int(values[MIN_IN_SYNC]) for values in settings if MIN_IN_SYNC in values)])
     in_sync = reports[host].in_sync if host in reports else ()
-    staying = [
-        other for other in reports if other != host and ports_of(other).node in in_sync
-    ]  # one may have just died
+    # A host in the set may have just died, so only those that answer count.
+    staying = [other for other in reports if other != host and ports_of(other).node in in_sync]
     if len(in_sync) < least or len(staying) >= least:
         return ""
     return (

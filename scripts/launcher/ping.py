@@ -8,11 +8,10 @@ from pathlib import Path
 import click
 
 from common import config, hostport, process
-from common.config import ADDRESS, config_option
+from common.config import ADDRESS, config_option, data_folder
 from common.errors import FatalError, PeerError
 from common.protocol.messages import Ping, State, Status
 from common.rpc.client import SingleTransport, ask
-from scripts.launcher import host_files
 from scripts.shared.trust import unverified_context
 
 ANSWER_S = 2.0  # timeout of the question; with 0.5 s for the start of Python, below the 5 s that the examples allow
@@ -30,7 +29,7 @@ def main(address: str | None, alive: bool, path: Path) -> None:
 
     With `[security] keys` this uses the key of the process itself, so it must run beside it.
     """
-    path = host_files.running_config(path, os.environ)
+    path = data_folder.running_config(path, os.environ)
     settings = config.load(path, os.environ)
     if address is None or address == settings.facade.address:
         ask_facade(settings.facade.address, "/livez" if alive else "/readyz", tls=settings.facade.has_tls)

@@ -8,25 +8,36 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import psutil
 
 from common.errors import FatalError
+from scripts.launcher import ports
 
 ROOT = Path(__file__).parents[2]  # the checkout, or the folder in which pip installed the packages
 PROGRAMS = ("registry", "nodes", "facade")  # what follows `python -m` in the command line of a process of a cluster
 END_S = 25.0  # wait after a signal: a node drains for at most 5 s, and its member leaves within 15 s
+FREED_S = 1.0  # wait for the ports of a process that was just killed: its threads end one after the other
 POLL_S = 0.03  # between two checks of a process
 
 
-def start(arguments: Sequence[str], log: Path, *, environ: Mapping[str, str], within: Sequence[str] = ()) -> int:
-    """Start `python -m arguments` in the background; it outlives this process. Returns its id.
+def spawn(
+    arguments: Sequence[str], environ: Mapping[str, str], within: Sequence[str] = (), **options: Any
+) -> subprocess.Popen[bytes]:
+    """Start `python -m arguments` after the command prefix `within`, with `options` of Popen; raises OSError."""
+    return subprocess.Popen(
+        [*within, sys.executable, "-E", "-m", *arguments],  # -E: no PYTHON… variable changes it
+        cwd=ROOT,
+        env=dict(environ),
+        stdin=subprocess.DEVNULL,
+        start_new_session=True,  # Ctrl-C signals only the launcher, which stops the processes in order
+        **options,
+    )
 
-    Args:
-        arguments: the module, and its own arguments.
-        log: the file to which its output is appended; only its owner may read that and its folder.
-        environ: its environment.
-        within: a command prefix that runs it elsewhere, for example on another host.
+
+def start(arguments: Sequence[str], log: Path, *, environ: Mapping[str, str], within: Sequence[str] = ()) -> int:
+    """`spawn` a process that outlives this one, and return its id. Its output is appended to the private file `log`.
 
     Raises:
         FatalError: it cannot be started, or the log cannot be written.
@@ -35,15 +46,7 @@ def start(arguments: Sequence[str], log: Path, *, environ: Mapping[str, str], wi
         log.parent.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         log.parent.mkdir(mode=0o700, exist_ok=True)
         with open(log, "ab", opener=lambda path, flags: os.open(path, flags, 0o600)) as output:
-            child = subprocess.Popen(
-                [*within, sys.executable, "-E", "-m", *arguments],  # -E: no PYTHON… variable changes it
-                cwd=ROOT,
-                env=dict(environ),
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                start_new_session=True,
-            )
+            child = spawn(arguments, environ, within, stdout=output, stderr=output)
     except OSError as error:
         raise FatalError(f"cannot start {arguments[0]} with its log in {log}: {error.strerror}") from error
     _children[child.pid] = child
@@ -69,6 +72,11 @@ def running() -> Iterator[tuple[tuple[str, ...], psutil.Process]]:
                         argument.split("=", 1) if argument.startswith("--") else [argument] for argument in arguments
                     )
                     yield tuple(itertools.chain.from_iterable(parts)), process
+
+
+def why_taken(address: str) -> str:
+    """A sentence with the `owner` of host:port; empty if the address is free within FREED_S."""
+    return "" if wait_until(lambda: ports.is_free(address), FREED_S) else f"{address} {owner(address)}"
 
 
 def owner(address: str) -> str:

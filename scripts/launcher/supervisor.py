@@ -1,7 +1,6 @@
 """Runs processes in the foreground, and restarts those that end. They write their logs to our standard error."""
 
 import subprocess
-import sys
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -10,7 +9,7 @@ import structlog
 
 from common.errors import FatalError
 from common.process import die_with_parent
-from scripts.launcher.processes import END_S, ROOT
+from scripts.launcher.processes import END_S, spawn
 
 log = structlog.get_logger()
 
@@ -55,11 +54,10 @@ class Supervisor:
                     raise FatalError(f"{name} could not start; its error is above")
                 self._schedule(name, child, f"exit status {status}" if status >= 0 else f"signal {-status}")
 
-    def stop(self, *names: str) -> None:
-        """Stop programs for good with SIGTERM, one after the other; by default all, the last one first."""
-        for name in names or tuple(reversed(self._children)):
+    def stop(self) -> None:
+        """Stop all programs with SIGTERM, one after the other, the last one first."""
+        for name in reversed(self._children):
             self.pause(name)
-            del self._children[name]
 
     def pause(self, name: str) -> None:
         """Stop a program with SIGTERM until `resume`."""
@@ -81,14 +79,7 @@ class Supervisor:
     def _start(self, name: str, child: _Child) -> None:
         child.since_s = time.monotonic()
         try:
-            child.process = subprocess.Popen(
-                [sys.executable, "-E", "-m", *child.arguments],
-                cwd=ROOT,
-                env=self._environ,
-                stdin=subprocess.DEVNULL,
-                start_new_session=True,  # Ctrl-C signals only this process, which stops the others in order
-                preexec_fn=die_with_parent(),  # noqa: PLW1509 (it only makes system calls)
-            )
+            child.process = spawn(child.arguments, self._environ, preexec_fn=die_with_parent())
         except OSError as error:
             self._schedule(name, child, f"cannot start it: {error.strerror}")
 

@@ -74,10 +74,6 @@ class Writers:
             by_client.setdefault(text.rpartition("-")[0], []).append(when)
         return max((1_000 * outage_s(times, since_s) for times in by_client.values()), default=0.0)
 
-    def outage_ms(self, since_s: float = 0.0) -> float:
-        """The longest time without any acknowledgement, if it ended after `since_s` (monotonic seconds)."""
-        return 1_000 * outage_s(sorted(when for when, _ in self.acknowledged), since_s)
-
     def _write(self, number: int) -> None:
         client, counter = self.new_client(), 0
         while not self._stop.wait(self.pause_s):

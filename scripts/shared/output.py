@@ -219,6 +219,14 @@ def record(found: dict[str, Any], form: Format) -> None:
         _document(found)
 
 
+def outcome(form: Format, sentence: str, document: dict[str, Any]) -> None:
+    """Print what a command has done: a sentence for people, or else a JSON object."""
+    if form == "table":
+        click.echo(sentence)
+    else:
+        _document(document)
+
+
 def rows(columns: Iterable[str], cells: list[list[str]]) -> None:
     """Print a table: drawn on a terminal, separated by tabs elsewhere."""
     if sys.stdout.isatty():
@@ -280,32 +288,24 @@ class CopyProgress:
 
 
 @contextmanager
-def copy_progress(file: IO[Any] | None, *, visible: bool, console: Console | None = None) -> Iterator[CopyProgress]:
-    """Show how many messages were copied.
-
-    Args:
-        file: the input; with None, a pipe or a terminal, its size is unknown, and the bar only moves.
-        visible: show a bar.
-        console: where the bar is drawn; None: standard error.
-    """
+def copy_progress(file: IO[Any] | None, *, visible: bool) -> Iterator[CopyProgress]:
+    """Show how many messages were copied, by a bar if it is `visible`. It has a total only for a regular input file."""
     if not visible:
         yield CopyProgress(None, None)
         return
     status = os.fstat(file.fileno()) if file else None
     total = status.st_size if status and stat.S_ISREG(status.st_mode) else None
-    with _bar(SpinnerColumn(), BarColumn(BAR_COLUMNS), TimeRemainingColumn(), console=console) as bar:
+    with _bar(SpinnerColumn(), BarColumn(BAR_COLUMNS), TimeRemainingColumn()) as bar:
         yield CopyProgress(bar, total)
 
 
 @contextmanager
-def time_progress(
-    seconds: float, text: str, *, visible: bool | None = None, console: Console | None = None
-) -> Iterator[None]:
-    """Show how much of a known duration is over; `visible` and `console` as above, by default on a terminal only."""
-    if not (sys.stderr.isatty() if visible is None else visible):
+def time_progress(seconds: float, text: str) -> Iterator[None]:
+    """Show on a terminal how much of a known duration is over."""
+    if not sys.stderr.isatty():
         yield
         return
-    with _bar(_ElapsedColumn(), console=console) as bar:
+    with _bar(_ElapsedColumn()) as bar:
         bar.add_task(text, total=seconds)
         yield
 
@@ -326,6 +326,6 @@ class _ElapsedColumn(ProgressColumn):
         return ProgressBar(total=total_s, completed=min(task.elapsed or 0.0, total_s), width=BAR_COLUMNS)
 
 
-def _bar(*columns: ProgressColumn, console: Console | None) -> Progress:
+def _bar(*columns: ProgressColumn) -> Progress:
     text = TextColumn("{task.description}", markup=False)
-    return Progress(text, *columns, console=console or Console(stderr=True), transient=True, redirect_stdout=False)
+    return Progress(text, *columns, console=Console(stderr=True), transient=True, redirect_stdout=False)

@@ -23,7 +23,7 @@ from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import Range
 from scripts import export
 from scripts.client import Client
-from scripts.shared.load import Writers
+from scripts.shared.load import Writers, outage_s
 from tests.bench.load.wrk import echo, medians, processes_of, with_cpu, wrk
 from tests.support.clusters import fill, running_cluster
 from tests.support.http_client import client
@@ -56,7 +56,7 @@ def gap(victims, runs):
                 read = reader.read()
             lost = {text for _, text in writers.acknowledged} - set(read)
             gaps.append(writers.longest_gap_ms(killed_at))
-            outages.append(writers.outage_ms(killed_at))
+            outages.append(1_000 * outage_s(sorted(when for when, _ in writers.acknowledged), killed_at))
             click.echo(
                 f"acknowledged {len(writers.acknowledged)} errors {len(writers.failures)} lost {len(lost)} "
                 f"doubled {len(read) - len(set(read))} outage {outages[-1]:.0f} gap {gaps[-1]:.0f} ms"

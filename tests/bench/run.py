@@ -19,7 +19,7 @@ from scripts import export
 from scripts.api import Api, ApiError
 from scripts.client import Client
 from scripts.launcher.processes import ROOT
-from scripts.shared.load import Writers
+from scripts.shared.load import Writers, outage_s
 from tests.bench.load.wrk import echo, medians, processes_of, with_cpu, wrk
 from tests.bench.measure import a_cluster, old_line
 from tests.support.http_client import client
@@ -159,7 +159,7 @@ def _gap(size, kills):
                 cluster.kill([1, 2])
                 writers.wait_for(1_000_000, timeout_s=AFTER_S)
                 writers.stop()
-            outages.append(writers.outage_ms(killed_at))
+            outages.append(1_000 * outage_s(sorted(when for when, _ in writers.acknowledged), killed_at))
             click.echo(f"{len(writers.acknowledged)} acknowledged, {len(writers.failures)} errors")
     return {"median ms": statistics.median(outages), "most ms": max(outages), "kills": kills}
 

@@ -99,7 +99,7 @@ def test_a_json_array_is_imported_too(capsys):
     old, new = ids.first_id(ids.now_ms() - 10_000), ids.new_id()
     lines = [f"[{line(old, 'old')}, {line(new, 'new')}]", line(ids.first_id(1), "older")]
 
-    assert 3 == export.import_lines(World().client, lines, oldest=ids.first_id(ids.now_ms() - 5_000))
+    assert 3 == export.import_lines(World().client, lines, declared={"": ids.first_id(ids.now_ms() - 5_000)})
     assert f"line 1 is from {ids.time_text(old)}: that is older than retention_days" in capsys.readouterr().err
 
 

@@ -80,20 +80,21 @@ def test_a_message_that_is_not_stored_is_named_by_its_place(capsys):
     assert ("1\n", "message 2 is not stored: too long\n") == capsys.readouterr()
 
 
-def test_progress_is_a_bar_on_a_terminal(tmp_path):
+def test_progress_is_a_bar_on_a_terminal(tmp_path, monkeypatch):
     """The text is the last number of messages; the bar has the size of the input, if that is a file."""
     drawn = io.StringIO()
-    console = Console(file=drawn, force_terminal=True, width=100)
+    monkeypatch.setattr(output, "Console", lambda **_: Console(file=drawn, force_terminal=True, width=100))
+    monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     (tmp_path / "messages.ndjson").write_text("12345\n" * 2)
     reading, writing = os.pipe()
     os.close(writing)
     with (tmp_path / "messages.ndjson").open("rb") as file, os.fdopen(reading) as pipe:
         for source in (file, pipe, None):
-            with output.copy_progress(source, visible=True, console=console) as progress:
+            with output.copy_progress(source, visible=True) as progress:
                 progress.count(output.SHOWN_MESSAGES)
                 if source is file:
                     assert [b"12345\n" * 2] == list(progress.chunks(file))
-    with output.time_progress(5.0, "storing", visible=True, console=console):
+    with output.time_progress(5.0, "storing"):
         pass
 
     assert all(part in drawn.getvalue() for part in ("1000 messages", "━", "storing"))

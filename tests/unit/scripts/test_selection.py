@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from common import config
 from common.cluster.roster import Roster, ports_of, write_roster
+from common.config import data_folder
 from common.errors import FatalError
 from nodes.storage.journal import SqliteJournal
 from scripts import cli
@@ -45,7 +46,7 @@ class Machine:
             "service_ips": {"logging-service": [ports_of(own).node]},
         }
         host_files.write_config(folder, config.check(tables), self.config)
-        host_files.remember(self.config, folder, self.environ)
+        data_folder.remember(self.config, folder, self.environ)
         SqliteJournal(folder / journal_name(ports_of(own).node), "logs", own).close()
         return folder
 
