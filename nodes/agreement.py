@@ -25,7 +25,7 @@ TIMEOUT_S = 1.0  # for a peer that is asked for its settings
 RETRY_S = 1.0  # pause before a silent peer is asked again, or a failed write of the answers is repeated
 
 T = TypeVar("T")
-Declared = Mapping[str, TopicSettings]  # by the name in records; empty for a version without topics
+Declared = Mapping[str, TopicSettings]  # by the name in records
 
 
 class Answer(NamedTuple):
@@ -49,17 +49,12 @@ class Agreement:
     """
 
     def __init__(
-        self,
-        topics: Declared,
-        replicator: Replicator,
-        network: Network,
-        peers: Sequence[str],
-        journal: SqliteJournal | None = None,
+        self, topics: Declared, replicator: Replicator, network: Network, peers: Sequence[str], journal: SqliteJournal
     ) -> None:
         self.topics = topics
         self._replicator, self._network, self.peers = replicator, network, peers
         self._journal = journal
-        stored = _decoded(journal.peer_topics, dict[str, Declared]) if journal else {}
+        stored = _decoded(journal.peer_topics, dict[str, Declared])
         self._answers = {address: Answer(0, stored[address]) for address in peers if address in stored}
         self._configured = set(peers)  # all that `peers` has had, to tell a removed host from an unlisted node
         self._asking: asyncio.Future[list[None]] | None = None
@@ -125,7 +120,7 @@ class Agreement:
         peers = {address: answer.topics for address, answer in self._answers.items() if address in self.peers}
         text = msgspec.json.encode(peers, order="sorted").decode() if peers else ""
         try:
-            if self._journal and text != self._journal.peer_topics:
+            if text != self._journal.peer_topics:
                 await self._journal.store_peer_topics(text)
         except StoreError:  # the status reports a journal that cannot be written
             return False

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Coroutine, Iterator, Mapping
+from functools import cache
 from typing import Any, TypeVar
 
 import prometheus_client
@@ -46,29 +47,23 @@ class NodeMetrics:
             buckets=SECONDS,
             registry=self.registry,
         )
-        self._by_kind: dict[tuple[str, str], tuple[Counter, Histogram]] = {}
+        # Cached, because looking up labels is slow.
+        self._counter_of, self._histogram_of = cache(self._requests.labels), cache(self._request_s.labels)
         self._in_flight = Gauge(
             "threefold_node_requests_in_flight", "Requests that are being answered", registry=self.registry
         )
-        self._commit_s = Histogram(
+        self.commit_s = Histogram(
             "threefold_journal_commit_duration_seconds",
             "Time of a commit of the journal with its flush to the disk",
             buckets=SECONDS,
             registry=self.registry,
         )
-        self._map_s = Histogram(
+        self.map_s = Histogram(
             "threefold_map_append_duration_seconds",
             "Time for the Hazelcast map to take messages",
             buckets=SECONDS,
             registry=self.registry,
         )
-
-    def committed(self, seconds: float) -> None:
-        self._commit_s.observe(seconds)
-
-    def mapped(self, seconds: float) -> None:
-        """Record how long the Hazelcast map took to store messages."""
-        self._map_s.observe(seconds)
 
     def measured(self, handler: Handler) -> Handler:
         """A handler that calls the given one, and counts and times its answers."""
@@ -105,29 +100,17 @@ class NodeMetrics:
         def ended(reply: Reply | None) -> None:
             self._in_flight.dec()
             outcome = "failed" if reply is None else str(reply.code) if isinstance(reply, Failure) else "ok"
-            count, took_s = self._of(name, outcome)
-            count.inc()
-            took_s.observe(time.perf_counter() - began_s)
+            self._counter_of(name, outcome).inc()
+            self._histogram_of(name).observe(time.perf_counter() - began_s)
 
         return ended
 
-    def _of(self, name: str, outcome: str) -> tuple[Counter, Histogram]:
-        """The counter and histogram of a request type and outcome; cached, because looking up labels is slow."""
-        found = self._by_kind.get((name, outcome))
-        if found is None:
-            found = self._requests.labels(name, outcome), self._request_s.labels(name)
-            self._by_kind[name, outcome] = found
-        return found
-
-    def watch(self, report: AskReport, health: AskHealth, refused: Callable[[], Mapping[str, int]]) -> None:
-        """Include at each scrape the node's report and health, and the numbers of refused connections by reason."""
-        self._state = _State(report, health, refused)
+    def watch(
+        self, report: AskReport, health: AskHealth, refused: Callable[[], Mapping[str, int]], reads: Mapping[str, int]
+    ) -> None:
+        """Include at each scrape the node's report and health, refused connections by reason, and reads by source."""
+        self._state = _State(report, health, refused, reads)
         self.registry.register(self._state)
-
-    def count_reads(self, reads: Mapping[str, int]) -> None:
-        """Include at each scrape the number of messages that were read, by source."""
-        if self._state:
-            self._state.reads = reads
 
     def count_missed(self, missed: Callable[[], int]) -> None:
         """Include at each scrape the number of messages that the map did not store in time."""
@@ -163,10 +146,12 @@ class NodeMetrics:
 class _State(Collector):
     """The state of a node, which is asked for at each scrape."""
 
-    def __init__(self, report: AskReport, health: AskHealth, refused: Callable[[], Mapping[str, int]]) -> None:
+    def __init__(
+        self, report: AskReport, health: AskHealth, refused: Callable[[], Mapping[str, int]], reads: Mapping[str, int]
+    ) -> None:
         self._report, self._health, self._refused = report, health, refused
         self._loop = asyncio.get_running_loop()
-        self.reads: Mapping[str, int] = {}
+        self._reads = reads
         self.missed: Callable[[], int] | None = None
 
     def describe(self) -> Iterator[Metric]:
@@ -180,7 +165,7 @@ class _State(Collector):
             refused.add_metric([reason], count)
         yield refused
         reads = CounterMetricFamily("threefold_reads", "Messages read, by the source of their texts", labels=["source"])
-        for source, count in self.reads.items():
+        for source, count in self._reads.items():
             reads.add_metric([source], count)
         yield reads
         if self.missed:
@@ -188,7 +173,7 @@ class _State(Collector):
                 "threefold_map_appends_missed", "Messages that the map did not take in time", self.missed()
             )
 
-        found, health = self._ask(self._report), self._ask(self._health)
+        report, health = self._ask(self._report), self._ask(self._health)
         if health:
             yield GaugeMetricFamily("threefold_disk_free_bytes", "Free space for the journal", health.free_bytes)
             yield GaugeMetricFamily(
@@ -196,42 +181,46 @@ class _State(Collector):
                 "Time until that space is used up, if messages arrive as in the last day; +Inf: it is not",
                 float("inf") if health.full_s < 0 else health.full_s,
             )
-        if not found:
+        if not report:
             return
         state = GaugeMetricFamily("threefold_node_state", "1 for the state that the node is in", labels=["state"])
         for name in State:
-            state.add_metric([str(name)], float(found.state is name))
+            state.add_metric([str(name)], float(report.state is name))
         yield state
-        yield GaugeMetricFamily("threefold_node_start_time_seconds", "When it started", found.started_ms / 1_000)
-        yield GaugeMetricFamily("threefold_journal_messages", "Messages in the journal", found.messages)
-        yield GaugeMetricFamily("threefold_journal_bytes", "Size of the journal with its segments", found.journal_bytes)
-        yield GaugeMetricFamily("threefold_segments", "Segment files", found.segments)
-        yield GaugeMetricFamily("threefold_segments_damaged", "Damaged or missing segments", found.damaged_segments)
-        yield GaugeMetricFamily("threefold_sealed_messages", "Messages in segments", found.sealed_messages)
-        yield GaugeMetricFamily("threefold_sealed_bytes", "Size of the segments", found.sealed_bytes)
-        yield GaugeMetricFamily("threefold_key_bytes", "Size of the idempotency keys", found.key_bytes)
-        yield GaugeMetricFamily("threefold_erasure_bytes", "Size of the erasures", found.erasure_bytes or 0)
-        yield GaugeMetricFamily("threefold_journal_synced_seconds", "When it was flushed last", found.synced_ms / 1_000)
+        yield GaugeMetricFamily("threefold_node_start_time_seconds", "When it started", report.started_ms / 1_000)
+        yield GaugeMetricFamily("threefold_journal_messages", "Messages in the journal", report.messages)
         yield GaugeMetricFamily(
-            "threefold_replica_in_sync", "Listed replicas in its in-sync set; 0: it is in none", len(found.in_sync)
+            "threefold_journal_bytes", "Size of the journal with its segments", report.journal_bytes
         )
-        yield GaugeMetricFamily("threefold_replica_term", "Term of its in-sync set", found.term)
+        yield GaugeMetricFamily("threefold_segments", "Segment files", report.segments)
+        yield GaugeMetricFamily("threefold_segments_damaged", "Damaged or missing segments", report.damaged_segments)
+        yield GaugeMetricFamily("threefold_sealed_messages", "Messages in segments", report.sealed_messages)
+        yield GaugeMetricFamily("threefold_sealed_bytes", "Size of the segments", report.sealed_bytes)
+        yield GaugeMetricFamily("threefold_key_bytes", "Size of the idempotency keys", report.key_bytes)
+        yield GaugeMetricFamily("threefold_erasure_bytes", "Size of the erasures", report.erasure_bytes or 0)
+        yield GaugeMetricFamily(
+            "threefold_journal_synced_seconds", "When it was flushed last", report.synced_ms / 1_000
+        )
+        yield GaugeMetricFamily(
+            "threefold_replica_in_sync", "Listed replicas in its in-sync set; 0: it is in none", len(report.in_sync)
+        )
+        yield GaugeMetricFamily("threefold_replica_term", "Term of its in-sync set", report.term)
         yield GaugeMetricFamily(
             "threefold_replica_unconfirmed_records",
             "Records that it accepted and another replica has not confirmed",
-            found.unconfirmed,
+            report.unconfirmed,
         )
-        yield from topic_metrics(found.topics)
-        if archive := found.archive:
+        yield from topic_metrics(report.topics)
+        if archive := report.archive:
             yield GaugeMetricFamily("threefold_archive_messages", "Messages in the archive", archive.messages)
             yield GaugeMetricFamily("threefold_archive_bytes", "Size of the archive", archive.size_bytes)
             yield GaugeMetricFamily("threefold_archive_lag_seconds", "Time since it had all messages", archive.lag_s)
             yield GaugeMetricFamily("threefold_archive_failing", "1 while it cannot be used", bool(archive.problem))
             yield CounterMetricFamily("threefold_archive_requests", "Requests to the bucket", archive.requests)
             yield CounterMetricFamily("threefold_archive_received_bytes", "Bytes fetched", archive.received_bytes)
-        if found.engine == "hazelcast":
-            yield GaugeMetricFamily("threefold_map_entries", "Messages in the map; -1: not known", found.entries)
-            yield GaugeMetricFamily("threefold_hazelcast_members", "Members that it sees", len(found.members))
+        if report.engine == "hazelcast":
+            yield GaugeMetricFamily("threefold_map_entries", "Messages in the map; -1: not known", report.entries)
+            yield GaugeMetricFamily("threefold_hazelcast_members", "Members that it sees", len(report.members))
 
     def _ask(self, question: Callable[[], Coroutine[Any, Any, T]]) -> T | None:
         """The answer to a question, which is asked in the node's loop; None if there is none within REPORT_S."""

@@ -62,10 +62,14 @@ class _RoughSize:
         return self.usage.stored_bytes - max(self.limit_bytes, self.accepted_bytes)
 
     @property
+    def is_round_due(self) -> bool:
+        return self.new_bytes > self.step_bytes
+
+    @property
     def is_behind(self) -> bool:
         """True if a round is due or running, and the topic is a step larger than a round may leave it."""
         untolerated_bytes = self.usage.stored_bytes - self.limit_bytes - self.tolerance_bytes(exact=False)
-        return self.new_bytes > self.step_bytes and untolerated_bytes > self.step_bytes
+        return self.is_round_due and untolerated_bytes > self.step_bytes
 
     def tolerance_bytes(self, *, exact: bool) -> int:
         """The excess that a round may leave: 1 %, or most of a segment, so that the catalog alone can decide."""
@@ -83,7 +87,7 @@ class _RoughSize:
         """Wait until a round is due: True after a step, False after the timeout or if writes pause above the limit."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                while self.new_bytes <= self.step_bytes:
+                while not self.is_round_due:
                     over_bytes = self.new_bytes if was_exact else self.usage.stored_bytes - self.limit_bytes
                     async with asyncio.timeout(QUIET_S if over_bytes > self.tolerance_bytes(exact=True) else None):
                         await self._changed.wait()
@@ -133,8 +137,7 @@ class RetentionJob:
 
     def flooded(self, topics: Iterable[str]) -> tuple[str, ...]:
         """The topics that have grown enough for a round of retention, so that their next batches may have to wait."""
-        limited = sorted(self._sizes.keys() & topics)
-        return tuple(topic for topic in limited if self._sizes[topic].new_bytes > self._sizes[topic].step_bytes)
+        return tuple(topic for topic in sorted(self._sizes.keys() & topics) if self._sizes[topic].is_round_due)
 
     async def wait_if_behind(self, topics: Iterable[str]) -> None:
         """Wait up to WAIT_S while a topic outgrows its rounds. Called before each batch, this slows a flood down."""

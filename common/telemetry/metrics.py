@@ -70,3 +70,8 @@ class Timing:
     def header(self) -> str:
         """The value of the header, in milliseconds, such as `registry;dur=0.1, node;dur=0.9, store;dur=0.6`."""
         return ", ".join(f"{part};dur={1_000 * seconds:.3f}" for part, seconds in self.spent_s.items())
+
+
+def ms_since(began_s: float) -> float:
+    """Milliseconds since a time of `time.perf_counter`."""
+    return 1_000 * (time.perf_counter() - began_s)

@@ -81,7 +81,7 @@ async def run(
         Budget(settings.hazelcast.map_bytes, age_s=60 * settings.storage.hot_minutes),
         is_feeder=is_feeder,
         changed=identity.changes.wait,
-        on_put=metrics.mapped,
+        on_put=metrics.map_s.observe,
     )
     node.use_map(message_map, own_member=cluster.own or "")
     metrics.count_missed(lambda: message_map.missed)

@@ -130,6 +130,7 @@ async def _serve(
         anti_entropy = AntiEntropy(replicator, journal, network)
         sealing = SealingGate(replicator, journal, network, storage.seal, allow_rollback=storage.allow_rollback)
         agreement = Agreement(settings.all_topics, replicator, network, peers, journal)
+        retention = RetentionJob(journal, replicator, network, agreement, sealing)
         node = LoggingNode(
             options.address,
             options.engine,
@@ -138,9 +139,9 @@ async def _serve(
             anti_entropy,
             gate=sealing,
             agreement=agreement,
+            retention=retention,
             logs_texts=settings.logs.texts,
         )
-        node.use_retention(retention := RetentionJob(journal, replicator, network, agreement, sealing))
         node.offer_snapshots(snapshots := transfer.SnapshotSource(options.journal.resolve()))
         server = Server(
             options.address,
@@ -149,8 +150,7 @@ async def _serve(
             direct=network.guard_direct(metrics.measured_direct(replicator.direct)),
             peer_in_flight=IN_FLIGHT,
         )
-        metrics.watch(node.report, node.health, lambda: server.refused)
-        metrics.count_reads(node.reads)
+        metrics.watch(node.report, node.health, lambda: server.refused, node.reads)
         stack.enter_context(metrics.served(options.metrics))
         await stack.enter_async_context(replicator.running())
 
@@ -220,7 +220,7 @@ def _open_journal(
         options.journal,
         settings.hazelcast.cluster_name,
         options.address,
-        on_commit=metrics.committed,
+        on_commit=metrics.commit_s.observe,
         retention=Retention(storage.retention_days, storage.retention_gb),
         sizes=SegmentLimits.for_segments_of(storage.segment_records),
         remote=bucket,

@@ -354,12 +354,11 @@ class Node(Host):
         self.gate = SealingGate(replicator, journal, wire, self.seal)
         peers = [other for other in simulation.nodes if other != self.address]
         agreement = Agreement(self.topics or simulation.declared, replicator, wire, peers, journal)
-        shared = {"agreement": agreement, "now_ms": self.now_ms}
+        shared = {"gate": self.gate, "agreement": agreement, "now_ms": self.now_ms}
+        self.retention = retention.RetentionJob(journal, replicator, wire, **shared)
         self.service = LoggingNode(
-            self.address, "embedded", journal, replicator, anti_entropy, gate=self.gate, **shared
+            self.address, "embedded", journal, replicator, anti_entropy, retention=self.retention, **shared
         )
-        self.retention = retention.RetentionJob(journal, replicator, wire, gate=self.gate, **shared)
-        self.service.use_retention(self.retention)
         async with replicator.running():
             self.network.listen(
                 self.address,

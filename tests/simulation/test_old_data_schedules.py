@@ -9,7 +9,7 @@ from common.errors import StoreError
 from common.protocol.content import Message
 from common.protocol.messages import Append, Appended, Code, Erase, Erased, Page, Read
 from common.protocol.packed import Packed
-from nodes import resumable
+from nodes.handlers import resumable
 from nodes.replication.core.machine import DEFAULT
 from nodes.storage.values import covers
 from tests.simulation.cluster import Node, Simulation

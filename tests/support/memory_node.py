@@ -24,7 +24,7 @@ from common.protocol.messages import (
     Tail,
 )
 from common.protocol.replication import InSyncSet, Member, Record, Renew, Renewed
-from nodes import service
+from nodes.handlers import appends
 from nodes.query.scanner import Scanner
 from nodes.storage.db.tables import add_incarnation
 from nodes.storage.values import Claim, Range, digest
@@ -86,7 +86,7 @@ class MemoryNode:
             case Lookup(name=name) if name == HEALTH:
                 return Health(self._now_ms(), free_bytes=10**11).result()
             case Append():
-                ahead = service.ahead(request.messages, self._now_ms(), self.address)
+                ahead = appends.ahead(request.messages, self._now_ms(), self.address)
                 return ahead or await self.append(request)
             case _ if isinstance(request, messages.Erase | ReadSince | Tail | messages.ScanRequest):
                 return await getattr(self, type(request).__name__.lower(), self.scan)(request)

@@ -8,13 +8,17 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 
 from common import ids
+from common.config import Config
 from common.protocol.messages import Ping, State, Status
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import Server
+from nodes.agreement import Agreement
 from nodes.replication.anti_entropy import AntiEntropy
 from nodes.replication.core.effects import Settings
 from nodes.replication.core.machine import Core
 from nodes.replication.runtime import Replicator
+from nodes.replication.sealing import SealingGate
+from nodes.retention import RetentionJob
 from nodes.service import LoggingNode
 from registry.directory import Directory
 from registry.in_sync import FIRST_RENEWALS_S
@@ -100,9 +104,14 @@ async def running(
     stop, transport = asyncio.Event(), PipelinedTransport()
     core = make_core(address, journal.opened, configured, settings, now_s=asyncio.get_running_loop().time())
     replicator = Replicator(core, journal, transport, registries)
-    node = LoggingNode(
-        address, "embedded", journal, replicator, AntiEntropy(replicator, journal, transport), now_ms=now_ms
-    )
+    shared = {
+        "gate": SealingGate(replicator, journal, transport, setting=False),
+        "agreement": Agreement(Config().all_topics, replicator, transport, [], journal),
+        "now_ms": now_ms,
+    }
+    anti_entropy = AntiEntropy(replicator, journal, transport)
+    retention = RetentionJob(journal, replicator, transport, **shared)
+    node = LoggingNode(address, "embedded", journal, replicator, anti_entropy, retention=retention, **shared)
     async with contextlib.AsyncExitStack() as stack:
         stack.callback(transport.close)
         await stack.enter_async_context(replicator.running())

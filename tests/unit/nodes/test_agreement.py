@@ -14,8 +14,9 @@ from common.protocol.admin import HEALTH, Excess, FindExcess, Health
 from common.protocol.content import Message
 from common.protocol.messages import Code, failure
 from common.protocol.replication import InSyncSet, Member
-from nodes import agreement, erasure, retention, topic_reports
+from nodes import agreement, retention
 from nodes.agreement import UNDECLARED, Agreement
+from nodes.handlers import erasure, topic_reports
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import commit_own, range_of
 from tests.support.nodes.replicas import new_journal
@@ -36,7 +37,7 @@ class Cluster:
         self.peers, self.calls, self.journal = ["b:1"], 0, new_journal()
         replica = SimpleNamespace(own="a:1", pending={})
         self.core = SimpleNamespace(replica=replica, why_not_written=str)
-        self.agreement, self._incarnation = Agreement(own, self, self, self.peers), 0
+        self.agreement, self._incarnation = Agreement(own, self, self, self.peers, self.journal), 0
         self.retention, self.peer_excess = None, ids.last_id(ids.HIGHEST_MS)
         self.measuring_s = 0
         self.start_peer(peer)
@@ -62,7 +63,11 @@ class Cluster:
         self.calls += 1
         if self._answer is None:
             raise TimedOutError(address, "no answer")
-        return Agreement(self._answer, self, self, []).answer() if isinstance(self._answer, dict) else self._answer
+        return (
+            Agreement(self._answer, self, self, [], self.journal).answer()
+            if isinstance(self._answer, dict)
+            else self._answer
+        )
 
     async def until(self, condition):
         while not condition():
@@ -342,7 +347,8 @@ async def test_a_report_has_declared_and_stored_topics_but_no_internal_ones():
         await cluster.store(topic, count)
     await cluster.agreement.settings()
     size = await cluster.journal.size()
-    reports = await topic_reports.of_journal(cluster.journal, size, cluster.agreement)
+    job = retention.RetentionJob(cluster.journal, cluster, cluster, cluster.agreement, cluster)
+    reports = await topic_reports.of_journal(cluster.journal, size, cluster.agreement, job)
 
     assert 3 == size.messages
     assert [("", 1, True, ()), ("audit", 0, True, ("b:1",)), ("former", 2, False, ())] == [

@@ -1,4 +1,4 @@
-"""Tests of nodes.forecast."""
+"""Tests of nodes.handlers.forecast."""
 
 import asyncio
 
@@ -8,7 +8,7 @@ from common import ids
 from common.config import TopicSettings
 from common.protocol.admin import Health
 from common.protocol.content import Message
-from nodes import forecast
+from nodes.handlers import forecast
 from nodes.storage.values import KEEP_ALL, DiskUsage, Retention
 from tests.support.nodes.journals import range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
@@ -30,10 +30,11 @@ class SizedJournal(MemoryJournal):
 
 def full_s(hours, keeps=KEEP_ALL, kind=SizedJournal):
     """The forecast of a journal with 100 messages a day, which came so many hours ago."""
-    journal = kind(MemoryTables(), lambda: 1, keeps)
+    journal = kind(MemoryTables(), lambda: 1)
     for number in range(hours.start * 100 // 24, hours.stop * 100 // 24):
         journal.tables.insert_all([Message(ids.first_id(HERE_MS - 1 - number * DAY_S * 10), "x")])
-    found = asyncio.run(forecast.health(journal, HERE_MS))
+    limits = TopicSettings(retention_days=keeps.days, retention_gb=keeps.gb)
+    found = asyncio.run(forecast.health(journal, HERE_MS, {"": limits}))
     assert (HERE_MS, 9 * GB) == found[:2]
     return found.full_s
 
@@ -74,7 +75,9 @@ def test_keys_come_on_top_of_the_limit():
 def test_a_log_that_does_not_grow_fills_no_disk():
     """Nothing came in the last day, or never."""
     assert -1 == full_s(range(48, 96))
-    assert Health(HERE_MS, 9 * GB, -1) == asyncio.run(forecast.health(SizedJournal(MemoryTables(), lambda: 1), HERE_MS))
+    assert Health(HERE_MS, 9 * GB, -1) == asyncio.run(
+        forecast.health(SizedJournal(MemoryTables(), lambda: 1), HERE_MS, {})
+    )
 
 
 class SealingJournal(SizedJournal):

@@ -54,7 +54,7 @@ def test_a_node_counts_its_replies_by_outcome_and_shows_its_report():
 
     def new_metrics():
         metrics = NodeMetrics()
-        metrics.watch(make_report, make_health, lambda: {"key": 2})
+        metrics.watch(make_report, make_health, lambda: {"key": 2}, {})
         return metrics
 
     first, second = asyncio.run(run())

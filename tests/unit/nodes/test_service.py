@@ -33,8 +33,9 @@ from common.protocol.position import Position
 from common.protocol.search import NO_SEARCH
 from common.telemetry.request_context import RequestContext
 from nodes import service
+from nodes.handlers.appends import not_stored
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
-from nodes.service import CLIENT_REQUESTS, not_stored
+from nodes.service import CLIENT_REQUESTS
 from scripts.launcher.ports import free_addresses
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import messages_in, numbered_entries, packed_of
@@ -191,7 +192,7 @@ async def test_a_message_that_is_sent_twice_is_stored_once():
 async def test_a_node_shows_a_topic_only_to_requests_for_it(logged):
     """In pages, in both forms of a Tail, and never in its log lines."""
     async with on() as one:
-        one.node._logs_texts = True
+        one.node._appends._logs_texts = True
         entries = tuple(Message(ids.new_id(), f"text of {topic}", topic=topic) for topic in ("", "audit", "_own"))
         await one.node.handle(Append(entries=entries, contexts=(RequestContext("order-7", TRACEPARENT),) * 3))
         assert ["text of ", None, None] == [line.get("msg") for line in logged if line["event"] == "stored"]

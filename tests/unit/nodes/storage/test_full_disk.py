@@ -9,7 +9,7 @@ import pytest
 from common import ids
 from common.errors import FatalError, StoreError
 from common.protocol.content import Message
-from nodes import erasure
+from nodes.handlers import erasure
 from nodes.storage.db.reserve import reserve_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup

@@ -11,7 +11,8 @@ from common import ids
 from common.errors import StoreError
 from common.protocol.replication import ERASURE, Record
 from common.protocol.search import Search
-from nodes import forecast, upkeep
+from nodes import upkeep
+from nodes.handlers import forecast
 from nodes.storage import engine
 from nodes.storage.maintenance.compaction import compactor
 from nodes.storage.maintenance.damage import patrol
@@ -73,7 +74,7 @@ async def costs(count):
     middle_ms = BEGIN_MS - (48 + count // 2) * HOUR_MS
     middle = Span(long_log.ORIGIN, count // 2 * ROWS, count * ROWS)
     for name, work in {
-        "status": lambda: forecast.health(journal, BEGIN_MS),
+        "status": lambda: forecast.health(journal, BEGIN_MS, {}),
         "newest page": lambda: journal.read("", 10, newest_first=True),
         "one id": lambda: journal.get([REAL[5].id]),
         "ids far apart": lambda: journal.known_ids([ids.first_id(1), REAL[5].id]),

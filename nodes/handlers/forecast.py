@@ -19,15 +19,9 @@ FORECAST_BYTES = 100_000_000
 FORECAST_SEALED_BYTES = 5_000_000
 
 
-async def health(journal: SqliteJournal, now_ms: int, topics: Mapping[str, TopicSettings] | None = None) -> Health:
-    """The health of a node with this journal, this clock, and the limits of these topics or else of the journal.
-
-    Raises:
-        StoreError: the journal cannot be read.
-    """
+async def health(journal: SqliteJournal, now_ms: int, topics: Mapping[str, TopicSettings]) -> Health:
+    """The clock of a node, and its disk forecast under the limits of these topics; raises StoreError."""
     size = await journal.size()
-    days, gb = journal.retention
-    topics = topics or {"": TopicSettings(retention_days=days, retention_gb=gb)}
     return Health(now_ms, size.free_bytes, await _full_s(journal, size, now_ms, topics))
 
 

@@ -11,15 +11,13 @@ from nodes.storage.values import DiskUsage, TopicSize
 
 
 async def of_journal(
-    journal: SqliteJournal, size: DiskUsage, agreement: Agreement | None, retention: RetentionJob | None = None
+    journal: SqliteJournal, size: DiskUsage, agreement: Agreement, retention: RetentionJob
 ) -> tuple[TopicReport, ...]:
     """A report for `default`, and for each other topic that the node declares or stores, but no internal one.
 
     Raises:
         StoreError: the journal cannot be read.
     """
-    if not agreement:
-        return ()
     stored = sorted(topic for topic in await journal.topic_totals() if not is_internal(topic))
     if any(agreement.known_settings()) or any(stored):
         sizes = await journal.topic_sizes()
@@ -40,7 +38,7 @@ async def of_journal(
             erasable=settings.erasable,
             dissenters=tuple(agreement.dissenters(topic)),
             disputed=tuple(agreement.disputed(topic)),
-            problem=retention.problem(topic)[:REASON_CHARACTERS] if retention else "",
+            problem=retention.problem(topic)[:REASON_CHARACTERS],
         )
 
     undeclared = [topic for topic in stored if topic in sizes and topic not in agreement.topics]

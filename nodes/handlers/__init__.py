@@ -1,0 +1,1 @@
+"""The handlers of the requests to a logging node; `nodes.service` dispatches to them."""

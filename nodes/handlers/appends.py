@@ -1,0 +1,221 @@
+"""Handles an Append: validates it, leaves out the ids that are known, and replicates the other messages."""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING
+
+import structlog
+from msgspec import structs
+
+from common import ids
+from common.errors import RefusedError, StoreError
+from common.protocol.codec import Reply
+from common.protocol.content import Message, Vector, VectorEntry, check_fields
+from common.protocol.messages import BATCH_S, Append, Appended, Code, Failure, failure
+from common.protocol.packed import ids_of, wire_fields
+from common.telemetry import logs
+from common.telemetry.metrics import ms_since
+from common.topics import ERASURES_TOPIC
+from nodes.handlers.consistency import ReadBarrier
+from nodes.replication.core.effects import AppendOutcome, FinishAppend
+from nodes.replication.core.state import merge, to_wire
+from nodes.replication.runtime import AppendResult, Replicator
+from nodes.retention import RetentionJob
+from nodes.storage.journal import SqliteJournal
+
+if TYPE_CHECKING:
+    from nodes.hazelcast.map import MessageMap
+
+log = structlog.get_logger()
+STEP_S = 0.9  # limit of one request; below the facade's attempt timeout (1 s), so that the reply says what was slow
+REPLY_S = 0.1  # a lookup of ids ends this long before the limit of its request, so that it is refused as not stored
+LOGGED_CHARACTERS = 200  # logged characters of each text: enough to recognise it
+
+
+class AppendHandler:
+    """Stores the messages of clients. `LoggingNode` explains the arguments."""
+
+    def __init__(
+        self,
+        journal: SqliteJournal,
+        replicator: Replicator,
+        barrier: ReadBarrier,
+        retention: RetentionJob,
+        *,
+        logs_texts: bool,
+        now_ms: Callable[[], int],
+    ) -> None:
+        self._address = replicator.core.replica.own
+        self._journal, self._replicator = journal, replicator
+        self._barrier, self._retention = barrier, retention
+        self._logs_texts, self._now_ms = logs_texts, now_ms
+        self.map: MessageMap | None = None
+
+    async def append(self, request: Append) -> Reply:
+        began_s = time.perf_counter()
+        check_all_fields(request)
+        entries = request.messages
+        # The node that forwards the message of a key has compared its id with its clock; two clocks may disagree.
+        if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
+            return refusal
+        if (reason := self._journal.why_full()) and not self._may_use_reserve(request):
+            return failure(Code.STARTING, f"nothing can be written: {reason}")
+        known, vector = (set(), ()) if request.fresh or request.forwarded else await self._known_ids(request)
+        if not known:
+            return await self._store(request, began_s)
+        if reason := self._replicator.core.why_not_written():
+            return failure(Code.STARTING, reason)
+        places = [place for place, message_id in enumerate(ids_of(entries)) if message_id not in known]
+        contexts = tuple(request.contexts[place] for place in places) if request.contexts else ()
+        unknown = tuple(entries[place] for place in places)
+        rest = structs.replace(request, entries=unknown, contexts=contexts, **wire_fields(None))
+        reply = await self._store(rest, began_s)
+        return with_known(reply, entries, places, vector) if isinstance(reply, Appended) else reply
+
+    def _may_use_reserve(self, request: Append) -> bool:
+        """True for a forwarded message, which only this node can store, and for the record of an erasure."""
+        is_record = bool(request.entries) and all(entry.topic == ERASURES_TOPIC for entry in request.messages)
+        return request.forwarded or (is_record and not self._journal.is_in_memory)
+
+    async def _known_ids(self, request: Append) -> tuple[set[str], Vector]:
+        """The ids of a request that are stored, merged or erased, and a vector that covers their records.
+
+        Commits do not search old history, so only this lookup keeps an old id from being stored twice.
+
+        Raises:
+            RefusedError: the lookup failed, or is pending.
+        """
+        message_ids = ids_of(request.messages)
+        # A client of the wire need not say `fresh`, and its new posts must not wait for a lookup.
+        if not message_ids or (not request.ticket and min(message_ids) > self._journal.segments.last_id):
+            return set(), ()
+        try:
+            async with asyncio.timeout((BATCH_S if request.is_batch else STEP_S) - REPLY_S):
+                return await self._barrier.read(request, lambda: self._journal.known_ids(message_ids))
+        except (StoreError, TimeoutError) as error:
+            reason = f"old ids cannot be checked for duplicates: {str(error) or 'the lookup took too long'}"
+            raise RefusedError(self._address, reason, Code.STARTING) from error
+
+    async def _store(self, request: Append, began_s: float) -> Appended | Failure:
+        """Append all messages of a request that began at `began_s`, a time of `time.perf_counter`."""
+        entries, flooded = request.messages, tuple[str, ...]()
+        if request.is_batch and not request.forwarded:
+            await self._journal.sealer.wait_if_behind()
+            flooded = self._retention.flooded(request.topics_written)
+            await self._retention.wait_if_behind(request.topics_written)
+        arrived_ms = min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS)
+        if arrived_ms != request.arrived_ms:
+            request = structs.replace(request, arrived_ms=arrived_ms)
+        results = await self._replicator.append_request(request)
+        if refusal := not_stored(finish for _, finish in results):
+            return refusal
+        reply = appended(self._address, entries, results)
+        if reply.conflicts:  # the facade may read the messages that own these keys, from any node
+            await self._replicator.may_be_shown(dict(self._replicator.core.replica.pending))
+        self._log_stored(request, reply)
+        # A forwarded message is put by the node that forwarded it. After a slow append there is no time to wait.
+        if self.map and not request.forwarded and time.perf_counter() - began_s < STEP_S / 2:
+            if reply.stored_as:  # the original of a replayed message may have left the log
+                places = stored_places(request, reply)
+                entries = tuple([entries[place] for place in places if entries[place].id == reply.stored_as[place]])
+            await self.map.put_if_occasional(entries)
+        return structs.replace(reply, took_ms=ms_since(began_s), flooded=flooded)
+
+    def _log_stored(self, request: Append, reply: Appended) -> None:
+        """Log each message; for several without request contexts, such as an import, log only their number."""
+        places = stored_places(request, reply)
+        stored_as = reply.stored_as or ids_of(request.messages)
+        if request.contexts or len(places) == 1:
+            with logs.in_one_write():
+                for place in places:
+                    is_shown = self._logs_texts and not request.messages[place].topic
+                    text = {"msg": request.messages[place].msg[:LOGGED_CHARACTERS]} if is_shown else {}
+                    context = request.contexts[place].fields() if request.contexts else {}
+                    log.info("stored", id=stored_as[place], node=self._address, **text, **context)
+        elif places:
+            log.info("stored", messages=len(places), node=self._address, first=stored_as[places[0]])
+
+
+def ahead(entries: Sequence[Message], now_ms: int, address: str) -> Failure | None:
+    """The refusal of ids whose time is over ids.AHEAD_MS ahead of the node's clock, None if there are none.
+
+    Such a message would stay the newest one until the clock reaches its time.
+    """
+    highest = max(ids_of(entries), default="")
+    if not highest or (ahead_ms := ids.time_ms(highest) - now_ms) <= ids.AHEAD_MS:
+        return None
+    return Failure(
+        code=Code.AHEAD,
+        reason=f"the time of id {highest} is {ahead_ms // 1_000} s ahead of the clock of {address}, "
+        f"over the limit of {ids.AHEAD_MS // 1_000} s: set the clocks, or import with UUIDv7 ids",
+    )
+
+
+def check_all_fields(request: Append) -> None:
+    """Raise InvalidMessageError if the fields of a message are not valid."""
+    if request.packed:
+        request.packed.check_fields()
+    for entry in request.entries:
+        if entry.fields:
+            check_fields(entry.fields)
+
+
+def not_stored(finishes: Iterable[FinishAppend]) -> Failure | None:
+    """The refusal of a request of which nothing was stored, None if all of it was stored, except conflicts.
+
+    Raises:
+        StoreError: some of its messages are stored, or may be, but not all of them.
+    """
+    reasons = {finish.outcome: finish.reason for finish in finishes}
+    if AppendOutcome.UNKNOWN in reasons:
+        raise StoreError(reasons[AppendOutcome.UNKNOWN])
+    if AppendOutcome.REFUSED not in reasons:
+        return None
+    if AppendOutcome.STORED in reasons:
+        raise StoreError(f"a part of the batch is stored: {reasons[AppendOutcome.REFUSED]}")
+    return failure(Code.STARTING, reasons[AppendOutcome.REFUSED])
+
+
+def vector_of(finishes: Iterable[FinishAppend]) -> tuple[VectorEntry, ...]:
+    """The version vector that covers the messages that some appends have stored."""
+    versions: dict[int, int] = {}
+    for finish in finishes:
+        if finish.outcome is AppendOutcome.STORED:
+            versions[finish.origin] = max(finish.upto, versions.get(finish.origin, 0))
+    return tuple(VectorEntry(*version) for version in versions.items())
+
+
+def appended(node: str, entries: Sequence[Message], results: Sequence[AppendResult]) -> Appended:
+    """The reply to a request whose messages were appended with these results."""
+    stored_as = list(ids_of(entries)) if any(finish.stored_as for _, finish in results) else []
+    for places, finish in results:
+        for place, message_id in zip(places, finish.stored_as, strict=bool(finish.stored_as)):
+            stored_as[place] = message_id
+    return Appended(
+        node=node,
+        vector=vector_of(finish for _, finish in results),
+        stored_as=tuple(stored_as),
+        conflicts=tuple(sorted(places[index] for places, finish in results for index in finish.conflicts)),
+    )
+
+
+def with_known(reply: Appended, entries: Sequence[Message], places: Sequence[int], vector: Vector) -> Appended:
+    """Extend the reply for the entries at `places` to all entries. The others are known, and `vector` covers them."""
+    stored_as = [entry.id for entry in entries] if any(entry.key for entry in entries) else []
+    for place, message_id in zip(places, reply.stored_as, strict=False):
+        stored_as[place] = message_id
+    versions = dict(vector)
+    merge(versions, reply.vector)
+    return structs.replace(
+        reply,
+        vector=to_wire(versions),
+        stored_as=tuple(stored_as),
+        conflicts=tuple(places[index] for index in reply.conflicts),
+    )
+
+
+def stored_places(request: Append, reply: Appended) -> Sequence[int]:
+    """The indexes of the messages of a request that the reply confirms."""
+    places, refused = range(len(request.messages)), set(reply.conflicts)
+    return [place for place in places if place not in refused] if refused else places

@@ -1,0 +1,54 @@
+"""The check that every read of a client passes, so that the client never goes back in time."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from common.errors import RefusedError
+from common.protocol.codec import Request
+from common.protocol.content import Vector
+from common.protocol.messages import Code
+from nodes.handlers.resumable import ResumableReads
+from nodes.replication.core.state import Phase
+from nodes.replication.runtime import Replicator
+from nodes.storage.values import covers
+
+BEHIND_S = 0.05  # how long a read waits until the journal covers its session vector
+
+T = TypeVar("T")
+
+
+class ReadBarrier:
+    """Delays reads until their session is covered, and their results until they are replicated."""
+
+    def __init__(self, replicator: Replicator) -> None:
+        self._address, self._replicator = replicator.core.replica.own, replicator
+        self._resumable = ResumableReads(self._address)
+
+    async def read(self, request: Request, read: Callable[[], Awaitable[T]]) -> tuple[T, Vector]:
+        """Run a read of the journal for a client.
+
+        The read starts when the journal covers the session. Its result is returned when all records that it may have
+        seen are on the disks of a whole in-sync set, together with the vector to add to the session.
+
+        With a ticket, a slow read continues for the next attempt. The waits for peers do not, so that a client leaves a
+        node that is cut off.
+
+        Raises:
+            RefusedError: this node is behind the session, was fenced meanwhile, or is still reading.
+        """
+        replica, ticket = self._replicator.core.replica, getattr(request, "ticket", 0)
+        key = (type(request), ticket)
+        seen = {} if key in self._resumable else dict(getattr(request, "session", ()))  # checked when the read began
+        try:
+            async with asyncio.timeout(BEHIND_S):
+                await self._replicator.until(lambda: covers(replica.vector, seen))
+        except TimeoutError:
+            reason = f"{self._address} has less than this session has seen"
+            raise RefusedError(self._address, reason, Code.BEHIND) from None
+        result = await (self._resumable.result(key, read) if ticket else read())
+        heads = dict(replica.pending)
+        await self._replicator.may_be_shown(heads)
+        if replica.phase is Phase.JOINING:
+            raise RefusedError(self._address, f"logging node {self._address} was fenced meanwhile", Code.STARTING)
+        return result, replica.recent_of(heads)

@@ -1,0 +1,112 @@
+"""Handles the requests that remove messages, if their topics and the disk allow it."""
+
+import asyncio
+import contextlib
+from collections.abc import Collection, Sequence
+from functools import partial
+
+from common.batches import batched
+from common.cluster.settings import UNDECLARED
+from common.errors import Cause
+from common.protocol.alerts import FindErased, Forget, FoundErased
+from common.protocol.codec import Reply
+from common.protocol.messages import NOT_ERASABLE, Code, Erase, Erased, Failure, failure
+from common.protocol.replication import Record
+from common.topics import is_internal, shown_name
+from nodes.agreement import Agreement
+from nodes.handlers.appends import not_stored, vector_of
+from nodes.handlers.consistency import ReadBarrier
+from nodes.replication.core.effects import AppendOutcome, FinishAppend
+from nodes.replication.core.state import merge, to_wire
+from nodes.replication.runtime import Replicator
+from nodes.storage.journal import SqliteJournal
+
+# Limits on the erasures of one commit, which takes 10 to 30 ms then, so that posts do not wait long behind it.
+PLAIN_AT_ONCE, KEYED_AT_ONCE = 500, 100
+SETTLE_S, POLL_S = 2.0, 0.05  # limit on the wait of a batch on a full disk, and the pause between two looks
+
+
+class ErasureHandler:
+    """Erases the messages of clients, and removes the outdated records of internal topics."""
+
+    def __init__(
+        self, journal: SqliteJournal, replicator: Replicator, barrier: ReadBarrier, agreement: Agreement
+    ) -> None:
+        self._address = replicator.core.replica.own
+        self._journal, self._replicator = journal, replicator
+        self._barrier, self._agreement = barrier, agreement
+
+    async def erase(self, request: Erase) -> Reply:
+        """Erase messages. One that is erased already gets another record, because the first may be unconfirmed."""
+        if not (message_ids := [*filter(None, [request.id]), *request.ids]):
+            refusal = await topic_refusal(request.topics or (), self._agreement)
+            return refusal or Erased(known=False, node=self._address)
+        if request.is_bulk and (refusal := await room_refusal(self._journal)):
+            return refusal
+        plan = partial(self._journal.plan_erasure, *message_ids, topics=request.topics)
+        erasures, _ = await self._barrier.read(request, plan)
+        topics = {record.topic for record in erasures if record.id not in self._journal.erased}
+        if refusal := await topic_refusal(topics, self._agreement):
+            return refusal
+        finishes = await _append(erasures, self._replicator)
+        return not_stored(finishes) or Erased(known=bool(erasures), node=self._address, vector=vector_of(finishes))
+
+    async def forget(self, request: Forget) -> Reply:
+        """Remove the records of an internal topic that a position covers; `known` says whether there were any."""
+        if not is_internal(request.topic):
+            return failure(Code.INVALID, f"only an internal topic can be forgotten, not {shown_name(request.topic)}")
+        plan = partial(self._journal.plan_forgetting, request.topic, request.position)
+        cutoffs, vector = await self._barrier.read(request, plan)  # only confirmed records are removed
+        finishes = await _append(cutoffs, self._replicator)
+        versions = dict(vector)
+        merge(versions, vector_of(finishes))
+        return not_stored(finishes) or Erased(known=bool(cutoffs), node=self._address, vector=to_wire(versions))
+
+    async def find_erased(self, request: FindErased) -> FoundErased:
+        erased = self._journal.erased
+        return FoundErased(ids=tuple(filter(erased.__contains__, request.ids)), node=self._address)
+
+
+async def topic_refusal(topics: Collection[str], agreement: Agreement) -> Failure | None:
+    """The refusal of an erasure in some topics, unless the nodes agree that all of them are erasable."""
+    if not any(topics):  # `default` always is
+        return None
+    agreed = await agreement.settings()
+    for topic in sorted(filter(None, topics)):
+        if not agreed.get(topic, UNDECLARED).erasable:
+            own = agreement.topics.get(topic)
+            if own and own.erasable and not agreement.dissenters(topic):  # so the client tries again
+                return failure(Code.STARTING, f"a node has not said yet whether the topic {topic} is erasable")
+            why = "it has erasable = false" if own and not own.erasable else "not every host declares it as erasable"
+            return failure(Code.INVALID, f"{NOT_ERASABLE} in the topic {topic}, because {why}", Cause.NOT_ERASABLE)
+    return None
+
+
+async def room_refusal(journal: SqliteJournal) -> Failure | None:
+    """The refusal of a batch that would use up the reserve of a full disk.
+
+    On such a disk it first waits for earlier batches to be settled, because they take six times the space until then.
+    """
+    if not journal.why_full():
+        return None
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(SETTLE_S):
+            while await journal.in_writer(lambda log: log.pending.has_unresolved):
+                await asyncio.sleep(POLL_S)
+    if journal.segments.reserve.is_low():
+        await journal.scrub()
+    if journal.segments.reserve.is_low():
+        return failure(Code.STARTING, f"the reserve has no room for more erasures; {journal.why_full()}")
+    return None
+
+
+async def _append(erasures: Sequence[Record], replicator: Replicator) -> list[FinishAppend]:
+    """Append erasures in short commits, until one of them fails."""
+    finishes, keyed_cost = [], PLAIN_AT_ONCE // KEYED_AT_ONCE
+    for some in batched(
+        erasures, lambda erasure: keyed_cost if erasure.key else 1, max_bytes=PLAIN_AT_ONCE, max_items=PLAIN_AT_ONCE
+    ):
+        finishes.append(finish := await replicator.append(some))
+        if finish.outcome is not AppendOutcome.STORED:
+            break
+    return finishes
