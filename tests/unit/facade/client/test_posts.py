@@ -85,8 +85,15 @@ def test_a_batch_waits_until_the_loop_is_idle():
 
 
 @pytest.mark.parametrize(("clients", "returning"), [(1, 1), (3, 3), (3, 2), (20, SINGLE_POSTS.gather)])
-def test_a_batch_waits_briefly_for_the_clients_of_the_last_one(clients, returning):
-    node = Node()
+def test_a_batch_waits_briefly_for_the_clients_of_the_last_one(clients, returning, monkeypatch):
+    node, timers = Node(), {}
+    call_later = node.scheduler.loop.call_later
+
+    def hold_timer(delay_s, callback, *arguments):
+        timers[delay_s] = callback
+        return call_later(3_600 if delay_s else 0, callback, *arguments)
+
+    monkeypatch.setattr(node.scheduler.loop, "call_later", hold_timer)
     node.post(*"a" * clients)
     node.scheduler.now_s += 1
     node.answer()
@@ -96,7 +103,7 @@ def test_a_batch_waits_briefly_for_the_clients_of_the_last_one(clients, returnin
         node.post("b")
     if returning < min(clients, SINGLE_POSTS.gather):
         assert 1 == len(node.sent)
-        node.scheduler.now_s += 1.1 * SINGLE_POSTS.idle_s
+        timers[SINGLE_POSTS.idle_s]()
         node.turn()
 
     assert [["b"] * returning] == node.sent[1:]
