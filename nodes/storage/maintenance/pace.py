@@ -8,6 +8,9 @@ LIGHT_RATE = 2_000  # messages a second with which the sealer keeps up although 
 REST = 3  # duration of a rest, as a multiple of the work before it
 LONGEST_S = 0.04  # limit on one rest, because steps take long on a busy machine
 MEASURE_S = 0.5  # interval in which the rate is measured
+# REST and LONGEST_S while clients read pages. Three nodes may share a host, and most pages should meet none that works.
+READER_REST, LONGEST_READER_S = 12, 0.4
+RECENT_S = 0.1  # clients count as reading, or as writing, for this time after a page or a message was noticed
 URGENT_REST = 0.5  # REST for the rewriting of erased messages, which must leave the files within minutes
 BURST_IDS, QUIET_S = 20, 3.0  # so many erasures are a burst, which has ended if no others follow in this time
 HELD_S = 120.0  # limit on the time for which rewrites are held back
@@ -18,10 +21,13 @@ HEAVY_PAUSE_S = 10.0  # between two of their parts then, so that even an endless
 class Pace:
     """Rests between the steps of a job under light load. Without writes, or with many, jobs run at full speed.
 
+    With `pages`, it also rests while clients read page after page and nothing is written, so that no backlog can grow.
+
     Args:
         last_arrival: returns the number of messages that have arrived so far.
         sleep, clock: block the calling thread, and return the time, in seconds.
         factor: see REST.
+        pages: returns the number of pages that clients have requested so far.
     """
 
     def __init__(
@@ -30,8 +36,10 @@ class Pace:
         sleep: Callable[[float], object],
         clock: Callable[[], float] = time.monotonic,
         factor: float = REST,
+        pages: Callable[[], int] = lambda: 0,
     ) -> None:
         self._factor = factor
+        self._reads, self._writes = _Activity(pages), _Activity(last_arrival)
         self._last_arrival, self._sleep, self._clock = last_arrival, sleep, clock
         self._arrival, self._rate = last_arrival(), 0.0
         self._measured_s = self._rested_s = clock()
@@ -42,9 +50,24 @@ class Pace:
         if now_s - self._measured_s >= MEASURE_S:
             self._rate = (arrival - self._arrival) / (now_s - self._measured_s)
             self._arrival, self._measured_s = arrival, now_s
+        is_read, is_written = self._reads.is_recent(now_s), self._writes.is_recent(now_s)
         if 0 < self._rate < LIGHT_RATE:
             self._sleep(min(self._factor * (now_s - self._rested_s), LONGEST_S))
+        elif is_read and not is_written:
+            self._sleep(min(READER_REST * (now_s - self._rested_s), LONGEST_READER_S))
         self._rested_s = self._clock()
+
+
+class _Activity:
+    """Notices when a counter has last changed."""
+
+    def __init__(self, count: Callable[[], int]) -> None:
+        self._count, self._counted, self._changed_s = count, count(), -math.inf
+
+    def is_recent(self, now_s: float) -> bool:
+        if (counted := self._count()) != self._counted:
+            self._counted, self._changed_s = counted, now_s
+        return now_s - self._changed_s < RECENT_S
 
 
 class LargeMergePace:

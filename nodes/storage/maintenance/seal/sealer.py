@@ -50,8 +50,8 @@ class Sealer:
 
     def __init__(self, journal: JobHost) -> None:
         self._journal = journal
-        # Page reads count as load, because all nodes seal at once after a flood, just when clients start to read it.
-        self._pace = Pace(lambda: journal.last_arrival() + journal.client_pages, journal.sleep)
+        # All nodes seal at once after a flood, just when clients start to read it.
+        self._pace = Pace(journal.last_arrival, journal.sleep, pages=lambda: journal.client_pages)
         self._hurrying = 0
         self._has_freed = bool(journal.segments.last_id)  # SQLite may have free pages
         self._schedule = SealingSchedule()
@@ -190,7 +190,7 @@ class Sealer:
         return True
 
     def _rest(self) -> None:
-        if not self._hurrying:
+        if not self._hurrying and self._keeps_up.is_set():  # else batches wait, which looks like a pause in writes
             self._pace.rest()
 
     async def _end_retries(self, arrival: int) -> None:

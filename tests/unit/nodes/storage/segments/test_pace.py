@@ -5,11 +5,14 @@ import pytest
 from nodes.storage.maintenance.pace import Pace
 
 
-@pytest.mark.parametrize(("rate", "share"), [(0, 1), (100, 0.25), (20_000, 1)])
-def test_the_sealer_rests_only_under_light_load(rate, share):
+@pytest.mark.parametrize(
+    ("rate", "pages", "share"),
+    [(0, 0, 1), (100, 0, 0.25), (20_000, 0, 1), (0, 50, 0.08), (100, 50, 0.25), (20_000, 50, 1)],
+)
+def test_the_sealer_rests_only_under_light_load(rate, pages, share):
     """Then clients notice latency. Under heavy load, resting would let rows pile up."""
     spent = []
-    pace = Pace(lambda: int(rate * sum(spent)), spent.append, lambda: sum(spent))
+    pace = Pace(lambda: int(rate * sum(spent)), spent.append, lambda: sum(spent), pages=lambda: int(pages * sum(spent)))
     for _ in range(1_000):
         spent.append(0.01)
         pace.rest()
