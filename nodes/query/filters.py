@@ -134,7 +134,7 @@ class Evaluator:
         shapes = self._shapes
         if not self._index or shapes is None or len(shapes.dictionary) > len(shapes):
             return self._test_column(term, self._batch.texts())
-        verdicts = pruning.by_shape(term, shapes.dictionary, self._index.shapes(TEXT_COLUMN) or b"")
+        verdicts = pruning.by_shape(term, shapes.dictionary, self._index)
         passes, is_open = (by_row(verdict, shapes.indices) for verdict in verdicts)
         if not is_open.true_count:
             return passes

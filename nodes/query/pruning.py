@@ -88,22 +88,18 @@ def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
     return column not in part.entry.hashed_columns or _may_have(id_filter.keys_of_value(term.text), column, part)
 
 
-def by_shape(term: tree.Term, distinct: pa.Array, joined: bytes) -> tuple[pa.Array, pa.Array]:
+def by_shape(term: tree.Term, distinct: pa.Array, part: PartIndex) -> tuple[pa.Array, pa.Array]:
     """Two masks over the `distinct` shapes: all texts of the shape pass the term, or they must be tested."""
     none = pa.repeat(pa.scalar(value=False), len(distinct))
 
-    @functools.cache
-    def having(variant: bytes) -> pa.Array:
-        return pc.match_substring(distinct, variant) if variant in joined else none
-
     def may_have(required: Words | str) -> pa.Array:
         if isinstance(required, str):
-            return functools.reduce(pc.or_, map(having, _forms(required).variants))
+            return functools.reduce(pc.or_, map(part.shapes_containing, _forms(required).variants))
         combine, start = (pc.and_, pc.invert(none)) if required.needs_all else (pc.or_, none)
         return functools.reduce(combine, map(may_have, required.items), start)
 
     is_exact = isinstance(term, tree.Contains) and _forms(term.text).is_literal
-    passes = having(term.text.encode()) if is_exact else none  # type: ignore[attr-defined]
+    passes = part.shapes_containing(term.text.encode()) if is_exact else none  # type: ignore[attr-defined]
     return passes, pc.and_not(may_have(words.required_by(term)), passes)
 
 

@@ -7,7 +7,6 @@ import sys
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from fractions import Fraction
 
 from common.query.reducers.histograms import Histogram
 
@@ -81,9 +80,9 @@ class Distribution:
         """For each percentage, the lowest number that this share of all numbers does not exceed (nearest rank)."""
         if len(self.points) == 1:  # as in most of very many groups
             return self.points * len(percents)
-        points, weights = zip(*sorted(zip(self.points, self.weights, strict=True)), strict=True)
-        ranks = list(itertools.accumulate(weights))
-        return [points[bisect.bisect_left(ranks, math.ceil(Fraction(share) * ranks[-1] / 100))] for share in percents]
+        order = sorted(range(len(self.points)), key=self.points.__getitem__)
+        ranks = list(itertools.accumulate(map(self.weights.__getitem__, order)))
+        return [self.points[order[bisect.bisect_left(ranks, _rank(percent, ranks[-1]))]] for percent in percents]
 
     def _merge_buckets(self) -> None:
         """Keep the highest point of each bucket, so that the maximum stays exact and errors do not add up."""
@@ -163,3 +162,10 @@ class Summary:
 def most_common(fields: dict[str, Summary], limit: int = FIELD_NAMES) -> dict[str, Summary]:
     """The fields that most messages have, in descending order."""
     return dict(sorted(fields.items(), key=lambda item: (-item[1].messages, item[0]))[:limit])
+
+
+def _rank(percent: str, size: int) -> int:
+    """A PERCENT of `size`, rounded up. It uses integers, because floats would round, and fractions are slow."""
+    whole, _, decimals = percent.partition(".")
+    rank, remainder = divmod(int(whole + decimals) * size, 100 * 10 ** len(decimals))
+    return int(rank + bool(remainder))

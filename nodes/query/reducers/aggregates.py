@@ -157,16 +157,23 @@ def _with_rest(points: pa.Table, listed: Collection[str]) -> pa.Table:
 
 
 def _merged(points: pa.Table) -> pa.Table:
-    """Merge the equal points of each group, and in a group of over EXACT_NUMBERS numbers those of each bucket."""
+    """Merge the equal points of each group, and in a group of over EXACT_NUMBERS numbers those of each bucket.
+
+    The points of a single `_count_waiting` in small groups are returned as they are, because few of them are equal.
+    """
     names, numbers = points["group"].combine_chunks(), points["max"]
     table, keys = points.set_column(0, "group", names.indices), numbers
-    if pc.sum(points["count"], min_count=0).as_py() > EXACT_NUMBERS:
+    has_large = are_all_large = pc.sum(points["count"], min_count=0).as_py() > EXACT_NUMBERS
+    if has_large and names.null_count < len(names):
+        sizes = table.group_by("group", use_threads=False).aggregate([("count", "sum")])
+        large = sizes["group"].filter(pc.greater(sizes["count_sum"], EXACT_NUMBERS))
+        has_large, are_all_large = len(large) > 0, len(large) == len(sizes)
+    if has_large:
         logarithms = pc.max_element_wise(pc.floor(pc.logb(pc.abs(numbers), BUCKET_RATIO)), -BUCKETS)  # also of 0
-        keys = pc.multiply(pc.add(logarithms, 2 * BUCKETS), pc.sign(numbers))
-        if names.null_count < len(names):
-            sizes = table.group_by("group", use_threads=False).aggregate([("count", "sum")])
-            large = sizes["group"].filter(pc.greater(sizes["count_sum"], EXACT_NUMBERS))
-            keys = keys if len(large) == len(sizes) else pc.if_else(pc.is_in(names.indices, large), keys, numbers)
+        buckets = pc.multiply(pc.add(logarithms, 2 * BUCKETS), pc.sign(numbers))
+        keys = buckets if are_all_large else pc.if_else(pc.is_in(names.indices, large), buckets, numbers)
+    elif numbers.num_chunks == 1:
+        return points
     totals = [("sum", "sum"), ("min", "min"), ("max", "max"), ("count", "sum")]
     merged = table.append_column("key", keys).group_by(["group", "key"], use_threads=False).aggregate(totals)
     groups = pa.DictionaryArray.from_arrays(merged["group"].combine_chunks(), names.dictionary, safe=False)

@@ -78,7 +78,8 @@ class FieldReducer(Reducer[Survey], answers=Survey):
 
 def _names(batch: Batch, mask: pa.Array) -> list[str]:
     """The names that the selected messages may have, the frequent ones first."""
-    members = batch.overflow()
-    counted = members.names.indices.filter(mask.take(members.rows)).value_counts().sort("descending", by="counts")
-    names = [*batch.columns, *members.names.dictionary.take(counted.field("values")).to_pylist()]
+    members, names = batch.overflow(), list(batch.columns)
+    if len(members.rows):
+        counted = members.names.indices.filter(mask.take(members.rows)).value_counts().sort("descending", by="counts")
+        names += members.names.dictionary.take(counted.field("values")).to_pylist()
     return list(dict.fromkeys(map(composed, names))) if isinstance(batch, ExtractedBatch) else names

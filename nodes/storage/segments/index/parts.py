@@ -6,6 +6,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from common.query.text import folded
 from nodes.storage.segments.catalog import Segment
@@ -16,6 +17,7 @@ from nodes.storage.segments.store import Segments
 OBJECT_GROWTH, STRING_GROWTH = 8, 14  # by which lists of numbers and of short strings grow in memory
 SMALL_CUBE_BYTES = 2_000
 ENTRY_BYTES = 300  # memory for an entry of the cache, besides its content
+ARRAY_BYTES = 1_000  # the same if it is an Arrow array
 
 T = TypeVar("T")
 ReadAt = Callable[[int, int], bytes]  # returns the bytes of a file in [start, end)
@@ -65,11 +67,22 @@ class PartIndex:
 
     def text_shapes(self) -> pa.Array | None:
         """The shape of each text, as a dictionary array; None if they are unknown."""
-        if (joined := self.shapes(layout.TEXT_COLUMN)) is None:
+        if self.shapes(layout.TEXT_COLUMN) is None:
             return None
         codes = [None, self._section(layout.SHAPE_CODES, pa.py_buffer)]
         indices = pa.Array.from_buffers(pa.int16(), len(self.rows), codes)
-        return pa.DictionaryArray.from_arrays(indices, shapes.split(joined), safe=False)
+        return pa.DictionaryArray.from_arrays(indices, self._distinct_shapes(), safe=False)
+
+    def shapes_containing(self, word: bytes) -> pa.Array:
+        """Whether each shape in the dictionary of `text_shapes` contains a word."""
+
+        def search() -> pa.Array:
+            distinct = self._distinct_shapes()
+            if word in self.all_shapes()[layout.TEXT_COLUMN]:
+                return pc.match_substring(distinct, word)
+            return pa.repeat(pa.scalar(value=False), len(distinct))
+
+        return self._derived(b"containing " + word, search)
 
     def ids(self, column: str) -> bytes | None:
         """The filter of the ids in a column; None if they are unknown."""
@@ -109,6 +122,18 @@ class PartIndex:
                 self._section(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
                 size += OBJECT_GROWTH * cube_bytes
         return size
+
+    def _distinct_shapes(self) -> pa.Array:
+        return self._derived(b"shapes", lambda: shapes.split(self.all_shapes()[layout.TEXT_COLUMN]))
+
+    def _derived(self, key: bytes, compute: Callable[[], pa.Array]) -> pa.Array:
+        """Cache an array for the next windows of a scan. It goes with the decoded rows, so it evicts no index."""
+
+        def load() -> tuple[pa.Array, int]:
+            array = compute()
+            return array, array.get_total_buffer_size() + len(key) + ARRAY_BYTES
+
+        return self._source.segments.decoded.get((self._source.name, (key, self.rows.start)), load)
 
     def _section(self, name: str, decode: Callable[[Any], T], growth: int = 1) -> T:
         (segments, file, read_at, end), section = self._source, self.entry.sections[name]
