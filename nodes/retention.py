@@ -116,7 +116,7 @@ class RetentionJob:
         self._sizes = {topic: _RoughSize(limits.retention_gb) for topic, limits in topics if limits.retention_gb}
         self._problems: dict[tuple[str, str], str] = {}  # why the last round has failed, by topic and setting
 
-    async def run(self, pause_s: float = EXPIRE_S) -> None:
+    async def run(self, *, pause_s: float = EXPIRE_S) -> None:
         """Work until cancelled; it returns at once if no topic has a limit."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._watch_sizes())
@@ -264,6 +264,9 @@ class RetentionJob:
 
     async def _until_writable(self) -> None:
         await self._replicator.until(lambda: not self._replicator.core.why_not_written())
+
+
+run = RetentionJob.run  # its earlier name, through which programs shorten the default pause
 
 
 async def expire(

@@ -366,7 +366,7 @@ class Node(Host):
                 serving(process, wire.guard(self.service.handle), wire.guard_direct(replicator.direct), self.refuses),
             )
             works = (
-                self.retention.run(simulation.retention_s),
+                self.retention.run(pause_s=simulation.retention_s),
                 agreement.run(),
                 upkeep.scrub(journal, replicator),
                 anti_entropy.run(),

@@ -92,7 +92,7 @@ class Cluster:
     @contextlib.asynccontextmanager
     async def running(self, pause_s=60, limit_s=30):
         self.retention = retention.RetentionJob(self.journal, self, self, self.agreement, self)
-        task = asyncio.create_task(self.retention.run(pause_s))
+        task = asyncio.create_task(self.retention.run(pause_s=pause_s))
         try:
             async with asyncio.timeout(limit_s):
                 yield
