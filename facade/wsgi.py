@@ -4,7 +4,7 @@ import contextlib
 import os
 import socket
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from wsgiref.types import StartResponse, WSGIEnvironment
 
@@ -62,9 +62,7 @@ class _Facade:
         self._state: object = None  # what the present assembly was made from
         self._retire: Callable[[], object] = lambda: None
         self._problem = ""
-        self._watched: dict[
-            Path, tuple[int, ...] | None
-        ] = {}  # the versions of the files of a host, when they were last read
+        self._watched: Mapping[Path, object] = {}  # the versions of the files of a host, when they were last read
         self._app: Callable[..., object] = self._refuse
         self._limits = config.Config().limits
         self._watch_client: Callable[[WSGIEnvironment], Callable[[], bool]] = lambda _environ: lambda: False
@@ -123,9 +121,7 @@ class _Facade:
     def _assemble(self) -> bool:
         """Assemble the facade; False if its settings and its key are the same as before."""
         folder, scheduler = self._path.parent, self._scheduler
-        watched: dict[Path, tuple[int, ...] | None] = {
-            self._path: version_of(self._path)
-        }  # before the read, so that no change is missed
+        watched = {self._path: version_of(self._path)}  # before the read, so that no change is missed
         settings = config.load(self._path, os.environ)
         if settings.security.keys:
             watched[folder / settings.security.keys] = version_of(folder / settings.security.keys)

@@ -22,12 +22,12 @@ CHECK_REST = 100  # the pause after a check, as a multiple of its duration; at l
 CATALOG_SEGMENTS, CATALOG_REST_S = 1_000, 300.0
 
 
-async def scrub(journal: SqliteJournal, replicator: Replicator, *, pause_s: float = SCRUB_S) -> None:
+async def scrub(journal: SqliteJournal, replicator: Replicator) -> None:
     """Scrub the files after removals, and tell the other replicas further ids of erased messages, until cancelled."""
     while True:
         if not (journal.needs_scrub or journal.unannounced):
             await journal.changes.wait(journal.changes.count)
-        await asyncio.sleep(pause_s)
+        await asyncio.sleep(SCRUB_S)
         try:
             if journal.needs_scrub:
                 await journal.scrub()
@@ -38,13 +38,13 @@ async def scrub(journal: SqliteJournal, replicator: Replicator, *, pause_s: floa
             await asyncio.sleep(PAUSE_S)
 
 
-async def measure_keys(journal: SqliteJournal, *, pause_s: float = PAUSE_S) -> None:
+async def measure_keys(journal: SqliteJournal) -> None:
     """Keep `journal.key_bytes` up to date for the status, until cancelled."""
     while True:
         seen = journal.changes.count
         with contextlib.suppress(StoreError):  # `check` reports a journal that cannot be read
             await journal.measure_keys()
-        await asyncio.sleep(pause_s)
+        await asyncio.sleep(PAUSE_S)
         await journal.changes.wait(seen)
 
 

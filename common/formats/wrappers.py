@@ -192,7 +192,8 @@ class PlainWrapper(NamedTuple):
     text: str
 
 
-# The plainest JSON and logfmt. For these lines, the expressions give the same message as `unwrapped`.
+# The plainest JSON and logfmt. For these lines, the expressions give the same message as `unwrapped`, at least
+# twice as fast.
 PLAIN_WRAPPERS = (
     PlainWrapper(
         rf"^\{{{_MEMBER}(?:, ?{_MEMBER})*\}}$",

@@ -161,7 +161,7 @@ class Report(WireReply, frozen=True, kw_only=True):
         inherited: an earlier version made the log.
         archive: set if it uses an archive.
         profile: the cluster id and the settings of any server.
-        topics: `default`, then each other topic that it declares or stores; empty from a version without topics.
+        topics: `default`, then each other topic that it declares or stores.
         has_alerts: it stores entries of alert rules, so the messages nodes are worth asking about them.
     """
 
@@ -211,7 +211,7 @@ HEALTH = "health"  # a logging node answers a Lookup of this name with its Healt
 class Health(NamedTuple):
     """The clock and the disk of a logging node.
 
-    The numbers travel as the texts of a LookupResult. A node that does not know this name refuses the request.
+    The numbers travel as the texts of a LookupResult.
 
     Attributes:
         now_ms: its clock, in milliseconds since 1970.

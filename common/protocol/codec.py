@@ -162,7 +162,6 @@ Reply = (
 # the items; msgspec checks the length afterwards, which takes 0.3 s for a frame of 1 MB.
 SCANNED_BYTES = 65_536
 Decoded = TypeVar("Decoded", Request, Reply)
-FRAME_FIELDS = ("v", "context", "cluster_id")  # fields that every frame may have; see WireMessage
 
 ADDED_DEFAULTS = {
     kind: {field.name: field.default for field in msgspec.structs.fields(kind) if field.name in kind.ADDED}
@@ -200,7 +199,6 @@ _encoder = msgspec.msgpack.Encoder(enc_hook=attrgetter("data"))
 
 
 def encode(message: Request | Reply, context: RequestContext | None = None) -> bytes:
-    """The frame of a message; `context` is the request context of a request."""
     framed = replace(message, v=OLDEST_WIRE, context=context or UNSET)
     if type(message) in _REQUESTS_WITH_WIRE and message.wire is UNSET:  # type: ignore[union-attr]
         force_setattr(framed, "wire", WIRE)

@@ -218,7 +218,6 @@ def wire_fields(batch: Packed | None) -> dict[str, Any]:
 
 
 def runs_of(topics: Iterable[str]) -> Runs:
-    """The runs of messages that have these topics."""
     return tuple((topic, len(list(run))) for topic, run in itertools.groupby(topics))
 
 

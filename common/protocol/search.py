@@ -18,7 +18,7 @@ CONTAINS_CHARACTERS = 1_000  # limit on a text that is searched for
 NAME_CHARACTERS = 128  # limit on the name of a field
 FIELDS = 16  # limit on the fields of one search
 TREE_CHARACTERS = 65_536  # limit on an expression tree as JSON
-# The reason with which a node refuses a search as INVALID. Older facades could not decode a new code.
+# The reason with which a node refuses a search as INVALID; 0.3.0 relies on these words.
 TOO_COSTLY = "the search takes too long for one message"
 
 Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]

@@ -1,4 +1,7 @@
-"""A bounded pool of REQ sockets to one server, for threads that block in a poll."""
+"""A bounded pool of REQ sockets to one server, for threads that block in a poll.
+
+Unlike `common.rpc.pool`, it needs no event loop, and each call makes its own attempt to connect.
+"""
 
 import contextlib
 import math
@@ -60,7 +63,6 @@ class BlockingPool:
             self._slots.release()
 
     def close(self) -> None:
-        """Close the idle sockets."""
         while self._idle:
             self._idle.pop().close()
 

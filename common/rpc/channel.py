@@ -170,7 +170,6 @@ class Channel(ClientSocket):
         return UnreachableError(self.address, "no connection" if self.ip else UNRESOLVED)
 
     def take_replies(self) -> None:
-        """Pass on the replies that have arrived."""
         while frames := self.receive():
             self._on_reply(self, frames)
 

@@ -5,7 +5,7 @@ import contextlib
 import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Generic, Protocol, TypeVar
 
 from common import hostport
@@ -14,14 +14,7 @@ from common.protocol import codec, messages
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import Code, Failure
 from common.rpc.blocking import BlockingPool
-from common.rpc.channel import (  # noqa: F401 (the constants stay importable from here)
-    CONNECT_WAIT_S,
-    IN_FLIGHT,
-    RECONNECT_MAX_MS,
-    RECONNECT_MS,
-    REPLACE_S,
-    Dialer,
-)
+from common.rpc.channel import IN_FLIGHT, Dialer
 from common.rpc.pipeline import Pipeline, Watcher
 from common.rpc.pool import RequestPool, lane_of
 from common.rpc.resolver import SYSTEM_RESOLVER, Resolver
@@ -180,16 +173,9 @@ class PooledTransport(LoopTransport[RequestPool]):
 class PipelinedTransport(LoopTransport[Pipeline]):
     """The Network of nodes: one DEALER socket for each address."""
 
-    def __init__(
-        self,
-        keyring: Keyring | None = None,
-        loop: asyncio.AbstractEventLoop | None = None,
-        *,
-        in_flight: int = IN_FLIGHT,
-        resolver: Resolver = SYSTEM_RESOLVER,
-    ) -> None:
-        super().__init__(keyring, loop, in_flight=in_flight, resolver=resolver)
-        self._watchers: dict[str, Watcher] = {}
+    @cached_property
+    def _watchers(self) -> dict[str, Watcher]:
+        return {}
 
     def send_when_connected(self, address: str, request: Request, *, timeout_s: float) -> "asyncio.Future[bytes]":
         """Send a request behind all earlier ones to this address."""
@@ -239,16 +225,7 @@ class PipelinedTransport(LoopTransport[Pipeline]):
         return False
 
     def _new_link(self, address: str) -> Pipeline:
-        return Pipeline(
-            self._loop,
-            self._dialer.context,
-            address,
-            self._dialer.keyring,
-            in_flight=self._dialer.in_flight,
-            watch=self._report,
-            replace=self._replace,
-            resolver=self._dialer.resolver,
-        )
+        return Pipeline(self._loop, self._dialer, address, watch=self._report, replace=self._replace)
 
     def _replace(self, address: str) -> None:
         """Reconnect to a watched address whose pipeline is given up; to others, the next request does."""

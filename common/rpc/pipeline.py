@@ -7,9 +7,7 @@ from collections.abc import Callable
 import zmq
 
 from common.errors import DisconnectedError, PeerError, TimedOutError, UnreachableError
-from common.rpc.channel import BROKEN, CONNECT_WAIT_S, IN_FLIGHT, Channel, Dialer
-from common.rpc.resolver import SYSTEM_RESOLVER, Resolver
-from common.security.keyring import Keyring
+from common.rpc.channel import BROKEN, CONNECT_WAIT_S, Channel, Dialer
 
 _NUMBER = struct.Struct(">I")
 
@@ -22,10 +20,8 @@ class Pipeline:
     Each request carries a number, which the server returns with the reply. It must be created and used in one loop.
 
     Args:
-        loop, context: the event loop and the ZeroMQ context of the process.
+        loop, dialer: the event loop and the connection settings of the transport.
         address: host:port of the server.
-        keyring: the keys of this process and of the server; None: not encrypted.
-        in_flight: limit on unanswered requests; one more is refused at once.
         watch: called with (address, True) when the connection is established, with (address, False) when it is lost.
         replace: called with the address when `given_up` has become true.
 
@@ -39,26 +35,23 @@ class Pipeline:
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        context: "zmq.Context[zmq.Socket[bytes]]",
+        dialer: Dialer,
         address: str,
-        keyring: Keyring | None = None,
         *,
-        in_flight: int = IN_FLIGHT,
-        watch: Watcher = lambda _address, _up: None,
-        replace: Callable[[str], None] = lambda _address: None,
-        resolver: Resolver = SYSTEM_RESOLVER,
+        watch: Watcher,
+        replace: Callable[[str], None],
     ) -> None:
         self._loop = loop
         self._address = address
         self._watch = watch
-        self._in_flight = in_flight
+        self._in_flight = dialer.in_flight
         self._numbers = 0
         self._waiting: dict[int, asyncio.Future[bytes]] = {}
         self._unsent: dict[int, bytes] = {}
         self._receive_scheduled = False
         self._channel = Channel(
             loop,
-            Dialer(context, keyring, resolver, in_flight),
+            dialer,
             zmq.DEALER,
             address,
             on_reply=self._on_reply,

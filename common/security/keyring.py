@@ -63,7 +63,6 @@ class Keyring:
         return self._names.get(key or "")
 
     def has_key_of(self, name: str) -> bool:
-        """True if there is a public key for the address."""
         return self.key_of(name) is not None
 
     def _reload_if_changed(self) -> None:

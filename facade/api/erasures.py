@@ -174,9 +174,7 @@ def _body(request: falcon.Request) -> ErasureRequest:
 def _topics(services: Services, request: falcon.Request, body: ErasureRequest) -> Topics:
     if body.topic is UNSET:
         return None
-    names, limit = query.topic_names({"topic": body.topic}), services.client.topics
-    known = topics.readable(services.topics, request) if limit is None else limit
-    return tuple(topics.resolve(known, request, name) for name in names)
+    return topics.named_in_body(services, request, query.topic_names({"topic": body.topic}))
 
 
 def _is_broad(wanted: query.Query, stored_topics: Iterable[str]) -> bool:

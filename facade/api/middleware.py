@@ -2,7 +2,7 @@
 
 import difflib
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import Any
@@ -42,21 +42,11 @@ class Middleware:
         metrics: counts requests.
         access: decides which requests are allowed.
         origins: decides which pages of other sites may use this facade.
-        clock: seconds from any start.
     """
 
-    def __init__(
-        self,
-        routes: Mapping[str, Route],
-        metrics: FacadeMetrics,
-        access: Access,
-        origins: Origins,
-        *,
-        clock: Callable[[], float] = time.perf_counter,
-    ) -> None:
+    def __init__(self, routes: Mapping[str, Route], metrics: FacadeMetrics, access: Access, origins: Origins) -> None:
         self._routes = routes
         self._origins = origins
-        self._clock = clock
         self._metrics = metrics
         self._access = access
 
@@ -74,7 +64,7 @@ class Middleware:
             response.set_header("X-Request-ID", context.request_id)
         response.set_headers(problem.SECURITY)
         request.context.timing = Timing()
-        request.context.began_s = self._clock()
+        request.context.began_s = time.perf_counter()
         self._metrics.request_began()
         origin = request.get_header("Origin")
         if self._origins.others_allowed:
@@ -117,7 +107,7 @@ class Middleware:
         """Record status and duration; for a stream, the time up to its first byte."""
         connection_closed.set(None)
         response.set_header("Server-Timing", request.context.timing.header())
-        spent_s = self._clock() - request.context.began_s
+        spent_s = time.perf_counter() - request.context.began_s
         tracing.end_request(request.context.span, response.status_code)
         self._metrics.request_ended(
             request.method,

@@ -51,3 +51,10 @@ def selected(declared: Collection[str], request: falcon.Request) -> Topics:
         return limit
     known = readable(declared, request)
     return tuple(resolve(known, request, name) for name in names)
+
+
+def named_in_body(services: Services, request: falcon.Request, names: Collection[str]) -> tuple[str, ...]:
+    """The stored names of topics that a body names; they must be among those of its request. Raises as `resolve`."""
+    limit = services.client.topics
+    known = readable(services.topics, request) if limit is None else limit
+    return tuple(resolve(known, request, name) for name in names)

@@ -30,11 +30,9 @@ class Access:
     Args:
         tokens: the tokens of clients; None: every client may do everything.
         rate: limit on the requests of one client, such as `100/second`; "" for no limit.
-        clock: seconds since 1970, the clock of the windows of the library `limits`.
     """
 
-    def __init__(self, tokens: Tokens | None = None, rate: str = "", *, clock: Callable[[], float] = time.time) -> None:
-        self._clock = clock
+    def __init__(self, tokens: Tokens | None = None, rate: str = "") -> None:
         self._tokens = tokens
         self._rate = None
         self._limiter = None
@@ -99,7 +97,7 @@ class Access:
         if self._rate and self._limiter and not self._limiter.hit(self._rate, kind, client):
             reset_s, _ = self._limiter.get_window_stats(self._rate, kind, client)
             raise RateError(
-                f"{client} has exceeded the rate limit of {self._rate}", max(1, math.ceil(reset_s - self._clock()))
+                f"{client} has exceeded the rate limit of {self._rate}", max(1, math.ceil(reset_s - time.time()))
             )
 
 

@@ -33,7 +33,7 @@ from common.protocol.messages import (
     Tail,
     Tailed,
 )
-from common.protocol.search import NO_SEARCH, Search
+from common.protocol.search import Search
 from common.rpc.client import Transport
 from common.telemetry.metrics import Timing
 from common.topics import Topics, intersection
@@ -149,24 +149,9 @@ class Client:
         policy = structs.replace(self._policy, attempt_timeout_s=BATCH_SHARE * self._policy.deadline_s)
         self.ask(LOGGING, Erase(ids=message_ids, topics=topics), Erased, policy=policy, timing=timing)
 
-    def page(
-        self,
-        after: str,
-        *,
-        before: str = "",
-        limit: int = PAGE_MESSAGES,
-        newest_first: bool = False,
-        search: Search = NO_SEARCH,
-        timing: Timing | None = None,
-        first: str = "",
-    ) -> Page:
-        """A page of messages between two ids, both exclusive, from any logging node; raises UnavailableError.
-
-        With a `search`, a page may be short, even empty, although `next` continues it; see `facade.client.scans`.
-        Pass the node of the previous page as `first`, because it may have read ahead.
-        """
-        request = Read(after=after, before=before, limit=limit, newest_first=newest_first, search=search)
-        return self.ask(LOGGING, request, Page, timing=timing, first=first)
+    def page(self, after: str, *, limit: int = PAGE_MESSAGES, timing: Timing | None = None) -> Page:
+        """The first messages after an id, from any logging node; raises UnavailableError."""
+        return self.ask(LOGGING, Read(after=after, limit=limit), Page, timing=timing)
 
     def since(
         self, position: str, limit: int, search: Search, *, each: bool, timing: Timing, first: str = ""

@@ -289,7 +289,6 @@ class StatusCollector:
         self._since = {address: since for address, since in self._since.items() if address in listed}
 
     def _of(self, service: str) -> list[LeaseInfo]:
-        """The leases of a service."""
         return [lease for (name, _), lease in self._leases.items() if name == service]
 
     def _since_time(self, address: str, status: Reachability, report: Report | None = None) -> str:

@@ -64,7 +64,6 @@ class AlertService:
         self._worked = asyncio.Event()  # set by each round that succeeds
 
     async def run(self) -> None:
-        """Run until cancelled."""
         election = Election(self._address, self._discovery)
         term: asyncio.Task[None] | None = None
         background = [asyncio.create_task(self._beat()), asyncio.create_task(self._discovery.keep_probing())]
@@ -89,7 +88,6 @@ class AlertService:
             await asyncio.wait(tasks)
 
     def report(self, name: str) -> AlertReport:
-        """The answer to InspectAlerts."""
         return AlertReport(
             node=self._address,
             is_evaluating=self._evaluator is not None,

@@ -452,17 +452,8 @@ class StorageEngine:
 
     # Damage
 
-    async def check(self, *, share: float = 1.0) -> None:
-        """Check for damage: first the segments and rows, in a `share` of the time, then everything else.
-
-        Raises:
-            StoreError: the SQLite file is damaged, or cannot be read. Segments are noted in `segments.damaged`.
-        """
-        await self.repairs.verify(share=share)
-        await self.check_database(share=share)
-
     async def check_database(self, *, share: float = 1.0) -> None:
-        """The part of `check` that reads the SQLite file."""
+        """Check the SQLite file for damage, its rows in a `share` of the time; raises StoreError."""
         check, began_s = MessageCheck(), time.perf_counter()
         try:
             with self._files.checker() as checker, suspecting_damage():

@@ -14,10 +14,7 @@ from common.protocol.position import Position
 from common.protocol.replication import HourDigest, InSyncSet, PackedRecords, Record
 from common.topics import ERASURES_TOPIC, Topics, is_internal
 from nodes.storage.db import schema, tables
-from nodes.storage.db.connections import (
-    UnusableError,
-    is_full,
-)
+from nodes.storage.db.connections import UnusableError, is_full
 from nodes.storage.engine import StorageEngine
 from nodes.storage.log import tombstones, totals
 from nodes.storage.log.snapshot import Log
@@ -187,7 +184,6 @@ class SqliteJournal(StorageEngine):
 
     @property
     def erased(self) -> Set[str]:
-        """The ids of all erased messages."""
         return self.cache.erased
 
     # Idempotency keys
@@ -195,10 +191,6 @@ class SqliteJournal(StorageEngine):
     async def find_keys(self, wanted: Sequence[str]) -> dict[str, Claim]:
         """The last claim of each known idempotency key; it may have expired."""
         return await self._read(self._files.key_readers, lambda log: keys.find(log, wanted))
-
-    async def find_key(self, key: str) -> Claim | None:
-        """The last claim of an idempotency key, which may have expired; None if there is none."""
-        return (await self.find_keys([key])).get(key)
 
     async def forget_keys(self, now_s: float) -> None:
         """Remove the idempotency keys that have expired at a time in seconds since 1970, and measure the others."""
@@ -338,7 +330,6 @@ class SqliteJournal(StorageEngine):
         return await self.short_read(lambda log: catalog.topic_totals(log.sql))
 
     async def usages(self, topics: Collection[str]) -> dict[str, totals.Usage]:
-        """The rough sizes of some topics."""
         return await self.short_read(partial(totals.usages, topics=topics, limits=self.sizes))
 
     async def topic_sizes(self) -> dict[str, TopicSize]:

@@ -17,6 +17,7 @@ from tests.simulation import lifecycle, topics
 from tests.simulation.bucket import SimulatedBucket
 from tests.simulation.cluster import NEVER
 from tests.simulation.world import Process
+from tests.support.nodes.journals import check_journal
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 SETTLE_S = 60.0  # after the faults, within which all background work must end
@@ -85,7 +86,7 @@ def problems(simulation, *, restarts):
     until = simulation.new_id()
     for address, node in simulation.nodes.items():
         try:
-            _finish(simulation, node.process, node.disk.tables.journal.check())
+            _finish(simulation, node.process, check_journal(node.disk.tables.journal))
         except StoreError as error:
             yield f"{address} fails its check: {error}"
     replies = [simulation.reply_of(address, Verify(until=until)) for address in simulation.nodes]
@@ -122,7 +123,7 @@ def restored(simulation, objects):
     journal = MemoryJournal(tables, lambda: simulation.world.random.getrandbits(62) | 1, remote=bucket)
     try:
         _finish(simulation, process, restore.fill(journal, bucket))
-        _finish(simulation, process, journal.check())
+        _finish(simulation, process, check_journal(journal))
     finally:
         process.end()
     return tables, bucket

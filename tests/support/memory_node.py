@@ -28,6 +28,7 @@ from nodes.handlers import appends
 from nodes.query.scanner import Scanner
 from nodes.storage.db.tables import add_incarnation
 from nodes.storage.values import Claim, Range, digest
+from tests.support.nodes.journals import claim_of_key
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 
@@ -115,7 +116,7 @@ class MemoryNode:
         conflicts = []
         claims = {}
         for place, entry in enumerate(request.messages):
-            claim = (claims.get(entry.key) or await self.journal.find_key(entry.key)) if entry.key else None
+            claim = (claims.get(entry.key) or await claim_of_key(self.journal, entry.key)) if entry.key else None
             claims.setdefault(entry.key, claim or Claim(entry.id, digest(entry)))
             stored_as.append(claim.message_id if claim else entry.id)
             if claim and claim.digest != digest(entry):

@@ -169,8 +169,7 @@ def _rule(services: Services, request: falcon.Request, name: str) -> Rule:
     """The rule in the body, which reads no other topics than the request may."""
     body, limit = _body(request, AlertRequest, _RULE_EXAMPLE), services.client.topics
     if body.topic is not None:
-        known = topics.readable(services.topics, request) if limit is None else limit
-        limit = tuple(topics.resolve(known, request, topic) for topic in validation.names(body.topic) or [""])
+        limit = topics.named_in_body(services, request, validation.names(body.topic) or [""])
     rule = validation.rule(name, body, limit, has_topics=services.has_topics)
     if len(msgspec.json.encode(rule)) > RULE_BYTES:
         raise RequestError(f"the rule takes over {RULE_BYTES:,} bytes, which is the limit; shorten the query")

@@ -168,7 +168,6 @@ def _items(results: Iterable[tuple[str, dict[str, Any]]]) -> tuple[bool, msgspec
 
 
 def _results(actions: Iterable[BulkAction], batch: BatchOutcome) -> Iterator[tuple[str, dict[str, Any]]]:
-    """The name and the result of each action."""
     for action, outcome in zip(actions, batch.outcomes, strict=True):
         checkpoint()
         yield action.name, _result(action, outcome)

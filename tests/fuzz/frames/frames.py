@@ -11,6 +11,7 @@ from msgspec import inspect
 from common import ids
 from common.protocol import codec, content, messages, position
 from common.protocol.codec import Reply, Request
+from common.protocol.messages import WireMessage
 from common.protocol.packed import Packed
 from common.telemetry.request_context import RequestContext
 from common.topics import Topic, key_prefix
@@ -91,7 +92,7 @@ def fields_of(kind):
     needed = {}
     optional = {}
     for field in msgspec.structs.fields(kind):
-        if field.name not in codec.FRAME_FIELDS:
+        if field.name not in WireMessage.__struct_fields__:
             (needed if field.required else optional)[field.name] = _of(inspect.type_info(field.type))
     return st.fixed_dictionaries(needed, optional=optional).map(_consistent)
 

@@ -39,6 +39,16 @@ async def messages_in(journal, after="", limit=1_000, **bounds):
     return bare((await journal.read(after, limit, **bounds)).entries)
 
 
+async def claim_of_key(journal, key):
+    return (await journal.find_keys([key])).get(key)
+
+
+async def check_journal(journal):
+    """Run both checks for damage that a node runs in the background."""
+    await journal.repairs.verify()
+    await journal.check_database()
+
+
 def range_of(entries, *, origin=ORIGIN, after=0, key=None):
     """The messages as records of an origin, numbered from `after` + 1 on."""
     records = tuple(Record.of(entry._replace(key=key or ""), number) for number, entry in enumerate(entries, after + 1))

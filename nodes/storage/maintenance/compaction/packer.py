@@ -40,7 +40,6 @@ class ErasurePacker:
             self._woken.set()
 
     async def run(self) -> None:
-        """Pack until cancelled."""
         while True:
             self._woken.clear()
             try:

@@ -1,6 +1,5 @@
 """Finds damaged segments, and rebuilds them from the records of a peer."""
 
-import asyncio
 import heapq
 import itertools
 from collections.abc import Iterable, Iterator, Sequence
@@ -54,21 +53,18 @@ class Repairs:
     def __init__(self, journal: JobHost, compactor: Compactor) -> None:
         self._journal, self._segments, self._compactor = journal, journal.segments, compactor
 
-    async def verify(self, *, share: float = 1.0) -> None:
-        """Compare each file with its hash, in a `share` of the time; `Segments.damaged` has the result."""
-        journal, clock = self._journal, asyncio.get_running_loop().time
+    async def verify(self) -> None:
+        """Compare each file with its hash; `Segments.damaged` has the result."""
+        journal = self._journal
         files = await journal.in_background(lambda log: catalog.file_sizes(log.sql))
         for name in [*files, *await journal.in_thread(self._segments.copies)]:
-            began_s = clock()
             await journal.in_background(partial(verify_listed, name=name))
-            await asyncio.sleep(min(clock() - began_s, 0.1) * (1 / share - 1))  # a longer time was spent in the queue
 
     async def spans(self, name: str) -> list[Span]:
         """The ranges of records from which a segment can be rebuilt."""
         return await self._journal.in_background(lambda log: catalog.spans(log.sql, name))
 
     async def ids(self, name: str) -> IdRange:
-        """The ids that a segment may have."""
         segment = await self._journal.in_background(lambda log: catalog.find(log.sql, name))
         return IdRange(segment.first_id, segment.last_id) if segment else ALL_IDS
 

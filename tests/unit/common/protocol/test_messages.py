@@ -14,7 +14,7 @@ from common.errors import InvalidMessageError
 from common.protocol import codec, content, messages
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message
-from common.protocol.messages import Append, Code, Lookup, Page, Read, State
+from common.protocol.messages import Append, Code, Lookup, Page, Read, State, WireMessage
 from common.protocol.replication import (
     Fence,
     Identity,
@@ -80,10 +80,12 @@ def test_the_wire_document_has_every_message_and_field():
 
     assert named == set(documented)
     for kind in KINDS:
-        optional = {field.name for field in msgspec.structs.fields(kind) if not field.required} - {*codec.FRAME_FIELDS}
+        optional = {field.name for field in msgspec.structs.fields(kind) if not field.required} - {
+            *WireMessage.__struct_fields__
+        }
         column = 1 if kind in get_args(Request) else 0
         fields = " ".join(row.split("|")[column] for row in documented[kind.__name__.lower()])
-        assert {*kind.__struct_fields__} - {*codec.FRAME_FIELDS} == set(re.findall(r"`(\w+)`", fields)), kind
+        assert {*kind.__struct_fields__} - {*WireMessage.__struct_fields__} == set(re.findall(r"`(\w+)`", fields)), kind
         assert optional == set(re.findall(r"`(\w+)` \[", fields)), kind
 
 

@@ -18,7 +18,7 @@ from nodes.replication.transfer import SNAPSHOTS, Download, SnapshotSource
 from nodes.storage.db.files import segments_of
 from scripts.launcher.ports import free_addresses
 from tests.support.nodes.driven_core import A, B, set_of
-from tests.support.nodes.journals import commit_own, messages_in, numbered_entries, opened, range_of
+from tests.support.nodes.journals import check_journal, commit_own, messages_in, numbered_entries, opened, range_of
 
 ENTRIES = [Message(ids.new_id(), secrets.token_urlsafe(22_000)) for _ in range(30)]  # over one chunk when sealed
 ENTRIES[:28] = [entry._replace(topic="t" * 64) for entry in ENTRIES[:28]]  # gives their file the longest name
@@ -61,7 +61,7 @@ async def test_a_joiner_gets_the_log_but_not_the_identity_of_its_source(tmp_path
         assert Code.STARTING is (await download.handle(Read(after="", limit=1))).code
 
     with opened(tmp_path / "joiner") as copy:
-        await copy.check()
+        await check_journal(copy)
         assert (ENTRIES, in_sync) == (await messages_in(copy), copy.opened.in_sync)
         assert copy.name not in (source.name, joiner.name)
 

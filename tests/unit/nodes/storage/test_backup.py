@@ -17,6 +17,7 @@ from scripts import cli
 from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from tests.support.nodes.journals import (
+    check_journal,
     commit_own,
     execute,
     expire,
@@ -44,7 +45,7 @@ async def restored(folder):
     backup.remove(path)
     backup.restore(folder, path)
     with opened(path) as journal:
-        await journal.check()
+        await check_journal(journal)
         return await messages_in(journal)
 
 

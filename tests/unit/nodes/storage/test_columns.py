@@ -23,7 +23,7 @@ async def main():
             records = range_of(messages(upto)[after:], after=after).records
             await journal.commit([Range(ORIGIN, after, upto, [one._replace(topic="audit") for one in records])], None)
         for _ in range(2):
-            await journal.check()
+            await check_journal(journal)
             assert [""] * 30 + ["audit"] * 30 == [one.topic for one in (await journal.load(ORIGIN, 0, 60)).records]
             await journal.compactor.compact()
         assert 60 == (await journal.size()).sealed_messages

@@ -16,7 +16,7 @@ from common.protocol.search import Search
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import HOUR_MS, KEY_S, Claim, Opened, Range, checksum, digest, hour_of
 from tests.support.nodes.entries import bare
-from tests.support.nodes.journals import expire, messages_in, range_of, search_page
+from tests.support.nodes.journals import claim_of_key, expire, messages_in, range_of, search_page
 
 ONE, TWO = 11, 12  # incarnations of two nodes
 IN_SYNC = InSyncSet(3, (Member("a:1", ONE, 1, True), Member("b:2", TWO, 2, False)))
@@ -198,8 +198,8 @@ async def test_an_idempotency_key_belongs_to_its_first_message(journal):
     now, other = (Message(last_id(4_102_444_800_000 + number), str(number)) for number in range(2))
     await journal.commit([range_of([now], origin=ONE, key="key")], None)
     await journal.commit([range_of([other], origin=TWO, key="key")], None)
-    assert Claim(now.id, digest(Message("", "0")))[:3] == (await journal.find_key("key"))[:3]
-    assert await journal.find_key("another") is None
+    assert Claim(now.id, digest(Message("", "0")))[:3] == (await claim_of_key(journal, "key"))[:3]
+    assert await claim_of_key(journal, "another") is None
     assert ["key"] == [record.key for record in (await journal.load(ONE, 0, 1)).records]
 
 
@@ -218,7 +218,7 @@ async def test_of_two_messages_with_one_key_the_higher_term_stays(journal, order
     assert [] == await journal.lacking([removed, kept])
     await journal.commit([range_of([removed], origin=31)], None)  # a record without its key, as of a repair
     assert [kept] == await messages_in(journal)
-    assert Claim(kept.id, digest(Message("", "text")), 3)[:3] == (await journal.find_key("key"))[:3]
+    assert Claim(kept.id, digest(Message("", "text")), 3)[:3] == (await claim_of_key(journal, "key"))[:3]
     assert 1 == (await journal.size()).messages
     assert [1] == [hour.messages for hour in (await journal.hours(0, last_id(4_200_000_000_000))).values()]
     assert ranges == [await journal.load(origin, 0, 1) for origin in (21, 22, 23)]
@@ -234,7 +234,7 @@ async def test_a_key_may_be_used_again_after_a_day(journal, first):
             [Range(origin + 1, 0, 1, (Record(1, uses[origin].id, "report", "key", 9 - origin),))], None
         )
     assert uses == await messages_in(journal)
-    assert Claim(uses[1].id, digest(Message("", "report")), 8)[:3] == (await journal.find_key("key"))[:3]
+    assert Claim(uses[1].id, digest(Message("", "report")), 8)[:3] == (await claim_of_key(journal, "key"))[:3]
 
 
 async def test_two_messages_with_one_key_and_different_texts_both_stay(journal):
@@ -243,7 +243,7 @@ async def test_two_messages_with_one_key_and_different_texts_both_stay(journal):
     for origin, entry in ((ONE, one), (TWO, two)):
         await journal.commit([Range(origin, 0, 1, (Record(1, entry.id, entry.msg, "key", origin),))], None)
     assert [one, two] == await messages_in(journal)
-    assert Claim(one.id, digest(Message("", "0")), ONE)[:3] == (await journal.find_key("key"))[:3]
+    assert Claim(one.id, digest(Message("", "0")), ONE)[:3] == (await claim_of_key(journal, "key"))[:3]
 
 
 async def test_arrivals_are_in_the_order_of_the_commits(journal):
@@ -333,7 +333,7 @@ async def test_fields_are_stored_with_their_message(journal):
     assert [entry] == await messages_in(journal)
     assert [entry] == bare((await journal.arrivals(0, 1))[0])
     assert range_of([entry], origin=ONE, key="key") == await journal.load(ONE, 0, 1)
-    assert Claim(entry.id, digest(entry))[:3] == (await journal.find_key("key"))[:3]
+    assert Claim(entry.id, digest(entry))[:3] == (await claim_of_key(journal, "key"))[:3]
     assert digest(entry) != digest(entry._replace(fields=""))
     assert digests_of(4_102_444_800_000 // HOUR_MS, [entry]) == await journal.hours(0, entry.id)
 

@@ -15,7 +15,7 @@ from common.errors import FatalError, StoreError
 from nodes.storage.db.connections import SIZE_CHECK_COMMITS
 from nodes.storage.journal import SqliteJournal
 from scripts.launcher.processes import ROOT
-from tests.support.nodes.journals import ORIGIN, expire, messages_in, numbered_entries, opened, range_of
+from tests.support.nodes.journals import ORIGIN, check_journal, expire, messages_in, numbered_entries, opened, range_of
 
 
 @pytest.fixture
@@ -243,7 +243,7 @@ async def test_the_torn_end_of_a_journal_is_cut(path, tmp_path):
     with opened(copy) as journal:
         assert {ORIGIN: 2} == journal.opened.vector
         assert messages[:2] == await messages_in(journal)
-        await journal.check()
+        await check_journal(journal)
         await journal.commit([range_of(messages[2:], after=2)], None)
         assert messages == await messages_in(journal)
 

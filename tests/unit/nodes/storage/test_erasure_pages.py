@@ -14,7 +14,7 @@ from nodes.storage.db.sorted_bytes import SortedBytes
 from nodes.storage.log import tombstones
 from nodes.storage.maintenance import backup
 from nodes.storage.values import SegmentLimits
-from tests.support.nodes.journals import commit_own
+from tests.support.nodes.journals import check_journal, commit_own
 from tests.unit.nodes.storage.segments.journals import TINY, everything, messages, sealing
 from tests.unit.nodes.storage.test_erasures import records
 
@@ -73,7 +73,7 @@ async def test_packing_changes_no_answer_and_nothing_returns(path):
         await journal.compactor.settle()
         assert expected == await answers(journal)
         assert len(sql(path, "SELECT id FROM erased_keys UNION SELECT id FROM keys")) < 7
-        await journal.check()
+        await check_journal(journal)
     sql(path, "DROP INDEX erasures_by_id")
     sql(path, "DELETE FROM checksums WHERE name = 'definition of erasures_by_id'")
     with sealing(path, SMALL_PAGES._replace(block_rows=1)) as journal:
@@ -82,7 +82,7 @@ async def test_packing_changes_no_answer_and_nothing_returns(path):
             await commit_own(journal, [record._replace(key=None)])
             await commit_own(journal, [record._replace(id=ids.new_id()) if record.key else record])
         assert sorted({*all_ids} - {*erased}) == [message.id for message in await everything(journal)]
-        await journal.check()
+        await check_journal(journal)
 
 
 async def test_an_old_record_that_becomes_an_erasure_is_sent_in_its_place(path):

@@ -5,7 +5,7 @@ import pytest
 from common.protocol.replication import Record
 from common.topics import key_prefix
 from nodes.storage.maintenance.pace import BURST_IDS, HELD_S, QUIET_S, RewritePace
-from tests.support.nodes.journals import commit_own
+from tests.support.nodes.journals import check_journal, commit_own
 from tests.unit.nodes.storage.segments.journals import everything, messages, sealed_ids, sealing
 
 
@@ -51,7 +51,7 @@ async def test_one_batch_erases_messages_of_every_kind(tmp_path):
         kept = [entry.id for entry in entries[1::2]]
         assert kept == [message.id for message in await everything(journal)]
         await journal.compactor.compact()
-        await journal.check()
+        await check_journal(journal)
         assert (kept, kept) == ([message.id for message in await everything(journal)], sealed_ids(path))
 
 

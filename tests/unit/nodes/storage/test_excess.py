@@ -8,7 +8,7 @@ import pytest
 from common import ids
 from common.protocol.content import Message
 from nodes.storage.values import SegmentLimits
-from tests.support.nodes.journals import commit_own, messages_in, range_of
+from tests.support.nodes.journals import check_journal, commit_own, messages_in, range_of
 from tests.support.nodes.replicas import new_journal
 
 START_MS = 1_700_000_000_000
@@ -110,7 +110,7 @@ async def test_a_lost_file_at_the_limit_does_not_keep_older_ones():
     until = await journal.find_excess("app", 150_000, seals=True)
     await commit_own(journal, await journal.plan_cutoffs(until, topic="app"))
     files[name] = content
-    await journal.check()
+    await check_journal(journal)
 
     assert message_ids[100:] == [message.id for message in await messages_in(journal)]
 

@@ -15,7 +15,7 @@ from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
 from scripts.launcher import host_files
 from tests.support.disks import fill, small_disk
-from tests.support.nodes.journals import range_of
+from tests.support.nodes.journals import check_journal, range_of
 from tests.support.versions import unpack
 
 pytestmark = pytest.mark.needs("mount", "root")
@@ -90,7 +90,7 @@ async def test_a_journal_without_a_reserve_is_read_until_there_is_room(path, tmp
     with opened(path, manifest.cluster) as journal:
         messages, _ = await journal.read("", 1_000)
         assert (True, manifest.messages) == (journal.is_in_memory, (await journal.size()).messages)
-        await journal.check()
+        await check_journal(journal)
         with pytest.raises(StoreError, match="disk full"):
             await journal.new_incarnation()
         room = asyncio.create_task(journal.wait_for_room())

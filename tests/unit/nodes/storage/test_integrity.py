@@ -18,7 +18,7 @@ from nodes.storage.archive.manifest import ArchiveManifest, Head, Slot
 from nodes.storage.db import checksums
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import SegmentLimits
-from tests.support.nodes.journals import commit_own, execute, expire, numbered_entries, opened, range_of
+from tests.support.nodes.journals import check_journal, commit_own, execute, expire, numbered_entries, opened, range_of
 
 MADE_S = 1_790_000_000  # with fixed times and ids, every run flips the same bits
 
@@ -104,10 +104,10 @@ async def test_the_check_of_a_running_node_finds_damage(tmp_path, intact, damage
     """The journal is broken for good, and the reason quotes no message."""
     (path := tmp_path / "x.sqlite").write_bytes(intact)
     with opened(path) as journal:
-        await journal.check()
+        await check_journal(journal)
         execute(path, damage)
         with pytest.raises(StoreError, match=r"the journal is broken: .* wipe"):
-            await journal.check()
+            await check_journal(journal)
     assert "needle" not in journal.why
     with pytest.raises(FatalError, match="wipe"):
         opened(path)

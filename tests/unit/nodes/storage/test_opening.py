@@ -21,7 +21,15 @@ from nodes.storage.values import Retention, digest
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
 from tests.support.nodes.entries import bare
-from tests.support.nodes.journals import execute, messages_in, numbered_entries, opened, range_of
+from tests.support.nodes.journals import (
+    check_journal,
+    claim_of_key,
+    execute,
+    messages_in,
+    numbered_entries,
+    opened,
+    range_of,
+)
 from tests.support.nodes.replicas import serving_registry
 from tests.support.versions import unpack
 
@@ -40,7 +48,7 @@ def posted(version):
 
 async def holds(journal, version):
     """Whether a journal has every message and key of a version, in records that peers accept."""
-    await journal.check()
+    await check_journal(journal)
     found_by_id = {}  # a message that was posted twice with its key has two records
     for origin, upto in journal.opened.vector.items():
         found = (await journal.load(origin, 0, upto)).records
@@ -54,7 +62,7 @@ async def holds(journal, version):
     assert stored == await messages_in(journal) == sorted(bare((await journal.arrivals(0, journal.last_arrival()))[0]))
     for record in records:
         if record.key:
-            assert (record.id, digest(record)) == (await journal.find_key(record.key))[:2]
+            assert (record.id, digest(record)) == (await claim_of_key(journal, record.key))[:2]
     return posted(version) == [(record.msg, record.key, record.fields) for record in records]
 
 
@@ -88,7 +96,7 @@ async def test_the_erasures_of_an_earlier_version_stay_in_force(path):
         twin = Message(previous(again[0].id), "a password")
         await journal.commit([range_of(again), range_of([twin], origin=12, key="secret")], None)
 
-        assert (2, "") == (len(again), (await journal.find_key("secret")).digest)
+        assert (2, "") == (len(again), (await claim_of_key(journal, "secret")).digest)
         assert await holds(journal, "b5032b9-erasure")
 
 

@@ -14,6 +14,8 @@ from nodes.storage.values import ABOVE_ALL, KEY_S, Range, SegmentLimits
 from nodes.storage.write import retention
 from tests.support.nodes.journals import (
     ORIGIN,
+    check_journal,
+    claim_of_key,
     commit_own,
     expire,
     messages_in,
@@ -59,7 +61,7 @@ async def test_a_cutoff_removes_only_records_that_existed_when_it_was_made():
         journal = await journal_of(*order)
         joiner = await pull(new_journal(), journal)
         assert [late, again, new] == sorted(journal.tables.entries.values()) == sorted(joiner.tables.entries.values())
-        await journal.check()
+        await check_journal(journal)
 
 
 @pytest.mark.parametrize(("count", "length"), [(2_000, 1), (40, 60_000)])
@@ -110,9 +112,9 @@ async def test_keys_do_not_count_for_the_size():
     assert 400_000 < journal.key_bytes
     assert 0 == await expire(journal, ABOVE_ALL, above_bytes=410_000)
     assert 0 < await expire(journal, ABOVE_ALL, above_bytes=300_000) < 1_000
-    assert records[0].id == (await journal.find_key(records[0].key)).message_id
+    assert records[0].id == (await claim_of_key(journal, records[0].key)).message_id
     await journal.forget_keys(KEY_S + 3)
-    assert (0, None) == (journal.key_bytes, await journal.find_key(records[0].key))
+    assert (0, None) == (journal.key_bytes, await claim_of_key(journal, records[0].key))
 
 
 @pytest.mark.parametrize("kind", [MemoryJournal, SealingJournal])
@@ -189,6 +191,6 @@ async def test_journals_that_were_apart_converge(seeds, sealing):
         for journal, other in itertools.permutations(journals, 2):
             await pull(journal, other)
         for journal in journals:
-            await journal.check()
+            await check_journal(journal)
             assert journals[0].tables.entries == journal.tables.entries, seed
         assert sorted(journal.tables.texts) == sorted(set(journal.tables.texts) - erased), seed

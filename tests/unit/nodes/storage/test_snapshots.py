@@ -11,7 +11,7 @@ from common.protocol.position import BEGINNING
 from nodes.query.scanner import Scanner
 from nodes.storage.db.files import READERS
 from tests.support.nodes.entries import bare
-from tests.support.nodes.journals import ORIGIN, numbered_entries, opened, range_of
+from tests.support.nodes.journals import ORIGIN, claim_of_key, numbered_entries, opened, range_of
 
 
 async def test_a_range_and_a_position_end_where_the_snapshot_does(path):
@@ -46,7 +46,7 @@ async def test_a_key_is_looked_up_while_reads_of_history_take_all_their_connecti
         ]
         await asyncio.sleep(0)
         try:
-            assert entries[0].id == (await journal.find_key("k")).message_id
+            assert entries[0].id == (await claim_of_key(journal, "k")).message_id
             assert not any(read.done() for read in reads)
         finally:
             may_go_on.set()

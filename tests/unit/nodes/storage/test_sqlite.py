@@ -17,7 +17,17 @@ from nodes.storage.journal import SqliteJournal
 from nodes.storage.log import verification
 from nodes.storage.values import Range, digest
 from nodes.storage.write import commit
-from tests.support.nodes.journals import ORIGIN, execute, expire, messages_in, numbered_entries, opened, range_of
+from tests.support.nodes.journals import (
+    ORIGIN,
+    check_journal,
+    claim_of_key,
+    execute,
+    expire,
+    messages_in,
+    numbered_entries,
+    opened,
+    range_of,
+)
 
 QUICK_S = 60.0  # a limit for quick transactions that the disk of every machine meets
 
@@ -118,7 +128,7 @@ async def test_a_check_runs_beside_commits(path):
     """A node checks its whole journal when it starts, and stores records of its peers at the same time."""
     with opened(path) as journal:
         await journal.commit([range_of(numbered_entries(5_000))], None)
-        checking = asyncio.create_task(journal.check())
+        checking = asyncio.create_task(check_journal(journal))
         after = 5_000
         while not checking.done():
             await journal.commit([range_of(numbered_entries(1), after=after)], None)
@@ -174,7 +184,7 @@ async def test_a_check_finds_damage_anywhere(path, damage, reason):
         if damage:
             execute(path, damage)
         with pytest.raises(StoreError, match=rf"the journal is broken: .*x.sqlite: {reason}"):
-            await journal.check()
+            await check_journal(journal)
         assert journal.broken.is_set()
 
 
@@ -189,7 +199,7 @@ async def test_a_check_is_not_misled_by_what_is_removed_meanwhile(path):
         assert 10 == await expire(journal, entries[9].id)
         await journal.commit([Range(2, 0, 1, (Record(1, new_id(), entries[50].msg, "key", 2),))], None)
         assert 90 == (await journal.size()).messages
-        await journal.check()
+        await check_journal(journal)
 
 
 class GateObserver:
@@ -315,7 +325,7 @@ async def test_no_file_has_an_erased_text_or_its_hash_once_readers_have_ended(pa
         assert ("format", "4") in backup.execute("SELECT * FROM meta").fetchall()
         with opened(path.with_name("joiner")) as joiner:
             await joiner.commit([await journal.load(origin, 0, 1) for origin in (11, 12)], None)
-            assert [message.id] * 2 == [(await one.find_key("k")).message_id for one in (journal, joiner)]
+            assert [message.id] * 2 == [(await claim_of_key(one, "k")).message_id for one in (journal, joiner)]
         content = b"".join(file.read_bytes() for file in path.parent.iterdir())
 
     assert [] == [text for text in (message.msg, digest(message)) if text.encode() in content]

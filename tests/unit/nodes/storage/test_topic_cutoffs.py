@@ -13,7 +13,7 @@ from common.protocol.replication import Record
 from common.topics import key_prefix
 from nodes.storage.values import Range, SegmentLimits
 from nodes.storage.write.retention import record_of
-from tests.support.nodes.journals import ORIGIN, commit_own, opened, range_of
+from tests.support.nodes.journals import ORIGIN, check_journal, commit_own, opened, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables, SealingJournal
 from tests.unit.nodes.storage.test_ranges import pull
 
@@ -58,7 +58,7 @@ async def test_a_cutoff_leaves_the_other_topics(tier, topic):
         await journal.compactor.settle()
         assert all_but(topic) == await texts(journal) == await texts(await pull(new_journal(), journal))
         assert bool(told) == (not topic)  # the map has only `default`
-        await journal.check()
+        await check_journal(journal)
 
 
 @pytest.mark.parametrize("tier", ["rows", "files"])

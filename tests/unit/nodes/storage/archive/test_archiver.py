@@ -24,7 +24,7 @@ from nodes.storage.archive.uploader import Uploader
 from nodes.storage.db.files import segments_of
 from nodes.storage.maintenance import backup
 from nodes.storage.values import SegmentLimits
-from tests.support.nodes.journals import ORIGIN, commit_own, expire, range_of
+from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, expire, range_of
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY, erase, everything, messages, sealing
 
@@ -67,7 +67,7 @@ async def test_messages_are_uploaded_once_and_leave_both_disks(node, tmp_path):
     for one in await archived(node):
         assert ENTRIES == await everything(one.journal)
         assert (0, 50, 0) == (one.local_bytes(), (report := await one.report()).messages, report.waiting)
-        await one.journal.check()
+        await check_journal(one.journal)
     assert IDS == archived_ids(tmp_path)
 
 
@@ -190,7 +190,7 @@ async def test_a_node_that_was_away_needs_no_deleted_object(node):
     await second.catch_up(first)
 
     assert [*ENTRIES[25:30], *ENTRIES[32:]] == await everything(second.journal)
-    await second.journal.check()
+    await check_journal(second.journal)
 
 
 async def test_a_message_that_nodes_hold_under_different_records_is_archived_once(node, tmp_path):
@@ -291,7 +291,7 @@ async def test_an_uploader_may_die_at_any_step(node, tmp_path, cut):
         for one in (second, first):
             await one.settle()
             assert (expected, 0) == (await everything(one.journal), one.local_bytes())
-            await one.journal.check()
+            await check_journal(one.journal)
             one.close()
         assert [message.id for message in expected] == archived_ids(tmp_path)
         if not has_died:
@@ -334,7 +334,7 @@ async def test_keys_of_archived_messages_need_no_bucket(node):
     first.bucket.requests_left, first.bucket.failure = 0, "the bucket is away"
 
     assert {} == await first.journal.find_keys(["key-1"])
-    claim = await first.journal.find_key("key-2")
+    claim = await claim_of_key(first.journal, "key-2")
     assert (IDS[1], True, False) == (claim.message_id, claim.matches(ENTRIES[1]), claim.matches(ENTRIES[2]))
     await first.journal.commit([range_of(ENTRIES[1:2], after=3, key="key-2")], None, listed=[ORIGIN])
     first.open()
@@ -350,7 +350,7 @@ async def test_damage_is_never_served(node, tmp_path):
     first, second = await archived(node, local_bytes=10**9)
     copy = min(segments_of(first.path).rglob("*.parquet"))
     copy.write_bytes(b"p" + copy.read_bytes()[1:])
-    await first.journal.check()
+    await check_journal(first.journal)
     assert (False, ENTRIES) == (copy.exists(), await everything(first.journal))
 
     objects(tmp_path)[0].unlink()
@@ -466,7 +466,7 @@ async def test_a_restore_has_what_was_archived_and_not_what_was_removed(node, tm
     expected = [message for message in messages(52)[2:] if message not in (ENTRIES[30], ENTRIES[32])]
     assert (expected, 0) == (await everything(third.journal), third.local_bytes())
     assert began_ms <= head.until_ms <= ids.now_ms()
-    await third.journal.check()
+    await check_journal(third.journal)
     await third.journal.commit(
         [range_of([ENTRIES[30], ENTRIES[31], new := Message(ids.new_id(), "new")], origin=5)], None
     )
@@ -488,7 +488,7 @@ async def test_a_restore_shows_a_message_once_that_the_archive_has_twice(node, t
     third, _ = await restored(node, tmp_path)
 
     assert [twin, ENTRIES[2]] == await everything(first.journal) == await everything(third.journal)
-    await third.journal.check()
+    await check_journal(third.journal)
     await erase(third.journal, [ENTRIES[1]])
     await third.settle()
     assert {IDS[2]} == set(archived_ids(tmp_path))

@@ -7,7 +7,7 @@ import pytest
 
 from common.protocol.position import Position
 from nodes.storage.archive import spool
-from tests.support.nodes.journals import ORIGIN, commit_own
+from tests.support.nodes.journals import ORIGIN, check_journal, commit_own
 from tests.unit.nodes.storage.archive.nodes import archived_ids
 from tests.unit.nodes.storage.archive.test_archiver import restored
 from tests.unit.nodes.storage.archive.test_topics import TwoNodes, spooled_text
@@ -34,7 +34,7 @@ async def publish(cluster):
 async def restored_messages(node, tmp_path, topic=TOPIC):
     """The messages of a topic that the bucket alone restores."""
     third, _ = await restored(node, tmp_path)
-    await third.journal.check()
+    await check_journal(third.journal)
     messages = [message for message in await everything(third.journal) if message.topic == topic]
     third.close()
     shutil.rmtree(third.path.parent)

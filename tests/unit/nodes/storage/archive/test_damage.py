@@ -11,7 +11,7 @@ from common.protocol.messages import State
 from facade.status.judgement import archive_warnings
 from nodes.storage.archive.uploader import REPAIR_S
 from nodes.storage.segments import file_reader, store
-from tests.support.nodes.journals import ORIGIN, commit_own, range_of
+from tests.support.nodes.journals import ORIGIN, check_journal, commit_own, range_of
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects
 from tests.unit.nodes.storage.archive.test_archiver import ENTRIES, IDS, archived, filled, restored
 from tests.unit.nodes.storage.archive.test_topics import TwoNodes, spooled_text
@@ -75,7 +75,7 @@ async def test_erased_text_leaves_an_intact_object_beside_a_damaged_one(node, tm
     damaged.write_bytes(intact)
     await work(first)
     assert (IDS[2:20], "") == (archived_ids(tmp_path), (await first.report()).problem)
-    await first.journal.check()
+    await check_journal(first.journal)
 
 
 @pytest.mark.parametrize("is_earlier", [False, True])
@@ -203,4 +203,4 @@ async def test_a_late_message_within_a_damaged_object_holds_up_no_upload(node, t
     assert ENTRIES == await everything(third.journal)
     await work(first)
     assert (IDS, False) == (archived_ids(tmp_path), bool((await first.head()).spool))
-    await first.journal.check()
+    await check_journal(first.journal)

@@ -13,7 +13,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.entries import bare
-from tests.support.nodes.journals import ORIGIN, execute, range_of, search_page
+from tests.support.nodes.journals import ORIGIN, check_journal, execute, range_of, search_page
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects
 from tests.unit.nodes.storage.segments.journals import LARGE, erase, everything, files, messages
 
@@ -46,7 +46,7 @@ async def test_history_in_the_bucket_is_merged_and_stays_large(node, tmp_path):
     assert [one.id for one in ALL[:50] + ALL[51:]] == archived_ids(tmp_path)
     for one in (first, second):
         assert ([79, 40], ALL[:50] + ALL[51:]) == (await lengths(one), await everything(one.journal))
-        await one.journal.check()
+        await check_journal(one.journal)
 
 
 async def test_short_reads_fetch_little_of_a_large_object(node, tmp_path):

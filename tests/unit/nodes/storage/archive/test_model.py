@@ -7,6 +7,7 @@ import pytest
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.restore import restore
 from nodes.storage.values import SegmentLimits
+from tests.support.nodes.journals import check_journal
 from tests.unit.nodes.storage.archive.nodes import archived_ids
 from tests.unit.nodes.storage.segments.journals import everything
 from tests.unit.nodes.storage.segments.test_model import NOW_MS, Model
@@ -67,4 +68,4 @@ async def test_every_read_equals_that_of_a_list(seed, node, tmp_path):
     assert [message.id for message in expected] == archived_ids(tmp_path)
     for other in (model.peer, node("restored")):
         assert expected == await everything(other.journal)
-        await other.journal.check()
+        await check_journal(other.journal)

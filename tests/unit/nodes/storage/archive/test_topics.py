@@ -19,7 +19,7 @@ from nodes.storage.db.files import segments_of
 from nodes.storage.maintenance import backup
 from nodes.storage.segments.catalog import topic_of
 from nodes.storage.values import Range, SegmentLimits
-from tests.support.nodes.journals import ORIGIN, commit_own, range_of
+from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, range_of
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects
 from tests.unit.nodes.storage.archive.test_archiver import restored
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
@@ -117,8 +117,8 @@ async def test_quiet_topics_beside_a_flood_get_no_objects_and_are_restored(node,
     assert 1 == len(list((tmp_path / "bucket" / "spool").iterdir()))
     for one in (cluster.first, cluster.second, third):
         assert (cluster.sent, 0) == (await everything(one.journal), one.local_bytes())
-        await one.journal.check()
-    assert quiet[0].id == (await third.journal.find_key(f"audit k{cluster.sent.index(quiet[0]) + 1}")).message_id
+        await check_journal(one.journal)
+    assert quiet[0].id == (await claim_of_key(third.journal, f"audit k{cluster.sent.index(quiet[0]) + 1}")).message_id
 
 
 @pytest.mark.slow

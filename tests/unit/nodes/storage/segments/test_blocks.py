@@ -15,7 +15,7 @@ from nodes.storage.maintenance import backup
 from nodes.storage.maintenance.seal import backlog, sealer
 from nodes.storage.segments import blocks
 from nodes.storage.values import ABOVE_ALL, Claim, Range, SegmentLimits
-from tests.support.nodes.journals import ORIGIN, execute, expire, packed_of, packed_range, range_of
+from tests.support.nodes.journals import ORIGIN, check_journal, execute, expire, packed_of, packed_range, range_of
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.journals import erase, everything, files, messages, sealed_ids, sealing
 from tests.unit.nodes.storage.segments.test_sealer import meta, running, with_keys
@@ -84,7 +84,7 @@ async def test_a_known_id_is_not_stored_again(path, earlier, neighbours):
         await journal.commit([known, *ranges] if earlier == "same commit" else ranges, None)
 
         assert [first, *between, last][: -1 if earlier == "erased" else None] == await everything(journal)
-        await journal.check()
+        await check_journal(journal)
 
 
 @pytest.mark.parametrize("count", [1, 2 * blocks.FEW])
@@ -202,7 +202,7 @@ async def test_a_journal_from_before_blocks_gets_their_table(path):
         checksums.compute_checksums(connection)
     with sealing(path, SIZES) as journal:
         await journal.commit([packed_range(ALL[3:10], after=3)], None)
-        await journal.check()
+        await check_journal(journal)
         assert (ALL[:10], False) == (await everything(journal), journal.inherited)
 
 

@@ -20,7 +20,7 @@ from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.parquet import columns
 from nodes.storage.values import Range
 from tests.support.nodes.entries import bare
-from tests.support.nodes.journals import ORIGIN, expire, range_of, sealed_texts
+from tests.support.nodes.journals import ORIGIN, check_journal, expire, range_of, sealed_texts
 from tests.support.versions import checkout_of
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, LARGE, erase, everything, files, messages, sealing
 from tests.unit.nodes.storage.segments.test_merging import listed, seal_each
@@ -71,7 +71,7 @@ async def test_only_history_is_merged_until_compact(path, monkeypatch):
 
         assert ([80, 80, 60], 3) == (await lengths(journal), len(files(path)))
         assert range_of(ALL) == await journal.load(ORIGIN, 0, 220)
-        await journal.check()
+        await check_journal(journal)
 
 
 async def test_the_search_for_merges_reads_only_around_changes(path, monkeypatch):
@@ -172,7 +172,7 @@ async def test_an_erasure_need_not_wait_for_a_large_merge(path, steps):
         await merge_all(journal)
 
         assert ([79, 20, 20], ALL[:3] + ALL[4:120]) == (await lengths(journal), await everything(journal))
-        await journal.check()
+        await check_journal(journal)
 
 
 @pytest.mark.parametrize("eager", [False, True])
@@ -214,7 +214,7 @@ async def test_retention_divides_the_oldest_large_segment_once(path):
         await journal.compactor.rewrite()
         await merge_all(journal)
         assert ([19, 19, 17, 80], ALL[25:160]) == (await lengths(journal), await everything(journal))
-        await journal.check()
+        await check_journal(journal)
 
 
 @pytest.mark.slow
@@ -234,7 +234,7 @@ async def test_a_large_segment_is_rebuilt_from_a_peer(path, tmp_path):
 
         assert ([79], ALL[:5] + ALL[6:80]) == (await lengths(journal), await everything(journal))
         assert arrivals - {1} == set(pq.read_table(*files(path))["arrival"].to_pylist())
-        await journal.check()
+        await check_journal(journal)
 
 
 async def test_a_large_merge_that_fails_is_not_repeated_at_once(path):

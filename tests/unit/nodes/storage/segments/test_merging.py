@@ -9,7 +9,7 @@ from common.protocol.content import Message
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.values import SegmentLimits
-from tests.support.nodes.journals import range_of
+from tests.support.nodes.journals import check_journal, range_of
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, everything, messages, sealing
 
 LIMITS = SegmentLimits(segment_rows=100, group_rows=25, block_rows=50, large_parts=1)
@@ -66,7 +66,7 @@ async def test_a_backfill_is_merged_with_bounded_rewriting(path, hosts):
         assert depth(before) <= 2
         assert rewritten <= 4 * len(entries)
         assert entries == await everything(journal)
-        await journal.check()
+        await check_journal(journal)
 
 
 async def test_a_backfill_that_is_still_arriving_is_merged_only_in_eights(path):

@@ -18,7 +18,7 @@ from nodes.query.scanner import Scanner
 from nodes.storage.log.windows import windows
 from nodes.storage.values import ABOVE_ALL, HOUR_MS, Range, SegmentLimits, checksum, hour_of
 from tests.support.nodes import matching
-from tests.support.nodes.journals import commit_own, expire, packed_range
+from tests.support.nodes.journals import check_journal, commit_own, expire, packed_range
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 NOW_MS = 497_000 * HOUR_MS
@@ -125,7 +125,7 @@ class Model:
         arrived = await self.compare_reads()
         assert len(arrived) == (await self.journal.size()).messages
         await self.compare_arrivals(arrived)
-        await self.journal.check()
+        await check_journal(self.journal)
         assert not self.journal.segments.damaged
 
     async def compare_reads(self):

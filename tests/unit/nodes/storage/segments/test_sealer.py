@@ -21,7 +21,7 @@ from nodes.storage.db import tables
 from nodes.storage.maintenance.compaction import compactor
 from nodes.storage.maintenance.seal import backlog, sealer
 from nodes.storage.values import Range, SegmentLimits
-from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, range_of
+from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, execute, expire, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.versions import ROOT, unpack
 from tests.support.virtual_time import in_virtual_time
@@ -153,7 +153,7 @@ async def test_keys_do_not_make_retention_remove_more_than_the_excess(path):
         limit = size.sealed_bytes * 9 // 10
 
         assert 0 < await expire(journal, messages(5_000)[-1].id, above_bytes=limit) <= 1_000
-        assert keyed.records[0].id == (await journal.find_key(keyed.records[0].key)).message_id
+        assert keyed.records[0].id == (await claim_of_key(journal, keyed.records[0].key)).message_id
 
 
 async def test_retries_do_not_make_retention_remove_more_than_the_excess(path):
@@ -177,7 +177,7 @@ async def test_the_journal_of_an_earlier_version_is_sealed_whole(path, version):
         before, claims = await everything(journal), await journal.find_keys(keys)
         assert (True, False, True) == (journal.inherited, journal.has_sealed, meta(path)["format"] < "5")
         await journal.compactor.compact()
-        await journal.check()
+        await check_journal(journal)
         sealed_claims, by_id = await journal.find_keys(keys), {message.id: message for message in before}
         assert (before, claims.keys()) == (await everything(journal), sealed_claims.keys())
         for key, claim in claims.items():
@@ -198,7 +198,7 @@ async def test_sqlite_returns_its_space(path, auto_vacuum):
         assert (await journal.size()).bytes < 400_000
         assert (2, entries) == (len(files(path)), await everything(journal))
     with sealing(path) as journal:
-        await journal.check()
+        await check_journal(journal)
 
 
 async def test_fields_of_a_broken_peer_come_back_unchanged(path):

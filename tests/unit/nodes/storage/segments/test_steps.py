@@ -15,7 +15,7 @@ from common.errors import StoreError
 from nodes.storage.db.files import Files
 from nodes.storage.db.folder import Folder
 from nodes.storage.values import ABOVE_ALL
-from tests.support.nodes.journals import commit_own, range_of
+from tests.support.nodes.journals import check_journal, commit_own, range_of
 from tests.support.versions import ROOT
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealed_ids, sealing
 
@@ -66,9 +66,9 @@ def with_fault(path, step, fault):
 async def assert_whole(journal, path, expected):
     """The journal has exactly these messages; after compaction, so have its files."""
     assert expected == await everything(journal)
-    await journal.check()
+    await check_journal(journal)
     await journal.compactor.compact()
-    await journal.check()
+    await check_journal(journal)
     assert expected == await everything(journal)
     assert [message.id for message in expected] == sealed_ids(path)
 

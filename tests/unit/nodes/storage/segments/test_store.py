@@ -10,7 +10,7 @@ from common.protocol.position import BEGINNING
 from nodes.query.scanner import Scanner
 from nodes.storage.log.windows import windows
 from nodes.storage.segments.store import Cache
-from tests.support.nodes.journals import ORIGIN, execute, expire, range_of
+from tests.support.nodes.journals import ORIGIN, check_journal, execute, expire, range_of
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealing
 
 ALL = messages(50)
@@ -45,7 +45,7 @@ async def test_a_missing_segment_fails_only_what_needs_it(path):
         assert messages(51)[:-11:-1] == (await journal.read("", 10, newest_first=True)).entries
 
         lost.write_bytes(data)
-        await journal.check()
+        await check_journal(journal)
         assert messages(51) == await everything(journal)
 
 
@@ -68,7 +68,7 @@ async def test_segments_are_rebuilt_from_a_peer_with_other_files(path, tmp_path)
                 await journal.repairs.rebuild(name, [await peer.load(ORIGIN, 0, 10)])
             await journal.repairs.rebuild(name, [await peer.load(*span) for span in await journal.repairs.spans(name)])
 
-        await journal.check()
+        await check_journal(journal)
         assert ALL[2:5] + ALL[6:39] == await everything(journal)
         assert ({}, last_arrival) == (journal.segments.damaged, journal.last_arrival())
 

@@ -13,7 +13,7 @@ from nodes.storage.maintenance.seal import backlog
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.values import ALL_IDS, Range, SegmentLimits
-from tests.support.nodes.journals import ORIGIN, commit_own, execute, packed_of, range_of
+from tests.support.nodes.journals import ORIGIN, check_journal, commit_own, execute, packed_of, range_of
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealing
 from tests.unit.nodes.storage.segments.test_sealer import meta, running
@@ -103,7 +103,7 @@ async def test_compact_seals_and_merges_each_topic_apart(path):
         for name in journal.segments.damaged:
             await journal.repairs.rebuild(name, [everything_sent])
         assert ([(topic, 12) for topic in THREE], entries) == (await listed(journal), await everything(journal))
-        await journal.check()
+        await check_journal(journal)
     with duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False}) as database:
         table = database.read_parquet(list(map(str, files(path))), union_by_name=True)
         assert {None: 12, "audit": 12, "debug": 12} == dict(table.aggregate("topic, count(*)").fetchall())
@@ -121,7 +121,7 @@ async def test_a_range_of_several_topics_becomes_a_block_for_each_long_run(path,
         for _ in range(2):
             assert tuple(records) == (await journal.load(ORIGIN, 0, 14)).records
             assert list(packed) == [one._replace(node="") for one in (await journal.arrivals(0, 14))[0]]
-            await journal.check()
+            await check_journal(journal)
             await journal.compactor.compact()
 
 
@@ -166,7 +166,7 @@ async def test_a_damaged_topic_of_a_row_is_noticed(path, job):
         await journal.commit([range_of(spread(1, ["audit"]))], None)
         execute(path, "UPDATE messages SET topic = 'audiu'")
         with pytest.raises(StoreError, match=r"broken: .* damaged"):
-            await (journal.check() if job == "check" else journal.sealer.seal())
+            await (check_journal(journal) if job == "check" else journal.sealer.seal())
 
 
 @pytest.mark.parametrize(("first", "is_sealed"), [("audit", False), ("debug", True)])
@@ -180,6 +180,6 @@ async def test_an_id_that_two_nodes_imported_into_different_topics_stays_in_one(
             await journal.compactor.compact()
         await journal.commit([range_of([other], origin=12)], None)
         await journal.compactor.compact()
-        await journal.check()
+        await check_journal(journal)
         assert [kept] == await everything(journal)
         assert (Record.of(kept, 1),) == (await journal.load(12, 0, 1)).records
