@@ -12,7 +12,7 @@ from common.hostport import local_url, split
 from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from tests.support.clusters import quiet, up_until_killed, wait_for_all_nodes
-from tests.support.commands import run
+from tests.support.commands import run, run_as_operator
 from tests.support.processes import run_on_cluster
 from tests.support.servers import scrape
 from tests.support.stock_client import wait_for_members
@@ -69,12 +69,12 @@ def test_a_node_that_cannot_start_is_named_with_the_reason(embedded_cluster):
 
 def test_the_commands_report_what_they_did(embedded_cluster):
     """`status` exits with 1 while a node is down, and errors are one sentence."""
-    eventually(lambda: run_on_cluster(embedded_cluster, "scripts.cluster", "status").returncode == 0)
-    killed = run_on_cluster(embedded_cluster, "scripts.cluster", "kill", "2")
-    shown = run_on_cluster(embedded_cluster, "scripts.cluster", "status")
-    started = run_on_cluster(embedded_cluster, "scripts.cluster", "start", "2")
+    eventually(lambda: run_as_operator(embedded_cluster, "cluster", "status").returncode == 0)
+    killed = run_as_operator(embedded_cluster, "cluster", "kill", "2")
+    shown = run_as_operator(embedded_cluster, "cluster", "status")
+    started = run_as_operator(embedded_cluster, "cluster", "start", "2")
     refused = run_on_cluster(embedded_cluster, "scripts.cluster", "kill", "7")
-    up = run_on_cluster(embedded_cluster, "scripts.cluster", "up")
+    up = run_as_operator(embedded_cluster, "cluster", "up")
     down = run_on_cluster(embedded_cluster, "scripts.cluster", "down")
 
     assert re.match(r"killed logging node 2 \(processes \d+\)\n", killed.stdout)

@@ -9,6 +9,7 @@ from common.protocol.messages import PAGE_MESSAGES
 from nodes.storage.maintenance.backup import manifest_of
 from tests.chaos.convergence import page_of
 from tests.support.clusters import fill, quiet, running_cluster, wait_for_all_nodes
+from tests.support.commands import operate, run_as_operator
 from tests.support.http_client import client
 from tests.support.processes import run_on_cluster
 from tests.support.waiting import eventually
@@ -28,7 +29,7 @@ def test_everything_is_back_after_all_nodes_died_and_a_disk_was_lost(embedded_cl
         texts = http_client.read()
         eventually(lambda: [len(texts)] * 3 == [stored_messages(embedded_cluster, number) for number in (1, 2, 3)])
         embedded_cluster.kill([1, 2, 3])
-        wiped = run_on_cluster(embedded_cluster, "scripts.cluster", "wipe", "2", stdin="y\n")
+        wiped = run_as_operator(embedded_cluster, "cluster", "wipe", "2", stdin="y\n")
         assert [] == list(embedded_cluster.folder.glob(f"{embedded_cluster.journal(2).name}*"))
         embedded_cluster.start([1, 2, 3], quiet)
         for node in embedded_cluster.settings.service_ips.logging_service:
@@ -61,11 +62,11 @@ def test_a_damaged_journal_is_refused_and_refilled_after_a_wipe(embedded_cluster
 
     assert [stored] * 3 == [stored_messages(embedded_cluster, number) for number in (1, 2, 3)]
     wait_for_all_nodes(embedded_cluster)
-    verified = run_on_cluster(embedded_cluster, "scripts.cluster", "verify")
+    verified = run_as_operator(embedded_cluster, "cluster", "verify")
     assert 0 == verified.returncode, verified.stdout + verified.stderr
     assert 3 == verified.stdout.count("127.0.0.1:")
-    wiped = run_on_cluster(embedded_cluster, "scripts.cluster", "wipe", "-y")
-    assert (1, "cluster: logging-1, logging-2, logging-3 is running: stop it first\n") == (
+    wiped = run_as_operator(embedded_cluster, "cluster", "wipe", "-y")
+    assert (1, "threefold: logging-1, logging-2, logging-3 is running: stop it first\n") == (
         wiped.returncode,
         wiped.stderr,
     )
@@ -79,10 +80,10 @@ def test_an_export_restores_a_cluster_that_lost_everything(embedded_cluster):
     embedded_cluster.wipe([1, 2, 3])
     embedded_cluster.up(quiet)
     for _ in range(2):
-        imported = run_on_cluster(embedded_cluster, "scripts.import", stdin=exported)
+        imported = run_as_operator(embedded_cluster, "import", stdin=exported)
         assert (0, f"imported {len(exported.splitlines())} messages\n") == (imported.returncode, imported.stderr)
 
-    assert exported == run_on_cluster(embedded_cluster, "scripts.export").stdout
+    assert exported == operate(embedded_cluster, "export")
     wait_for_all_nodes(embedded_cluster)
     assert 1 == len({(journal.messages, journal.digest) for journal in embedded_cluster.verify()})
 

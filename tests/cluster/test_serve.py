@@ -5,12 +5,14 @@ import os
 import random
 import shutil
 import sys
+from functools import partial
 
 import pytest
 
 from common import hostport
 from scripts.launcher.ports import free_addresses
 from scripts.launcher.processes import ROOT, gone
+from tests.support.commands import threefold
 from tests.support.http_client import client
 from tests.support.processes import run_program
 from tests.support.served import Foreground, status_of, wait_until_in_sync
@@ -40,7 +42,9 @@ class Loopback:
         return self.started[-1]
 
     def run(self, *arguments, **environ):
-        return run_program("scripts.cli", *arguments, THREEFOLD_CONFIG=str(self.config), **environ)
+        """Run a command to its end. Only `serve` gets a process of its own, because it handles signals."""
+        run = partial(run_program, "scripts.cli") if arguments[0] == "serve" else threefold
+        return run(*arguments, THREEFOLD_CONFIG=str(self.config), **environ)
 
 
 @pytest.fixture

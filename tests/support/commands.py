@@ -7,11 +7,13 @@ import pty
 import signal
 import subprocess
 import sys
+import tempfile
 import threading
+from unittest import mock
 
+import structlog
 from click.testing import CliRunner
 
-from common.errors import FatalError
 from scripts import cli
 from scripts.launcher.processes import ROOT
 
@@ -33,8 +35,34 @@ def run(cluster, *arguments, stdin=None):
         return subprocess.run(
             command(cluster, *arguments), cwd=ROOT, input=stdin, capture_output=True, text=True, check=False, timeout=60
         )
-    ended = CliRunner().invoke(cli.main, command(cluster, *arguments)[3:], prog_name="threefold")
-    error = f"threefold: {ended.exception}\n" if isinstance(ended.exception, FatalError) else ""
+    return _invoke(command(cluster, *arguments)[3:])
+
+
+def threefold(*arguments, stdin="", **environ):
+    """Run a command of `threefold` in this process, with more variables. Those that it sets itself are undone."""
+    with mock.patch.dict(os.environ, environ), structlog.testing.capture_logs():  # or log lines would go to stdout
+        return _invoke(list(map(str, arguments)), stdin)
+
+
+def run_as_operator(cluster, *arguments, stdin=""):
+    """Run a command that needs the configuration of a cluster, such as `export`, in this process."""
+    return threefold(*arguments, stdin=stdin, THREEFOLD_CONFIG=str(cluster.path), COLUMNS="140")
+
+
+def operate(cluster, *arguments, stdin=""):
+    """The output of such a command, which must succeed."""
+    ended = run_as_operator(cluster, *arguments, stdin=stdin)
+    assert 0 == ended.returncode, ended.stdout + ended.stderr
+    return ended.stdout
+
+
+def _invoke(arguments, stdin=""):
+    with tempfile.TemporaryFile() as file:  # `import` needs a descriptor
+        file.write(stdin.encode())
+        file.seek(0)
+        ended = CliRunner().invoke(cli.main, arguments, input=file, prog_name="threefold")
+    has_error = ended.exception and not isinstance(ended.exception, SystemExit)
+    error = f"threefold: {ended.exception}\n" if has_error else ""
     return subprocess.CompletedProcess(arguments, ended.exit_code, ended.stdout, ended.stderr + error)
 
 

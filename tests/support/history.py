@@ -16,6 +16,7 @@ from scripts.launcher import processes
 from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from tests.support.clusters import quiet, wait_for_all_nodes
+from tests.support.commands import threefold
 from tests.support.waiting import eventually
 
 WAIT_S = 120.0  # for anything that takes seconds on an idle machine
@@ -68,10 +69,12 @@ class HistoryCluster(Cluster):
         self.launch()
 
     def command(self, name, *arguments):
-        """Run a command of `threefold` until it ends."""
+        """Run a command of `threefold` until it ends; in this process, unless it is that of an earlier version."""
+        if "cli" not in self.checkouts:
+            return threefold(name, "--config", self.path, *arguments, **self.environ)
         return subprocess.run(
             [sys.executable, "-m", "scripts.cli", name, "--config", self.path, *arguments],
-            cwd=self.checkouts.get("cli", processes.ROOT),
+            cwd=self.checkouts["cli"],
             env=self.environ,
             capture_output=True,
             text=True,

@@ -1,20 +1,41 @@
 """Earlier versions of the product, from the history of this repository."""
 
+import compileall
 import lzma
 import os
 import subprocess
+import tempfile
+from pathlib import Path
 
 from scripts.launcher.processes import ROOT, start
 
+COMPILED = ROOT / "build/releases"
 EARLIER = ROOT / "tests/unit/nodes/storage/earlier"  # journals that earlier versions have made
 
 
 def checkout_of(commit, folder):
     """A folder below `folder` with the files of a commit; they run with the libraries of this version."""
     (made := folder / commit).mkdir()
-    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=True).stdout
-    subprocess.run(["tar", "-x"], cwd=made, input=archive, check=True)
+    subprocess.run(["tar", "-xf", _compiled_archive(commit)], cwd=made, check=True)
     return made
+
+
+def _compiled_archive(commit):
+    """A tar file of a commit with its bytecode, without which each process of a cluster would compile the product."""
+    name = subprocess.check_output(["git", "rev-parse", commit], cwd=ROOT, text=True).strip()
+    if not (archive := COMPILED / f"{name}.tar").exists():
+        COMPILED.mkdir(parents=True, exist_ok=True)
+        draft = archive.with_suffix(f".{os.getpid()}")  # another process may make the same one
+        with tempfile.TemporaryDirectory() as folder:
+            sources = subprocess.check_output(["git", "archive", name], cwd=ROOT)
+            subprocess.run(["tar", "-x"], cwd=folder, input=sources, check=True)
+            for package in ("common", "facade", "nodes", "registry", "scripts"):
+                compileall.compile_dir(Path(folder, package), quiet=2)
+            subprocess.run(
+                ["tar", "-cf", draft, *(path.name for path in Path(folder).iterdir())], cwd=folder, check=True
+            )
+        draft.replace(archive)
+    return archive
 
 
 def start_unready(cluster, spec, checkout=ROOT):

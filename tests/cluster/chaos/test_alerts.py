@@ -6,7 +6,7 @@ import pytest
 
 from common import ids
 from tests.chaos.alerts import BACK_MS, DATED, NUMBERS, Site, Trial
-from tests.support.processes import run_program
+from tests.support.commands import threefold
 from tests.support.served import wait_until_in_sync
 from tests.support.waiting import eventually
 
@@ -25,8 +25,8 @@ def test_every_match_is_reported_through_kills_an_outage_and_a_restore(site, tmp
     Among them is a threshold, whose old window a late record completes.
     """
 
-    def threefold(*arguments):
-        ended = run_program("scripts.cli", *arguments, THREEFOLD_CONFIG=str(site.config))
+    def operate(*arguments):
+        ended = threefold(*arguments, THREEFOLD_CONFIG=str(site.config))
         assert 0 == ended.returncode, ended.stderr
 
     late = {"msg": "late", "status": 500, "time": ids.text_of_ms(ids.now_ms() - BACK_MS)}
@@ -38,11 +38,11 @@ def test_every_match_is_reported_through_kills_an_outage_and_a_restore(site, tmp
     trial.phase("faults", 6, trial.outage(0, [trial.kill_pair]))
 
     wait_until_in_sync(*site.facades.values())
-    threefold("backup", str(tmp_path / "backup"), *site.data(1))
+    operate("backup", str(tmp_path / "backup"), *site.data(1))
     site.kill(*NUMBERS)
     for number in NUMBERS:
-        threefold("cluster", "wipe", "--yes", *site.data(number))
-    threefold("restore", str(tmp_path / "backup"), *site.data(1))
+        operate("cluster", "wipe", "--yes", *site.data(number))
+    operate("restore", str(tmp_path / "backup"), *site.data(1))
     site.start(*NUMBERS)
     assert ["burst", "lots", "probe"] == sorted(rule["name"] for rule in site.call("GET", "/v1/alerts")["alerts"])
     trial.phase("restored", 2, [trial.probe])

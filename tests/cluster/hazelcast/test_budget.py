@@ -5,7 +5,6 @@ import subprocess
 import time
 from contextlib import ExitStack
 from functools import partial
-from itertools import accumulate
 
 from common.config import Config
 from common.hostport import split
@@ -37,18 +36,20 @@ PLAIN_MEMBER = """hazelcast:
 
 def wait_for_the_newest(cluster, the_map):
     """Return the number of messages in the map when it has exactly the newest ones that fit, which are not all."""
+    newest, room_bytes = [], cluster.settings.hazelcast.map_bytes
     with Client(cluster.settings.facade.address) as api:
-        newest = list(api.read(newest_first=True))
-    used = accumulate(ENTRY_BYTES + len(message.text) for message in newest)
-    count = sum(total <= cluster.settings.hazelcast.map_bytes for total in used)
-    assert count < len(newest)
-    keys = {message.id for message in newest[:count]}
+        for message in api.read(newest_first=True):
+            if (room_bytes := room_bytes - ENTRY_BYTES - len(message.text)) < 0:
+                break
+            newest.append(message)
+    assert room_bytes < 0
+    count, keys = len(newest), {message.id for message in newest}
     eventually(
         lambda: the_map.size() == count and set(the_map.key_set()) == keys,
         timeout_s=180.0,
         pause=partial(time.sleep, 1.0),
     )
-    assert newest[count - 1].text == the_map.get(newest[count - 1].id)
+    assert newest[-1].text == the_map.get(newest[-1].id)
     return count
 
 

@@ -31,7 +31,8 @@ NEEDED = {  # beside modules
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory):
     """The wheel of this checkout; the build backend is in this environment, so nothing is downloaded."""
-    return build(ROOT, tmp_path_factory.mktemp("wheel"), "--wheel")
+    (folder := tmp_path_factory.getbasetemp() / "wheel").mkdir(exist_ok=True)  # shared by the modules that import this
+    return next(folder.glob("*.whl"), None) or build(ROOT, folder, "--wheel")
 
 
 def build(source, folder, *options):
@@ -61,13 +62,15 @@ def build(source, folder, *options):
 @pytest.fixture(scope="module")
 def threefold(wheel, tmp_path_factory):
     """The path of the console script in a new virtual environment, which has the libraries of this one."""
-    folder = tmp_path_factory.mktemp("installed")
+    folder = tmp_path_factory.getbasetemp() / "installed"  # shared like the wheel
+    if (program := folder / "bin" / "threefold").exists():
+        return str(program)
     venv.create(folder, symlinks=True)
     pip = [sys.executable, "-m", "pip", "--python", str(folder), "install", "--quiet", "--no-deps", "--no-index"]
     run([*pip, "--no-compile", str(wheel)], folder, {})
     (packages,) = folder.glob("lib/python*/site-packages")
     (packages / "libraries.pth").write_text(sysconfig.get_path("purelib"))
-    return str(folder / "bin" / "threefold")
+    return str(program)
 
 
 @pytest.fixture

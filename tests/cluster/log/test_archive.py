@@ -27,12 +27,11 @@ from scripts.client import Client
 from scripts.launcher.ports import free_addresses
 from scripts.launcher.processes import ROOT
 from tests.chaos.convergence import differing
-from tests.cluster.log.test_sealed import NODES, operate
+from tests.cluster.log.test_sealed import NODES
 from tests.support import seaweedfs
 from tests.support.clusters import compact_all, fill, quiet, running_cluster, wait_for_all_nodes
-from tests.support.commands import url
+from tests.support.commands import operate, url
 from tests.support.http_client import client
-from tests.support.processes import run_on_cluster, run_program
 from tests.support.waiting import eventually
 from tests.unit.nodes.storage.archive.nodes import Node
 from tests.unit.nodes.storage.archive.test_topics import TwoNodes
@@ -122,7 +121,7 @@ def test_every_read_of_a_log_of_ten_times_the_disk_equals_the_input(archived, ap
     """In both orders, by position, by id, as a search, a count and an export."""
     assert sum(map(Bucket(URL).size, Bucket(URL).names("history"))) > 10 * LOCAL_BYTES
     messages = list(api.read())
-    exported = run_on_cluster(archived, "scripts.export").stdout.splitlines()
+    exported = operate(archived, "export").splitlines()
 
     assert TEXTS == [message.text for message in messages] == [json.loads(line)["msg"] for line in exported]
     assert TEXTS[::-1] == [message.text for message in api.read(newest_first=True)]
@@ -132,7 +131,7 @@ def test_every_read_of_a_log_of_ten_times_the_disk_equals_the_input(archived, ap
     with client(archived.settings.facade.address) as http:
         counts = http.call("GET", "/v1/counts?step=all&q=abc").document["counts"]
         assert [sum("abc" in text for text in TEXTS)] == [step["messages"] for step in counts]
-    assert 0 == run_on_cluster(archived, "scripts.import", stdin="\n".join(exported[:700])).returncode
+    operate(archived, "import", stdin="\n".join(exported[:700]))
     assert TEXTS == [message.text for message in api.read()]
 
 
@@ -188,10 +187,10 @@ def test_the_bucket_alone_restores_the_cluster_without_erased_messages(archived,
     runbook = (ROOT / "docs" / "archive.md").read_text().partition("## Restore")[2]
     wipe, restore = (shlex.split(line) for line in re.findall(r"^\$ threefold (.*)", runbook, re.MULTILINE))
     operate(archived, *wipe)
-    printed = run_program("scripts.cli", *restore, "--config", str(archived.path))
+    printed = operate(archived, *restore)
     archived.start(NODES, quiet)
 
-    assert re.fullmatch(rf"restored {len(texts):,} messages .*\nthe archive is complete up to 2.*\n", printed.stdout)
+    assert re.fullmatch(rf"restored {len(texts):,} messages .*\nthe archive is complete up to 2.*\n", printed)
     assert 0 == differing(archived, set(texts))
     assert messages[-1].id == api.send("keyed", key="order-7")
     api.send("after the restore")

@@ -9,8 +9,7 @@ from common import ids
 from nodes.storage.maintenance.backup import back_up, restore
 from scripts.client import Client, RefusedError
 from tests.support.clusters import quiet, wait_for_all_nodes
-from tests.support.commands import run, url
-from tests.support.processes import run_on_cluster
+from tests.support.commands import operate, run, url
 from tests.support.waiting import eventually
 
 
@@ -31,7 +30,7 @@ def test_nothing_brings_an_erased_message_back(embedded_cluster, tmp_path):
         line = f'{{"_msg":"{secret * 200}","user":"{secret}","_time":{ids.now_ms() - 600_000}}}\n'
         (stored,) = client.store([line.encode()], are_records=True)
         client.send("it stays")
-        exported = [one for one in run_on_cluster(cluster, "scripts.export").stdout.splitlines() if secret in one]
+        exported = [one for one in operate(cluster, "export").splitlines() if secret in one]
         wait_for_all_nodes(cluster)
         back_up(cluster.journal(1), backup)
         assert exported
@@ -44,7 +43,7 @@ def test_nothing_brings_an_erased_message_back(embedded_cluster, tmp_path):
         cluster.wipe([1, 2])
         restore(backup, cluster.journal(1))
         cluster.start([1, 2], quiet)
-        assert 0 == run_on_cluster(cluster, "scripts.import", stdin=exported[0]).returncode
+        operate(cluster, "import", stdin=exported[0])
         wait_for_all_nodes(cluster)
         assert [0, 0, 0] == [one.repaired for one in cluster.verify()]
 

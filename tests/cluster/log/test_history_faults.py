@@ -1,8 +1,11 @@
 """History survives kills and full disks, and a bucket that cannot be used stops no write."""
 
 import contextlib
+import os
 import shutil
+import sqlite3
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 
@@ -41,27 +44,31 @@ def segment_files(cluster, number):
 
 
 def test_a_malformed_variable_is_named_and_stops_only_the_archive(tmp_path, s3):
-    """The status and `compact` name it, without a secret or the advice to restore. A corrected node uploads."""
-    mistakes = {"AWS_ENDPOINT_URL": f"127.0.0.1:{s3.server_port}", "AWS_ACCESS_KEY_ID": "hunter2\n"}
-    with history_cluster(tmp_path, nodes=1, archive={"url": s3.url}) as cluster:
-        shipper = Shipper(cluster)
-        for variable, value in mistakes.items():
-            cluster.environ.update(s3.environ | {variable: value})
-            cluster.restart()
-            shipper.ship_now(10)
-            warnings = wait_until(lambda: s3.url in (text := cluster.warnings()) and text)
-            assert variable in warnings
-            assert "restore" not in warnings
-            compacted = cluster.command("cluster", "compact")
-            assert (1, True) == (compacted.returncode, variable in compacted.stderr)
-            assert "hunter2" not in warnings + compacted.stderr + (cluster.folder / "logs/logging-1.log").read_text()
+    """The status and `compact` name it, without a secret or the advice to restore. A corrected node uploads.
 
-        shipper.ship_mixture()
+    The unit tests of the bucket have the other mistakes.
+    """
+    variable = "AWS_ACCESS_KEY_ID"
+    with (
+        mock.patch.dict(os.environ, {variable: "hunter2\n"}),
+        history_cluster(tmp_path, nodes=1, archive={"url": s3.url}) as cluster,
+    ):
+        shipper = Shipper(cluster)
+        shipper.ship_now(300)
+        warnings = wait_until(lambda: s3.url in (text := cluster.warnings()) and text)
+        assert variable in warnings
+        assert "restore" not in warnings
+        compacted = cluster.command("cluster", "compact")
+        assert (1, True) == (compacted.returncode, variable in compacted.stderr)
+        assert "hunter2" not in warnings + compacted.stderr + (cluster.folder / "logs/logging-1.log").read_text()
+
         cluster.environ.update(s3.environ)
         cluster.restart()
         compact_all(cluster)
-        cluster.restore(s3.url)
-        shipper.assert_all_reads()
+        cluster.end()
+        cluster.wipe([1])
+        assert "restored 300 messages" in cluster.operate("restore", s3.url)
+        assert [] == cluster.crashes()
 
 
 def test_a_mixed_load_survives_kills_a_wipe_and_a_restore(tmp_path):
@@ -69,14 +76,14 @@ def test_a_mixed_load_survives_kills_a_wipe_and_a_restore(tmp_path):
 
     chaos/test_mixed.py has such faults with an archive.
     """
-    with history_cluster(tmp_path, segment_records=1_000) as cluster:
+    with history_cluster(tmp_path, segment_records=500) as cluster:
         shipper, consumer = Shipper(cluster), Consumer(cluster)
 
         @contextlib.contextmanager
         def shipping():
             """A fixed load, so that a slow machine does not get a longer log."""
             with ThreadPoolExecutor(1) as thread:
-                load = thread.submit(lambda: [shipper.ship_mixture() for _ in range(2)])
+                load = thread.submit(shipper.ship_mixture)
                 yield
                 load.result()
 
@@ -131,19 +138,31 @@ def test_a_disk_that_fills_while_the_node_seals_loses_nothing(tmp_path, small_di
     """The space ends at different steps, and once the node is killed then. It resumes when there is room again."""
     archive = {"url": s3.url, "local_gb": 0.0001}
     with history_cluster(tmp_path, nodes=1, segment_records=5_000, archive=archive) as cluster:
-        shipper, ballast, failures = Shipper(cluster), small_disk / "ballast", 0
-        for room_bytes in (0, 60_000, 200_000, 500_000):
-            shipper.ship_mixture()
+        shipper, ballast = Shipper(cluster), small_disk / "other"
+        shipper.ship_now()
+        compact_all(cluster)  # the next upload, which would seal, is then due in an hour
+
+        # This attempt must fail: the records are too few to be sealed unasked, and the node has nothing to free.
+        for _ in range(20):
+            shipper.ship_now(stack=os.urandom(16_000).hex())
+        with contextlib.closing(sqlite3.connect(cluster.journal(1))) as journal:
+            eventually(lambda: journal.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone() == (0, 0, 0))
+        reserve_of(cluster.journal(1)).unlink()
+        fill(small_disk)
+        assert "was not compacted" in cluster.command("cluster", "compact").stderr
+        ballast.unlink()
+
+        # These may succeed, if the node frees its write-ahead log or an uploaded segment in time.
+        for room_bytes in (30_000, 100_000, 250_000):
             shipper.ship_mixture()
             reserve_of(cluster.journal(1)).unlink(missing_ok=True)  # with it, sealing would succeed
             with contextlib.suppress(OSError):  # the node may take some of the space meanwhile
                 ballast.write_bytes(bytes(max(shutil.disk_usage(small_disk).free - room_bytes, 0)))
-            failures += cluster.command("cluster", "compact").returncode
-            if room_bytes == 200_000:
+            cluster.command("cluster", "compact")
+            if room_bytes == 100_000:
                 cluster.end()
             ballast.unlink()
             cluster.launch()
 
-        assert failures
         compact_all(cluster)
         shipper.assert_all_reads()

@@ -26,11 +26,10 @@ TEXTS = ["first", "zweite Zeile\nÄÖß 😀", "last"]
 def test_the_first_format_of_segments_backups_and_buckets_opens_whole(tmp_path):
     """Keys are still replayed and erased messages stay erased, also after this version has added to the data."""
     with s3_mock() as s3, s3.in_environment():
-        settings = {"segment_records": 2_000, "archive": {"url": s3.url, "local_gb": 0.0001}}
+        settings = {"segment_records": 1_000, "archive": {"url": s3.url, "local_gb": 0.00005}}
         with history_cluster(tmp_path, nodes=1, checkout=checkout_of("4a33425", tmp_path), **settings) as cluster:
             shipper = Shipper(cluster)
-            for _ in range(2):
-                shipper.ship_mixture()
+            shipper.ship_mixture()
             cluster.operate("cluster", "compact")
             archived = shipper.copy(), dict(s3.objects)
             for message_id in (min(shipper.stored), shipper.ship_now(300)[7], shipper.ship_now(50, keyed=True)[7]):

@@ -9,10 +9,10 @@ import time
 import pytest
 
 from nodes.storage.segments.catalog import topic_of
-from tests.cluster.log.test_sealed import NODES, operate
+from tests.cluster.log.test_sealed import NODES
 from tests.support.clusters import compact_all, quiet, running_cluster, wait_for_all_nodes
+from tests.support.commands import operate, run_as_operator
 from tests.support.http_client import client
-from tests.support.processes import run_on_cluster
 from tests.support.servers import metric_values, scrape
 from tests.support.versions import checkout_of
 from tests.support.waiting import eventually
@@ -72,9 +72,7 @@ def archived(bucket, topic):
 
 def exported(cluster, *options):
     """The lines of an export."""
-    ended = run_on_cluster(cluster, "scripts.export", *options)
-    assert 0 == ended.returncode, ended.stderr
-    return list(map(json.loads, ended.stdout.splitlines()))
+    return list(map(json.loads, operate(cluster, "export", *options).splitlines()))
 
 
 def test_the_bucket_alone_restores_quiet_topics_that_have_no_object(flooded, bucket):
@@ -116,10 +114,8 @@ def test_the_previous_release_refuses_the_archive(flooded, bucket, tmp_path):
 def test_export_and_import_take_a_topic(flooded):
     """A misspelled one is an error, not an empty export or an import into `default`."""
     line = json.dumps({"id": "01a20c21-40b9-743e-8cff-65c316df4a96", "msg": "imported"})
-    refused = [
-        run_on_cluster(flooded, f"scripts.{name}", "--topic", "adit", stdin=line) for name in ("export", "import")
-    ]
-    assert 0 == run_on_cluster(flooded, "scripts.import", "--topic", "audit", stdin=line).returncode
+    refused = [run_as_operator(flooded, name, "--topic", "adit", stdin=line) for name in ("export", "import")]
+    operate(flooded, "import", "--topic", "audit", stdin=line)
 
     assert all(ended.returncode and "the topics are default, audit, debug" in ended.stderr for ended in refused)
     audit = [("audit", text) for text in ("imported", "login", "logout")]

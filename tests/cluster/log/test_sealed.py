@@ -12,10 +12,9 @@ from nodes.storage.maintenance.backup import manifest_of
 from scripts.client import Client, RefusedError
 from tests.chaos.convergence import differing
 from tests.support.clusters import compact_all, fill, quiet, running_cluster, wait_for_all_nodes
-from tests.support.commands import run, url
+from tests.support.commands import operate, url
 from tests.support.http_client import client
 from tests.support.nodes.journals import is_whole, sealed_texts
-from tests.support.processes import run_on_cluster
 from tests.support.shipper import RECORDS
 from tests.support.waiting import eventually
 
@@ -53,13 +52,6 @@ def query(cluster, number, *statement):
         return journal.execute(*statement).fetchall()
 
 
-def operate(cluster, command, *arguments):
-    """Run a command of `threefold` that must succeed; return its output."""
-    ended = run(cluster, command, "--config", str(cluster.path), *map(str, arguments))
-    assert 0 == ended.returncode, ended.stderr
-    return ended.stdout
-
-
 def compact(cluster):
     """Seal every message at every node."""
     compact_all(cluster)
@@ -87,7 +79,7 @@ def test_clients_see_the_same_after_sealing(sealed, api):
                 sorted(api.page_since(position, {})["messages"], key=lambda message: message["id"]),
                 api.message(message_ids[4]),
                 http.call("GET", "/v1/counts?by=n&step=1d").document["counts"],
-                run_on_cluster(sealed, "scripts.export").stdout,
+                operate(sealed, "export"),
             )
 
         before = answers()
@@ -98,7 +90,7 @@ def test_clients_see_the_same_after_sealing(sealed, api):
         assert message_ids == ship(http, records)
         with pytest.raises(RefusedError):
             api.send("another text", key="old-1")
-        assert 0 == run_on_cluster(sealed, "scripts.import", stdin=before[-1]).returncode
+        operate(sealed, "import", stdin=before[-1])
         assert before[-1] == answers()[-1]
 
 
