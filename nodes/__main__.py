@@ -5,9 +5,12 @@ a node that stands still for an import would be fenced.
 """
 
 # ruff: noqa: PLC0415
+import gc
 import logging
 import os
+from collections.abc import Coroutine
 from pathlib import Path
+from typing import Any
 
 import click
 import structlog
@@ -49,7 +52,7 @@ def run_messages(port: int, host: str, path: Path) -> None:
     destinations = Destinations(settings, path.parent)
     for problem in destinations.problems():
         log.warning(problem)
-    uvloop.run(messages_node.run(settings, IdFollower.of(settings, hosts, address), destinations, keys, hosts))
+    _run(messages_node.run(settings, IdFollower.of(settings, hosts, address), destinations, keys, hosts))
 
 
 @main.command("logging")
@@ -78,11 +81,16 @@ def run_logging(*, port: int, host: str, path: Path, name: str | None, member: s
         hosts=RosterFile.of(settings, path.parent),
     )
     if options.engine == "embedded":
-        uvloop.run(logging_node.run(settings, options, logging_node.without_map))
+        _run(logging_node.run(settings, options, logging_node.without_map))
     else:
         from nodes.run import hazelcast_map
 
-        uvloop.run(logging_node.run(settings, options, hazelcast_map.run))
+        _run(logging_node.run(settings, options, hazelcast_map.run))
+
+
+def _run(node: Coroutine[Any, Any, None]) -> None:
+    gc.freeze()  # as `process.entry` has done for the modules that were imported earlier
+    uvloop.run(node)
 
 
 def _reachable(host: str, port: int) -> str:

@@ -136,7 +136,7 @@ def runtime():
 
 
 class SharedClusters:
-    """The clusters that tests of this process share, by engine: a start costs 5 to 8 s of CPU time.
+    """The clusters that tests of this process share, by engine: a start costs 3 to 7 s of CPU time.
 
     Each is started for the first test that needs it, and ended when the next test does not: an idle one costs a fifth
     of a core.
@@ -178,8 +178,8 @@ def cluster(runtime, tmp_path_factory):
 def embedded_cluster(tmp_path_factory):
     """A shared cluster on the embedded engine; tests may end parts of it, and expect messages of others in it."""
     running = shared.get("embedded", tmp_path_factory)
-    yield running
-    restore(running)
+    restore(running)  # not after a test, because the cluster may end then
+    return running
 
 
 @pytest.fixture

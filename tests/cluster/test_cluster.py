@@ -13,9 +13,7 @@ from common.errors import PeerError
 from common.hostport import split
 from common.protocol.messages import Lookup, LookupResult, Page, Read, State
 from common.rpc.client import SingleTransport, ask
-from scripts.client import Client
 from scripts.launcher.ports import free_addresses, is_free
-from scripts.shared.load import Writers
 from tests.support.clusters import fill, quiet, wait_for_all_nodes
 from tests.support.http_client import client
 from tests.support.processes import started, wait_for
@@ -192,24 +190,3 @@ def test_the_registry_returns_the_hazelcast_settings(cluster, transport):
     known = eventually(lambda: listed(transport, registry, "hazelcast-clients"))
 
     assert cluster.settings.hazelcast.clients == known
-
-
-def test_two_nodes_die_under_load_and_nothing_is_lost(embedded_cluster):
-    """They are killed at once while clients post: no error, no loss, order is kept."""
-    wait_for_all_nodes(embedded_cluster)
-    with Writers(partial(Client, facade(embedded_cluster), retry_s=0.0), 4, "writer") as writers:
-        writers.wait_for(100, timeout_s=60.0)
-        wait_for_all_nodes(embedded_cluster)
-        embedded_cluster.kill([1, 2])
-        writers.wait_for(100, timeout_s=60.0)
-    sent = [text for _, text in writers.acknowledged]
-    with client(facade(embedded_cluster)) as reader:
-        read = [text for text in reader.read() if text.startswith("writer-")]
-
-    assert [] == writers.failures
-    assert len(sent) >= 200
-    assert sorted(sent) == sorted(read)
-    for number in range(4):  # each client posts one message after the other, so its messages are in order
-        own = [int(text.rpartition("-")[2]) for text in read if text.startswith(f"writer-{number}-")]
-        assert sorted(own) == own
-    eventually(lambda: embedded_cluster.is_ready(3))

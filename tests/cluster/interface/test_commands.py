@@ -40,7 +40,7 @@ def test_status_and_top_show_the_cluster(embedded_cluster):
 
 
 def test_following_survives_the_death_of_two_nodes(embedded_cluster):
-    """Each follower gets every acknowledged message once, and `status` says that the cluster is not safe."""
+    """No post fails, the log and each follower have every message once, and `status` says that it is not safe."""
     with (
         following(embedded_cluster, "-n", "0") as first,
         following(embedded_cluster, "-n", "0") as second,
@@ -65,6 +65,12 @@ def test_following_survives_the_death_of_two_nodes(embedded_cluster):
     status = eventually(lambda: " are down" in (ended := run(embedded_cluster, "status")).stdout and ended)
 
     assert [] == writers.failures
+    with Client(embedded_cluster.settings.facade.address) as api:
+        read = [message.text for message in api.read() if message.text.startswith("w-")]
+    assert sorted(sent) == sorted(read)
+    for writer in range(3):  # each posts one message after the other, so its messages are in order
+        numbers = [int(text.rpartition("-")[2]) for text in read if text.startswith(f"w-{writer}-")]
+        assert sorted(numbers) == numbers
     assert 3 == status.returncode
     assert status.stdout.startswith("NOT SAFE: ")
 

@@ -1,4 +1,4 @@
-"""Concurrent batches on a real cluster; test_history_faults.py kills nodes under large ones."""
+"""Concurrent batches on a real cluster; chaos/test_mixed.py kills nodes under large ones."""
 
 import json
 import uuid

@@ -1,22 +1,20 @@
-"""History survives kills and full disks, and a bucket that cannot be used stops no write."""
+"""History survives full disks, and a bucket that cannot be used stops no write."""
 
 import contextlib
 import os
 import shutil
 import sqlite3
-from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import pytest
 
 from nodes.storage.db.reserve import reserve_of
-from tests.support.clusters import compact_all, wait_for_all_nodes
+from tests.support.clusters import compact_all
 from tests.support.disks import fill
 from tests.support.history import history_cluster, repeating, wait_until
-from tests.support.nodes.journals import sealed_texts
 from tests.support.processes import run_command
 from tests.support.s3 import s3_mock
-from tests.support.shipper import Consumer, Shipper
+from tests.support.shipper import Shipper
 from tests.support.waiting import eventually
 
 
@@ -34,13 +32,6 @@ def small_disk(tmp_path):
     run_command("mount", "-t", "tmpfs", "-o", "size=60m,mode=700", "small", str(folder))
     yield folder
     run_command("umount", str(folder))
-
-
-def segment_files(cluster, number):
-    """The Parquet files of a node."""
-    with contextlib.suppress(FileNotFoundError):
-        return set(cluster.folder.glob(f"{cluster.journal(number).name}*/**/*.parquet"))
-    return set()
 
 
 def test_a_malformed_variable_is_named_and_stops_only_the_archive(tmp_path, s3):
@@ -71,48 +62,10 @@ def test_a_malformed_variable_is_named_and_stops_only_the_archive(tmp_path, s3):
         assert [] == cluster.crashes()
 
 
-def test_a_mixed_load_survives_kills_a_wipe_and_a_restore(tmp_path):
-    """Nodes die just after they write a segment. A consumer misses nothing, and erased texts leave all files.
-
-    chaos/test_mixed.py has such faults with an archive.
-    """
-    with history_cluster(tmp_path, segment_records=500) as cluster:
-        shipper, consumer = Shipper(cluster), Consumer(cluster)
-
-        @contextlib.contextmanager
-        def shipping():
-            """A fixed load, so that a slow machine does not get a longer log."""
-            with ThreadPoolExecutor(1) as thread:
-                load = thread.submit(shipper.ship_mixture)
-                yield
-                load.result()
-
-        with repeating(consumer.catch_up, pause_s=1.0):
-            for victims in ([1, 2], [3]):
-                known = segment_files(cluster, victims[0])
-                with shipping():
-                    eventually(lambda number=victims[0], known=known: segment_files(cluster, number) - known)
-                    wait_for_all_nodes(cluster)
-                    cluster.kill(victims)
-                cluster.wipe(victims[-1:])
-                cluster.launch()
-        cluster.operate("backup", tmp_path / "backup")
-
-        assert set() == shipper.stored.keys() - consumer.catch_up().keys()
-        shipper.assert_all_reads()
-        compact_all(cluster)
-        erased = {entry.text for entry in shipper.erased()}
-        for journal in map(cluster.journal, cluster.numbers):
-            wait_until(lambda journal=journal: erased.isdisjoint(sealed_texts(journal) or erased))
-
-        cluster.restore(tmp_path / "backup")
-        shipper.assert_all_reads()
-
-
 @pytest.mark.needs("mount", "root")
 def test_an_erasure_by_query_works_on_a_full_disk(tmp_path, small_disk):
     """It is recorded although posts are refused meanwhile. Every node packs the erasures, and reports their size."""
-    with history_cluster(tmp_path) as cluster:
+    with history_cluster(tmp_path, nodes=2) as cluster:
         for user in ["bob", *["ada"] * 12]:
             assert 200 == cluster.request("POST", "/v1/messages?msg_field=log", [{"log": "x", "user": user}] * 1_000)[0]
         compact_all(cluster)
