@@ -49,7 +49,8 @@ class Tally:
         """Keep only the most frequent values, in descending order; ties are ordered by value."""
         self.has_more |= len(self.counts) > limit
         ordered = sorted(sorted(self.counts), key=self.counts.__getitem__, reverse=True)
-        self.counts = Counter({value: self.counts[value] for value in ordered[:limit]})
+        if len(ordered) > limit or ordered != list(self.counts):  # a facade mostly gets them in order
+            self.counts = Counter({value: self.counts[value] for value in ordered[:limit]})
 
 
 @dataclass
@@ -129,7 +130,8 @@ class Summary:
             tally.counts = Counter({value: tally.counts[value] for value in ordered[:limit]})
         else:
             tally.keep(limit)
-        self.drop(self.numbers.keys() - tally.counts.keys() - {"", REST})
+        if self.numbers:
+            self.drop(self.numbers.keys() - tally.counts.keys() - {"", REST})
 
     def drop(self, values: Iterable[str]) -> None:
         """Move some values to the rest."""

@@ -150,7 +150,7 @@ class CountReducer(Reducer[Count], answers=Count):
 
     def _finish_step(self, limit: int) -> None:
         if self._begin_ms is not None:
-            if not self.request.sort:  # Arrow then adds up the rest
+            if self.request.of and not self.request.sort:  # Arrow then adds up the rest
                 self._current.values.keep(limit)
             self._numbers.add_to(self._current, is_grouped=self.request.is_grouped)
             sent = SentSummary.of(self._current, limit, has_keys=bool(self.request.group))
