@@ -20,6 +20,7 @@ PROGRAMS = ("registry", "nodes", "facade")  # what follows `python -m` in the co
 END_S = 25.0  # wait after a signal: a node drains for at most 5 s, and its member leaves within 15 s
 FREED_S = 1.0  # wait for the ports of a process that was just killed: its threads end one after the other
 POLL_S = 0.03  # between two checks of a process
+LONGEST_POLL_S = 0.3  # the pauses of a long wait grow to this, so that checks do not slow a busy machine further
 
 
 def spawn(
@@ -129,12 +130,12 @@ def end(processes: Sequence[psutil.Process], how: Callable[[psutil.Process], Non
 
 
 def wait_until(condition: Callable[[], bool], timeout_s: float) -> bool:
-    """Check a condition every POLL_S until it holds, for at most `timeout_s`; True if it held."""
-    ends_s = time.monotonic() + timeout_s
+    """Check a condition until it holds, for at most `timeout_s`; True if it held."""
+    began_s = time.monotonic()
     while not condition():
-        if time.monotonic() > ends_s:
+        if (waited_s := time.monotonic() - began_s) > timeout_s:
             return False
-        time.sleep(POLL_S)
+        time.sleep(min(POLL_S + waited_s / 20, LONGEST_POLL_S))
     return True
 
 
