@@ -9,8 +9,8 @@ REST = 3  # duration of a rest, as a multiple of the work before it
 LONGEST_S = 0.04  # limit on one rest, because steps take long on a busy machine
 MEASURE_S = 0.5  # interval in which the rate is measured
 # REST and LONGEST_S while clients read pages. Three nodes may share a host, and most pages should meet none that works.
-READER_REST, LONGEST_READER_S = 12, 0.4
-RECENT_S = 0.1  # clients count as reading, or as writing, for this time after a page or a message was noticed
+READER_REST, LONGEST_READER_S = 24, 0.8
+READING_S, WRITING_S = 0.2, 0.05  # for which clients count as active after a page, or a message, was noticed
 URGENT_REST = 0.5  # REST for the rewriting of erased messages, which must leave the files within minutes
 BURST_IDS, QUIET_S = 20, 3.0  # so many erasures are a burst, which has ended if no others follow in this time
 HELD_S = 120.0  # limit on the time for which rewrites are held back
@@ -50,12 +50,22 @@ class Pace:
         if now_s - self._measured_s >= MEASURE_S:
             self._rate = (arrival - self._arrival) / (now_s - self._measured_s)
             self._arrival, self._measured_s = arrival, now_s
-        is_read, is_written = self._reads.is_recent(now_s), self._writes.is_recent(now_s)
+        worked_s = now_s - self._rested_s
         if 0 < self._rate < LIGHT_RATE:
-            self._sleep(min(self._factor * (now_s - self._rested_s), LONGEST_S))
-        elif is_read and not is_written:
-            self._sleep(min(READER_REST * (now_s - self._rested_s), LONGEST_READER_S))
+            self._sleep(min(self._factor * worked_s, LONGEST_S))
+        else:
+            self._yield_to_readers(min(READER_REST * worked_s, LONGEST_READER_S))
         self._rested_s = self._clock()
+
+    def _yield_to_readers(self, rest_s: float) -> None:
+        """Rest for some time, but only until the reads end or a message arrives."""
+        while rest_s > 0:
+            now_s = self._clock()
+            is_read, is_written = self._reads.age_s(now_s) < READING_S, self._writes.age_s(now_s) < WRITING_S
+            if is_written or not is_read:
+                return
+            self._sleep(min(rest_s, LONGEST_S))
+            rest_s -= LONGEST_S
 
 
 class _Activity:
@@ -64,10 +74,10 @@ class _Activity:
     def __init__(self, count: Callable[[], int]) -> None:
         self._count, self._counted, self._changed_s = count, count(), -math.inf
 
-    def is_recent(self, now_s: float) -> bool:
+    def age_s(self, now_s: float) -> float:
         if (counted := self._count()) != self._counted:
             self._counted, self._changed_s = counted, now_s
-        return now_s - self._changed_s < RECENT_S
+        return now_s - self._changed_s
 
 
 class LargeMergePace:

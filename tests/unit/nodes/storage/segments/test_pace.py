@@ -7,7 +7,7 @@ from nodes.storage.maintenance.pace import Pace
 
 @pytest.mark.parametrize(
     ("rate", "pages", "share"),
-    [(0, 0, 1), (100, 0, 0.25), (20_000, 0, 1), (0, 50, 0.08), (100, 50, 0.25), (20_000, 50, 1)],
+    [(0, 0, 1), (100, 0, 0.25), (20_000, 0, 1), (0, 50, 0.04), (100, 50, 0.25), (20_000, 50, 1)],
 )
 def test_the_sealer_rests_only_under_light_load(rate, pages, share):
     """Then clients notice latency. Under heavy load, resting would let rows pile up."""
@@ -17,3 +17,11 @@ def test_the_sealer_rests_only_under_light_load(rate, pages, share):
         spent.append(0.01)
         pace.rest()
     assert share == pytest.approx(10 / sum(spent), abs=0.02)
+
+
+def test_a_write_ends_the_rest_for_readers():
+    spent = []
+    pace = Pace(lambda: int(sum(spent) > 0.2), spent.append, lambda: sum(spent), pages=lambda: len(spent))
+    spent.append(0.1)
+    pace.rest()
+    assert 0.2 < sum(spent) < 0.25
