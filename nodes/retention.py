@@ -266,9 +266,6 @@ class RetentionJob:
         await self._replicator.until(lambda: not self._replicator.core.why_not_written())
 
 
-run = RetentionJob.run  # its earlier name, through which programs shorten the default pause
-
-
 async def expire(
     journal: SqliteJournal,
     replicator: Replicator,
