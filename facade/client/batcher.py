@@ -31,8 +31,8 @@ class BatchLimits(NamedTuple):
         in_flight: a batch waits while this many are unanswered.
         idle_s: limit on the wait for an idle loop.
         hold_s: if set, a batch ignores `in_flight` when it is full or has waited this long.
-        gather: clients that got an answer usually post again. A batch waits for up to this many of the recent clients,
-            but no longer after that answer than it took, and no longer than `idle_s`.
+        gather: clients that got an answer usually post again. A batch waits for up to this many of the recent clients.
+            The wait begins at an answer. It lasts at most as long as the answered batch took, and at most `idle_s`.
     """
 
     messages: int

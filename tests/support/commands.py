@@ -14,6 +14,7 @@ from unittest import mock
 import structlog
 from click.testing import CliRunner
 
+from common.errors import FatalError
 from scripts import cli
 from scripts.launcher.processes import ROOT
 
@@ -62,6 +63,8 @@ def _invoke(arguments, stdin=""):
         file.seek(0)
         ended = CliRunner().invoke(cli.main, arguments, input=file, prog_name="threefold")
     has_error = ended.exception and not isinstance(ended.exception, SystemExit)
+    if has_error and not isinstance(ended.exception, FatalError):
+        raise ended.exception
     error = f"threefold: {ended.exception}\n" if has_error else ""
     return subprocess.CompletedProcess(arguments, ended.exit_code, ended.stdout, ended.stderr + error)
 

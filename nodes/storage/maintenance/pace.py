@@ -19,9 +19,9 @@ HEAVY_PAUSE_S = 10.0  # between two of their parts then, so that even an endless
 
 
 class Pace:
-    """Rests between the steps of a job under light load. Without writes, or with many, jobs run at full speed.
+    """Rests between the steps of a job while a few messages arrive, or while clients only read pages.
 
-    With `pages`, it also rests while clients read page after page and nothing is written, so that no backlog can grow.
+    Jobs run at full speed on an idle node, and under many writes, where rests would let the backlog grow.
 
     Args:
         last_arrival: returns the number of messages that have arrived so far.
@@ -44,7 +44,7 @@ class Pace:
         self._arrival, self._rate = last_arrival(), 0.0
         self._measured_s = self._rested_s = clock()
 
-    def rest(self) -> None:
+    def rest(self, *, for_readers: bool = True) -> None:
         """Call this in the sealer's thread after each step."""
         now_s, arrival = self._clock(), self._last_arrival()
         if now_s - self._measured_s >= MEASURE_S:
@@ -53,7 +53,7 @@ class Pace:
         worked_s = now_s - self._rested_s
         if 0 < self._rate < LIGHT_RATE:
             self._sleep(min(self._factor * worked_s, LONGEST_S))
-        else:
+        elif for_readers:
             self._yield_to_readers(min(READER_REST * worked_s, LONGEST_READER_S))
         self._rested_s = self._clock()
 

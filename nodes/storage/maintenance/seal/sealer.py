@@ -6,7 +6,7 @@ import importlib
 import itertools
 import math
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import AsyncIterator, Callable, Collection
 from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING
@@ -52,7 +52,7 @@ class Sealer:
         self._journal = journal
         # All nodes seal at once after a flood, just when clients start to read it.
         self._pace = Pace(journal.last_arrival, journal.sleep, pages=lambda: journal.client_pages)
-        self._hurrying = 0
+        self._hurrying = self._awaiting = 0
         self._has_freed = bool(journal.segments.last_id)  # SQLite may have free pages
         self._schedule = SealingSchedule()
         self._keeps_up = asyncio.Event()
@@ -102,10 +102,11 @@ class Sealer:
         journal, upto = self._journal, self._journal.last_arrival()
         if topics is None:
             topics = await journal.in_background(partial(backlog.measure, limits=journal.sizes))
-        for topic in sorted(topics):
-            has_unsealed = partial(_has_unsealed, topic=topic, upto=upto)
-            while await journal.in_background(has_unsealed) and await self.seal(topic):
-                await journal.scrub()  # so that a conversion needs little room
+        async with self._awaited():
+            for topic in sorted(topics):
+                has_unsealed = partial(_has_unsealed, topic=topic, upto=upto)
+                while await journal.in_background(has_unsealed) and await self.seal(topic):
+                    await journal.scrub()  # so that a conversion needs little room
 
     async def seal(self, topic: str | None = None) -> bool:
         """Move the oldest rows and blocks of a topic into new segments; by default of the topic that has most.
@@ -144,7 +145,7 @@ class Sealer:
 
         if not await journal.in_background(wasteful):
             return
-        async with self.lock:
+        async with self._awaited(), self.lock:
             await self.load_pyarrow()
             from nodes.storage.maintenance.seal import sealing  # noqa: PLC0415
 
@@ -189,9 +190,18 @@ class Sealer:
             journal.changes.note()
         return True
 
+    @contextlib.asynccontextmanager
+    async def _awaited(self) -> AsyncIterator[None]:
+        """Sealing does not yield to readers in this block, because an operator or an erasure waits for it."""
+        self._awaiting += 1
+        try:
+            yield
+        finally:
+            self._awaiting -= 1
+
     def _rest(self) -> None:
         if not self._hurrying and self._keeps_up.is_set():  # else batches wait, which looks like a pause in writes
-            self._pace.rest()
+            self._pace.rest(for_readers=not self._awaiting)
 
     async def _end_retries(self, arrival: int) -> None:
         """Record that retries up to an arrival number are over, if commits then have fewer segments to check."""

@@ -25,3 +25,11 @@ def test_a_write_ends_the_rest_for_readers():
     spent.append(0.1)
     pace.rest()
     assert 0.2 < sum(spent) < 0.25
+
+
+def test_work_that_somebody_waits_for_does_not_yield_to_readers():
+    spent = []
+    pace = Pace(lambda: 0, spent.append, lambda: sum(spent), pages=lambda: len(spent))
+    spent.append(0.1)
+    pace.rest(for_readers=False)
+    assert [0.1] == spent
