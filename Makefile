@@ -5,12 +5,12 @@ INSTALLED := .venv/installed
 CHECKABLE := .venv/checkable
 TESTABLE := .venv/testable
 # Installs the locks in seconds. pip refuses them when a package asks for an extra of another one (`name[extra]`).
-INSTALL = $$(command -v uv || echo $(BIN)/uv) pip install --quiet --python $(BIN)/python --compile-bytecode --require-hashes
+INSTALL = $$(command -v uv || echo $(BIN)/uv) pip install --quiet --python $(BIN)/python --require-hashes
 # Some images set this variable. Python then caches no bytecode, and each process of a cluster compiles the project.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: install demo test test-all test-rest suite-quick suite-rest suite-alone coverage check static javascript
-.PHONY: simulate audit sbom torture soak fuzz overload bench docs screenshots lock clean
+.PHONY: install demo test test-all test-rest suite-quick suite-rest suite-simulated suite-alone coverage check
+.PHONY: static javascript simulate audit sbom torture soak fuzz overload bench docs screenshots lock clean
 
 install: $(INSTALLED)
 
@@ -19,10 +19,11 @@ $(INSTALLED): .ci/requirements.txt pyproject.toml
 	@echo 'installing libraries and a Java into .venv, once: 200 MB, up to a minute'
 	test -x $(BIN)/python -a -x $(BIN)/pip || $(PYTHON) -m venv --clear .venv
 	command -v uv || $(BIN)/pip install --quiet --require-hashes --requirement .ci/uv.txt
-	$(INSTALL) --requirement .ci/requirements.txt
+	$(INSTALL) --compile-bytecode --requirement .ci/requirements.txt
 	-$(BIN)/python -m scripts.prepare
 	touch $@
 
+# The tests import a small part of their libraries, so these are compiled on first use.
 $(CHECKABLE): $(INSTALLED) .ci/requirements-check.txt
 	@echo 'installing what the quick tests need into .venv, once'
 	$(INSTALL) --requirement .ci/requirements-check.txt
@@ -40,7 +41,7 @@ demo: $(INSTALLED)
 PROCESSES ?= 4
 QUICK_PROCESSES ?= 3
 PYTEST = $(BIN)/python -m pytest --quiet
-SIDE_BY_SIDE := --no-print-directory --jobs 2
+SIDE_BY_SIDE := --no-print-directory --jobs 3
 
 # Static checks, unit tests, some simulator seeds and the README's walk.
 test: $(CHECKABLE)
@@ -57,7 +58,7 @@ test-all:
 
 # What `make test` leaves out.
 test-rest: $(TESTABLE)
-	@$(MAKE) $(SIDE_BY_SIDE) --keep-going suite-rest javascript audit
+	@$(MAKE) $(SIDE_BY_SIDE) --keep-going suite-rest suite-simulated javascript audit
 	@$(MAKE) --no-print-directory suite-alone
 
 suite-quick: $(CHECKABLE)
@@ -65,6 +66,10 @@ suite-quick: $(CHECKABLE)
 
 suite-rest: $(TESTABLE)
 	$(PYTEST) --suite rest --numprocesses $(PROCESSES) --costs 30
+
+# Virtual time does not mind waiting, so this suite takes the CPU time that real clusters leave over.
+suite-simulated: $(CHECKABLE)
+	nice -n 10 $(PYTEST) --suite simulated --numprocesses 2 --timeout 1500
 
 suite-alone: $(TESTABLE)
 	$(PYTEST) --suite alone
@@ -94,11 +99,11 @@ FIRST ?= 0
 simulate: $(CHECKABLE)
 	$(BIN)/python -m tests.simulation.run --seeds $(SEEDS) --first $(FIRST)
 
-# Unsafe code, and known vulnerabilities of installed packages. A source of advisories that does not answer is reported,
-# and is no failure.
+# Unsafe imports (`static` has Ruff's other security rules), and known vulnerabilities in the lock that contains the other
+# locks. A source of advisories that does not answer is reported, and is no failure.
 audit: $(TESTABLE)
-	@$(BIN)/bandit --quiet --configfile pyproject.toml --recursive $(call tracked,$(SOURCES))
-	$(BIN)/python -m tests.tools.advisories .ci/requirements.txt .ci/requirements-test.txt
+	@$(BIN)/ruff check --preview --select S4 --ignore S404 $(call tracked,$(SOURCES))
+	$(BIN)/python -m tests.tools.advisories .ci/requirements-test.txt
 
 # The software bill of materials (CycloneDX).
 sbom: $(TESTABLE)

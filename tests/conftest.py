@@ -1,5 +1,6 @@
 """Fixtures: the Java that members run on, and real clusters. And how tests are spread over processes (pytest-xdist)."""
 
+import fcntl
 import gc
 import os
 import signal
@@ -17,7 +18,7 @@ from scripts.prepare import prepare
 from tests.support.clusters import restore, running_cluster
 from tests.support.selection import suites
 from tests.support.selection.costs import Costs
-from tests.support.selection.groups import GroupScheduling, engines_of, sort_key
+from tests.support.selection.groups import GroupScheduling, NetworkLock, engines_of, sort_key
 from tests.support.selection.requirements import MissingRequirements
 
 # Tests whose processes count for `make coverage`. Measuring is slow, and the others show nothing new.
@@ -36,6 +37,9 @@ MEASURED = (
 
 gc.set_threshold(50_000, 20, 100)  # Python's defaults take a tenth of the simulator's time
 
+# By default structlog highlights each traceback with its variables, which takes about a second.
+structlog.dev.ConsoleRenderer.get_active().exception_formatter = structlog.dev.plain_traceback
+
 missing = MissingRequirements()
 
 # The same examples each time, and no failure because the machine is busy.
@@ -47,11 +51,12 @@ hypothesis.settings.load_profile("steady")
 
 def pytest_addoption(parser):
     parser.addoption("--costs", type=int, default=10, metavar="N", help="show the N tests and files with most CPU time")
-    parser.addoption("--suite", choices=["quick", "alone", "rest"], help="only one suite; `make test` runs quick")
+    parser.addoption("--suite", choices=suites.NAMES, help="only one suite; `make test` runs quick")
 
 
 def pytest_configure(config):
     config.pluginmanager.register(Costs(config))
+    config.pluginmanager.register(NetworkLock())
 
 
 def pytest_ignore_collect(collection_path, config):
@@ -59,6 +64,16 @@ def pytest_ignore_collect(collection_path, config):
     if collection_path.match("test_*.py") and (suite := config.getoption("suite")):
         return not suites.may_have_tests(suite, collection_path, config.rootpath) or None
     return None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    """Let one process at a time import a test file, so that the first compiles it and the others read its bytecode."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open() as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
 
 
 def pytest_collection_modifyitems(config, items):
@@ -105,11 +120,16 @@ def _signals():
     """Let SIGINT reach the processes that tests start, and let SIGTERM end the clusters, too.
 
     A shell starts a job in the background with SIGINT ignored, and so would be each process that the job starts.
+    With Python's own handler, each `asyncio.run` would install another, and format its whole result to remove it.
     """
-    before = [(one, signal.signal(one, signal.default_int_handler)) for one in (signal.SIGINT, signal.SIGTERM)]
+
+    def interrupt(_number, _frame):
+        raise KeyboardInterrupt
+
+    before = {number: signal.signal(number, interrupt) for number in (signal.SIGINT, signal.SIGTERM)}
     yield
-    for one, handler in before:
-        signal.signal(one, handler)
+    for number, handler in before.items():
+        signal.signal(number, handler)
 
 
 @pytest.fixture(autouse=True, scope="module")
@@ -154,7 +174,7 @@ class SharedClusters:
 
     def end_all_but(self, engines):
         """End the clusters with other engines."""
-        for engine in [one for one in self._running if one not in engines]:
+        for engine in self._running.keys() - engines:
             self._running.pop(engine)[0].close()
 
 
@@ -203,7 +223,7 @@ def _no_greenlet_is_left(request):
     before = greenlet.settrace(lambda _event, switch: seen.update(switch))
     yield
     greenlet.settrace(before)
-    for left in [one for one in seen if not one.dead and one.parent is not None]:
+    for left in [task for task in seen if not task.dead and task.parent is not None]:
         try:
             left.throw()
         except greenlet.error:  # it belongs to a thread that has ended

@@ -1,17 +1,20 @@
 """Groups of tests: each runs in one process of pytest-xdist, one test after the other."""
 
+import fcntl
+import os
+
+import pytest
 from xdist.scheduler import LoadScopeScheduling
 
 # (start of a path, group). The tests of a group share clusters, or are too heavy to run beside each other.
-# Tests without a group are spread file by file.
+# Tests without a group are spread file by file, and simulations one by one.
 GROUPS = (
-    # Chromium aborts its requests when a network interface comes or goes, so it never runs beside the tests that make
-    # network namespaces.
-    *((f"tests/cluster/test_{name}.py", "networks") for name in ("host_runbooks", "identity", "serve_runbooks")),
-    ("tests/cluster/hazelcast/test_split.py", "networks"),
-    ("tests/cluster/chaos/test_torture.py", "networks"),
-    ("tests/interface/page/", "networks"),
-    ("tests/interface/http/test_https.py", "networks"),
+    *((f"tests/cluster/test_{name}_runbooks.py", "runbooks") for name in ("host", "serve")),
+    ("tests/cluster/test_identity.py", "splits"),
+    ("tests/cluster/hazelcast/test_split.py", "splits"),
+    ("tests/cluster/chaos/test_torture.py", "exclusive"),
+    ("tests/interface/page/", "exclusive"),
+    ("tests/interface/http/test_https.py", "exclusive"),
     *((f"tests/cluster/test_{name}.py", "serve") for name in ("demo", "serve")),
     ("tests/cluster/chaos/", "chaos"),
     *((f"tests/cluster/hazelcast/test_{name}.py", "nodes") for name in ("budget", "map")),
@@ -22,16 +25,20 @@ GROUPS = (
     ("tests/fuzz/", "fuzz"),
 )
 # The longest work starts first, so that no process runs alone at the end: the groups, long files, and all other files.
-ORDER = ["networks", "nodes", "others", "interface", "chaos", "serve", "fuzz"]
-LONG_FILES = ("tests/replay/", "tests/simulation/", "tests/unit/nodes/storage/")
+ORDER = ["runbooks", "splits", "nodes", "others", "interface", "exclusive", "chaos", "serve", "fuzz"]
+LONG_FILES = ("tests/replay/", "tests/simulation/test_simulation.py", "tests/unit/nodes/storage/")
+# Two groups create network namespaces, and a third never runs beside them: Chromium aborts its requests when an
+# interface comes or goes, and torture could choose the same subnet.
+NETWORK_LOCKS = {"runbooks": fcntl.LOCK_SH, "splits": fcntl.LOCK_SH, "exclusive": fcntl.LOCK_EX}
 # The order of tests in a group, by the clusters that they use. A cluster ends when the next test does not use it.
 ENGINES = [(), ("embedded",), ("embedded", "hazelcast"), ("hazelcast",)]
+CLUSTER_FIXTURES = {"embedded": "embedded_cluster", "hazelcast": "cluster"}
 
 
 def engines_of(item):
     """The engines of the shared clusters that a test uses."""
     fixtures = getattr(item, "fixturenames", ())
-    return tuple(one for one, name in (("embedded", "embedded_cluster"), ("hazelcast", "cluster")) if name in fixtures)
+    return tuple(engine for engine, name in CLUSTER_FIXTURES.items() if name in fixtures)
 
 
 def sort_key(item):
@@ -53,7 +60,28 @@ class GroupScheduling(LoadScopeScheduling):  # type: ignore[misc]  # pytest-xdis
         super().__init__(config, log)
 
     def _split_scope(self, nodeid):  # the method that pytest-xdist documents for this
+        if nodeid.startswith("tests/simulation/"):
+            return nodeid
         return _group(nodeid) or nodeid.partition("::")[0]
+
+
+class NetworkLock:
+    """A pytest plugin that holds the lock of a group from its first test to its last; see NETWORK_LOCKS."""
+
+    _descriptor = None
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)  # so that waiting does not count toward the test's timeout
+    def pytest_runtest_protocol(self, item, nextitem):
+        group = _group(item.nodeid)
+        if group in NETWORK_LOCKS and self._descriptor is None:
+            self._descriptor = os.open(__file__, os.O_RDONLY)
+            fcntl.flock(self._descriptor, NETWORK_LOCKS[group])
+        try:
+            return (yield)
+        finally:
+            if self._descriptor is not None and (nextitem is None or _group(nextitem.nodeid) != group):
+                os.close(self._descriptor)
+                self._descriptor = None
 
 
 def _group(nodeid):

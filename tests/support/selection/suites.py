@@ -1,5 +1,7 @@
-"""The suites: `make test` runs `quick`, and `make test-all` adds `alone`, one test at a time, and `rest`."""
+"""The suites: `make test` runs `quick`, and `make test-all` adds `rest` beside `simulated`, and then `alone`."""
 
+NAMES = ("quick", "rest", "simulated", "alone")
+SIMULATED = "tests/simulation/"
 WALK = "tests/cluster/interface/test_readme.py"
 QUICK = (
     "tests/unit/",
@@ -27,7 +29,10 @@ def may_have_tests(suite, file, root):
     """False if a file certainly has no test of a suite."""
     if suite == "alone":
         return "mark.alone" in file.read_text()
-    return suite == "rest" or file.relative_to(root).as_posix().startswith(QUICK)
+    path = file.relative_to(root).as_posix()
+    if suite == "quick":
+        return path.startswith(QUICK) and not path.startswith(SLOW)
+    return suite == _long_suite(path)
 
 
 def suite_of(item):
@@ -35,4 +40,8 @@ def suite_of(item):
     if item.get_closest_marker("alone"):
         return "alone"
     is_long = item.nodeid.startswith(SLOW) or item.get_closest_marker("slow") or item.get_closest_marker("needs")
-    return "quick" if item.nodeid.startswith(WALK if is_long else QUICK) else "rest"
+    return "quick" if item.nodeid.startswith(WALK if is_long else QUICK) else _long_suite(item.nodeid)
+
+
+def _long_suite(path):
+    return "simulated" if path.startswith(SIMULATED) else "rest"
