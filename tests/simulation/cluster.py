@@ -91,6 +91,7 @@ TINY_SEGMENTS = SegmentLimits(
 RETENTION_DAYS = 7  # less than clocks may be wrong
 DEBUG_DAYS = 70 / 24  # ends within the time that tests.simulation.old_data backfills
 RETENTION_S = 0.3  # between two removals; the shorter, the less a clock must be wrong to do harm
+RARE_RETENTION_S = 3.0  # where nothing is old and all clocks are right; idle rounds take a third of the CPU time
 
 
 @dataclass

@@ -7,7 +7,7 @@ Two healthy replicas are left, or one complete one, and the fault never ends. Wr
 import pytest
 
 from nodes.replication.core.machine import DEFAULT
-from tests.simulation.cluster import NODES, Simulation
+from tests.simulation.cluster import NODES, RARE_RETENTION_S, Simulation
 from tests.simulation.world import both_ways
 
 A, B, C = NODES[:3]
@@ -138,6 +138,8 @@ def is_written(simulation, within_s):
 def why_not_served(fault, event, registries):
     """Why the service does not come back while the fault lasts; "" if it does."""
     simulation = Simulation(1, registries=registries)
+    if "clock" not in fault:
+        simulation.retention_s = RARE_RETENTION_S
     simulation.start()
     assert simulation.written("before", within_s=1.0)
     FAULTS[fault](simulation)
