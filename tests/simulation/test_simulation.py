@@ -6,6 +6,7 @@ from tests.simulation.run import run_seed
 from tests.support.processes import run_program
 
 SEEDS = range(24)  # twice each combination of storage (seed % 3) and segment size (seed % 4)
+REPLAYED = 22  # has an archive
 
 
 @pytest.mark.parametrize("seed", [203, 207])
@@ -24,16 +25,8 @@ def test_no_seed_breaks_a_promise(seed):
     assert result.acknowledged
     assert result.reads > 1
     assert bool(result.archive["uploads"]) == (seed % 3 == 1)
-
-
-@pytest.mark.slow
-def test_a_seed_replays_exactly():
-    """Two runs of a seed with an archive are the same to the last request, and break no promise."""
-    result = run_seed(7, light=True)
-
-    assert result == run_seed(7, light=True)
-    assert [] == result.problems
-    assert result.archive["uploads"]
+    if seed == REPLAYED:
+        assert result == run_seed(seed), "two runs of a seed must be the same to the last request"
 
 
 @pytest.mark.slow

@@ -1,9 +1,12 @@
 """Hooks of schemathesis for rules that the OpenAPI description cannot express."""
 
+import gc
 import json
 import uuid
 
 import schemathesis
+
+gc.set_threshold(50_000, 20, 100)  # Python's defaults take a tenth of the run
 
 
 @schemathesis.serializer("application/x-ndjson")  # without it this media type is never sent

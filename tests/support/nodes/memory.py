@@ -26,10 +26,20 @@ from nodes.storage.write import aliases
 class Connection(sqlite3.Connection):
     """A connection whose commits fail while its disk is `full`."""
 
-    full = False
+    @property
+    def full(self):
+        return "execute" in vars(self)
 
-    def execute(self, statement, values=()):
-        if self.full and statement == "COMMIT":
+    @full.setter
+    def full(self, is_full):
+        """Override `execute` only meanwhile, because a method in Python slows down every statement."""
+        if is_full:
+            self.execute = self._execute_without_room
+        else:
+            vars(self).pop("execute", None)
+
+    def _execute_without_room(self, statement, values=()):
+        if statement == "COMMIT":
             error = sqlite3.OperationalError("the disk is full")
             error.sqlite_errorcode = sqlite3.SQLITE_FULL
             raise error

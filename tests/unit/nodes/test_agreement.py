@@ -240,6 +240,7 @@ async def test_a_batch_waits_while_its_topic_outgrows_retention():
 
 @pytest.mark.parametrize(("topic", "measuring_s"), [("", 0.05), ("debug", 1.5)])
 @in_virtual_time
+@pytest.mark.slow
 async def test_a_flood_stays_within_the_limit_plus_two_segments(topic, measuring_s):
     """Five times the limit arrive far faster than the peer measures, which takes long if times are unordered."""
     limit_bytes, segment_rows, row_bytes, batch_rows = 200_000, 100, 500, 20

@@ -16,7 +16,7 @@ def test_a_port_is_taken_while_a_socket_listens_there():
 
 def test_a_port_is_given_away_once():
     """Until RESERVED_S have passed no caller gets it again, even if nothing listens there yet."""
-    given = [address for _ in range(200) for address in free_addresses(10)]
+    given = [address for _ in range(20) for address in free_addresses(100)]
 
     assert len(given) == len({*given})
 

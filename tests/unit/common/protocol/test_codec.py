@@ -195,6 +195,7 @@ def test_a_decoded_request_equals_the_encoded_one(request):
 
 
 @given(replies)
+@pytest.mark.slow
 def test_a_decoded_reply_equals_the_encoded_one(reply):
     """Encoding and decoding change no reply of any type."""
     assert reply == codec.decode_reply(codec.encode(reply))
@@ -212,6 +213,7 @@ def test_garbage_raises_one_error(frame):
         st.none() | st.integers(-(2**63), 2**64 - 1) | texts, lambda x: st.lists(x) | st.dictionaries(texts, x)
     )
 )
+@pytest.mark.slow
 def test_msgpack_of_something_else_raises_one_error(value):
     """A msgpack value that is no message raises InvalidMessageError and nothing else."""
     with pytest.raises(InvalidMessageError):

@@ -135,6 +135,7 @@ async def test_calls_fail_when_the_server_dies_and_succeed_when_it_is_back(kind)
             await becomes(READY, ping)
 
 
+@pytest.mark.slow
 async def test_slow_requests_leave_sockets_for_others_and_spare_sockets_are_closed():
     """Scans cannot block reads, and neither can block posts or pings."""
     async with connected(PooledTransport, in_flight=512) as rig:

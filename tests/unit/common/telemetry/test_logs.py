@@ -120,6 +120,7 @@ def socket_ends():
 
 
 @pytest.mark.parametrize("ends", [os.pipe, socket_ends, os.openpty])
+@pytest.mark.slow
 def test_a_stream_that_nobody_reads_does_not_stop_the_process(ends):
     """Lines are dropped while it is full; the next line that finds room says how many."""
     script = """

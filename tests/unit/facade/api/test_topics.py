@@ -2,7 +2,6 @@
 
 import json
 import threading
-import time
 from functools import partial
 from urllib.parse import quote
 
@@ -238,13 +237,16 @@ def test_a_long_poll_is_not_ended_by_another_topic(live):
     system, feed = live
     reader = feed(("audit",))
     reader.page(1)
-    writer = threading.Timer(0.1, system.store_message, ["in default"])
-    began_s = time.monotonic()
-    writer.start()
+    writers = [
+        threading.Timer(delay_s, system.store, [[Message(ids.new_id(), topic, topic=topic)]])
+        for delay_s, topic in ((0.1, "payroll"), (0.4, "audit"))
+    ]
+    for writer in writers:
+        writer.start()
 
-    assert not reader.awaited_page(1, 0.3).entries
-    assert time.monotonic() - began_s >= 0.3
-    writer.join()
+    assert ["audit"] == [entry.msg for entry in reader.awaited_page(1, 60).entries]
+    for writer in writers:
+        writer.join()
 
 
 def test_ids_do_not_count_the_records_of_other_topics(facade):

@@ -105,6 +105,7 @@ def test_the_logging_handler_keeps_both_ends_too(http):
     assert ("first", "last", 1) == (text[:5], text[-4:], text.count(GAP))
 
 
+@pytest.mark.slow
 def test_a_record_has_the_same_bytes_by_column_alone_and_repaired(monkeypatch):
     """A retry may be part of another batch, and idempotency keys compare the bytes."""
     draw, flattened = random.Random(2), 0

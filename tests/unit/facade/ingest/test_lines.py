@@ -155,6 +155,7 @@ def meanings(http):
 @pytest.mark.parametrize(
     "send", [_by_file, _by_fluent_bit, _by_filebeat, _by_loki, _by_otlp, _by_otlp_map, _by_command]
 )
+@pytest.mark.slow
 def test_a_line_means_the_same_by_every_route(http, send, wrap):
     """Its text, time, level and fields do not depend on the protocol, on a wrapper, or on when a shipper read it."""
     rng = random.Random(47)

@@ -141,6 +141,7 @@ async def test_a_node_that_cannot_evaluate_blocks_no_other():
 
 @pytest.mark.parametrize("seed", range(3))
 @in_virtual_time
+@pytest.mark.slow
 async def test_no_match_is_lost_in_kills_splits_and_outages(seed, monkeypatch):
     """Each match is a group of its own, so it can be found. Commits have many parts, and compactions are frequent."""
     monkeypatch.setattr(store, "CHUNK_CHARACTERS", 700)

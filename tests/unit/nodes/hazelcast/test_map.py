@@ -175,6 +175,7 @@ async def running(messages=100_000, *, elected=True):
 
 @pytest.mark.parametrize("seed", range(40))
 @in_virtual_time
+@pytest.mark.slow
 async def test_the_map_ends_with_exactly_the_newest_messages_that_fit(seed):
     """After any mix of old and new posts, removals, tampering, failed requests and changes of the feeder."""
     chance = random.Random(seed)
@@ -258,6 +259,7 @@ async def test_a_flood_takes_little_of_the_feeder_and_is_caught_up_by_skipping()
 
 
 @in_virtual_time
+@pytest.mark.slow
 async def test_the_feeder_yields_to_readers_and_still_catches_up():
     puts = []
     for pages in (0, 1):

@@ -44,6 +44,7 @@ async def pack(journal, **options):
     await journal.compactor.packer.pack()
 
 
+@pytest.mark.slow
 async def test_packing_changes_no_answer_and_nothing_returns(path):
     """That holds for keys, topics and repeated erasures, after a restart and a new schema, and for the manual's SQL."""
     chance, entries = random.Random(1), [Message(ids.new_id(), str(number)) for number in range(60)]

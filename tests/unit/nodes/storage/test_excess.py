@@ -27,6 +27,7 @@ async def sealed(sizes, *, rows=1_000, topic="app", is_ordered=True):
 
 @pytest.mark.parametrize(("rows", "is_ordered"), [(1_000, True), (200, True), (200, False)])
 @pytest.mark.parametrize("sizes", [[5_000] * 40 + [1] * 560, [1] * 560 + [5_000] * 40, [300] * 600])
+@pytest.mark.slow
 async def test_what_is_left_just_fits(sizes, rows, is_ordered):
     """The files are rewritten to check that."""
     journal, _ = await sealed(sizes, rows=rows, is_ordered=is_ordered)
@@ -40,6 +41,7 @@ async def test_what_is_left_just_fits(sizes, rows, is_ordered):
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.slow
 async def test_sealing_in_pieces_does_not_make_a_topic_too_large(seed):
     """Retention seals early, which must not cost messages that fit once the pieces are merged."""
     (journal, _), chance = await sealed([]), random.Random(seed)
@@ -80,6 +82,7 @@ async def test_erased_messages_stop_counting_at_once():
 
 
 @pytest.mark.parametrize("topic", ["", "app"])
+@pytest.mark.slow
 async def test_erasures_take_nothing_from_the_limit(topic):
     """A fifth of a full topic is erased. The erasures take far more space than they free."""
     journal, message_ids = await sealed([1] * 3_000, topic=topic)

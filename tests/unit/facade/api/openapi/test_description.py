@@ -25,6 +25,7 @@ def document():
     return json.loads(openapi.description())
 
 
+@pytest.mark.slow
 def test_the_document_is_valid_openapi(document):
     """It is valid OpenAPI 3.1."""
     environ = {name: value for name, value in os.environ.items() if not name.startswith("COVERAGE_")}

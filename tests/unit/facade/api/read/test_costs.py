@@ -26,6 +26,7 @@ def test_one_node_refuses_a_costly_search_for_all(system, http, store, path):
     assert response.json["type"].endswith(":costly-query")
 
 
+@pytest.mark.slow
 def test_many_patterns_work_on_ordinary_messages(get, store):
     """A query is refused only for the time that it takes."""
     store([{"_msg": "0" * 260 + "z"}, {"_msg": "disk full"}])
@@ -34,6 +35,7 @@ def test_many_patterns_work_on_ordinary_messages(get, store):
     assert {"msg": [[0, 261]], "fields": {}} == message["matches"]
 
 
+@pytest.mark.slow
 def test_the_limit_on_highlighting_is_for_the_whole_page(get, store):
     """All messages are returned, and those whose highlights are incomplete say so."""
     store([{"_msg": long_text()[:3_000]}] * 50)

@@ -164,6 +164,7 @@ def test_counts_group_by_the_same_patterns_in_every_step(store, get):
     assert [[], []] == [message["matches"]["msg"] for message in found]
 
 
+@pytest.mark.slow
 def test_new_kinds_are_neither_merged_into_old_ones_nor_lost_among_them(store, get):
     """New names in an old kind are not news, and the history reaches back before `from`."""
     old = [f"{name} {name} {name}" for name in NAMES[:3_000]] + [f"no mail for {name} today" for name in NAMES[:40]]

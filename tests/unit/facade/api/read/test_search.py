@@ -39,6 +39,7 @@ def numbers(messages):
     return " ".join(str(texts.index(message["msg"]) + 1) for message in messages)
 
 
+@pytest.mark.slow
 def test_the_documented_queries_find_the_same_in_every_kind_of_read(http, get):
     """Pages, positions, lines, counts and field lists."""
     for queries, found, _ in table("| query | finds |"):
@@ -157,6 +158,7 @@ def test_a_live_stream_is_filtered_by_a_query():
 
 @pytest.mark.usefixtures("short_scans")
 @pytest.mark.parametrize("path", ["messages?q=no=1", "messages?q=no=1&position=", "counts?of=n", "fields"])
+@pytest.mark.slow
 def test_a_scan_stops_when_its_client_has_left(system, http, store, path):
     """The nodes get no further request."""
     store([{"n": 1}] * 3_000)

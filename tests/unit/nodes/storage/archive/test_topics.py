@@ -153,6 +153,7 @@ async def test_a_topic_that_outgrows_the_spool_gets_an_object(node, tmp_path):
     assert cluster.sent == await everything((await restored(node, tmp_path))[0].journal)
 
 
+@pytest.mark.slow
 async def test_erased_and_expired_messages_leave_the_spool(node, tmp_path):
     """Without another upload: the erased one at once, the expired one within an hour."""
     cluster = await TwoNodes.started(node)

@@ -80,6 +80,7 @@ async def test_rows_are_sealed_by_size_and_after_a_pause():
 
 
 @in_virtual_time
+@pytest.mark.slow
 async def test_a_quiet_log_has_few_files():
     """Each message is sealed alone, and then merged."""
     with running() as journal:
@@ -142,6 +143,7 @@ async def test_retention_by_size_counts_sealed_bytes(path):
         assert before[3:] == files(path)[1:]
 
 
+@pytest.mark.slow
 async def test_keys_do_not_make_retention_remove_more_than_the_excess(path):
     """Keys outlive their messages, and come on top of the limit."""
     with sealing(path, SegmentLimits(segment_rows=500, large_parts=1)) as journal:
@@ -187,6 +189,7 @@ async def test_the_journal_of_an_earlier_version_is_sealed_whole(path, version):
 
 
 @pytest.mark.parametrize("auto_vacuum", ["INCREMENTAL", "NONE"])
+@pytest.mark.slow
 async def test_sqlite_returns_its_space(path, auto_vacuum):
     """Also a file of the first version, which cannot shrink in steps; with texts that exceed every limit in bytes."""
     entries = [message._replace(msg="x" * 60_000) for message in messages(80)]

@@ -2,21 +2,20 @@
 
 import asyncio
 import itertools
+import multiprocessing
 import os
 import resource
 import signal
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
 from common.errors import StoreError
 from nodes.storage.db.files import Files
 from nodes.storage.db.folder import Folder
+from nodes.storage.maintenance.compaction import rewriting
+from nodes.storage.maintenance.seal import sealer
 from nodes.storage.values import ABOVE_ALL
 from tests.support.nodes.journals import check_journal, commit_own, range_of
-from tests.support.versions import ROOT
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealed_ids, sealing
 
 JOBS = {
@@ -73,18 +72,27 @@ async def assert_whole(journal, path, expected):
     assert [message.id for message in expected] == sealed_ids(path)
 
 
+def die_at(path, job, step):
+    with with_fault(path, step, lambda: os.kill(os.getpid(), signal.SIGKILL)) as journal:
+        asyncio.run(JOBS[job](journal))
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("job", JOBS)
 async def test_sigkill_at_each_step(tmp_path, job):
     """The next start finds every message once."""
+    processes = multiprocessing.get_context("forkserver")
+    processes.set_forkserver_preload([__name__, rewriting.__name__, sealer.__name__])  # imports take longer than a job
     for step in itertools.count():
         await prepare(path := tmp_path / str(step))
-        code = subprocess.run([sys.executable, "-m", __name__, path, job, str(step)], cwd=ROOT, check=False).returncode
+        victim = processes.Process(target=die_at, args=(path, job, step))
+        victim.start()
+        victim.join()
         with sealing(path) as journal:
             await assert_whole(journal, path, KEPT)
-        if code != -signal.SIGKILL:
+        if victim.exitcode != -signal.SIGKILL:
             break
-    assert (0, True) == (code, step >= 4)
+    assert (0, True) == (victim.exitcode, step >= 4)
 
 
 @pytest.mark.parametrize(("job", "step"), [*itertools.product(JOBS, (0, 1)), ("seal", 2), ("seal", 3), ("seal", 4)])
@@ -137,8 +145,3 @@ async def test_a_read_keeps_its_snapshot(path):
     with sealing(path) as journal:
         assert KEPT == await journal._read(journal._scanners, read)
         await assert_whole(journal, path, KEPT)
-
-
-if __name__ == "__main__":
-    with with_fault(Path(sys.argv[1]), int(sys.argv[3]), lambda: os.kill(os.getpid(), signal.SIGKILL)) as victim:
-        asyncio.run(JOBS[sys.argv[2]](victim))

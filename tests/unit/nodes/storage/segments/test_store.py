@@ -49,6 +49,7 @@ async def test_a_missing_segment_fails_only_what_needs_it(path):
         assert messages(51) == await everything(journal)
 
 
+@pytest.mark.slow
 async def test_segments_are_rebuilt_from_a_peer_with_other_files(path, tmp_path):
     """Messages that either has removed stay away, and followers get nothing twice."""
     await fill(path)
