@@ -5,7 +5,7 @@ SIMULATED = "tests/simulation/"
 WALK = "tests/cluster/interface/test_readme.py"
 QUICK = (
     "tests/unit/",
-    *(f"tests/simulation/test_{name}.py" for name in ("simulation", "core_schedules", "storage_schedules")),
+    *(f"tests/simulation/test_{name}.py" for name in ("simulation", "core_schedules")),
     WALK,
 )
 # Files in which most tests build long histories or start programs.
@@ -13,6 +13,7 @@ SLOW = tuple(
     f"tests/unit/{folder}/test_{name}.py"
     for folder, names in {
         "common": ["process"],
+        "common/telemetry": ["tracing"],
         "facade": ["main", "wsgi"],
         "facade/api/read": ["divided_scans", "groups"],
         "nodes": ["main"],
