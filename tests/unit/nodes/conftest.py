@@ -17,6 +17,7 @@ NEEDED_BYTES = 2 << 30  # containers often have only 64 MB there
 def tmp_path(request, tmp_path_factory):
     """A folder in memory if possible, where a flush costs nothing. With `--basetemp` it is there, and is kept."""
     has_memory = os.access(MEMORY, os.W_OK) and shutil.disk_usage(MEMORY).free > NEEDED_BYTES
+    has_memory = has_memory and not os.statvfs(MEMORY).f_flag & os.ST_NOEXEC  # some tests write scripts
     if not has_memory or any(str(word).startswith("--basetemp") for word in request.config.invocation_params.args):
         yield tmp_path_factory.mktemp("test")
         return
