@@ -31,15 +31,12 @@ class BatchLimits(NamedTuple):
         in_flight: a batch waits while this many are unanswered.
         idle_s: limit on the wait for an idle loop.
         hold_s: if set, a batch ignores `in_flight` when it is full or has waited this long.
-        gather: clients that got an answer usually post again. A batch waits for up to this many of the recent clients.
-            The wait begins at an answer. It lasts at most as long as the answered batch took, and at most `idle_s`.
     """
 
     messages: int
     in_flight: int
     idle_s: float
     hold_s: float | None = None
-    gather: int = 1
 
 
 class Submission(Struct, Generic[Item], eq=False):
@@ -81,8 +78,6 @@ class Batcher(Generic[Item, Result]):
         # A batch that leaves early displaces the oldest one, so a hung node does not make every later batch wait.
         self._in_flight: deque[_SharedBatch[Item, Result]] = deque(maxlen=limits.in_flight)
         self._is_scheduled = False
-        self._expected = 1  # the submissions that the next batch waits for
-        self._gathering: asyncio.TimerHandle | None = None
 
     def submit(
         self, item: Item, messages: int, size_bytes: int, timing: Timing, timeout_s: float | None = None
@@ -127,20 +122,7 @@ class Batcher(Generic[Item, Result]):
         return batch
 
     def _may_send(self) -> bool:
-        return _submissions(self._queue) >= self._expected and len(self._in_flight) < self._limits.in_flight
-
-    def _gather(self, took_s: float) -> None:
-        """Expect all clients of this moment in the next batch; see `BatchLimits.gather`."""
-        clients = _submissions(self._in_flight) + _submissions(self._queue)
-        self._expected = max(min(clients, self._limits.gather), 1)
-        if self._gathering:
-            self._gathering.cancel()
-        if self._expected > 1:
-            self._gathering = self._scheduler.loop.call_later(min(took_s, self._limits.idle_s), self._stop_gathering)
-
-    def _stop_gathering(self) -> None:
-        self._expected = 1
-        self._send_when_idle()
+        return bool(self._queue) and len(self._in_flight) < self._limits.in_flight
 
     def _send_when_idle(self) -> None:
         if not self._is_scheduled and self._may_send():
@@ -174,11 +156,6 @@ class Batcher(Generic[Item, Result]):
             batch.results.set_result(dict(zip(batch.submissions, results, strict=True)))
         except Exception as error:  # a defect, which each request reports
             batch.results.set_exception(error)
-        self._gather(self._clock() - batch.sent_s)
         if batch in self._in_flight:
             self._in_flight.remove(batch)
         self._send_when_idle()
-
-
-def _submissions(batches: Iterable[_SharedBatch[Item, Result]]) -> int:
-    return sum(len(batch.submissions) for batch in batches)

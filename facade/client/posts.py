@@ -38,8 +38,8 @@ from facade.scheduler import Scheduler
 
 log = structlog.get_logger()
 
-# 200 single posts are some milliseconds of work for a node. Over 8 clients are enough to fill two batches.
-SINGLE_POSTS = BatchLimits(messages=200, in_flight=2, idle_s=0.01, gather=8)
+# 200 single posts are some milliseconds of work for a node.
+SINGLE_POSTS = BatchLimits(messages=200, in_flight=2, idle_s=0.01)
 # With their ids, 2,500 messages stay far below PACKED_BYTES, and a facade parses them in about 25 ms.
 SMALL_BATCHES = BatchLimits(messages=2_500, in_flight=1, idle_s=0.025, hold_s=0.1)
 KEYED_BATCHES = SMALL_BATCHES._replace(messages=PAGE_MESSAGES)  # the limit on the keys of a request

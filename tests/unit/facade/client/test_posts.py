@@ -84,31 +84,6 @@ def test_a_batch_waits_until_the_loop_is_idle():
     assert [["a", "b"]] == node.sent
 
 
-@pytest.mark.parametrize(("clients", "returning"), [(1, 1), (3, 3), (3, 2), (20, SINGLE_POSTS.gather)])
-def test_a_batch_waits_briefly_for_the_clients_of_the_last_one(clients, returning, monkeypatch):
-    node, timers = Node(), {}
-    call_later = node.scheduler.loop.call_later
-
-    def hold_timer(delay_s, callback, *arguments):
-        timers[delay_s] = callback
-        return call_later(3_600 if delay_s else 0, callback, *arguments)
-
-    monkeypatch.setattr(node.scheduler.loop, "call_later", hold_timer)
-    node.post(*"a" * clients)
-    node.scheduler.now_s += 1
-    node.answer()
-
-    for _ in range(returning):
-        assert 1 == len(node.sent)
-        node.post("b")
-    if returning < min(clients, SINGLE_POSTS.gather):
-        assert 1 == len(node.sent)
-        timers[SINGLE_POSTS.idle_s]()
-        node.turn()
-
-    assert [["b"] * returning] == node.sent[1:]
-
-
 def test_posts_wait_while_all_batches_are_in_flight():
     """The next batch fills meanwhile, up to its limits, and no message is left out."""
     node = Node()
