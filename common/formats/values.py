@@ -1,0 +1,71 @@
+"""Keeps the values that a plain decoder loses: the spelling of a number, a repeated name, bytes that are not UTF-8."""
+
+import codecs
+from collections.abc import Mapping, Sequence
+from typing import Any, cast
+
+AS_WINDOWS_1252 = "threefold.windows-1252"  # for the `errors` of `bytes.decode`; unlike "replace", it loses no byte
+EXACT_CHARACTERS = 16  # a float keeps any 15 digits, here with their point
+
+_WINDOWS_1252 = "".join(bytes([byte]).decode("cp1252", "ignore") or chr(byte) for byte in range(256))
+
+
+class Numeral(float):
+    """A number that a float would spell differently, such as 19.90 or 1e3. As a field, it is stored as its `text`."""
+
+    __slots__ = ("text",)
+    text: str
+
+
+def number(text: str) -> float:
+    """The value of a JSON number that has a fraction or an exponent, or is -0."""
+    if (
+        len(text) <= EXACT_CHARACTERS
+        and text[-1] != "0"
+        and "e" not in text
+        and "E" not in text
+        and ".0000" not in text
+    ):
+        return float(text)  # `repr` is slow
+    if repr(value := float(text)) == text:
+        return value
+    numeral = Numeral(value)
+    numeral.text = text
+    return numeral
+
+
+def unique(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
+    """The pairs as a dict. The first value of a name keeps it, and different ones get NAME_2, NAME_3 and so on."""
+    if len(given := dict(pairs)) == len(pairs):
+        return given
+    members: dict[str, Any] = {}
+    counts: dict[str, int] = {}
+    for name, value in pairs:
+        if (first := members.get(name)) is None or (first == "" and value is not None):
+            members[name] = value
+        elif value is not None and not _is_same(first, value):
+            count = counts.get(name, 1) + 1
+            while f"{name}_{count}" in given:
+                count += 1
+            members[f"{name}_{count}"], counts[name] = value, count
+    return members
+
+
+def merged(first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[str, Any]:
+    """The members of both, named as by `unique`."""
+    return unique([*first.items(), *second.items()])
+
+
+def _is_same(first: object, second: object) -> bool:
+    """True for scalars that are spelled alike, such as 7 and "7", but not 1 and 1.0."""
+    if isinstance(first, dict | list) or isinstance(second, dict | list):
+        return first is second
+    return str(getattr(first, "text", first)) == str(getattr(second, "text", second))
+
+
+def _as_windows_1252(error: UnicodeError) -> tuple[str, int]:
+    invalid = cast("UnicodeDecodeError", error)
+    return invalid.object[invalid.start : invalid.end].decode("latin-1").translate(_WINDOWS_1252), invalid.end
+
+
+codecs.register_error(AS_WINDOWS_1252, _as_windows_1252)
