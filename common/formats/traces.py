@@ -72,7 +72,7 @@ _IN_ERROR = (_After.PYTHON_ERROR, _After.JAVA_ERROR)
 _START_CHARACTERS = 300  # of a line are matched, which bounds the time that a pattern takes
 
 _RECORD = re.compile(  # JSON, logfmt, or an access line
-    r'(?:[\w.-]++ ++\| )?\{\s*"|\[\s*\{\s*"|[a-z_@][\w.-]*+=(?:"(?:[^"\\]|\\.)*+"|\S*+(?<!,)) ++[\w.@-]++='
+    r'(?:[\w.-]++ ++\| )?(?:\{\s*"|[a-z_@][\w.-]*+=(?:"(?:[^"\\]|\\.)*+"|\S*+(?<!,)) ++[\w.@-]++=)|\[\s*\{\s*"'
     r'|\S[^"]*+"[A-Z]{3,7} \S++ HTTP/[\d.]++" \d|\S++ (?:\S++ ){2,3}\[\d\d/\w{3}/\d{4}:'
 )
 _UNREAD_TIME = re.compile(  # a timestamp that is ambiguous, incomplete, or after an unknown word
@@ -232,8 +232,8 @@ def _split(first: list[str], undated: list[str], level_of: LevelOf) -> list[list
     is_first_flat, is_in_crash, previous = True, False, ""
     for index, line in enumerate(undated):
         if (start := _start(line).rstrip()) and not start[0].isspace():
-            if service and (other := _SERVICE.match(start)):
-                is_new, service = other[0] != service[0], other
+            if (other := _SERVICE.match(start)) and (service or not first):
+                is_new, service = not service or other[0] != service[0], other
             elif _TRACEBACK.match(start) and previous:
                 is_new = not _CHAINED.match(previous) and not previous.startswith("Exception in thread")
             else:

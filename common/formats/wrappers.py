@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 
 from common.formats.plain import logfmt_line
+from common.formats.prefixes import PREFIX, split_prefix
 
 # The usual names of the member with the text, in the order of precedence.
 TEXT_NAMES = (
@@ -31,20 +32,6 @@ LOGFMT_TIME_NAMES = tuple(name for name in TIME_NAMES if name != "created")  # t
 DATA_NAMES = frozenset(("text", "body", "@mt", "MessageTemplate"))
 LAYERS = 4  # limit on the wrappers around a message, such as a shipper's, Docker's and the application's
 
-_TIME = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,9})?(?:Z|[+-]\d\d:\d\d)"
-_SYSLOG_TIME = r"[A-Z][a-z]{2} [ \d]\d \d\d:\d\d:\d\d(?:\.\d+)?|\d{4}-\d\d-\d\dT[\d:.]+(?:Z|[+-][\d:]+)"
-# What is put before a line.
-PREFIX = re.compile(
-    r"(?:<(?P<priority>\d{1,3})>(?:1 \S+ (?P<host_>[\w.-]+) (?P<program_>[\w./-]+) \S+ \S+ - )?)?"  # on syslog's wire
-    rf"(?:(?:{_SYSLOG_TIME}) (?:(?P<host>[\w.-]+) (?P<program>[\w./-]+)(?:\[\d+\])?"  # by syslog and journalctl
-    r"|(?:heroku|app)\[(?P<process>[\w.-]+)\]): "  # by Heroku
-    r"|(?P<container>[\w.-]+) +\| )?"  # by Docker Compose
-    rf"(?:(?P<time>{_TIME}) (?:(?P<stream>stdout|stderr) [FP] )?"  # by CRI runtimes, or `logs --timestamps`
-    r"|\d{4}[-/]\d\d[-/]\d\d \d\d:\d\d:\d\d(?:[.,]\d+)? )?",  # by simple loggers, such as Go's
-    re.ASCII,
-)
-_SEVERITIES = 8  # the priority of syslog is its facility times this, plus its severity
-_LEVELS = frozenset(("trace", "debug", "info", "notice", "warn", "warning", "error", "critical", "fatal"))
 # A pattern, also for RE2, that finds at least the lines that `unwrapped` changes.
 MAY_WRAP = (
     r"^" + re.sub(r"\?P<\w+>", "?:", PREFIX.pattern) + r"(?:\s*\{|std(?:out|err) |(?:[^\s=]+=.*)?(?:msg|message)=)"
@@ -119,16 +106,6 @@ def unwrapped(line: str) -> tuple[str, dict[str, Any]]:
         if layer.syntax is not CRI:
             others = layer.prefix | layer.members | others
     return as_unicode(line), others  # JSON may escape half of a surrogate pair
-
-
-def split_prefix(line: str) -> tuple[str, dict[str, str]]:
-    """A line without its PREFIX, and the parts of that by name. A level, as in `ERROR | x`, is part of no prefix."""
-    if line[:1] == "{" or not (match := PREFIX.match(line)) or not match.end():
-        return line, {}
-    parts = {name.rstrip("_"): part for name, part in match.groupdict().items() if part and part != "-"}
-    if priority := parts.pop("priority", ""):
-        parts["syslog.severity"] = str(int(priority) % _SEVERITIES)
-    return (line[match.end() :], parts) if _LEVELS.isdisjoint(map(str.lower, parts.values())) else (line, {})
 
 
 def text_name(members: Mapping[str, object]) -> str:

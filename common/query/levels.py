@@ -5,7 +5,8 @@ import re
 from collections.abc import Mapping
 
 from common.formats.plain import SQL, access_line
-from common.formats.wrappers import MAY_WRAP, split_prefix, unwrapped
+from common.formats.prefixes import split_prefix
+from common.formats.wrappers import MAY_WRAP, unwrapped
 
 LEVELS = TRACE, DEBUG, INFO, WARN, ERROR, FATAL = ("trace", "debug", "info", "warn", "error", "fatal")
 START_CHARACTERS = 120  # of a text are searched for a level: enough for a time, a host and a thread before it

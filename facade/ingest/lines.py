@@ -14,8 +14,9 @@ from typing import Any
 
 from common.config import Limits
 from common.formats.plain import STARTS_WITH_PAIR, access_line, logfmt_line
+from common.formats.prefixes import PREFIX, is_unmistakable
 from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
-from common.formats.wrappers import CRI, JSON, LOGFMT, LOGFMT_TIME_NAMES, PREFIX, TIME_NAMES, layers, pop_logfmt_text
+from common.formats.wrappers import JSON, LOGFMT, LOGFMT_TIME_NAMES, PLAIN, TIME_NAMES, layers, pop_logfmt_text
 from common.protocol.search import NAME_CHARACTERS
 from common.query import levels
 from facade.ingest.fields import FEWEST_ROWS
@@ -29,7 +30,9 @@ SAME_TIME_NS = 1_000_000  # a member that is closer to the time of its record sa
 CHECKPOINT_CHARACTERS = 1_000  # a longer line may take long, so others get a turn after it
 
 _MAY_HAVE_FIELDS = re.compile(
-    rf'{PREFIX.pattern}(?:\s*+\{{|{STARTS_WITH_PAIR.pattern}|stdout |stderr )|[^"]*+(?:(?<=\] )"|""\ \[)', re.ASCII
+    rf"{PREFIX.pattern}(?(priority)|(?(stamp)|(?(container)|(?:\s*+\{{|{STARTS_WITH_PAIR.pattern}|stdout |stderr ))))"
+    r'|[^"]*+(?:(?<=\] )"|""\ \[)',
+    re.ASCII,
 )
 _MONGODB = {"F": levels.FATAL, "E": levels.ERROR, "W": levels.WARN, "I": levels.INFO, "D": levels.DEBUG}
 _POSTGRESQL = levels.NAMES | {"log": levels.INFO}
@@ -113,23 +116,25 @@ class LineReader:
         line = text = record.text
         for layer in layers(line, json_in):
             prefix, syntax = layer.prefix, layer.syntax
-            if written := prefix.pop("time", ""):
+            access = access_line(layer.source.partition("\n")[0]) if syntax is PLAIN else None
+            is_text = syntax is PLAIN and not access
+            if (written := prefix.pop("time", "")) and not is_text:
                 self._take_time(record, as_time(written, self._timestamps), written, Dated.LOGGED)
-            if syntax is CRI:
+            if prefix and (not is_text or is_unmistakable(text)):
                 self._add(record, prefix)
-            elif syntax is LOGFMT:
-                self._take_members(record, prefix | layer.members, LOGFMT_TIME_NAMES)
+            if syntax is LOGFMT:
+                self._take_members(record, layer.members, LOGFMT_TIME_NAMES)
             elif syntax is JSON:
-                if layer.source is line and record.reading is not Reading.KEEP:  # the whole line is this object
+                if text is line and record.reading is not Reading.KEEP and line.lstrip()[0] == "{":  # the whole line
                     record.text = layer.message or (
                         line_of(json_in(line)) if record.reading is Reading.DOCKER else line
                     )
-                self._take_members(record, prefix | layer.members, TIME_NAMES)
-            elif access := access_line(layer.source.partition("\n")[0]):
+                self._take_members(record, layer.members, TIME_NAMES)
+            elif access:
                 fields, logged = access
                 time = logged if type(logged) is int else as_time(logged, self._timestamps)
                 self._take_time(record, time, logged, Dated.LOGGED)
-                self._add(record, prefix | fields)
+                self._add(record, fields)
             text = layer.message or text
         return text
 

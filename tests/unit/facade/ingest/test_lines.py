@@ -22,7 +22,7 @@ START = datetime(2025, 11, 24, 8, tzinfo=UTC)
 AT, READ_AT, READ_NS = "2025-11-24T08:00:00.000Z", "2025-11-25T08:00:00.000Z", 1_764_057_600 * 10**9
 ACCESS = '192.0.2.1 - - [24/Nov/2025:09:00:00 +0100] "GET /a?level=error HTTP/1.1" 200 5 "-" "curl"'
 OF_ACCESS = {"client": "192.0.2.1", "method": "GET", "path": "/a", "status": 200, "bytes": 5, "agent": "curl"}
-OF_ROUTES = ("stream", "job", "_index", "PRIORITY", "agent.type", "container", "host", "program")
+OF_ROUTES = ("stream", "job", "_index", "PRIORITY", "agent.type", "container", "host", "program", "syslog.facility")
 TRAPS = ("level=error", "ERROR", "[error]", "status=500 admin=true", "é 日本", "x")  # what a visitor may send
 
 

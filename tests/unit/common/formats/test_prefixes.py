@@ -1,0 +1,70 @@
+"""Tests of common.formats.prefixes, as ingestion and scans use it."""
+
+import pytest
+import re2
+
+from common.formats.wrappers import MAY_WRAP, unwrapped
+from facade.ingest.lines import LineReader
+from facade.ingest.records import LogRecord
+
+BSD, ISO, RSYSLOG = "Nov  4 08:00:01", "2025-11-04T08:00:01Z", "2025-11-04T08:00:01.000123+01:00"
+SHOP, ERROR = {"host": "box", "program": "shop"}, {"syslog.severity": "3", "syslog.facility": "user"}
+PREFIXES = {
+    f"{BSD} box shop[7]: ": SHOP,
+    f"{BSD} box shop:  ": SHOP,
+    f"{RSYSLOG} box shop: ": SHOP,
+    f"{RSYSLOG} box shop[7] ": SHOP,
+    f"{ISO} box shop[7]: ": SHOP,
+    f"{BSD} Tower kernel: ": {"host": "Tower", "program": "kernel"},
+    f"{BSD} 2001:db8::1 su(pam_unix)[7]: ": {"host": "2001:db8::1", "program": "su(pam_unix)"},
+    f"<11>{BSD} box shop: ": SHOP | ERROR,
+    f"<11>{BSD} app[7]: ": {"program": "app"} | ERROR,
+    f"<187>{BSD} error: ": ERROR | {"program": "error", "syslog.facility": "local7"},
+    "<11>shop[7]: ": {"program": "shop"} | ERROR,
+    "<3>": {"syslog.severity": "3"},
+    "<11>1 - - - - - - \ufeff": ERROR,
+    rf'<11>1 {ISO} box shop 7 PAY [a@1 b="\"[x\] y"][c][d e=""] ': (
+        SHOP | ERROR | {"syslog.msgid": "PAY", "a@1.b": '"[x] y', "d.e": ""}
+    ),
+    f"{ISO} app[web.1]: ": {"process": "web.1"},
+    "web-1 | ": {"container": "web-1"},
+    "redis  | ": {"container": "redis"},
+    " ": {},
+}
+
+
+def fields_of(line):
+    """The fields that a shipped line gets."""
+    fields = LineReader().read(LogRecord(line, {})).fields
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+@pytest.mark.parametrize("prefix", PREFIXES)
+def test_a_prefix_gives_its_fields_whatever_follows(prefix):
+    """What follows gives the same fields as without it, and scans find the message inside."""
+    wrappers = ('{"msg":"paid","n":1}', "n=1 msg=paid")
+    access = '::1 - - [04/Nov/2025:08:00:01 +0000] "GET / HTTP/1.1" 502 5'
+    for rest in ("", "failed: no disk", '{"cut', "a\n  b", access, *wrappers):
+        assert PREFIXES[prefix] | fields_of(rest) == fields_of(prefix + rest)
+    for rest in wrappers:
+        assert re2.search(MAY_WRAP, prefix + rest)
+        assert "paid" == unwrapped(prefix + rest)[0]
+
+
+def test_a_pair_does_not_replace_the_host():
+    """Both can be searched."""
+    assert SHOP | {"host_extracted": "db"} == fields_of(f"{BSD} box shop: msg=down host=db")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *(f"{ISO} disk usage: 80", f"{ISO} reading item[3]: ok", f"{ISO} item[3]: ok", f"{RSYSLOG} backup failed: x"),
+        *(f"{BSD} Disk usage: 80", f"{BSD} INF shop[7]: up", f"{BSD} ERROR shop: x", f"{BSD} 2025 shop: up"),
+        *(f"{BSD} note: x", "2025-11-04T08:00:01+01:00 disk usage: 80", f"{BSD} CET shop: up", "<404> not found"),
+        *("name | size", "id   | name | size", "2025-11-04 | up", "INFO     | up", "Total   | 7"),
+    ],
+)
+def test_ordinary_text_is_no_prefix(line):
+    """A false host or container would show up in every count by service."""
+    assert {} == fields_of(line)
