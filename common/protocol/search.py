@@ -1,18 +1,20 @@
 """A search as it travels from a facade to a node."""
 
 import functools
+from collections.abc import Iterable
 from typing import Annotated, NamedTuple
 
 import msgspec
 from msgspec import Meta
 
-from common.errors import InvalidMessageError
+from common.errors import InvalidMessageError, RequestError
 from common.protocol.content import Content
 from common.query.cost import cost_of, stage_cost
 from common.query.message import DecodedMessage
+from common.query.sources import SUBJECTS
 from common.query.stages import Stage, StagedQuery
 from common.query.text import composed, folded
-from common.query.tree import And, Builtin, Condition, Contains, Equals
+from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Equals, Or
 
 CONTAINS_CHARACTERS = 1_000  # limit on a text that is searched for
 NAME_CHARACTERS = 128  # limit on the name of a field
@@ -67,6 +69,20 @@ def staged_of(search: Search) -> StagedQuery:
             return StagedQuery(And((*operands, decoded.condition)), decoded.stages)
         operands.append(decoded)
     return StagedQuery(And(tuple(operands)), ())
+
+
+def for_dimensions(search: Search, dimensions: Iterable[str]) -> Search:
+    """An equivalent search that names the derived ones among some dimensions; raises RequestError if it is too long.
+
+    A node of 0.3.0 would take `@service` and `@host` for stored fields. It refuses this search instead.
+    """
+    if not (derived := [Contains(SUBJECTS[name], "") for name in dimensions if name in SUBJECTS]):
+        return search
+    staged = staged_of(Search(tree=search.tree))
+    tree = Search.of(StagedQuery(And((staged.condition, Or((EVERYTHING, *derived)))), staged.stages)).tree
+    if len(tree) > TREE_CHARACTERS:
+        raise RequestError("the conditions are too long together; a wildcard can replace many, such as q=host=web-*")
+    return search._replace(tree=tree)
 
 
 def condition_of(search: Search) -> Condition:

@@ -2,6 +2,8 @@
 
 A group has one value for each dimension. Nodes and facades add groups up by a *key*, one string for all these values.
 
+`@service` and `@host` (`common.query.sources`) count as fields here, because a stored field may supply them.
+
 To add a dimension, name it in COMPUTED, and give its column in `nodes.query.dimensions`.
 """
 

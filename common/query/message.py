@@ -8,6 +8,7 @@ import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 
+from common.query import sources
 from common.query.levels import level_of
 from common.query.masking import error_of
 from common.query.stages import Stage, StagedQuery
@@ -103,7 +104,9 @@ class DecodedMessage:
         """
         for term in terms:
             values = self._values(term.subject)
-            if isinstance(term, Regex | WildWord):
+            if term.subject in sources.FIELDS:  # the field that has the name is marked as a whole
+                yield self._whole_fields(name for name, value in values.items() if term.accepts(value))
+            elif isinstance(term, Regex | WildWord):
                 for subject, value in values.items():
                     form = self._normalised(value, composed if isinstance(term, Regex) else folded)
                     for found in itertools.islice(compiled(term.expression).finditer(form.text), SPANS):
@@ -114,6 +117,9 @@ class DecodedMessage:
                 yield self._word_spans(term)
             else:
                 yield {subject: spans for subject, value in values.items() if (spans := self._spans(term, value))}
+
+    def _whole_fields(self, names: Iterable[Subject]) -> dict[Subject, list[Span]]:
+        return {name: [(0, len(as_text(self._fields[str(name)])))] for name in names}
 
     def _word_spans(self, word: Contains) -> dict[Subject, list[Span]]:
         """Where a word matches. The search of the fields ends when all its occurrences are found."""
@@ -170,6 +176,8 @@ class DecodedMessage:
                 return {subject: self.level} if self.level else {}
             case Builtin.TOPIC:
                 return {subject: shown_name(self._topic)}
+            case Builtin.SERVICE | Builtin.HOST:
+                return dict([named]) if (named := sources.field_of(subject, self._fields)) else {}
             case Builtin.ANY_TEXT:
                 return self._texts
             case _:

@@ -16,7 +16,7 @@ from typing import Any, NoReturn
 from msgspec.structs import replace
 
 from common.errors import QueryError
-from common.query import levels, masking, stages
+from common.query import levels, masking, sources, stages
 from common.query.dimensions import TOPIC
 from common.query.stages import Stage, StagedQuery
 from common.query.text import composed, folded
@@ -45,7 +45,8 @@ PATTERN_CHARACTERS = 1_000
 TERMS = 100
 DEPTH = 20  # of parentheses and negations
 
-_BUILTINS = {"msg": Builtin.TEXT, "level": Builtin.LEVEL}  # in quotes, these are names of fields like any other
+# In quotes, these are names of fields like any other.
+_BUILTINS = {"msg": Builtin.TEXT, "level": Builtin.LEVEL, **sources.SUBJECTS}
 _OPERATOR = "!=|!~|<=|>=|[=~<>]"
 _LETTER = r"(?:[0-9A-Za-z_@]|[^\s\x00-\x7f])"
 _NAME = rf"{_LETTER}(?:[./-]*{_LETTER})*(?={_OPERATOR})"

@@ -57,7 +57,7 @@ class Stage(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
             raise ValueError("pattern too large")
         if not regex.groups == len(regex.groupindex) == len(self.names) <= NAMES:
             raise ValueError(f"it may have {NAMES} names, which begin with a letter")
-        if self.source in (Builtin.LEVEL, Builtin.ANY_TEXT, Builtin.TOPIC):
+        if isinstance(self.source, Builtin) and self.source is not Builtin.TEXT:
             raise ValueError("its source must be the text or a field")
 
     @property

@@ -32,6 +32,8 @@ class Builtin(enum.IntEnum):
     LEVEL = 1  # the normalised level
     ANY_TEXT = 2  # the text, and each field whose value is a string
     TOPIC = 3  # the name by which users know the topic
+    SERVICE = 4  # this and the next are derived by `common.query.sources`
+    HOST = 5
 
 
 Subject = Builtin | str  # a string is the composed name of a field

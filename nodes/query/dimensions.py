@@ -17,7 +17,7 @@ from common.query.dimensions import (
     is_field,
     shaped_field,
 )
-from nodes.query import masking
+from nodes.query import masking, sources
 from nodes.query.reducers import aggregates
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch, columns_named
@@ -57,8 +57,10 @@ def _column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
         columns = [batch.levels()]
     elif dimension == TOPIC:
         columns = [batch.topics()]
+    elif shaped:
+        columns = [batch.texts()] if shaped == TEXT else columns_named(batch, shaped)
     else:
-        columns = [batch.texts()] if shaped == TEXT else columns_named(batch, shaped or dimension)
+        columns = sources.columns_of(batch, dimension)
     if mask.false_count:
         columns = [column.filter(mask) for column in columns]
     column = aggregates.compact(aggregates.first_of(columns or [pa.nulls(mask.true_count, pa.string())]))

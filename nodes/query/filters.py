@@ -16,7 +16,7 @@ from common.protocol.search import Search, condition_of, search_cost, staged_of,
 from common.query import tree
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
 from common.query.tree import Builtin
-from nodes.query import masking, pruning
+from nodes.query import masking, pruning, sources
 from nodes.query.extraction import ExtractedBatch
 from nodes.query.limits import UNLIMITED_COST, ScanLimits
 from nodes.storage.segments.arrow import strings
@@ -86,6 +86,7 @@ class Evaluator:
         self._index = index
         self._budget = budget
         self._kept_slices = kept_slices
+        self._derived: dict[Builtin, pa.Array] = {}
         self._folded: dict[tuple[int, ...], tuple[pa.Array, pa.Array]] = {}
 
     def evaluate(self, condition: tree.Condition) -> pa.Array:
@@ -115,8 +116,8 @@ class Evaluator:
         if isinstance(term.subject, str):
             if not index or pruning.may_pass_field(term, term.subject, index):
                 yield from (self._test_column(term, column) for column in columns_named(self._fields, term.subject))
-        elif term.subject in (Builtin.LEVEL, Builtin.TOPIC):
-            yield self._test_column(term, self._levels if term.subject is Builtin.LEVEL else batch.topics())
+        elif term.subject not in (Builtin.TEXT, Builtin.ANY_TEXT):
+            yield self._test_column(term, self._derived_column(term.subject))
         elif may_pass(TEXT_COLUMN):
             yield self._test_texts(term)
         if term.subject is Builtin.ANY_TEXT:
@@ -146,9 +147,13 @@ class Evaluator:
     def _forms(self) -> pa.Array:
         return masking.of_batch(self._batch)
 
-    @cached_property
-    def _levels(self) -> pa.Array:
-        return self._batch.levels()
+    def _derived_column(self, subject: Builtin) -> pa.Array:
+        if subject is Builtin.TOPIC:
+            return self._batch.topics()
+        if subject not in self._derived:
+            is_level = subject is Builtin.LEVEL
+            self._derived[subject] = self._batch.levels() if is_level else sources.column(self._batch, subject)
+        return self._derived[subject]
 
     @cached_property
     def _shapes(self) -> pa.Array | None:

@@ -9,9 +9,11 @@ import pyarrow.compute as pc
 from common.protocol.search import Search, condition_of
 from common.query import tree, words
 from common.query.cost import term_cost
+from common.query.sources import name_in
 from common.query.tree import Builtin
 from common.query.words import Words
 from common.topics import shown_name
+from nodes.query import sources
 from nodes.storage.segments.index import id_filter, shapes
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN
 from nodes.storage.segments.index.parts import PartIndex
@@ -41,16 +43,31 @@ def may_match(condition: tree.Condition, part: PartIndex) -> bool:
             return any(may_match(operand, part) for operand in operands)
         case tree.Not():
             return True
-    if isinstance(subject := condition.subject, str):
-        return may_pass_field(condition, subject, part)
+    return _may_pass(condition, part)
+
+
+def _may_pass(term: tree.Term, part: PartIndex) -> bool:
+    if isinstance(subject := term.subject, str):
+        return may_pass_field(term, subject, part)
+    if subject in (Builtin.SERVICE, Builtin.HOST):
+        return any(_may_name(term, field, part) for field in sources.fields_in(part, subject))
     if subject in (Builtin.LEVEL, Builtin.TOPIC):
         values = part.entry.levels if subject is Builtin.LEVEL else [shown_name(part.topic)]
-        return not is_cheap(condition) or any(map(condition.accepts, values))
+        return not is_cheap(term) or any(map(term.accepts, values))
     columns = part.entry.text_columns if subject is Builtin.ANY_TEXT else [TEXT_COLUMN]
-    if isinstance(condition, tree.Contains):  # the usual search rules out most columns by this alone
-        core, known = _forms(condition.text).core, part.all_shapes()
+    if isinstance(term, tree.Contains):  # the usual search rules out most columns by this alone
+        core, known = _forms(term.text).core, part.all_shapes()
         columns = [column for column in columns if core in known.get(column, core)]
-    return any(may_pass_column(condition, column, part) for column in columns)
+    return any(may_pass_column(term, column, part) for column in columns)
+
+
+def _may_name(term: tree.Term, field: str, part: PartIndex) -> bool:
+    """False if no service or host that a field names passes a term."""
+    if field not in part.entry.fields or not is_cheap(term):
+        return True
+    if not (known := part.values(field)).is_complete or len(known.values) > PYTHON_VALUES:
+        return not isinstance(term, tree.Equals) or may_pass_field(tree.Contains(field, term.text), field, part)
+    return any((name := name_in(field, value)) is not None and term.accepts(name) for value in known.values)
 
 
 def is_cheap(term: tree.Term) -> bool:

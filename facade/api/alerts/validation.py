@@ -6,7 +6,7 @@ from collections.abc import Collection
 from common.errors import CostlyQueryError, RequestError
 from common.protocol.alert_rules import LATE_MS, RULE_NAME, Rule
 from common.protocol.content import MESSAGE_BYTES
-from common.protocol.search import NAME_CHARACTERS, Search, search_cost
+from common.protocol.search import NAME_CHARACTERS, Search, for_dimensions, search_cost
 from common.query import dimensions
 from common.query.cost import STEP_WORK
 from common.topics import Topics
@@ -36,7 +36,7 @@ def rule(name: str, body: AlertRequest, topics: Topics, *, has_topics: bool) -> 
     return Rule(
         name=rule_name(name),
         query=body.query,
-        search=_search(body.query, has_topics=has_topics),
+        search=for_dimensions(_search(body.query, has_topics=has_topics), names(body.by)),
         notify=names(body.notify),
         topics=None if topics is None else tuple(sorted(topics)),
         by=_dimensions(names(body.by)),

@@ -14,6 +14,7 @@ from common.errors import ServiceError
 from common.protocol.messages import Page, Survey, Surveyed
 from common.protocol.search import Search, staged_of
 from common.query.dimensions import TEXT, TOPIC, is_field, shaped_field
+from common.query.sources import FIELDS, SUBJECTS
 from common.query.stages import StagedQuery
 from common.query.tree import And, Builtin, Condition, Contains, Equals, Not, Or, Subject, Term, WildWord, terms
 from common.topics import shown_name
@@ -48,7 +49,7 @@ _FOREIGN = (
     (r"_exists_:(.+)", r"To find messages that have a field, write \1=*."),
     (r"(?i:_?msg|message):(.*)", 'Words and phrases search the text, such as "disk full"; they need no field name.'),
     (r"_time:.*", "The time range is not part of a query. Use from=1h, or --from 1h on the command line."),
-    (r"@topic:(\S+)", r"To filter by topic, write @topic=\1."),
+    (r"@(topic|service|host):(\S+)", r"To filter by \1, write @\1=\2."),
     (r"@?([^\W\d][\w.-]*):([<>]=?|[=~])(.+)", r"To filter by a field, write \1\2\3 without the colon."),
     (r"@?([^\W\d][\w.-]*):[\[{].*", r"For a range, write two comparisons, such as \1>=400 \1<500."),
     (r'@?([^\W\d][\w.-]*):[("].*', r'To filter by a field, write \1="some value".'),
@@ -121,7 +122,7 @@ def for_dimensions(services: Services, search: Search, by: Iterable[str], must_e
     """The hint for grouping by a field that no message has, and that the search does not extract; else ""."""
     whole, extracted = query.Query(), {name for stage in staged_of(search).stages for name in stage.names}
     fields = (name if is_field(name) else shaped_field(name) for name in by if name != f"@shape({TEXT})")
-    stored = (field for field in fields if field and field not in extracted)
+    stored = (field for field in fields if field and field not in extracted and field not in SUBJECTS)
     if name := _missing_field(services, whole, stored, must_end):
         return f"{_for_field(services, whole, name)}Grouping by it keeps no matches apart."
     return ""
@@ -215,6 +216,8 @@ def _alternative(client: Client, whole: query.Query, name: str) -> str:
         known += [other for other, _ in survey.fields]
     lowered = "msg" if name.lower() in ("message", "text", "_msg") else name.lower()
     similar = (other for other in known if other != name and f".{other.lower()}".endswith(f".{lowered}"))
+    if (derived := f"@{lowered.lstrip('@')}") in SUBJECTS and not set(FIELDS[SUBJECTS[derived]]).isdisjoint(known):
+        return f"Did you mean {next(similar, derived)}? "
     return next((f"Did you mean {other}? " for other in similar), "")
 
 

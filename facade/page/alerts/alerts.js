@@ -4,7 +4,7 @@ import { isFinal, isLocked, jsonOf } from "./access.js";
 import { Badge, html } from "./elements.js";
 import { moment, number, visible } from "./format.js";
 import { change, NoDestinations } from "./rules.js";
-import { dimensionTerm, nameTerm, withTerm } from "./search.js";
+import { dimensionTerm, nameTerm, SOURCES, withTerm } from "./search.js";
 import { SignIn } from "./signin.js";
 import { State, useCluster } from "./state.js";
 
@@ -41,7 +41,10 @@ function usePolled(url) {
 function searchOf({ query, topic }, { group = {}, from, to } = {}) {
   const terms = Object.entries(group)
     .filter(([name, value]) => name !== "@pattern" && (value !== null || !name.startsWith("@")))
-    .map(([name, value]) => (value === null ? `-${nameTerm(name)}=*` : dimensionTerm(name, { value })));
+    .map(([name, value]) => {
+      if (value !== null) return dimensionTerm(name, { value });
+      return `-${SOURCES.includes(name) ? name : nameTerm(name)}=*`;
+    });
   const q = terms.reduce((search, term) => withTerm(search, term), query);
   return `./?${new URLSearchParams(Object.entries({ q, topic, from, to }).filter(([, value]) => value?.length))}`;
 }

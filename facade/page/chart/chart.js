@@ -5,7 +5,7 @@ import { isNumeric } from "./fields.js";
 import { amount, moment, number, visible } from "./format.js";
 import { LEVELS } from "./levels.js";
 import { useAnswer } from "./refresh.js";
-import { isDimension } from "./search.js";
+import { isDimension, SOURCES } from "./search.js";
 import { changeOf, loadSeries } from "./series.js";
 import { iso } from "./span.js";
 import { Value } from "./text.js";
@@ -26,11 +26,12 @@ function Menus({ fields, hasTopics, display: { by, of, stat }, go }) {
     !/[()]|^msg$/.test(field.name) &&
     (field.values.some(({ value }) => /[\d/]/.test(value)) || by === `@shape(${field.name})`);
   const dimensions = sorted
-    .filter(({ name }) => isDimension(name))
+    .filter(({ name }) => isDimension(name) && !SOURCES.includes(name))
     .flatMap((field) => [
       [field.name, field.name === "level" ? "level as stored" : field.name],
       ...(hasShapes(field) ? [[`@shape(${field.name})`, `shape of ${field.name}`]] : []),
     ]);
+  dimensions.unshift(...SOURCES.map((name) => [name, name]));
   if (hasTopics) dimensions.unshift(["@topic", "@topic"]);
   return html`<div class="menus">
     ${of && html`<${Menu} label="Statistic" value=${stat} options=${STATISTICS.map((name) => [name, name])} onChoose=${(name) => go({ stat: name })} /> of`}

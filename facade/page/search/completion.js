@@ -1,7 +1,7 @@
 // Suggests field names and values for the end of a partly typed query.
 import { jsonOf } from "./access.js";
 import { LEVELS, NO_LEVEL } from "./levels.js";
-import { nameTerm, quoted, stagesOf, urlOf, valueTerm, withTerm } from "./search.js";
+import { nameTerm, quoted, SOURCES, stagesOf, urlOf, valueTerm, withTerm } from "./search.js";
 
 const SUGGESTIONS = 10;
 const TERM = /(?:"(?:[^"\\]|\\.)*"?|[^\s()"])+/g; // its last quote may still be open
@@ -51,8 +51,9 @@ export class Completer {
       this.request = null;
     });
     const topic = this.topics.length > 0 && "@topic".startsWith(start.replace(/^@?/, "@")) ? ["@topic="] : [];
-    if (!namesWith(start).length && !(topic.length && start.startsWith("@"))) await this.request;
-    return [...namesWith(start).map((name) => `${name === "level" ? name : nameTerm(name)}=`), ...topic];
+    const derived = [...SOURCES.filter((name) => start && name.startsWith(start)).map((name) => `${name}=`), ...topic];
+    if (!namesWith(start).length && !(derived.length && start.startsWith("@"))) await this.request;
+    return [...namesWith(start).map((name) => `${name === "level" ? name : nameTerm(name)}=`), ...derived];
   }
 
   async values(name, operator, start, stages, signal) {
@@ -65,7 +66,8 @@ export class Completer {
       return this.topics.filter((topic) => topic.startsWith(start.toLowerCase())).map((topic) => `${topic} `);
     }
     if (name === "msg" || /[<>]/.test(operator)) return [];
-    const search = start ? withTerm(stages, `${quoted(unquoted(name))}=${quoted(start)}*`) : stages;
+    const subject = SOURCES.includes(name) ? name : quoted(unquoted(name));
+    const search = start ? withTerm(stages, `${subject}=${quoted(start)}*`) : stages;
     const { fields } = await jsonOf(
       urlOf("fields", { ...this.range, search }, { name: unquoted(name), top: SUGGESTIONS }),
       { signal },

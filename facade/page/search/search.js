@@ -1,6 +1,7 @@
 // Writes queries and the URLs that carry them. Only the server parses and evaluates a query.
 import { NO_LEVEL } from "./levels.js";
 
+export const SOURCES = ["@service", "@host"]; // the server derives them from the fields of each shipper
 const VALUE_CHARACTERS = 500; // a longer value is searched for by its start
 const TOKEN = /(?:"(?:[^"\\]|\\.)*"|\S)+/g;
 const PART = /"(?:[^"\\]|\\.)*"|(?<!\S)\|(?!\S)/g; // a quoted text, or a bar between spaces
@@ -46,11 +47,11 @@ export function isDimension(name) {
   return !/[,"]|^@(level$|pattern$|topic$|shape\()/.test(name);
 }
 
-/** The term for a group of a count by a field, `@level`, `@topic` or `@shape(NAME)`; "" for the first of several fields. */
+/** The term for a group of a count by any dimension but `@pattern`; "" for the first of several fields. */
 export function dimensionTerm(dimension, group) {
   if (dimension.includes(",")) return "";
   if (dimension === "@level") return `level=${group.value}`;
-  if (dimension === "@topic") return `@topic=${valueTerm(group)}`;
+  if (["@topic", ...SOURCES].includes(dimension)) return `${dimension}=${valueTerm(group)}`;
   return dimension.startsWith("@shape(")
     ? `${dimension}=${quoted(group.value)}`
     : fieldTerm({ ...group, name: dimension });

@@ -8,7 +8,7 @@ from common import ids
 from common.errors import QueryError
 from common.protocol.alert_rules import RuleKind
 from common.protocol.notifications import Occasion
-from common.query import dimensions
+from common.query import dimensions, sources
 from common.query.parser import parse
 from common.query.stages import StagedQuery
 from common.topics import shown_name
@@ -57,7 +57,7 @@ def group_query(query: str, group: Mapping[str, str | None]) -> str:
 def _term(dimension: str, value: str | None) -> str:
     """The condition for the value of a dimension; "" if there is none."""
     field = dimensions.shaped_field(dimension)
-    if dimensions.is_field(dimension):
+    if dimensions.is_field(dimension) and dimension not in sources.SUBJECTS:
         name = _field_name(dimension)
     else:
         name = "level" if dimension == dimensions.LEVEL else dimension

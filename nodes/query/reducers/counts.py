@@ -16,7 +16,7 @@ from common.protocol.summaries import SENT_VALUES, SentHistogram, SentSummary
 from common.query.reducers.summaries import Summary
 from common.query.steps import step_at
 from common.times import zone_of
-from nodes.query import dimensions
+from nodes.query import dimensions, sources
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers import aggregates
 from nodes.query.reducers.base import Reducer
@@ -174,7 +174,7 @@ def _columns(batch: Batch, request: Count) -> dict[str, pa.Array]:
     columns = {}
     if request.by_level:
         columns["group"] = batch.levels()
-    elif named := [column for name in request.by for column in columns_named(batch, name)]:
+    elif named := [column for name in request.by for column in sources.columns_of(batch, name)]:
         columns["group"] = aggregates.groups(aggregates.first_of(named))
     if request.of and (named := columns_named(batch, request.of)):
         columns["number"] = aggregates.numbers_of(aggregates.first_of(named))

@@ -16,10 +16,11 @@ from common.protocol.search import condition_of
 from common.query import tree
 from common.query.dimensions import LEVEL, TEXT, TOPIC, characters_of, is_field, key_of, shaped_field
 from common.query.reducers.summaries import VALUE_CHARACTERS
+from common.query.sources import SUBJECTS
 from common.query.tree import Builtin
 from common.query.value_shapes import shape_of
 from common.topics import shown_name
-from nodes.query import pruning
+from nodes.query import pruning, sources
 from nodes.storage.segments.index.layout import Cube
 from nodes.storage.segments.index.parts import PartIndex
 
@@ -38,13 +39,16 @@ class CubeCounter:
         self._request, self._step_at = request, step_at
         self._condition = condition_of(request.search)
         terms = [term for term, _ in tree.terms(self._condition)]
-        self._fields = {term.subject for term in terms if isinstance(term.subject, str)}.union(request.by)
-        self._subjects = [_subject_of(name) for name in request.group]
-        self._fields.update(subject for subject in self._subjects if isinstance(subject, str))
+        self._by: list[tree.Subject] = [SUBJECTS.get(name, name) for name in request.by]
+        if request.by_level:
+            self._by = [Builtin.LEVEL]
+        self._subjects = {*(term.subject for term in terms), *self._by, *map(_subject_of, request.group)}
+        self._fields = [subject for subject in self._subjects if isinstance(subject, str)]
+        self._sources = self._subjects.intersection(SUBJECTS.values())
         self._is_possible = (
             pruning.uses_indexes(request.search)
-            and all(term.subject not in (Builtin.TEXT, Builtin.ANY_TEXT) and pruning.is_cheap(term) for term in terms)
-            and Builtin.TEXT not in self._subjects
+            and all(map(pruning.is_cheap, terms))
+            and self._subjects.isdisjoint((Builtin.TEXT, Builtin.ANY_TEXT))
             and all(map(str.isascii, self._fields))
         )
         self._counted: dict[PartIndex, list[tuple[int, StepMatches]] | None] = {}
@@ -52,7 +56,8 @@ class CubeCounter:
     def steps(self, part: PartIndex) -> list[tuple[int, StepMatches]] | None:
         """(start, matches) for each step, counted over the whole part; None if no cube can answer the request."""
         if self._is_possible and part not in self._counted:
-            found = part.cube([name for name in self._fields if not part.lacks(name)])
+            fields = [name for name in self._fields if not part.lacks(name)]
+            found = part.cube(fields + [name for source in self._sources for name in sources.fields_in(part, source)])
             self._counted[part] = found and self._count(*found, part.topic)
         return self._counted.get(part)
 
@@ -68,8 +73,13 @@ class CubeCounter:
         cube = Cube(
             cube.cells, [*cube.values, [shown_name(topic)]], [*cube.codes, bytes(len(cube.counts))], cube.counts
         )
-        by: list[tree.Subject] = [Builtin.LEVEL] if self._request.by_level else [*self._request.by]
-        by_axes = [axes.index(subject) for subject in dict.fromkeys(by) if subject in axes]
+        for source in self._sources:
+            if not (derived := sources.axis(source, names, cube)):
+                return None
+            axes.append(source)
+            cube.values.append(derived[0])
+            cube.codes.append(derived[1])
+        by_axes = [axes.index(subject) for subject in dict.fromkeys(self._by) if subject in axes]
         matches = _select(self._condition, axes, cube).to_bytes(len(cube.counts))
         keys = _keys(cube, axes, self._request.group)
         steps, start = [], 0
@@ -87,7 +97,7 @@ class CubeCounter:
 def _subject_of(dimension: str) -> tree.Subject:
     """What the values of a dimension are made of."""
     if is_field(dimension):
-        return dimension
+        return SUBJECTS.get(dimension, dimension)
     if dimension == LEVEL:
         return Builtin.LEVEL
     if dimension == TOPIC:

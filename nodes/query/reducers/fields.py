@@ -8,12 +8,14 @@ import pyarrow as pa
 from common.protocol.messages import Survey, Surveyed
 from common.protocol.summaries import SENT_VALUES, SentSummary
 from common.query.reducers.summaries import FIELD_NAMES, KEPT_VALUES, Summary, Tally, most_common
+from common.query.sources import SUBJECTS
 from common.query.text import composed
+from nodes.query import sources
 from nodes.query.extraction import ExtractedBatch
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers import aggregates
 from nodes.query.reducers.base import Reducer
-from nodes.storage.segments.arrow.batch import Batch, columns_named
+from nodes.storage.segments.arrow.batch import Batch
 from nodes.storage.segments.index.layout import Values
 from nodes.storage.segments.index.parts import PartIndex
 
@@ -50,7 +52,7 @@ class FieldReducer(Reducer[Survey], answers=Survey):
         return Surveyed(messages=self._messages, fields=fields, has_more=has_more, next=cursor)
 
     def is_summarised(self, part: PartIndex) -> bool:
-        if self.request.search:
+        if self.request.search or self.request.name in SUBJECTS:
             return False
         if name := self.request.name:
             return part.lacks(name) or bool(self._indexed(part, name))
@@ -62,7 +64,7 @@ class FieldReducer(Reducer[Survey], answers=Survey):
             fields[name].messages += known.messages
             fields[name].values.add(list(zip(known.values, known.counts, strict=True)), has_more=known.has_more)
             return
-        for column in columns_named(batch, name) if self.request.name else [batch.field(name)]:
+        for column in sources.columns_of(batch, name) if self.request.name else [batch.field(name)]:
             if column is not None and len(values := column.filter(mask).drop_null()):
                 fields[name].messages += len(values)
                 groups = aggregates.groups(values.dictionary_encode(), keeps_empty=True)
@@ -70,7 +72,7 @@ class FieldReducer(Reducer[Survey], answers=Survey):
 
     def _indexed(self, part: PartIndex, name: str) -> Values | None:
         """The values of a field from an index. A request for one field gets more of them than an index keeps."""
-        if name not in part.entry.fields:
+        if name not in part.entry.fields or self.request.name in SUBJECTS:
             return None
         values = part.values(name)
         return None if self.request.name and (values.has_more or not name.isascii()) else values

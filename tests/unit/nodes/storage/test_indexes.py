@@ -99,12 +99,13 @@ def odd_message(rng, time_ms):
         "level": rng.choice(["info", "ERROR", 40]),
         "trace_id": hex_id(rng),
         "user": rng.choice([odd_text(rng), rng.getrandbits(40)]),
+        rng.choice(["container_name", "unit"]): rng.choice(["/web", "web.service", "-"]),
         "took": rng.choice([0, -1.5, 12, "7", "slow"]),
         rng.choice(["é", "e\u0301"]): rng.choice(FEW),
     }
     fields = {name: value for name, value in fields.items() if rng.random() < 0.8}
     if rng.random() < 0.02:
-        fields[rng.choice(["rare", "Service"])] = odd_text(rng)
+        fields[rng.choice(["rare", "Service", "@service", "host"])] = odd_text(rng)
     return Message(ids.id_at(time_ms * 10**6, rng.getrandbits(60)), odd_text(rng), canonical(fields) if fields else "")
 
 
@@ -151,6 +152,8 @@ def random_condition(rng, messages, depth=0):
             tree.Equals(tree.Builtin.LEVEL, rng.choice(["error", "warn", "fatal"])),
             tree.WildWord(tree.Builtin.ANY_TEXT, (folded(part[:2]), folded(part[4:]))),
             tree.HasShape(subject, shape_of(value)),
+            tree.Equals(tree.Builtin.SERVICE, rng.choice(["web", "db-1", "/web", ""])),
+            tree.Contains(tree.Builtin.HOST, ""),
             regex,
         ]
     )
@@ -208,7 +211,7 @@ async def check_stages(journal, search, stored, bounds):
 
 def regrouped(rng, count):
     """A count as it is, or by some dimensions."""
-    dimensions = ["service", "status", "@level", "@shape(service)", "never", "@shape(msg)"]
+    dimensions = ["service", "status", "@level", "@shape(service)", "never", "@shape(msg)", "@service", "@host"]
     grouped = replace(count, by=(), by_level=False, group=tuple(rng.sample(dimensions, rng.randint(1, 3))))
     return grouped if rng.random() < 0.4 else count
 
@@ -297,7 +300,7 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
             continue
 
         search = rng.choice([search, search, NO_SEARCH])
-        by = rng.choice([(), ("service",), ("status", "service"), ("never", "level"), ("rare",)])
+        by = rng.choice([(), ("service",), ("status", "service"), ("never", "level"), ("rare",), ("@host", "@service")])
         step_ms, by_level = rng.choice([7_000, 60_000, 300_000, ALL_MS][has_stages:]), not by and rng.random() < 0.7
         count = regrouped(rng, Count(step_ms=step_ms, search=search, by=by, by_level=by_level, top=1_000, **bounds))
         survey = Survey(search=search, name=rng.choice(NAMES if seed % 2 else ["", "", *NAMES]), **bounds)

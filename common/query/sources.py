@@ -1,0 +1,73 @@
+"""Derives `@service` and `@host` from the fields of a message, however its shipper names them.
+
+Nothing is stored for them, so they also work for the messages and segments of earlier releases.
+"""
+
+import re
+from collections.abc import Mapping
+
+from common.query.text import FieldValue, as_text
+from common.query.tree import Builtin, Subject
+
+SUBJECTS = {"@service": Builtin.SERVICE, "@host": Builtin.HOST}
+
+# The first usable field counts. The application knows best, then what runs it, then what has shipped its log.
+FIELDS: dict[Subject, tuple[str, ...]] = {
+    Builtin.SERVICE: (
+        "@service",
+        *("resource.service.name", "service.name", "service_name", "serviceName", "service", "Service"),
+        *("app", "application", "Application"),
+        # Kubernetes, by Fluent Bit and Fluentd, Beats, Vector, Loki and OpenTelemetry
+        *("kubernetes.labels.app.kubernetes.io/name", "kubernetes.labels.app_kubernetes_io/name"),
+        *("kubernetes.pod_labels.app.kubernetes.io/name", "app_kubernetes_io_name"),
+        *("kubernetes.labels.app", "kubernetes.pod_labels.app", "resource.k8s.deployment.name", "k8s.deployment.name"),
+        *("kubernetes.container_name", "kubernetes.container.name"),
+        *("resource.k8s.container.name", "k8s.container.name"),
+        # Docker
+        *("compose_service", "swarm_service", "com.docker.compose.service", "attrs.com.docker.compose.service"),
+        *("label.com.docker.compose.service", "container.labels.com_docker_compose_service"),
+        *("container_name", "CONTAINER_NAME", "_container_name", "container.name", "resource.container.name"),
+        "container",
+        # Syslog and the journal
+        *("SYSLOG_IDENTIFIER", "syslog_identifier", "syslog.identifier", "program", "PROGRAM", "programname"),
+        *("appname", "app_name", "app-name", "log.syslog.appname", "ident", "syslogtag"),
+        *("_SYSTEMD_UNIT", "SYSTEMD_UNIT", "systemd.unit", "systemd_unit", "unit", "_COMM"),
+        *("ProviderName", "winlog.provider_name"),
+        "job",
+        "file.service",  # the collector's guess from the path of a file
+    ),
+    Builtin.HOST: (
+        "@host",
+        *("resource.host.name", "_HOSTNAME", "log.syslog.hostname"),
+        # In a pod, `hostname` is the name of the pod.
+        *("resource.k8s.node.name", "k8s.node.name", "kubernetes.host", "kubernetes.node.name"),
+        *("kubernetes.pod_node_name", "host.name", "host.hostname", "host_name", "hostname", "HOSTNAME", "Hostname"),
+        *("host", "HOST", "Host", "fromhost", "node_name", "nodename", "MachineName", "Computer", "instance"),
+        "collector.host",
+    ),
+}
+
+_UNKNOWN = re.compile(r"\s*|-|unknown_service(?::.*)?")  # what syslog, OpenTelemetry and Loki send for no name
+
+
+def field_of(subject: Subject, fields: Mapping[str, FieldValue]) -> tuple[str, str] | None:
+    """The field that names the service or the host of a message, and that name; None if there is none."""
+    for field in FIELDS[subject]:
+        if field in fields and (name := name_in(field, as_text(fields[field]))) is not None:
+            return field, name
+    return None
+
+
+def name_in(field: str, value: str) -> str | None:
+    """The name in the value of one of FIELDS, without what its shipper adds; None if the value names nothing."""
+    if field in SUBJECTS:
+        return value
+    if field == "unit" and not value.endswith(".service"):  # it may be a unit of measurement
+        return None
+    if field.endswith(("unit", "UNIT")):
+        value = value.removesuffix(".service")
+    elif field == "syslogtag":
+        value = value.removesuffix(":").partition("[")[0]
+    elif "container" in field:
+        value = value.removeprefix("/")
+    return None if _UNKNOWN.fullmatch(value) else value
