@@ -7,6 +7,8 @@ from collections.abc import Iterable, Iterator
 
 from common import files
 from common.errors import RequestError
+from common.formats import journal
+from common.formats.values import AS_WINDOWS_1252
 
 LINE_BYTES = 1_048_576  # the rest of a longer line is dropped; a message keeps far less, and is marked as cut
 
@@ -21,11 +23,13 @@ _UNMARKED = {  # UTF-16 without a byte order mark, recognised by four Latin char
     re.compile(rb"(?:\0[^\0]){4}"): codecs.BOM_UTF16_BE,
 }
 _CELL = re.compile(rb'"[^"]*+"')  # a spreadsheet keeps LF inside of quotes, whatever ends its rows
-_WINDOWS_1252 = {0xDC00 + byte: bytes([byte]).decode("cp1252", "replace") for byte in range(128, 256)}
+_UTF_16 = re.compile(rb"(?:[^\0]\0){4}|\xff\xfe.\0|\xfe\xff\0")  # a line that PowerShell's >> has added to another file
 
 
-def text_lines(chunks: Iterable[bytes]) -> Iterator[list[str]]:
+def text_lines(chunks: Iterable[bytes], *, verbatim: bool = False) -> Iterator[list[str]]:
     """Yield the lines that are complete after each chunk. Bytes that are not valid UTF-8 are read as Windows-1252.
+
+    Unless they are wanted `verbatim`, the entries of a journal's export become lines of JSON.
 
     Raises:
         RequestError: the input is compressed, or is a binary file.
@@ -36,6 +40,9 @@ def text_lines(chunks: Iterable[bytes]) -> Iterator[list[str]]:
         raise RequestError("the input is compressed: send its text, such as the output of zcat, zstdcat or unzip -p")
     if _BINARY.match(first):
         raise RequestError("the input is a binary file: send text, such as the output of `journalctl -o json`")
+    if not verbatim and journal.is_export(first):
+        yield from journal.json_lines(itertools.chain([first], source))
+        return
     mark = next((mark for pattern, mark in _UNMARKED.items() if pattern.match(first)), b"")
     source = itertools.chain([mark + first], source)
     if b"\r" in first[:-1] and b"\0" not in first and b"\n" not in _CELL.sub(b"", first):  # lines end with CR alone
@@ -49,7 +56,8 @@ def text_lines(chunks: Iterable[bytes]) -> Iterator[list[str]]:
 
 def _decoded(line: bytes) -> str:
     line = line.lstrip(b"\0").rstrip(b"\r\x1a")  # the hole that logrotate's copytruncate leaves; the end mark of DOS
-    try:
-        return line.decode()
-    except UnicodeDecodeError:
-        return line.decode(errors="surrogateescape").translate(_WINDOWS_1252)
+    if 0 in line and _UTF_16.match(line) and 3 * line.count(0) > len(line):
+        # Big-endian Latin text reads the same without its first byte.
+        units = line.removeprefix(codecs.BOM_UTF16_LE).removeprefix(codecs.BOM_UTF16_BE + b"\0")
+        return (units + bytes(len(units) % 2)).decode("utf-16-le", AS_WINDOWS_1252).removesuffix("\r")
+    return line.decode("utf-8", AS_WINDOWS_1252)

@@ -1,6 +1,7 @@
 """Flattens the fields of records, and encodes them within the limits.
 
-Nested members get names like `kubernetes.pod`, lists become JSON text, and null is left out.
+Nested members get names like `kubernetes.pod`, lists become JSON text, and null is left out. A number that a float
+would spell differently becomes the text that was sent, which searches still compare and sum.
 
 Ordinary records are flattened and encoded together. Only an odd one is repaired; the fields CUT and DROPPED then say
 what it lost. Both ways give the same bytes for a record that loses nothing, because idempotency keys compare them.
@@ -20,13 +21,15 @@ from typing import Any, NamedTuple
 import msgspec
 
 from common.config import Limits
+from common.formats.values import Numeral, merged
 from common.formats.wrappers import as_unicode
 from common.protocol.content import canonical, is_plain_float
 from common.protocol.search import NAME_CHARACTERS
-from facade.ingest.turns import checkpoint
+from facade.ingest.turns import SLICE_ITEMS, checkpoint
 
 CUT, DROPPED = "threefold.cut", "threefold.dropped"  # the names of truncated values; the number of dropped fields
 NOTES_BYTES = 160  # of JSON for both
+REST = "threefold.rest"  # the dropped fields as one text of JSON, as far as there is room
 GAP = "[...]"  # replaces the middle of a truncated value
 SHORTEST_BYTES = 48  # values are not truncated below this, so that ids stay whole; fields are dropped instead
 
@@ -46,18 +49,29 @@ COLUMNS = 64  # limit on the different members of records that are flattened by 
 Flat = dict[str, Any]
 
 _SCALARS = {str, int, bool, float, NoneType}
+_EXPONENT = re.compile(r"e(?<=\de)-?\d++(?![^,\]}])")
+_encode_spelled = msgspec.json.Encoder(enc_hook=lambda numeral: msgspec.Raw(numeral.text)).encode
 _encode_any = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode  # also NaN and Infinity
 
 
 class FieldEncoder:
-    """Encodes records that have some fields in common; a record's own field wins over a shared one.
+    """Encodes records that have some fields in common; a record's own field keeps its name.
+
+    Args:
+        limits: on texts and fields.
+        shared: fields of all records. One that a record contradicts is named NAME_2.
+        defaults: fields for the records that lack them.
 
     Attributes:
         shared_json: the shared fields, which are encoded only once.
     """
 
-    def __init__(self, limits: Limits, shared: Mapping[str, object] | None = None) -> None:
+    def __init__(
+        self, limits: Limits, shared: Mapping[str, object] | None = None, defaults: Mapping[str, object] | None = None
+    ) -> None:
         self._limits = limits
+        self._replaceable = {CUT, DROPPED, *(name for name in defaults or () if name not in (shared or ()))}
+        shared = {**defaults, **(shared or {})} if defaults else shared
         self._shared = _fitted(shared, limits.fields, limits.fields_bytes) if shared else {}
         if shared and (CUT in self._shared or DROPPED in self._shared):  # leave room for the records' own fields
             self._shared = _fitted(shared, limits.fields * 3 // 4, limits.fields_bytes * 3 // 4)
@@ -77,8 +91,12 @@ class FieldEncoder:
             return text, self._ordinary([text], [members])[0]
         limits, whole = self._limits, as_unicode(text)
         text = _truncated(whole, limits.message_bytes)
-        flat = _fitted(members, limits.fields, limits.fields_bytes, self._shared, is_text_cut=text != whole)
+        flat = _fitted(members, limits.fields, limits.fields_bytes, self._with_shared, is_text_cut=text != whole)
         return text, canonical(flat) if flat else ""
+
+    def _with_shared(self, own: Flat) -> Flat:
+        replaced = self._replaceable.intersection(own)
+        return merged(own, {name: value for name, value in self._shared.items() if name not in replaced})
 
     def _ordinary(self, texts: list[str], members: list[Mapping[str, object]]) -> list[str]:
         """The JSON of each record's fields; raises ValueError if any record needs repair."""
@@ -95,7 +113,10 @@ class FieldEncoder:
                 end = f",{self.shared_json[1:]}" if shared else "}"
                 encoded = [self.shared_json if own == "{}" else own[:-1] + end for own in encoded]
         else:
-            encoded = [canonical(own | shared | own) for own in flat.rows]
+            rows = list(map(self._with_shared, flat.rows))
+            if max(map(len, chain.from_iterable(rows))) > NAME_CHARACTERS:
+                raise ValueError("invalid name")
+            encoded = list(map(canonical, rows))
         if (
             flat.width + len(shared) > limits.fields
             or exceeds(encoded, limits.fields_bytes)
@@ -116,63 +137,75 @@ def exceeds(texts: list[str], most_bytes: int) -> bool:
 
 
 def _fitted(
-    members: Mapping[str, object], most: int, most_bytes: int, shared: Flat | None = None, *, is_text_cut: bool = False
+    members: Mapping[str, object],
+    most: int,
+    most_bytes: int,
+    with_shared: Callable[[Flat], Flat] = dict,
+    *,
+    is_text_cut: bool = False,
 ) -> Flat:
     """At most `most` valid fields, with at most `most_bytes` of JSON."""
-    fields, dropped = _repaired(members, most)
-    if shared:
-        fields = fields | shared | fields
-    if not is_text_cut and not dropped and len(fields) <= most and _json_bytes(fields) <= most_bytes:
+    fields = with_shared(_repaired(members))
+    if any(len(name) > NAME_CHARACTERS for name in fields):  # by the number of a repeated name
+        fields = _repaired(fields)
+    if not is_text_cut and len(fields) <= most and _json_bytes(fields) <= most_bytes:
         return fields
     cut = ["msg"] if is_text_cut else []
     if CUT in fields:  # the notes of an earlier truncation are carried over
         cut += str(fields.pop(CUT)).split(",")
-    if isinstance(earlier := fields.pop(DROPPED, 0), int):
-        dropped += earlier
-    by_priority = sorted(fields, key=lambda name: not _IMPORTANT.fullmatch(name))
-    dropped += len(fields)
-    while len(fields) > max(most - 2, 0):  # two are CUT and DROPPED
-        del fields[by_priority.pop()]
+    earlier = fields.pop(DROPPED, 0)
+    by_priority = sorted(fields, key=lambda name: name == REST or not _IMPORTANT.fullmatch(name))
+    if len(fields) > most - 2:  # two are CUT and DROPPED, and then one is REST
+        del by_priority[max(most - 3, 0) :]
+    given, kept = fields, set(by_priority)
+    fields = {name: value for name, value in given.items() if name in kept}
     if _json_bytes(fields) > most_bytes - NOTES_BYTES:
         cut += _shorten(fields, most_bytes - NOTES_BYTES)
         while fields and _json_bytes(fields) > most_bytes - NOTES_BYTES:
             del fields[by_priority.pop()]
-    dropped -= len(fields)
+    if len(fields) < len(given):
+        fields.pop(REST, None)  # an earlier one becomes part of the new one
+    rest = {name: value for name, value in given.items() if name not in fields}
+    room = most_bytes - NOTES_BYTES - _json_bytes({**fields, REST: 0})
+    if rest and room >= SHORTEST_BYTES and len(fields) < most - 2:
+        fields[REST] = _truncated(whole := canonical(rest), room, _json_bytes)
+        cut += [REST] if fields[REST] != whole else []
     if cut:
         fields[CUT] = _truncated(",".join(dict.fromkeys(cut)), NOTES_BYTES // 3, _json_bytes)
-    if dropped:
+    if dropped := len(rest) - (REST in rest) + (earlier if isinstance(earlier, int) else 0):
         fields[DROPPED] = dropped
     return fields if _json_bytes(fields) <= most_bytes else {}
 
 
-def _repaired(members: Mapping[str, object], most: int) -> tuple[Flat, int]:
-    """The first `most` fields and the important ones, made valid, and the number of the others."""
+def _repaired(members: Mapping[str, object]) -> Flat:
+    """All fields, with valid names and values."""
     fields: Flat = {}
-    dropped = 0
+    numbers: dict[str, int] = {}  # the last suffix of each repeated name
     stack = [("", iter(members.items()))]  # no recursion: a record may be nested as deeply as its decoder allows
     while stack:
         prefix, remaining = stack[-1]
         for member, value in remaining:
-            name = full = as_unicode((prefix + member)[:NAME_CHARACTERS]) or "unnamed"
+            name = as_unicode((prefix + member)[:NAME_CHARACTERS]) or "unnamed"
             if isinstance(value, dict):
                 stack.append((f"{name}.", iter(value.items())))
                 break
             if value is None:
                 continue
-            if len(fields) >= most and not _IMPORTANT.fullmatch(name):
-                dropped += 1
-                continue
-            number = 2
+            stem = name[: NAME_CHARACTERS - 4]
             while name in fields:  # {"a.b": 1, "a": {"b": 2}}, or names that were truncated
-                name, number = f"{full[: NAME_CHARACTERS - 4]}_{number}", number + 1
+                numbers[stem] = numbers.get(stem, 1) + 1
+                suffix = f"_{numbers[stem]}"
+                name = stem[: NAME_CHARACTERS - len(suffix)] + suffix
             fields[name] = _scalar(value)
+            if not len(fields) % SLICE_ITEMS:
+                checkpoint()
         else:
             stack.pop()
-    return fields, dropped
+    return fields
 
 
 def _scalar(value: object) -> str | int | float:
-    if isinstance(value, int) or (isinstance(value, float) and math.isfinite(value)):
+    if isinstance(value, int) or (type(value) is float and math.isfinite(value)):
         return value
     return as_unicode(value if isinstance(value, str) else json_of(value))
 
@@ -244,11 +277,41 @@ def by_record(records: list[Mapping[str, Any]]) -> FlatRecords:
 
 
 def json_of(value: object) -> str:
-    """Any decoded value as compact JSON."""
+    """Any decoded value as compact JSON, with its numbers spelled as they were sent."""
     try:
-        return _encode_any(value)
+        try:
+            encoded = _encode_spelled(value).decode()
+        except UnicodeEncodeError:
+            return _json_by_value(value)
+        is_alike = "null" not in encoded and "0.0000" not in encoded and not _EXPONENT.search(encoded)
+        return encoded if is_alike else _json_by_value(value)
     except RecursionError:
         return TOO_DEEP
+
+
+def _json_by_value(value: object) -> str:
+    """The same for what msgspec writes differently: NaN, very large and small floats, and lone surrogates."""
+    with suppress(TypeError, UnicodeEncodeError):
+        msgspec.json.encode(value)  # refuses a Numeral
+        return _encode_any(value)
+    return "".join(_json_pieces(value, []))
+
+
+def _json_pieces(value: object, pieces: list[str]) -> list[str]:
+    if isinstance(value, dict) and value:
+        for index, (name, member) in enumerate(value.items()):
+            pieces += ("," if index else "{", _encode_any(name), ":")
+            _json_pieces(member, pieces)
+        pieces.append("}")
+    elif isinstance(value, list) and value:
+        for index, item in enumerate(value):
+            pieces.append("," if index else "[")
+            _json_pieces(item, pieces)
+        pieces.append("]")
+    else:
+        checkpoint()
+        pieces.append(value.text if isinstance(value, Numeral) else _encode_any(value))
+    return pieces
 
 
 def _add_columns(columns: dict[str, Sequence[Any]], prefix: str, objects: Sequence[Any], room: int) -> int:
@@ -270,9 +333,11 @@ def _add_columns(columns: dict[str, Sequence[Any]], prefix: str, objects: Sequen
             continue
         if list in kinds:
             column = [json_of(value) if type(value) is list else value for value in column]
+        if Numeral in kinds:
+            column = [value.text if type(value) is Numeral else value for value in column]
         if float in kinds and not all(is_plain_float(value) for value in filter(None, column) if type(value) is float):
             raise ValueError("unusual number")
-        if name in columns or not kinds - {list} <= _SCALARS:
+        if name in columns or not kinds - {list, Numeral} <= _SCALARS:
             raise ValueError("unusual member")
         columns[name] = column
     return room
@@ -310,6 +375,8 @@ def _add_members(flat: Flat, prefix: str, members: Mapping[str, Any]) -> int:
             flat[prefix + name] = json_of(value)
         elif value is None:
             count -= 1
+        elif kind is Numeral:
+            flat[prefix + name] = value.text
         else:
             raise ValueError("unusual value")
     return count

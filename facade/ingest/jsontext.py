@@ -17,6 +17,7 @@ from typing import Any, NoReturn
 import msgspec
 
 from common.errors import RequestError, TooLargeError
+from common.formats.values import AS_WINDOWS_1252, number, unique
 from facade.coding import codec_of, text_of
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
 from facade.ingest.turns import SLICE_ITEMS, checkpoint, has_long_turns, slices
@@ -44,10 +45,11 @@ _VISIBLE, _VISIBLE_TEXT = re.compile(rb"\S"), re.compile(r"[^\s\x1e]")
 # The escaped bytes of one character; or an escaped backslash, which begins no other escape.
 _HEXADECIMAL = re.compile(r"\\x[0-9A-Fa-f]{2}(?:\\x[89ABab][0-9A-Fa-f]){0,3}|\\\\")
 _ESCAPED_COLON = re.compile(rb"\\u003[aA]")
+_NEGATIVE_ZERO = re.compile(rb"-0(?=[\s,\]}])")
 _ZEROS = bytes.maketrans(b"123456789", b"0" * 9)
 _ERRORS = (msgspec.MsgspecError, ValueError, RecursionError)
-_decode_lines = msgspec.json.Decoder().decode_lines
-_encode_lines = msgspec.json.Encoder().encode_lines
+_decode_lines = msgspec.json.Decoder(float_hook=number).decode_lines
+_encode_lines = msgspec.json.Encoder(enc_hook=lambda numeral: msgspec.Raw(numeral.text)).encode_lines
 _decode_items = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
@@ -174,19 +176,27 @@ def items(raw: Raw, most: int = RECORDS) -> Iterator[Raw]:
 
 
 def members(raw: Raw, *names: str) -> dict[str, Raw]:
-    """The undecoded members of an object that have these names; none for another value. Raises as `items`."""
+    """The undecoded members of an object that have these names; none for another value.
+
+    Raises:
+        RequestError: its brackets do not match, or it has one of the names twice.
+    """
     checkpoint()
     if kind(raw) != b"{":
         return {}
     with contextlib.suppress(*_ERRORS):
         values = msgspec.structs.astuple(_decoder_of(names).decode(raw))
-        return {name: memoryview(value) for name, value in zip(names, values, strict=True) if value is not None}
+        last: dict[str, Raw] = {name: memoryview(value) for name, value in zip(names, values, strict=True) if value}
+        if not _may_repeat(raw, last):
+            return last
     found: dict[str, Raw] = {}
     for start, end in _split(raw, b"{}"):
         checkpoint()
         if not (named := _NAME.match(raw, start, end)):
             raise _invalid("expected the name of a member")
-        if (name := LENIENT.decode(named[1])) in names:
+        if (name := LENIENT.decode(named[1])) in found:
+            raise RequestError(f"an object has {name} twice; send one {name} with all values")
+        if name in names:
             found[name] = memoryview(raw)[named.end() : end]
     return found
 
@@ -212,6 +222,14 @@ def as_utf8(body: bytes, charset: str) -> bytes:
 def chunk_bytes(body: Raw) -> int:
     """How much of a body to decode in one step."""
     return LONG_CHUNK_BYTES if len(body) > LARGE_BODY_BYTES and has_long_turns() else CHUNK_BYTES
+
+
+def _may_repeat(raw: Raw, found: dict[str, Raw]) -> bool:
+    """False if an object certainly has each of these members only once."""
+    if len(raw) <= sum(len(name) + len('"": , ') + len(value) for name, value in found.items()) + len("\r\n"):
+        return False
+    whole, inner = bytes(raw), b"".join(found.values())
+    return any(whole.count(quoted := f'"{name}"'.encode()) > inner.count(quoted) + 1 for name in found)
 
 
 @functools.cache
@@ -302,14 +320,20 @@ def _not_json(name: str) -> NoReturn:
     raise ValueError(f"{name} is not JSON")
 
 
-def _has_unique_names(data: bytes, values: list[Any]) -> bool:
-    """Detect duplicate names by counting colons after re-encoding. An escaped colon could hide one, so it fails."""
+def _is_complete(data: bytes, values: list[Any]) -> bool:
+    """False if msgspec may have lost the sign of -0, or the first value of a repeated name.
+
+    That leaves fewer colons when the values are encoded again. An escaped colon could hide it.
+    """
     encoded = _encode_lines(values)
-    return encoded == data or (data.count(b":") == encoded.count(b":") and not _ESCAPED_COLON.search(data))
+    if encoded.startswith(data):
+        return True
+    has_all_names = data.count(b":") == encoded.count(b":") and not (b"\\" in data and _ESCAPED_COLON.search(data))
+    return has_all_names and not _NEGATIVE_ZERO.search(data)
 
 
 def _lenient_text(data: bytes) -> str:
-    text = data.decode("utf-8", "replace")
+    text = data.decode("utf-8", AS_WINDOWS_1252)
     return _HEXADECIMAL.sub(_json_escapes, text) if r"\x" in text else text
 
 
@@ -325,21 +349,30 @@ def _json_escapes(escapes: re.Match[str]) -> str:
         return json.dumps(encoded.decode("latin-1"))[1:-1]
 
 
-def _integer(digits: str) -> int | str:
-    return int(digits) if len(digits) < DIGITS else digits
+def _integer(digits: str) -> float:
+    return number(digits) if digits == "-0" else int(digits)
 
 
-def _has_short_numbers(data: bytes, _values: list[Any]) -> bool:
-    """Only data that has a run of digits in a sample of its bytes is searched entirely."""
-    return b"0" * (DIGITS // 16) not in data[::16].translate(_ZEROS) or b"0" * (DIGITS - 1) not in data.translate(
-        _ZEROS
-    )
+def _integer_or_text(digits: str) -> float | str:
+    return _integer(digits) if len(digits) < DIGITS else digits
+
+
+def _is_complete_and_short(data: bytes, values: list[Any]) -> bool:
+    """Also false for an integer of DIGITS digits. Only data with a run of digits in a sample is searched entirely."""
+    may_be_long = len(data) >= DIGITS - 1 and b"0" * (DIGITS // 16) in data[::16].translate(_ZEROS)
+    return not (may_be_long and b"0" * (DIGITS - 1) in data.translate(_ZEROS)) and _is_complete(data, values)
 
 
 STRICT = JsonDialect(
-    json.JSONDecoder(parse_constant=_not_json, object_pairs_hook=_unique), bytes.decode, _has_unique_names
+    json.JSONDecoder(parse_constant=_not_json, parse_int=_integer, parse_float=number, object_pairs_hook=_unique),
+    bytes.decode,
+    _is_complete,
 )
-# For shippers: NaN is a text, strings may contain control characters, and the last of two equal names wins.
+# For shippers: NaN is a text, strings may contain control characters, and a repeated name gets a number.
 LENIENT = JsonDialect(
-    json.JSONDecoder(parse_constant=str, parse_int=_integer, strict=False), _lenient_text, _has_short_numbers
+    json.JSONDecoder(
+        parse_constant=str, parse_int=_integer_or_text, parse_float=number, object_pairs_hook=unique, strict=False
+    ),
+    _lenient_text,
+    _is_complete_and_short,
 )

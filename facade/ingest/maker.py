@@ -20,6 +20,7 @@ import msgspec
 from common import ids, times
 from common.config import Limits, TopicSettings
 from common.errors import RequestError
+from common.formats.values import Numeral, merged
 from common.protocol.content import Message
 from common.topics import key_prefix
 from facade.ingest.fields import FieldEncoder
@@ -108,12 +109,12 @@ class MessageMaker:
             topic: of all messages.
         """
         new_ids = ids.consecutive(self._new_id)
-        shared, encoder = NO_FIELDS, FieldEncoder(self.limits, defaults)
+        shared, encoder = NO_FIELDS, FieldEncoder(self.limits, defaults=defaults)
         for group in _groups(items):
             if isinstance(group, RecordRun):
                 if group.shared is not shared:
                     shared = group.shared
-                    encoder = FieldEncoder(self.limits, {**defaults, **shared})
+                    encoder = FieldEncoder(self.limits, shared, defaults)
                 step = SHARED_CHARACTERS // (len(encoder.shared_json) + 1)
                 for start in range(0, len(group.texts), step):
                     yield from self._of_records(group.between(start, start + step), encoder, new_ids, client, topic)
@@ -156,7 +157,7 @@ class MessageMaker:
             members = run.fields
             if kind in (_UNREADABLE, _FUTURE):
                 given = zip(run.time_fields, run.times, members, strict=True)
-                members = [{name or "time": time, **fields} for name, time, fields in given]
+                members = [_with_time(fields, name or "time", time) for name, time, fields in given]
             made = self._record_ids[topic].ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, count)]
             yield MessageRun(made, *encoder.encode(run.texts, members), _keys(run.keys, client, topic), topic=topic)
 
@@ -177,6 +178,11 @@ def _groups(items: Iterable[Item]) -> Iterator[RecordRun | ExactRun | list[Any]]
                     yield RecordRun.of(records)
         else:
             yield from slices(same_kind)
+
+
+def _with_time(fields: Mapping[str, Any], name: str, time: object) -> dict[str, Any]:
+    """The fields, after a time that cannot be that of their record."""
+    return {name: None} | merged(fields, {name: time})
 
 
 def _size(texts: list[str]) -> int:
@@ -200,7 +206,7 @@ def _times_ns(given: list[Any]) -> list[int]:
     kinds = set() if type(given[0]) is str else set(map(type, given))
     if kinds == {int} and min(given) >= SMALLEST_NS:
         return given
-    if kinds == {float} and all(times.SINCE_S <= seconds < LARGEST_S for seconds in given):
+    if kinds and kinds <= {float, Numeral} and all(times.SINCE_S <= seconds < LARGEST_S for seconds in given):
         return [round(seconds * 1e9 / 1_000) * 1_000 for seconds in given]
     try:
         # MessagePack's timestamps convert them without Python code. A time without an offset comes back as a text.

@@ -12,6 +12,7 @@ from typing import Any, Self
 from msgspec import Struct
 
 from common.errors import RequestError
+from common.protocol.search import NAME_CHARACTERS
 from facade.ingest.fields import FEWEST_ROWS, json_of
 
 RECORDS = 200_000  # limit on the records of one request: 20 MiB of short ones
@@ -22,13 +23,12 @@ KEY = re.compile("[!-~]+")  # visible ASCII
 NO_FIELDS: Mapping[str, Any] = MappingProxyType({})
 _LEVEL_NAMES = ("level", "log.level", "levelname", "severity")
 
-# Members that shippers add to every line: where and when it was read. A namespace may hold anything.
-_NAMESPACES = re.compile(
-    r"[@_]?((file|log|input|agent|ecs|host|container|service|metadata)(\..*)?|(docker|kubernetes|k8s)([._].*)?)",
-    re.IGNORECASE,
-)
-_METADATA = re.compile(
-    r"[@_]?((file|log|host|container|service|source|app)_?(name|path|file|type|tag)|container_id|(tailed_)?path"
+# The fields that shippers add to every line: where and when it was read.
+_ORIGIN = re.compile(
+    r"[@_]?((file|log|host|container|service|source|app|input|agent)[._]?(name|path|file|type|tag)"
+    r"|(host|container|agent)[._](id|ephemeral_id|hostname|version|ip|mac|architecture|containerized|runtime)"
+    r"|(log\.file|host\.os|container\.(image|labels)|ecs)\..*|(docker|kubernetes|k8s)([._].*)?|(?<=@)metadata\..*"
+    r"|log\.(offset|iostream|flags)|file|log|input|agent|host|container|service|(tailed_)?path"
     r"|offset|source|stream|tags?|p|version|app|job|env(ironment)?|time(stamp)?|date|ts)",
     re.IGNORECASE,
 )
@@ -214,19 +214,23 @@ def record_of(value: object, shape: RecordShape, key_characters: int = 255) -> L
         found = pop_member(without_key := fields.copy(), shape.key_field)
         if isinstance(found, (str, int)) and len(given := str(found)) <= key_characters and KEY.fullmatch(given):
             key, fields = given, without_key
-    if is_blank(text, fields) or not (text := line_of(value if text in (None, "") else text)):
+    if is_blank(text, fields):
         return None
-    return LogRecord(text, fields, time, shape.time_field, key)
+    return LogRecord((text is not None and line_of(text)) or json_of(value), fields, time, shape.time_field, key)
 
 
 def is_blank(text: object, fields: Mapping[str, object]) -> bool:
     """True for a blank line of a log. An event without a text is not blank if it has data of its own."""
     if not isinstance(text, str) or (text and not text.isspace()):
         return False
-    return all(
-        value in (None, "") or _NAMESPACES.fullmatch(name) or (_METADATA.fullmatch(name) and type(value) is not dict)
-        for name, value in fields.items()
-    )
+    objects = [("", fields)]
+    for prefix, members in objects:
+        for name, value in members.items():
+            if type(value) is dict and len(prefix) < NAME_CHARACTERS:
+                objects.append((f"{prefix}{name[:NAME_CHARACTERS]}.", value))
+            elif value not in (None, "") and not _ORIGIN.fullmatch(prefix + name):
+                return False
+    return True
 
 
 def line_of(text: object) -> str:

@@ -1,7 +1,7 @@
 """Detects the format of a body by its content, because few senders label it correctly."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import reduce
 from itertools import chain, islice
@@ -10,6 +10,7 @@ from operator import getitem
 import msgspec
 
 from common.errors import MediaTypeError, RequestError, TooLargeError
+from common.formats import journal
 from common.formats.decoding import text_lines
 from facade.coding import JSON, type_and_charset
 from facade.ingest import jsontext
@@ -24,6 +25,7 @@ from facade.ingest.turns import checkpoint
 LINES = 1_000_000  # limit for a log file; its stack traces make it longer than its number of records
 
 _ARRAY = re.compile(rb'\s*+\[\s*+\{\s*+["}]')
+_TIME_NAME = re.compile(r"(?im)time(?!out)|(?<!up)date|created|^(?:@?t|ts|dt)$")
 _OBJECT = re.compile(rb'\s*+\{(\s*+)["}]')
 
 
@@ -34,22 +36,22 @@ def parse(
 
     The lines of containers are joined, unless `joins` is false or the user has named their member.
     """
-    joins = joins and not inference.msg_field
+    joins, counts = joins and not inference.msg_field, counts or LineCounts()
     media_type, charset = type_and_charset(content_type)
     if media_type.startswith("multipart/"):
         raise MediaTypeError("send the file itself as the body, such as with `curl --data-binary @app.log`")
     if media_type.endswith(("msgpack", "protobuf")):
         raise MediaTypeError("send text or JSON, such as with `format json` in Fluent Bit; OTLP goes to /v1/logs")
-    if not body.startswith(bytes(4)):  # a hole in a file, not UTF-32
+    if not body.startswith(bytes(4)) and not journal.is_export(body):  # a hole in a file is not UTF-32
         body = jsontext.as_utf8(body, charset)
     if media_type == urlencoded.MEDIA_TYPE and (form := urlencoded.parse(body)):
-        yield inference.of_object(urlencoded.record_in(form))
+        yield from _counted([inference.of_object(urlencoded.record_in(form))], counts)
     elif _ARRAY.match(body, 0, CHUNK_BYTES) or (jsontext.kind(body[:CHUNK_BYTES]) == b"[" and _is_one_value(body)):
-        yield from inference.of_array(joined(LENIENT.array(body)) if joins else LENIENT.array(body))
+        yield from _counted(inference.of_array(joined(LENIENT.array(body)) if joins else LENIENT.array(body)), counts)
     elif _is_objects(body, media_type):
-        yield from _of_objects(body, inference)
+        yield from _counted(_of_objects(body, inference), counts)
     else:
-        file = LogFile(inference, counts or LineCounts(), joins_containers=joins)
+        file = LogFile(inference, counts, joins_containers=joins)
         for lines in _lines(body):
             yield from file.add(lines)
         yield from file.end()
@@ -63,10 +65,18 @@ def parse_none(
     if "json" in media_type or media_type.startswith("multipart/") or media_type.endswith(("msgpack", "protobuf")):
         yield from parse(content_type, inference, body, counts, joins=False)
     else:
-        for line in chain.from_iterable(_lines(jsontext.as_utf8(body, charset))):
+        for line in chain.from_iterable(_lines(jsontext.as_utf8(body, charset), verbatim=True)):
             checkpoint()
             if line.strip():
                 yield LogRecord(line, {})
+
+
+def _counted(items: Iterable[Item], counts: LineCounts) -> Iterator[Item]:
+    """Count the records that name a time, but get none. That is known after their lines were read."""
+    for item in items:
+        yield item
+        if type(item) is LogRecord and not item.time and _TIME_NAME.search("\n".join(item.fields)):
+            counts.undated += 1
 
 
 def _is_objects(body: bytes, media_type: str) -> bool:
@@ -117,8 +127,9 @@ def _large_array(body: bytes) -> tuple[tuple[str, ...], Raw]:
     return (), b""
 
 
-def _lines(body: bytes) -> Iterator[list[str]]:
+def _lines(body: bytes, *, verbatim: bool = False) -> Iterator[list[str]]:
     if body.count(b"\n") > LINES:
         raise TooLargeError(f"the body is over the limit of {LINES} lines; use `threefold send --parse`")
-    chunks = text_lines(body[start : start + CHUNK_BYTES] for start in range(0, len(body), CHUNK_BYTES))
+    pieces = (body[start : start + CHUNK_BYTES] for start in range(0, len(body), CHUNK_BYTES))
+    chunks = text_lines(pieces, verbatim=verbatim)
     return chain([[*chain.from_iterable(islice(chunks, 2))]], chunks)  # a last line without an end comes on its own

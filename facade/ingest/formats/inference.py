@@ -12,6 +12,7 @@ from common.formats import wrappers
 from common.formats.decoding import LINE_BYTES
 from common.formats.timestamps import Timestamps, as_time, says_more, time_in
 from common.formats.traces import LogEntry
+from common.query.levels import level_fields
 from facade.ingest.jsontext import SAFE_BYTES, json_in
 from facade.ingest.records import (
     NO_FIELDS,
@@ -27,6 +28,7 @@ from facade.ingest.records import (
 
 BATCH_NAMES = ("logs", "records", "Records", "events", "logEvents", "entries", "messages", "lines", "batch")
 ENVELOPE_NAMES = ("data", "payload", "body", "result", "response")  # of an object that may wrap a batch
+DETAIL_NAMES = ("errors", "warnings", "details", "causes", "exceptions", "violations")  # lists that explain a record
 ENVELOPES = 3  # limit on the objects around a batch, such as the two of {"data":{"logs":[]}}
 
 Inferred = LogRecord | RequestError | None
@@ -80,11 +82,17 @@ class Inference:
             yield from self.of_value(value) if isinstance(value, dict) else self.of_batch([value])
 
     def of_batch(self, values: Iterable[object], shared: Mapping[str, Any] = NO_FIELDS) -> Iterator[Inferred]:
-        """A record for each object or string, with the `shared` members of their envelope as further fields."""
+        """A record for each object or string, with the `shared` members of their envelope as further fields.
+
+        A record without a time gets that of the envelope.
+        """
+        time = self._time(dict(shared))[1] if shared else None
         for value in values:
             record = self.of_object(json_in(value) or {"msg": line_of(value)} if isinstance(value, str) else value)
             if isinstance(record, LogRecord):
                 record.shared = shared
+                if time and not record.time:
+                    record.time = self.timestamps.leading(record.text) or time
             yield record
 
     def of_object(self, value: object) -> Inferred:
@@ -101,7 +109,7 @@ class Inference:
                 record.fields = {**record.fields, **{name: value.get(name, written) for name in time_names}}
             elif time_names[1:]:
                 record.fields = {name: member for name, member in record.fields.items() if name not in time_names}
-            if text_name in ("", self.msg_field) or text_name in wrappers.DATA_NAMES or not value[text_name]:
+            if text_name in ("", self.msg_field) or text_name in wrappers.DATA_NAMES or not line_of(value[text_name]):
                 record.reading = Reading.VERBATIM
             elif text_name == "log":
                 record.reading = Reading.DOCKER
@@ -116,11 +124,12 @@ class Inference:
     def batch_path(self, members: Mapping[str, object], depth: int = 1, *, is_strict: bool = False) -> tuple[str, ...]:
         """The names that lead to the array of records that an object wraps; none if the object is itself a record.
 
-        If it `is_strict`, as beside a level, the array needs both a usual name and records with a text.
+        An object that `is_strict`, or has a time or a level, may be a record with a list. Its array then needs two
+        signs of a batch: a usual name, and a text or a time in its first item. Any other needs the name or the text.
         """
         if self.text_name(members):
             return ()
-        if name := self._batch_name(members, is_strict=is_strict or "level" in members):
+        if name := self._batch_name(members, is_strict=is_strict):
             return (name,)
         if depth < ENVELOPES and members.keys().isdisjoint(("level", *wrappers.TIME_NAMES)):
             for name, inner in members.items():
@@ -132,17 +141,27 @@ class Inference:
 
     def _batch_name(self, members: Mapping[str, object], *, is_strict: bool) -> str:
         for name, value in members.items():
+            if type(value) is not list:
+                continue
+            is_usual = name in BATCH_NAMES
             match value:
-                case [dict() as first, *_] if name in BATCH_NAMES and self.text_name(first):
-                    return name
-                case _ if is_strict:
-                    pass
-                case [] if name in BATCH_NAMES and len(members) == 1:
-                    return name
-                case [dict() | str() as first, *_]:
-                    if name in BATCH_NAMES or (isinstance(first, dict) and self.text_name(first)):
+                case [dict() as first, *_]:
+                    has_text = bool(self.text_name(first))
+                    if is_usual and (has_text or self._time(first)[1]):
                         return name
+                    may_be_batch = is_usual or (has_text and (len(members) == 1 or name not in DETAIL_NAMES))
+                case [str() as line, *_]:
+                    may_be_batch = is_usual and (bool(line.strip()) or len(members) == 1)
+                case _:
+                    may_be_batch = is_usual and not value and len(members) == 1
+            if may_be_batch and not (is_strict := is_strict or self._is_event(members)):
+                return name
         return ""
+
+    def _is_event(self, members: Mapping[str, object]) -> bool:
+        """True for an object with a time or a level of its own."""
+        has_time = not members.keys().isdisjoint((self.time_field, *wrappers.TIME_NAMES))
+        return has_time or bool(level_fields(tuple(members)))
 
     def _time(self, members: dict[str, Any]) -> tuple[tuple[str, ...], object, object]:
         """As `time_in`, but a member that the user has named is the time, whatever it holds."""

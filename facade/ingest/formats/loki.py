@@ -7,15 +7,17 @@ from typing import Any
 from google.protobuf import descriptor_pb2, message_factory, text_format
 
 from common.errors import RequestError, TooLargeError
+from common.formats.values import AS_WINDOWS_1252, merged, unique
 from facade.ingest import jsontext
 from facade.ingest.formats import protobuf
 from facade.ingest.jsontext import LENIENT
-from facade.ingest.records import Item, LogRecord, Reading, line_of
+from facade.ingest.records import Item, LogRecord, Reading, is_blank, line_of
 from facade.ingest.turns import checkpoint
 
 EXAMPLE = '{"streams":[{"stream":{"app":"web"},"values":[["1795507200000000000","disk full"]]}]}'
 LABELS_CHARACTERS = 1_048_576  # limit on the labels of one stream
 
+_INVALID_STREAM = f"a stream needs an object of labels and an array of values, like {EXAMPLE}"
 _STREAMS, _LABELS, _ENTRIES = 1, 1, 2  # field numbers in a push request and in a stream
 _SCHEMA = """
 name: "loki.proto" syntax: "proto3"
@@ -41,25 +43,33 @@ def parse_json(body: bytes) -> Iterator[Item]:
         raise RequestError(f"expected a push request like {EXAMPLE}")
     for raw in jsontext.items(streams):
         stream = jsontext.members(raw, "stream", "labels", "values", "entries")
-        labels = LENIENT.decode(stream.get("stream") or stream.get("labels") or b"{}") or {}
-        labels = _labels(labels) if isinstance(labels, str) else labels
-        entries = stream.get("values") or stream.get("entries") or b""
-        if jsontext.kind(entries) == b"n":  # Go writes null for an empty list
-            entries = b"[]"
-        if not isinstance(labels, dict) or jsontext.kind(entries) != b"[":
-            raise RequestError(f"a stream needs an object of labels and an array of values, like {EXAMPLE}")
-        for entry in LENIENT.array(entries):
-            match entry:
-                case [time, str(line)] | [time, str(line), None | []]:
-                    yield _record(time, line, {}, labels)
-                case [time, str(line), dict(metadata)]:
-                    yield _record(time, line, metadata, labels)
-                case {"line": str(line)}:
-                    yield _record(entry.get("ts") or entry.get("timestamp"), line, {}, labels)
-                case RequestError():
-                    yield entry
-                case _:
-                    raise RequestError(f"a value is a time, a line and perhaps an object of metadata, like {EXAMPLE}")
+        labels: dict[str, Any] = {}
+        for name in filter(stream.get, ("stream", "labels")):
+            given = LENIENT.decode(stream[name]) or {}
+            if not isinstance(given, str | dict):
+                raise RequestError(_INVALID_STREAM)
+            given = _labels(given) if isinstance(given, str) else given
+            labels = merged(labels, given) if labels else given
+        for entries in [stream[name] for name in ("values", "entries") if name in stream] or [b""]:
+            if jsontext.kind(entries) == b"[":
+                yield from _of_entries(entries, labels)
+            elif jsontext.kind(entries) != b"n":  # Go writes null for an empty list
+                raise RequestError(_INVALID_STREAM)
+
+
+def _of_entries(entries: jsontext.Raw, labels: dict[str, Any]) -> Iterator[Item]:
+    for entry in LENIENT.array(entries):
+        match entry:
+            case [time, str(line)] | [time, str(line), None | []]:
+                yield _record(time, line, {}, labels)
+            case [time, str(line), dict(metadata)]:
+                yield _record(time, line, metadata, labels)
+            case {"line": str(line), **others}:
+                yield _record(others.pop("ts", None) or others.pop("timestamp", None), line, others, labels)
+            case RequestError():
+                yield entry
+            case _:
+                raise RequestError(f"a value is a time, a line and perhaps an object of metadata, like {EXAMPLE}")
 
 
 def parse_protobuf(body: bytes) -> Iterator[Item]:
@@ -68,16 +78,19 @@ def parse_protobuf(body: bytes) -> Iterator[Item]:
         labels = _labels(_text(next(protobuf.fields(stream, _LABELS), b"")))
         for raw in protobuf.fields(stream, _ENTRIES):
             entry = protobuf.decode(_ENTRY, raw)
-            metadata = {}
+            pairs = []
             for pair in entry.metadata:
                 checkpoint()
-                metadata[_text(pair.name)] = _text(pair.value)
+                pairs.append((_text(pair.name), _text(pair.value)))
+            metadata = unique(pairs) if pairs else {}
             yield _record(entry.time.seconds * 10**9 + entry.time.nanos, _text(entry.line), metadata, labels)
 
 
 def _record(time: object, line: str, metadata: dict[str, Any], labels: dict[str, Any]) -> LogRecord | None:
     if not line.strip():
-        return None
+        if is_blank(line, metadata):
+            return None
+        return LogRecord(line_of(metadata), metadata, time, "timestamp", "", labels, Reading.VERBATIM)
     return LogRecord(line_of(line), metadata, time, "timestamp", "", labels, Reading.SPLIT)
 
 
@@ -86,13 +99,14 @@ def _labels(text: str) -> dict[str, str]:
     if len(text) > LABELS_CHARACTERS:
         raise TooLargeError(f"the labels of a stream are over the limit of {LABELS_CHARACTERS} characters")
     pairs = text.strip().removeprefix("{").removesuffix("}").strip()
-    labels, position = {}, 0
+    labels, position = [], 0
     while position < len(pairs):
         checkpoint()
         if not (match := _LABEL.match(pairs, position)):
             raise RequestError(f'expected labels like {{app="web", env="prod"}}, not {text[:100]!r}')
-        labels[match[1].strip('"')], position = _unquoted(match[2]), match.end()
-    return labels
+        labels.append((match[1].strip('"'), _unquoted(match[2])))
+        position = match.end()
+    return unique(labels)
 
 
 def _unquoted(quoted: str) -> str:
@@ -103,4 +117,4 @@ def _unquoted(quoted: str) -> str:
 
 
 def _text(raw: bytes | memoryview) -> str:
-    return str(raw, "utf-8", "replace")
+    return str(raw, "utf-8", AS_WINDOWS_1252)

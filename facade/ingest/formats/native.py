@@ -3,7 +3,7 @@
 import itertools
 import math
 from collections.abc import Iterator, Mapping
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import Any
 
 import msgspec
@@ -11,6 +11,7 @@ import msgspec
 from common.config import Limits
 from common.errors import InvalidMessageError, MediaTypeError, RequestError, TooLargeError
 from common.files import MARKS, why_no_text
+from common.formats.values import Numeral, merged
 from common.protocol.content import canonical, is_plain_float, text_bytes
 from common.protocol.search import NAME_CHARACTERS
 from facade.coding import JSON, NDJSON, TEXT, text_of, type_and_charset
@@ -37,8 +38,8 @@ _TYPES = {
     **dict.fromkeys(("application/ndjson", "application/jsonl", "application/x-jsonl"), NDJSON),
     **dict.fromkeys(("application/jsonlines", "application/x-jsonlines", "application/json-seq"), NDJSON),
 }
-_MEMBERS, _SCALARS = {"msg", "key", "fields"}, {str, int, bool, float}
-_encode_lines = msgspec.json.Encoder().encode_lines
+_MEMBERS, _SCALARS = {"msg", "key", "fields"}, {str, int, bool, float, Numeral}
+_encode_lines = msgspec.json.Encoder(enc_hook=attrgetter("text")).encode_lines
 _CURL_FLAGS = {JSON: """--json '{"msg":"..."}'""", TEXT: f"-H 'Content-Type: {TEXT}'"}
 
 
@@ -148,6 +149,7 @@ def _ordinary_messages(values: list[Any], limits: Limits) -> ExactRun | None:
             and ("key" not in names or are_keys(keys, limits.key_characters))
             and kinds <= _SCALARS
             and (float not in kinds or all(map(is_plain_float, [item for item in members if type(item) is float])))
+            and (Numeral not in kinds or all(math.isfinite(item) for item in members if type(item) is Numeral))
             and all(1 <= len(name) <= NAME_CHARACTERS for name in field_names)
             and max(map(len, objects)) <= limits.fields
             and not exceeds(fields, limits.fields_bytes)
@@ -175,7 +177,7 @@ def _message(value: Any, limits: Limits) -> LogRecord | ExactRecord:
     if not isinstance(fields, dict):
         raise RequestError(f"fields must be a JSON object, not {json_type(fields)}")
     encoded = _checked_fields(fields, limits) if fields else ""
-    return LogRecord(text, fields | value | fields, key=key) if value else ExactRecord(text, encoded, key)
+    return LogRecord(text, merged(fields, value), key=key) if value else ExactRecord(text, encoded, key)
 
 
 def _pop_text(value: object, limits: Limits, hint: str) -> str:
@@ -221,6 +223,8 @@ def _checked_fields(fields: Mapping[str, object], limits: Limits) -> str:
             raise RequestError(f"the field {name[:40]!r} is not a finite number")
     if len(fields) > limits.fields:
         raise TooLargeError(f"fields has {len(fields)} members, over the limit of {limits.fields}")
+    if Numeral in map(type, fields.values()):
+        fields = {name: value.text if type(value) is Numeral else value for name, value in fields.items()}
     text = canonical(fields) if fields else ""
     if (length := _utf8_bytes(text, "fields")) > limits.fields_bytes:
         raise TooLargeError(f"fields has {length} bytes of JSON, over the limit of {limits.fields_bytes}")

@@ -16,6 +16,7 @@ from opentelemetry.proto.logs.v1 import logs_pb2
 from opentelemetry.proto.resource.v1 import resource_pb2
 
 from common.errors import MediaTypeError, RequestError, TooLargeError
+from common.formats.values import AS_WINDOWS_1252, merged, unique
 from facade.coding import JSON, PROTOBUF, type_and_charset
 from facade.ingest import jsontext
 from facade.ingest.fields import FEWEST_ROWS, TOO_DEEP
@@ -63,20 +64,24 @@ def _record(
     body: Any, time: Any, built_in: dict[str, Any], attributes: dict[str, Any], resource: dict[str, Any]
 ) -> LogRecord | None:
     """A record of either encoding. An attribute whose name is taken gets the prefix `attributes.`."""
-    if is_blank(body, attributes) and not built_in["event"]:
+    if is_blank(body, attributes) and not any(value for name, value in built_in.items() if name != "scope"):
         return None
     fields = {name: value for name, value in built_in.items() if value}
     if attributes.keys().isdisjoint(fields.keys()) and attributes.keys().isdisjoint(resource.keys()):
         fields |= attributes
     else:
-        fields |= {
-            f"attributes.{name}" if name in fields or name in resource else name: value
-            for name, value in attributes.items()
-        }
-    reading = Reading.KEEP
-    if body is None or body == "":
-        body, reading = built_in["event"] or attributes or fields, Reading.VERBATIM
-    return LogRecord(text, fields, time, "time", "", resource, reading) if (text := line_of(body)) else None
+        names = [f"attributes.{name}" if name in fields or name in resource else name for name in attributes]
+        fields |= unique(list(zip(names, attributes.values(), strict=True)))
+    if body is not None and (text := line_of(body)):
+        return LogRecord(text, fields, time, "time", "", resource)
+    text = line_of(built_in["event"] or "") or line_of(attributes or fields)
+    return LogRecord(text, fields, time, "time", "", resource, Reading.VERBATIM)
+
+
+def _with_scope(resource: dict[str, Any], version: object, attributes: dict[str, Any]) -> dict[str, Any]:
+    """The shared fields of the records of a scope."""
+    described = merged({"version": version}, attributes) if version else attributes
+    return resource | {f"scope.{name}": value for name, value in described.items()} if described else resource
 
 
 def _resource(attributes: dict[str, Any]) -> dict[str, Any]:
@@ -92,26 +97,28 @@ def _of_protobuf(request: bytes) -> Iterator[Item]:
         encoded = b"".join(protobuf.fields(resource_logs, 1))
         resource = _resource(_attributes(protobuf.decode(_RESOURCE, encoded, resource_pb2.Resource.DESCRIPTOR)))
         for scope_logs in protobuf.fields(resource_logs, 2):
-            scope = _text(b"".join(protobuf.fields(b"".join(protobuf.fields(scope_logs, 1)), 1)))
+            encoded = b"".join(protobuf.fields(scope_logs, 1))
+            scope = protobuf.decode(_SCOPE, encoded, common_pb2.InstrumentationScope.DESCRIPTOR)
+            shared = _with_scope(resource, _text(scope.version), _attributes(scope))
             for piece in protobuf.pieces(scope_logs, jsontext.chunk_bytes(request)):
                 records = protobuf.decode(_SCOPE_LOGS, piece, logs_pb2.ScopeLogs.DESCRIPTOR).log_records[:]
-                yield from _of_log_records(records, scope, resource)
+                yield from _of_log_records(records, _text(scope.name), shared)
 
 
 def _of_log_records(records: list[Any], scope: str, resource: dict[str, Any]) -> Iterator[Item]:
     """Reads the records column by column. They are one run if all have a text, and no attribute needs a prefix."""
     rows = [
         (
-            record.severity_text.decode("utf-8", "replace") or _SEVERITIES.get(record.severity_number),
+            record.severity_text.decode("utf-8", AS_WINDOWS_1252) or _SEVERITIES.get(record.severity_number),
             record.severity_number or None,
-            record.event_name.decode("utf-8", "replace") or None,
+            record.event_name.decode("utf-8", AS_WINDOWS_1252) or None,
             record.trace_id.hex() or None,
             record.span_id.hex() or None,
             scope or None,
         )
         for record in records
     ]
-    texts = [record.body.string_value.decode("utf-8", "replace") for record in records]
+    texts = [record.body.string_value.decode("utf-8", AS_WINDOWS_1252) for record in records]
     times = [record.time_unix_nano or record.observed_time_unix_nano for record in records]
     fields: list[Any] = list(map(_attributes, records))
     if (count := len(records)) >= FEWEST_ROWS and all(map(str.strip, texts)):
@@ -127,7 +134,8 @@ def _of_log_records(records: list[Any], scope: str, resource: dict[str, Any]) ->
 
 
 def _attributes(owner: Any) -> dict[str, Any]:
-    return dict(map(_cache.__getitem__, owner.attributes[:]))
+    attributes = dict(map(_cache.__getitem__, encoded := owner.attributes[:]))
+    return attributes if len(attributes) == len(encoded) else unique(list(map(_cache.__getitem__, encoded)))
 
 
 class _AttributeCache(dict[bytes, tuple[str, Any]]):
@@ -159,13 +167,14 @@ def _value(value: Any, depth: int = 0) -> Any:
         case "array_value":
             return [_value(item, depth + 1) for item in value.array_value.values]
         case "kvlist_value":
-            return {_text(pair.key) or "unnamed": _value(pair.value, depth + 1) for pair in value.kvlist_value.values}
+            pairs = value.kvlist_value.values
+            return unique([(_text(pair.key) or "unnamed", _value(pair.value, depth + 1)) for pair in pairs])
         case kind:
             return base64.b64encode(value.bytes_value).decode() if kind == "bytes_value" else None
 
 
 def _text(encoded: bytes) -> str:
-    return encoded.decode("utf-8", "replace")
+    return encoded.decode("utf-8", AS_WINDOWS_1252)
 
 
 def _tolerant_types(*originals: Any) -> list[Any]:
@@ -185,7 +194,9 @@ def _tolerant_types(*originals: Any) -> list[Any]:
     ]
 
 
-_RESOURCE, _SCOPE_LOGS, _KEY_VALUE = _tolerant_types(resource_pb2.Resource, logs_pb2.ScopeLogs, common_pb2.KeyValue)
+_RESOURCE, _SCOPE, _SCOPE_LOGS, _KEY_VALUE = _tolerant_types(
+    resource_pb2.Resource, common_pb2.InstrumentationScope, logs_pb2.ScopeLogs, common_pb2.KeyValue
+)
 
 
 # JSON. The library's own reader would refuse a whole request for one odd value.
@@ -204,8 +215,10 @@ def _of_json(request: bytes) -> Iterator[Item]:
         for scope_logs in jsontext.items(scopes):
             described, records = _json_level(scope_logs, "scope", "logRecords")
             scope = name if isinstance(name := _member(described, "name"), str) else ""
+            attributes = _json_attributes(_list(described, "attributes"))
+            shared = _with_scope(resource, _member(described, "version"), attributes)
             for record in LENIENT.array(records) if jsontext.kind(records) == b"[" else ():
-                yield record if isinstance(record, RequestError) else _json_record(record, scope, resource)
+                yield record if isinstance(record, RequestError) else _json_record(record, scope, shared)
 
 
 def _json_level(raw: Raw, description: str, listed: str) -> tuple[Any, Raw]:
@@ -234,9 +247,13 @@ def _json_record(record: Any, scope: str, resource: dict[str, Any]) -> Item:
 
 
 def _json_attributes(pairs: Iterable[Any], depth: int = 0) -> dict[str, Any]:
-    return {
-        str(pair.get("key") or "unnamed"): _json_value(pair.get("value"), depth) for pair in pairs if type(pair) is dict
-    }
+    return unique(
+        [
+            (str(pair.get("key") or "unnamed"), _json_value(pair.get("value"), depth))
+            for pair in pairs
+            if type(pair) is dict
+        ]
+    )
 
 
 def _json_value(value: Any, depth: int = 0) -> Any:
@@ -244,7 +261,7 @@ def _json_value(value: Any, depth: int = 0) -> Any:
     if depth > DEPTH:
         return TOO_DEEP
     if not isinstance(value, dict):
-        return value or None
+        return None if value in ("", []) else value
     for name, inner in value.items():
         if name in _KINDS and inner is not None:
             break
@@ -257,7 +274,7 @@ def _json_value(value: Any, depth: int = 0) -> Any:
             inner = _json_attributes(_list(inner, "values"), depth + 1)
         case "intValue":
             inner = _json_integer(inner)
-        case "doubleValue":
+        case "doubleValue" if not isinstance(inner, float):
             with contextlib.suppress(TypeError, ValueError, OverflowError):
                 inner = float(inner)
     return inner

@@ -10,6 +10,7 @@ from contextlib import suppress
 from urllib.parse import parse_qs
 
 from common.errors import TooLargeError
+from common.formats.values import AS_WINDOWS_1252, merged
 
 MEDIA_TYPE = "application/x-www-form-urlencoded"
 FORM_BYTES = 524_288  # a form is one record, and is decoded in one step
@@ -29,7 +30,7 @@ def parse(body: bytes) -> dict[str, str]:
         return {}
     if len(body) > FORM_BYTES:
         raise TooLargeError(f"the form is over the limit of {FORM_BYTES} bytes")
-    values = parse_qs(body.decode(errors="replace"), keep_blank_values=True)
+    values = parse_qs(body.decode(errors=AS_WINDOWS_1252), keep_blank_values=True, errors=AS_WINDOWS_1252)
     return {name: "\n".join(repeated) for name, repeated in values.items()}
 
 
@@ -55,7 +56,7 @@ def record_in(form: dict[str, str]) -> dict[str, str]:
         text = formatted
         del members["args"]
     traces = [members.pop(name) for name in ("exc_text", "stack_info") if name in members]
-    return {"message": "\n".join((text, *traces)), "@timestamp": members.pop("created"), **members}
+    return merged({"message": "\n".join((text, *traces)), "@timestamp": members.pop("created")}, members)
 
 
 def _formatted(template: str, arguments: str) -> str:
