@@ -154,27 +154,33 @@ def _fitted(
     if CUT in fields:  # the notes of an earlier truncation are carried over
         cut += str(fields.pop(CUT)).split(",")
     earlier = fields.pop(DROPPED, 0)
-    by_priority = sorted(fields, key=lambda name: name == REST or not _IMPORTANT.fullmatch(name))
-    if len(fields) > most - 2:  # two are CUT and DROPPED, and then one is REST
-        del by_priority[max(most - 3, 0) :]
+    by_priority = sorted(fields, key=lambda name: not _IMPORTANT.fullmatch(name))
+    del by_priority[max(most - 2, 0) :]  # two are CUT and DROPPED
+    if 0 < len(by_priority) < len(fields) and not _IMPORTANT.fullmatch(by_priority[-1]):
+        del by_priority[-1]  # for REST
     given, kept = fields, set(by_priority)
     fields = {name: value for name, value in given.items() if name in kept}
     if _json_bytes(fields) > most_bytes - NOTES_BYTES:
         cut += _shorten(fields, most_bytes - NOTES_BYTES)
         while fields and _json_bytes(fields) > most_bytes - NOTES_BYTES:
             del fields[by_priority.pop()]
-    if len(fields) < len(given):
-        fields.pop(REST, None)  # an earlier one becomes part of the new one
-    rest = {name: value for name, value in given.items() if name not in fields}
-    room = most_bytes - NOTES_BYTES - _json_bytes({**fields, REST: 0})
-    if rest and room >= SHORTEST_BYTES and len(fields) < most - 2:
-        fields[REST] = _truncated(whole := canonical(rest), room, _json_bytes)
-        cut += [REST] if fields[REST] != whole else []
+    dropped = len(given.keys() - fields.keys() - {REST}) + (earlier if isinstance(earlier, int) else 0)
+    if len(fields) < min(len(given), most - 2):
+        cut += _add_rest(fields, given, most_bytes - NOTES_BYTES)
     if cut:
         fields[CUT] = _truncated(",".join(dict.fromkeys(cut)), NOTES_BYTES // 3, _json_bytes)
-    if dropped := len(rest) - (REST in rest) + (earlier if isinstance(earlier, int) else 0):
+    if dropped:
         fields[DROPPED] = dropped
     return fields if _json_bytes(fields) <= most_bytes else {}
+
+
+def _add_rest(fields: Flat, given: Flat, most_bytes: int) -> list[str]:
+    """Put the given fields that were dropped into REST, with an earlier REST. Returns its name if it is truncated."""
+    whole = canonical({name: value for name, value in given.items() if name not in fields or name == REST})
+    if (room := most_bytes - _json_bytes({**fields, REST: 0})) < SHORTEST_BYTES:
+        return []
+    fields[REST] = _truncated(whole, room, _json_bytes)
+    return [] if fields[REST] == whole else [REST]
 
 
 def _repaired(members: Mapping[str, object]) -> Flat:

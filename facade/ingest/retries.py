@@ -7,17 +7,22 @@ an earlier release that parsed less. Such a retry is sent again with the stored 
 import json
 import re
 from collections.abc import Callable
+from contextlib import suppress
 
 from common.config import Limits
 from common.formats.timestamps import CLOCK_NAMES
-from common.formats.wrappers import TIME_NAMES, unwrapped
+from common.formats.wrappers import TEXT_NAMES, TIME_NAMES, unwrapped
 from common.protocol.content import MESSAGE_BYTES, Message, text_bytes
 from common.times import SINCE_S
-from facade.ingest.fields import CUT, DROPPED, GAP, FieldEncoder
+from facade.ingest.fields import CUT, DROPPED, GAP, REST, FieldEncoder
 from facade.ingest.lines import LineReader
 from facade.ingest.records import LogRecord, Reading, line_of
 
 OLD_DEFAULTS = Limits(fields=32, fields_bytes=4_096)
+_NUMBERED = re.compile(r"_\d++(?=\.|\Z)")
+_NUMERAL = re.compile(r"-?\d++(?:\.\d++)?(?:[eE][-+]?\d++)?")
+_KEPT_SINCE_0_3 = re.compile(r'_\d++\\?[".]|[":,\[]-?\d++[.eE]|-0|"extra\.|[^\0-\x7f]')
+_FOREIGN = re.compile(r"[^\0-\x7f]+")
 _SUFFIX = re.compile(r"(?:_extracted)++(?=\.|\Z)")
 
 # Takes a retry and the message that owns its key, None if that cannot be read. If both stem from the same record,
@@ -25,23 +30,30 @@ _SUFFIX = re.compile(r"(?:_extracted)++(?=\.|\Z)")
 Reconcile = Callable[[Message, Message | None], Message | None]
 
 
-def may_have_been_truncated(message: Message) -> bool:
-    """False for a message that earlier releases stored whole by default."""
+def may_have_other_form(message: Message) -> bool:
+    """False for a message that earlier releases stored in the same way by default."""
     fields = message.fields
+    if _KEPT_SINCE_0_3.search(fields) or _KEPT_SINCE_0_3.search(message.msg):
+        return True
     return text_bytes(fields) > OLD_DEFAULTS.fields_bytes or fields.count('":') > OLD_DEFAULTS.fields or CUT in fields
 
 
 def same_record(retry: Message, stored: Message | None) -> Message | None:
-    """Reconcile a retry with a truncated version of itself."""
+    """Reconcile a retry with a truncated version of itself, or with what 0.3.0 kept of it."""
     if stored is None:
         return None
     kept, fields = json.loads(stored.fields or "{}"), json.loads(retry.fields or "{}")
+    if _is_lossy_version(retry.msg, fields, stored.msg, kept):
+        return retry._replace(msg=stored.msg, fields=stored.fields)
     cut, dropped = str(kept.pop(CUT, "")), kept.pop(DROPPED, 0)
+    kept.pop(REST, None)
     matches = (
         (cut or dropped)
         and (stored.msg == retry.msg or (cut.startswith("msg") and _same_start(stored.msg, retry.msg)))
         and all(
-            value == fields[name] or (cut and _same_start(value, fields[name])) if name in fields else DROPPED in fields
+            _was_stored_as(fields[name], value) or (cut and _same_start(value, fields[name]))
+            if name in fields
+            else DROPPED in fields
             for name, value in kept.items()
         )
     )
@@ -82,6 +94,48 @@ def same_text(retry: Message, stored: Message | None) -> Message:
     return retry._replace(fields=stored.fields if stored else "")
 
 
+def _is_lossy_version(text: str, fields: dict[str, object], kept_text: str, kept: dict[str, object]) -> bool:
+    """True if 0.3.0 stored a record so: with respelled numbers, and only the last value of a repeated name."""
+    last: dict[str, object] = {}
+    for name, value in fields.items():
+        plain = _NUMBERED.sub("", name)
+        if name not in kept and name.startswith("extra.") and name.removeprefix("extra.") in kept:
+            continue  # a member of a message that its `fields` contradict
+        if name in kept or plain == name:
+            last[name] = value
+        elif plain in TEXT_NAMES and plain not in fields:
+            text = str(value)
+        elif plain != "_index" and not _is_time(plain, value):  # the `_index` of a document won
+            last[plain] = value
+    return (
+        last.keys() == kept.keys()
+        and _was_stored_as(text, kept_text)
+        and all(_was_stored_as(value, kept[name]) for name, value in last.items())
+    )
+
+
+def _was_stored_as(value: object, kept: object) -> bool:
+    if not isinstance(value, str) or value == kept:
+        return type(value) is type(kept) and value == kept
+    if isinstance(kept, str) and "\N{REPLACEMENT CHARACTER}" in kept:
+        return _FOREIGN.sub("?", value) == _FOREIGN.sub("?", kept)
+    with suppress(ValueError, RecursionError):
+        if value.startswith(("[", "{")):
+            return kept in (_last_values(value), line_of(json.loads(value)))
+        return bool(_NUMERAL.fullmatch(value)) and value != repr(kept) == repr(json.loads(value))
+    return False
+
+
+def _last_values(text: str) -> str:
+    """JSON as a plain decoder reads it, if NAME_2 stands for a second NAME."""
+
+    def without_repeats(pairs: list[tuple[str, object]]) -> dict[str, object]:
+        names = dict(pairs)
+        return {plain if (plain := _NUMBERED.sub("", name)) in names else name: value for name, value in pairs}
+
+    return line_of(json.loads(text, object_pairs_hook=without_repeats))
+
+
 def _is_crowded_version(fields: str, kept: dict[str, object]) -> bool:
     """True if `fields` were truncated, perhaps to make room for parsed ones, and otherwise agree with `kept`."""
     given = json.loads(fields or "{}")
@@ -89,7 +143,7 @@ def _is_crowded_version(fields: str, kept: dict[str, object]) -> bool:
     return bool(cut or dropped) and all(
         value == given[name] or (cut and _same_start(value, given[name])) if name in given else dropped
         for name, value in kept.items()
-        if name not in (CUT, DROPPED) and not _is_time(name, value)
+        if name not in (CUT, DROPPED, REST) and not _is_time(name, value)
     )
 
 

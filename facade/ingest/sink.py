@@ -222,7 +222,7 @@ class Upload:
         """The final outcome of a refused message. It is replayed if its key belongs to another form of its record."""
         if self._has_failed:
             return NOT_SENT
-        if isinstance(outcome, KeyTakenError) and (reconcile or retries.may_have_been_truncated(message)):
+        if isinstance(outcome, KeyTakenError) and (reconcile or retries.may_have_other_form(message)):
             timing = self._producer.timing
             try:
                 stored, _ = self._client.find(outcome.message_id, timing)  # the owner of a key is in its topic

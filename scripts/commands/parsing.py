@@ -1,6 +1,5 @@
 """`threefold send --parse`: reads log files as `/v1/ingest` does, but as a stream and with idempotency keys."""
 
-import json
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from copy import copy
@@ -10,6 +9,8 @@ from common import times
 from common.errors import RequestError
 from common.formats.decoding import text_lines
 from common.formats.timestamps import Timestamps
+from common.formats.values import merged
+from facade.ingest.fields import json_of
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.logfile import LineCounts, LogFile
 from facade.ingest.lines import LineReader
@@ -100,6 +101,6 @@ class ParsingSender:
         given = {name: value for name, value in record.fields.items() if value is not None}
         if (time_ns := ns_of(record.time)) and time_ns not in storable_ns:  # the facade would name the field TIME
             given, own[TIME] = {record.time_field or "time": record.time, **given}, None
-        fields = {**self._fields, **record.shared, **given}
+        fields = {**self._fields, **record.shared, **(merged(given, record.shared) if record.shared else given)}
         renamed = {f"extra.{name}": fields[name] for name in own if name in fields}  # as in the logging handler
-        return json.dumps(fields | renamed | own).encode() + b"\n"
+        return json_of(fields | renamed | own).encode(errors="backslashreplace") + b"\n"

@@ -4,12 +4,14 @@ The `csv` module cannot wait for the rest of a row, and one stray quote makes it
 """
 
 import re
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import pairwise
 from typing import Self
 
 from common import times
-from common.formats.timestamps import EARLIEST_NS, Timestamps
+from common.formats.timestamps import EARLIEST_NS, ZONE_NAMES, Timestamps, is_exact, says_more
 from common.query.levels import NAMES, level_fields, level_of
 
 TITLE_LINES = 10  # limit on the lines above the header
@@ -27,10 +29,15 @@ _TIMES = (
     *("logtime", "messagetime", "generatedat", "createdat", "created", "receivedat"),
 )
 _LEVELS = ("status", "leveldisplayname", "entrytype", "severitylevel", "detectedlevel", "type")
-_NAME = re.compile(r"(?:[@_#$]*+[^\W\d][\w.@/()\[\]%#-]*+(?: [\w./()\[\]%#-]++){0,4}|#)?")
+_NAME = re.compile(
+    r"(?:[@_#$]*+[^\W\d][\w.@/()\[\]%#-]*+"
+    r"(?: [\w./()\[\]%#-]++(?:(?:(?<=UTC)\+|(?<=GMT)\+|(?<=-\d\d):)[\d:]++[\])]?)?){0,4}|#)?"
+)
 _INTEGER = re.compile(r"0|-?[1-9][0-9]{0,14}")
 _CLOCK = re.compile(r"\d\d?:\d\d")
 _TIME = re.compile(r"\d[-/.:]\d|\d{9}")
+_THOUSANDS = re.compile(r"[-+$€£]?[0-9]{1,3},[0-9]{3}(?:\.[0-9]+)?")
+_ZONE = re.compile(r"(?i:utc|gmt)(?:[+-][\d:]+)?|(?<=[\[(])(?:[A-Z]{1,4}T|MSK|[A-Z][a-z]+/[\w/-]+|[+-][\d:]+)(?=[\])])")
 _QUOTED = r' *+"((?:[^"]++|"")*+)'
 
 
@@ -58,7 +65,9 @@ class Table:
         )
         self._date = _column(keys, ("date", "day"))
         self._level = None if level_fields(tuple(self._names)) else _column(keys, _LEVELS)
-        self._is_utc = self._time is not None and "utc" in self._names[self._time].lower()
+        zone = None if self._time is None else _ZONE.search(self._names[self._time])
+        self._zone = zone[0] if zone else ""  # as in "Time (CET)"
+        self._zone_column = _column(keys, ZONE_NAMES)
         self._open: list[str] = []  # the lines of a row whose quoted cell has not ended
         self._characters = 0
 
@@ -130,49 +139,62 @@ class Table:
         return [cell[2] if cell[1] is None else cell[1].replace('""', '"') for cell in self._matches(row)]
 
     def _objects(self, row: str) -> Iterator[dict[str, object]]:
-        """The object of a row; none for an empty row or a repeated header."""
+        """The object of a row; none for an empty row or a repeated header. One that does not fit is its own text."""
         cells, width = self._cells(row), len(self._names)
         if row == self._header or not any(map(str.strip, cells)):
             return
         if len(cells) == 1:
             yield {"message": row}
             return
-        text_column = self._text
+        text_column, fits = self._text, len(cells) >= width and not any(map(str.strip, cells[width:]))
+        is_shifted = not fits and len(cells) > width
         if len(cells) > width and text_column in (None, width - 1):  # unquoted separators, or Windows' unnamed text
             text_column = text_column or (width if self._text is None else 0)
+            pairs = map(self._separator.join, pairwise(cells[: text_column + 1]))
+            is_shifted = is_shifted and (any(map(_THOUSANDS.fullmatch, pairs)) or '\\"' in row)
             cells[text_column:] = [self._separator.join(cells[text_column:]).rstrip(self._separator)]
         values = {index: value for index, cell in enumerate(cells) if (value := cell.strip())}
-        members: dict[str, object] = {"message": row}
-        if text_column is not None and values.pop(text_column, ""):
-            members["message"] = cells[text_column].strip(" ")
-        if time_ns := self._pop_time(values):
+        text = cells[text_column].strip(" ") if text_column is not None and values.pop(text_column, "") else row
+        time_ns = self._pop_time(values)
+        may_be_other_line = not fits and not time_ns and self._time is not None
+        members: dict[str, object] = {"message": row if is_shifted or may_be_other_line else text}
+        if time_ns:
             members["@timestamp"] = time_ns
         if self._level in values and len(level := values[self._level]) > 1 and level.lower() in NAMES:
             members["level"] = level
         for index, value in values.items():
             name = (self._names[index] if index < width else "") or f"column_{index + 1}"
-            members[f"{name}_{index + 1}" if name in members else name] = (
-                int(value) if _INTEGER.fullmatch(value) else value
-            )
+            while name in members:
+                name += f"_{index + 1}"
+            members[name] = int(value) if _INTEGER.fullmatch(value) else value
         yield members
 
     def _pop_time(self, values: dict[int, str]) -> int | None:
-        """Remove the time of a row, which may take two columns, and return it; None if it is not readable."""
+        """The time of a row, which may take two columns, or None. Its cells are removed if it says all that they do."""
         if self._time not in values:
             return None
         columns = [self._time]
         if self._date in values and self._date != self._time and _CLOCK.match(values[self._time]):
             columns.insert(0, self._date)
         text = " ".join(values[column] for column in columns).replace("\N{NARROW NO-BREAK SPACE}", " ")
-        time_ns = self._timestamps.leading(f"{text} UTC" if self._is_utc else text)
+        zone = self._zone or ("" if self._zone_column is None else values.get(self._zone_column, ""))
+        is_whole = not says_more(text)
+        if zone and ":" in text and not is_exact(text):
+            zoned = f"{text} {zone if '/' in zone else zone.upper()}"
+            is_whole = not says_more(zoned) and self._ns_of(zoned) is not None
+            text = zoned if is_whole else text
+        time_ns = self._ns_of(text)
+        if time_ns and is_whole and time_ns <= time.time_ns():
+            for column in columns:
+                del values[column]
+        return time_ns
+
+    def _ns_of(self, text: str) -> int | None:
+        time_ns = self._timestamps.leading(text)
         if time_ns is None:
             with suppress(ValueError, OverflowError):
                 time_ns = times.ns_of_text(text, self._timestamps.zone)
-        if time_ns is None or time_ns < EARLIEST_NS:
-            return None
-        for column in columns:
-            del values[column]
-        return time_ns
+        return time_ns if time_ns and time_ns >= EARLIEST_NS else None
 
 
 def _key(name: str) -> str:

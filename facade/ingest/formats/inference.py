@@ -28,7 +28,7 @@ from facade.ingest.records import (
 
 BATCH_NAMES = ("logs", "records", "Records", "events", "logEvents", "entries", "messages", "lines", "batch")
 ENVELOPE_NAMES = ("data", "payload", "body", "result", "response")  # of an object that may wrap a batch
-DETAIL_NAMES = ("errors", "warnings", "details", "causes", "exceptions", "violations")  # lists that explain a record
+DETAIL_NAMES = ("errors", "warnings", "details", "causes", "exceptions", "violations")  # never those of a batch
 ENVELOPES = 3  # limit on the objects around a batch, such as the two of {"data":{"logs":[]}}
 
 Inferred = LogRecord | RequestError | None
@@ -124,8 +124,8 @@ class Inference:
     def batch_path(self, members: Mapping[str, object], depth: int = 1, *, is_strict: bool = False) -> tuple[str, ...]:
         """The names that lead to the array of records that an object wraps; none if the object is itself a record.
 
-        An object that `is_strict`, or has a time or a level, may be a record with a list. Its array then needs two
-        signs of a batch: a usual name, and a text or a time in its first item. Any other needs the name or the text.
+        The signs of a batch are a usual name, and a text or a time in its first item. An object with a time needs two
+        of them. If it `is_strict` or has a level, it needs the name and the text. Any other needs one of these.
         """
         if self.text_name(members):
             return ()
@@ -141,27 +141,24 @@ class Inference:
 
     def _batch_name(self, members: Mapping[str, object], *, is_strict: bool) -> str:
         for name, value in members.items():
-            if type(value) is not list:
+            if type(value) is not list or name in DETAIL_NAMES:
                 continue
-            is_usual = name in BATCH_NAMES
-            match value:
-                case [dict() as first, *_]:
-                    has_text = bool(self.text_name(first))
-                    if is_usual and (has_text or self._time(first)[1]):
-                        return name
-                    may_be_batch = is_usual or (has_text and (len(members) == 1 or name not in DETAIL_NAMES))
-                case [str() as line, *_]:
-                    may_be_batch = is_usual and (bool(line.strip()) or len(members) == 1)
-                case _:
-                    may_be_batch = is_usual and not value and len(members) == 1
-            if may_be_batch and not (is_strict := is_strict or self._is_event(members)):
+            is_usual, first = name in BATCH_NAMES, value[0] if value else ""
+            has_text = isinstance(first, dict) and bool(self.text_name(first))
+            if is_usual and has_text:
+                return name
+            if not (is_usual or has_text) or (is_strict := is_strict or bool(level_fields(tuple(members)))):
+                continue
+            is_dated = any(map(members.get, (self.time_field, *wrappers.TIME_NAMES)))
+            if isinstance(first, dict) and (not is_dated or self._time(first)[1]):
+                return name
+            if (
+                isinstance(first, str)
+                and not is_dated
+                and (len(members) == 1 or any(str(item).strip() for item in value))
+            ):
                 return name
         return ""
-
-    def _is_event(self, members: Mapping[str, object]) -> bool:
-        """True for an object with a time or a level of its own."""
-        has_time = not members.keys().isdisjoint((self.time_field, *wrappers.TIME_NAMES))
-        return has_time or bool(level_fields(tuple(members)))
 
     def _time(self, members: dict[str, Any]) -> tuple[tuple[str, ...], object, object]:
         """As `time_in`, but a member that the user has named is the time, whatever it holds."""

@@ -11,7 +11,7 @@ import msgspec
 from common.config import Limits
 from common.errors import InvalidMessageError, MediaTypeError, RequestError, TooLargeError
 from common.files import MARKS, why_no_text
-from common.formats.values import Numeral, merged
+from common.formats.values import Numeral, unique
 from common.protocol.content import canonical, is_plain_float, text_bytes
 from common.protocol.search import NAME_CHARACTERS
 from facade.coding import JSON, NDJSON, TEXT, text_of, type_and_charset
@@ -177,7 +177,10 @@ def _message(value: Any, limits: Limits) -> LogRecord | ExactRecord:
     if not isinstance(fields, dict):
         raise RequestError(f"fields must be a JSON object, not {json_type(fields)}")
     encoded = _checked_fields(fields, limits) if fields else ""
-    return LogRecord(text, merged(fields, value), key=key) if value else ExactRecord(text, encoded, key)
+    if not value:
+        return ExactRecord(text, encoded, key)
+    others = [(name if fields.get(name) in (None, item) else f"extra.{name}", item) for name, item in value.items()]
+    return LogRecord(text, unique([*fields.items(), *others]), key=key)
 
 
 def _pop_text(value: object, limits: Limits, hint: str) -> str:

@@ -91,9 +91,9 @@ def test_a_long_value_loses_its_middle():
         assert ("first", "last", 1) == (kept[:5], kept[-4:], kept.count(GAP))
 
 
-def test_a_field_of_the_record_wins_over_a_shared_one():
+def test_a_field_of_the_record_keeps_its_name_beside_a_shared_one():
     """Also if it is nested."""
-    assert {"a.b": 1, "c": 3} == stored({"a": {"b": 1}}, {"a.b": 2, "c": 3})
+    assert {"a.b": 1, "a.b_2": 2, "c": 3} == stored({"a": {"b": 1}}, {"a.b": 2, "c": 3})
 
 
 def test_the_logging_handler_keeps_both_ends_too(http):

@@ -34,7 +34,7 @@ def test_protobuf_is_read_as_promtail_sends_it(http, headers):
     body = bytes(cramjam.snappy.compress_raw(field(1, stream)))
 
     assert 204 == http.simulate_post(PATH, body=body, headers=headers).status_code
-    assert [("a\ufffd", TIME, {"app": 'é, "b"}', "k8s.pod": "\n", "trace_id": "t"})] == stored(http)
+    assert [("aÿ", TIME, {"app": 'é, "b"}', "k8s.pod": "\n", "trace_id": "t"})] == stored(http)
 
 
 @pytest.mark.parametrize(

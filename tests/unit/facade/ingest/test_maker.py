@@ -50,7 +50,7 @@ def posted(value, parse=native.parse):
         ({"msg": "a", "fields": {"b": None, "c": 1}}, ("a", {"c": 1}, "")),
         ({"msg": "a", "key": "order-7"}, ("a", {}, "order-7")),
         ({"msg": "a", "level": "info", "user": {"id": 7}, "none": None}, ("a", {"level": "info", "user.id": 7}, "")),
-        ({"msg": "a", "level": "x", "fields": {"level": "y"}}, ("a", {"level": "y"}, "")),
+        ({"msg": "a", "level": "x", "fields": {"level": "y"}}, ("a", {"level": "y", "extra.level": "x"}, "")),
     ],
 )
 def test_a_message_may_have_fields_and_a_key(value, expected):
@@ -107,7 +107,11 @@ def test_a_wrong_part_is_named(more, reason):
             {"unnamed": 1, "x": "�!", "y": "Infinity", "z": "[NaN]"},
         ),
         ("é" * 11, {"a": 1}, {"a": 1, CUT: "msg"}),
-        ("a", {str(number): number for number in range(9)}, {"0": 0, "1": 1, DROPPED: 7}),
+        (
+            "a",
+            {str(number): number for number in range(9)},
+            {"0": 0, "threefold.rest": '{"1":1,"2":2,"3":3,"4":4,"5":5,"6":6,"7":7,"8":8}', DROPPED: 8},
+        ),
         (
             "a",
             {"x" * 40_000: {str(number): 1 for number in range(20_000)}},
