@@ -7,63 +7,53 @@ from collections.abc import Mapping
 from common.formats.plain import SQL, access_line
 from common.formats.prefixes import split_prefix
 from common.formats.wrappers import MAY_WRAP, unwrapped
+from common.query.level_fields import (
+    COLOUR,
+    DEBUG,
+    ERROR,
+    FATAL,
+    INFO,
+    LEVELS,
+    NAMES,
+    SYSLOG,
+    TRACE,
+    USUAL_NUMBERS,
+    WARN,
+    is_read,
+    is_usual,
+    spelling,
+    stated_by,
+)
 
-LEVELS = TRACE, DEBUG, INFO, WARN, ERROR, FATAL = ("trace", "debug", "info", "warn", "error", "fatal")
+__all__ = ["DEBUG", "ERROR", "FATAL", "INFO", "LEVELS", "NAMES", "TRACE", "WARN", "level_fields", "level_of"]
+
+RULES = 1  # the version of the rules, which segments note beside their levels; 0 up to release 0.3.0
 START_CHARACTERS = 120  # of a text are searched for a level: enough for a time, a host and a thread before it
 
-_SPELLINGS = {
-    TRACE: "trace trc trce finest finer silly",
-    DEBUG: "debug dbg dbug fine config verbose vrb d",
-    INFO: "info inf information informational notice success http i",
-    WARN: "warn warning wrn w",
-    ERROR: "error err eror severe exception fail e",
-    FATAL: "fatal ftl critical crit alert emerg emergency panic dpanic f",
-}
-NAMES = {name: level for level, names in _SPELLINGS.items() for name in names.split()}
-
-_SYSLOG = dict(enumerate((FATAL, FATAL, FATAL, ERROR, WARN, INFO, INFO, DEBUG)))
-_PINO = {number: LEVELS[number // 10 - 1] for number in range(10, 61)}
-_MONOLOG = {100: DEBUG, 200: INFO, 250: INFO, 300: WARN, 400: ERROR, 500: FATAL, 550: FATAL, 600: FATAL}
-_PYTHON = {number: LEVELS[number // 10] for number in range(1, 51)}
-_OTLP = {number: LEVELS[(number - 1) // 4] for number in range(1, 25)}
-_USUAL = _SYSLOG | _PINO | _MONOLOG
-
-# Field names in lower case and without punctuation, each with the meaning of its numbers. The first usable one counts.
-_FIELDS = {
-    "levelname": _USUAL,
-    "level": _USUAL,
-    "loglevel": _USUAL,
-    "lvl": _USUAL,
-    "@level": _USUAL,
-    "@l": _USUAL,
-    "severitynumber": _OTLP,
-    "severity": _USUAL,
-    "severitytext": _USUAL,
-    "syslogseverity": _SYSLOG,
-    "syslogseveritytext": _SYSLOG,
-    "levelno": _PYTHON,
-    "priority": _SYSLOG,
-}
-_PUNCTUATION = str.maketrans("", "", "._-")
-
+_WINDOWS = "Critical|Error|Warning|Information|Verbose"
+_DOTNET = "trce|dbug|fail|crit"
 _WORDS = "TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|SEVERE|FATAL|CRITICAL|PANIC"
 _AT_START = rf"""
       ([IWEF])\d{{4}}(?:\d{{4}})?\ \d\d:                             # E0102 15:04:05, as in Kubernetes
     | \d\d-\d\d\ [\d:.]++\ ++(?:\d++\ ++\d++\ )?([DIWEF])[\ /]       # Android's logcat
-    | <(?P<syslog>[0-9]{{1,3}})>                                     # the facility and severity of syslog
-    | ((?i:{_WORDS}))(?:\ error)?:                                   # error: no such file
+    | \ ?((?i:{_WORDS}))(?:\ error)?:                                # error: no such file; rsyslog adds the blank
+    | \ ?({_DOTNET}):\ (?!\d)                                        # but not a count of failed tests
+    | ({_WINDOWS})\t                                                 # copied from the Event Viewer
 """
 _LEVEL = rf"""
-      [\[<](?:\w*:)?\ *((?i:{_WORDS}|err|crit|alert|emerg|information))\ *(?:\]|>(?!.*</))  # [core:error], <warn>
+      [\[<](?:\w*:)?\ *((?i:{_WORDS}|err|crit|alert|emerg|emergency|information|verbose))
+        \ *(?:\]|>(?!.*</))                                          # [core:error], <warn>
     | :(?:\d\d[\d.,Z]*+)?\ ((?i:{_WORDS}))(?::\ |\ \ )               # 08:00:00Z error: x, sshd[7]: error: x
-    | \t((?i:{_WORDS}))\t
-    | "(?i:(?:log[._]?)?level|lvl|severity)":\ ?"?(\w+)              # "level":"warn"
-    | \.({_WORDS}):                                                  # app.ERROR:
-    | (?=[A-Zcdflst])(?<![\w/.=])(?:
+    | \t((?i:{_WORDS})|{_WINDOWS})\t
+    | "(?i:(?:log[._]?)?level|lvl|severity)":\ ?"?([^\W\d]\w*)       # "level":"warn"
+    | "(?i:(?:log[._]?)?level|lvl)":\ ?"?({"|".join(USUAL_NUMBERS)})\b
+    | \.({_WORDS}|ALERT|EMERGENCY):                                  # app.ERROR:
+    | (?=[A-Zcdfilstw])(?<![\w/.=])(?:
         (?!TRACE\ /)({_WORDS}|DBG|INF|WRN|ERR|FTL)(?![\w/=]|\.\w)    # ERROR, but not ERROR_CODE or an HTTP method
-      | (?i:(?:log[._]?)?level|lvl|severity)="?(\w+)                 # level=warn
+      | (?i:(?:log[._]?)?level|lvl|severity)="?([^\W\d]\w*)          # level=warn
       | (LOG|DEBUG[1-5]):\ \                                         # PostgreSQL
-      | (trce|dbug|fail|crit):\ [\w.]++\[\d++\]                      # .NET
+      | ({_DOTNET}|info|warn):\ (?:[\w.+`<>,-]++\[-?\d++\]|[A-Z]\w*+\.[A-Z])  # .NET, before its category
+      | ({_WINDOWS}):\ \d++\ :\ |(VRB)\]                             # its TraceSource, and Serilog
       | PHP\ (Fatal|Parse|Warning|Notice|Deprecated)(?:\ error)?:
     )
 """
@@ -105,58 +95,55 @@ CRASH_CHARACTERS = 2_000  # of a text are searched for a stack frame
 # An RE2 pattern that finds at least the same texts, so that scans can rule out most others without Python.
 MAY_NAME_LEVEL = (
     rf"^(?:[IWEF<]\d|\d\d-\d\d |{_FATAL_START}|{_ERROR_START})|[\x1b\n]|DBG|INF|WRN|FTL|LOG:|PHP |trce|dbug|fail: "
-    rf"|(?i:{_WORDS}|err|crit|alert|emerg|level|lvl|severity)|{MAY_WRAP}"
+    rf"|VRB|(?i:{_WORDS}|err|crit|alert|emerg|verbose|level|lvl|severity)|{MAY_WRAP}"
 )
-_COLOUR = re.compile(r"\x1b\[[0-9;]*m")
+_GAP = r"(?:\x1b\[[\d;]*m)*"
+# An RE2 pattern for the texts whose level may be another by the rules 0. It also finds the shapes of these texts.
+MAY_HAVE_CHANGED = (
+    rf'(?i)\{{\s*"|(?:msg|message)=|std(?:out|err) [fp] |<\d+>|\] ".*(?:{_WORDS}|err|crit|level)'  # wrappers and access
+    rf'|(?:level|lvl|severity){_GAP}(?:=|": ?){_GAP}"?{_GAP}\d|^{_GAP} {_GAP}(?:{_WORDS})'
+    rf"|emergency|verbose|vrb|\.{_GAP}alert|(?:{_WINDOWS}){_GAP}(?:\t|: \d+ :)"
+    rf"|(?:{_DOTNET}){_GAP}:|(?s:.)(?:info|warn){_GAP}: \S+[.\[]"
+)
+_PRIORITY = re.compile("<([0-9]{1,3})>")  # the facility and severity of syslog
 
 
 def level_of(text: str, fields: Mapping[str, object]) -> str:
     """One of LEVELS, or "" if the message has no recognisable level."""
-    if level := _level_in(fields):
+    level, is_final = stated_by(fields) if fields else ("", False)
+    return level if is_final else _level_of_line(text) or level
+
+
+def level_fields(names: tuple[str, ...]) -> list[str]:
+    """The usual names for a level among some names."""
+    return list(filter(is_usual, names))
+
+
+def _level_of_line(line: str) -> str:
+    text, members = unwrapped(line)  # a line has the same level whether or not it was split
+    level, is_final = "", False
+    if members:
+        if isinstance(log := members.get("log"), dict):
+            members["log.level"] = log.get("level")
+        level, is_final = stated_by({name: members[name] for name in members if is_read(name)})
+    if not is_final and text[:1] == "<" and (priority := _PRIORITY.match(text)):
+        level = SYSLOG[str(int(priority[1]) % len(SYSLOG))]
+        text, is_final = split_prefix(text)[0].removeprefix(priority[0]), level != INFO
+    if is_final or ('] "' in text and access_line(split_prefix(text)[0])):  # a visitor writes most of such a line
         return level
-    text, members = unwrapped(text)  # a line has the same level whether or not it was split
-    if isinstance(log := members.get("log"), dict):
-        members["log.level"] = log.get("level")
-    if members and (level := _level_in({name: members[name] for name in members if _kind(name) in _FIELDS})):
-        return level
-    is_access = '] "' in text and access_line(split_prefix(text)[0])  # a visitor writes most of such a line
-    return "" if is_access else _level_of_text(text)
+    return _level_of_text(text) or level
 
 
 def _level_of_text(text: str) -> str:
     if crash := _CRASH.match(text, 0, CRASH_CHARACTERS):
         return FATAL if crash[1] else ERROR
-    start = _COLOUR.sub("", text[: 2 * START_CHARACTERS])
+    start = COLOUR.sub("", text[: 2 * START_CHARACTERS])
     match = _IN_TEXT.match(start, 0, START_CHARACTERS + 30)  # the margin completes the last word
     if match and match.start(group := match.lastindex or 0) < START_CHARACTERS + 10:
-        if match["syslog"]:
-            return _SYSLOG[int(match[group]) % 8]
-        return _OF_PROGRAMS.get(match[group]) or _level_of_value(match[group], "level")
+        return _level_of_word(match[group])
     return ERROR if "\n" in text and _HAS_STACK.search(text, 0, CRASH_CHARACTERS) else ""
 
 
 @functools.lru_cache(maxsize=256)
-def level_fields(names: tuple[str, ...]) -> list[tuple[str, str]]:
-    """The names that may hold a level, each with its key in _FIELDS, in the order of precedence."""
-    kinds = [(name, kind) for name in names if (kind := _kind(name)) in _FIELDS]
-    return sorted(kinds, key=lambda pair: (list(_FIELDS).index(pair[1]), pair[0]))
-
-
-def _kind(name: str) -> str:
-    return name.lower().translate(_PUNCTUATION)
-
-
-def _level_in(fields: Mapping[str, object]) -> str:
-    for name, kind in level_fields(tuple(fields)):
-        if level := _level_of_value(str(fields[name])[:40], kind):
-            return level
-    return ""
-
-
-@functools.lru_cache(maxsize=256)
-def _level_of_value(value: str, kind: str) -> str:
-    value = _COLOUR.sub("", value).strip().lower().removesuffix(".0")
-    if value.isdecimal():
-        return _FIELDS[kind].get(int(value), "")
-    name = value.removeprefix("severity_number_").rstrip("12345")  # OpenTelemetry has ERROR2
-    return NAMES.get(name.removesuffix("+"), "")  # and Go ERROR+2
+def _level_of_word(word: str) -> str:
+    return _OF_PROGRAMS.get(word) or USUAL_NUMBERS.get(word) or NAMES.get(spelling(word), "")

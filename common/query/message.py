@@ -18,6 +18,7 @@ from common.query.tree import (
     Builtin,
     Condition,
     Contains,
+    IsNumber,
     Not,
     Or,
     Pattern,
@@ -82,7 +83,7 @@ class DecodedMessage:
             case Not(operand):
                 return not self.satisfies(operand, extracted)
             case Term(str(name)) if extracted and name in extracted:
-                return condition.accepts(extracted[name])
+                return not isinstance(condition, IsNumber) and condition.accepts(extracted[name])
         return self._passes_term(condition)
 
     def _passes_term(self, term: Term) -> bool:
@@ -91,6 +92,8 @@ class DecodedMessage:
                 return False
             case Contains(subject, text):
                 return any(text in self._folded(value) for value in self._values(subject).values())
+            case IsNumber():
+                return bool(self._with_number(term))
             case Pattern():
                 return term.accepts(self._text, error_of(self._fields))
             case _:
@@ -106,6 +109,8 @@ class DecodedMessage:
             values = self._values(term.subject)
             if term.subject in sources.FIELDS:  # the field that has the name is marked as a whole
                 yield self._whole_fields(name for name, value in values.items() if term.accepts(value))
+            elif isinstance(term, IsNumber):
+                yield self._whole_fields(self._with_number(term))
             elif isinstance(term, Regex | WildWord):
                 for subject, value in values.items():
                     form = self._normalised(value, composed if isinstance(term, Regex) else folded)
@@ -117,6 +122,13 @@ class DecodedMessage:
                 yield self._word_spans(term)
             else:
                 yield {subject: spans for subject, value in values.items() if (spans := self._spans(term, value))}
+
+    def _with_number(self, term: IsNumber) -> list[str]:
+        """The fields that pass a term."""
+        names = [
+            name for name, value in self._fields.items() if not isinstance(value, str) and term.accepts(str(value))
+        ]
+        return [name for name in names if term.subject in (Builtin.ANY_TEXT, composed(name))]
 
     def _whole_fields(self, names: Iterable[Subject]) -> dict[Subject, list[Span]]:
         return {name: [(0, len(as_text(self._fields[str(name)])))] for name in names}

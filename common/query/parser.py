@@ -16,7 +16,7 @@ from typing import Any, NoReturn
 from msgspec.structs import replace
 
 from common.errors import QueryError
-from common.query import levels, masking, sources, stages
+from common.query import levels, masking, numbers, sources, stages
 from common.query.dimensions import TOPIC
 from common.query.stages import Stage, StagedQuery
 from common.query.text import composed, folded
@@ -168,7 +168,7 @@ class _QueryParser:
         else:
             return self._bare_word()
         if not (operator := self._take(_OPERATOR)):
-            return Contains(Builtin.ANY_TEXT, folded(str(subject)))
+            return numbers.word(folded(str(subject)))
         if self._take(f"(?=[=~<>])|{_WORD_END}"):
             self._fail(f"expected a value after {operator[0]}", 'host=web-1, or "a==b" in quotes to search the text')
         match operator[0].removeprefix("!"):
@@ -192,7 +192,7 @@ class _QueryParser:
             return EVERYTHING
         parts = tuple(folded(part) for part in word.split("*") if part)
         if len(parts) <= 1:
-            return Contains(Builtin.ANY_TEXT, parts[0] if parts else word)
+            return numbers.word(parts[0] if parts else word)
         try:
             return WildWord(Builtin.ANY_TEXT, parts)
         except ValueError:
@@ -210,7 +210,8 @@ class _QueryParser:
         else:
             parts = [*before, text, *([""] if self._take(r"\*") else [])]
         if len(parts) == 1:
-            return Equals(subject, self._level(parts[0], start) if subject is Builtin.LEVEL else folded(parts[0]))
+            value = self._level(parts[0], start) if subject is Builtin.LEVEL else folded(parts[0])
+            return numbers.equality(subject, value)
         return Wildcard(subject, tuple(map(folded, parts))) if any(parts) else Contains(subject, "")
 
     def _pattern(self) -> Condition:

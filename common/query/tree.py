@@ -71,6 +71,20 @@ class Equals(Term, frozen=True):
         return self.text == folded(value)
 
 
+class IsNumber(Term, frozen=True):
+    """The value is a JSON number, not a string, with one of some spellings. ANY_TEXT stands for any field."""
+
+    spellings: Annotated[tuple[str, ...], Meta(min_length=1, max_length=2)]
+
+    def __post_init__(self) -> None:
+        if isinstance(self.subject, Builtin) and self.subject is not Builtin.ANY_TEXT:
+            raise ValueError("only fields have numbers")
+
+    def accepts(self, value: str) -> bool:
+        """The caller tests the type."""
+        return value in self.spellings
+
+
 class Wildcard(Term, frozen=True):
     """The whole value consists of `parts`, which are folded, with anything between them."""
 
@@ -186,7 +200,7 @@ class Or(Expression, frozen=True):
     operands: "tuple[Condition, ...]"
 
 
-Condition = Contains | Equals | Wildcard | WildWord | Regex | Compare | HasShape | Pattern | Not | And | Or
+Condition = Contains | Equals | IsNumber | Wildcard | WildWord | Regex | Compare | HasShape | Pattern | Not | And | Or
 EVERYTHING = And(())
 
 

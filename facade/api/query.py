@@ -11,7 +11,7 @@ from common.errors import CostlyQueryError, OverrunError, RequestError
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES, Read
 from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NAME_CHARACTERS, NO_SEARCH, TREE_CHARACTERS, Search
-from common.query import parser, stages
+from common.query import numbers, parser, stages
 from common.query.cost import TimeBudget
 from common.query.text import composed, folded
 from common.query.tree import EVERYTHING, Builtin, Condition, Contains, Equals, Or
@@ -111,9 +111,10 @@ def search(parameters: Parameters, *, parse_s: float = PARSE_S, has_topics: bool
         raise RequestError(f"a text to search for has at most {CONTAINS_CHARACTERS} characters")
     parsed = _parsed(queries, TimeBudget(parse_s), has_topics=has_topics)
     conditions = [condition for condition in parsed if condition != EVERYTHING]
-    if not conditions and len(texts) == 1 and len(pairs) == len(fields):
+    filters = [tuple(numbers.equality(composed(name), folded(value)) for value in fields[name]) for name in fields]
+    if not conditions and len(texts) == 1 and all(list(map(type, any_of)) == [Equals] for any_of in filters):
         return Search(texts[0], pairs)  # the documented simple form, which needs no tree
-    conditions += [Or(tuple(Equals(composed(name), folded(value)) for value in fields[name])) for name in fields]
+    conditions += map(Or, filters)
     conditions += [Contains(Builtin.TEXT, folded(text)) for text in texts if text]
     whole = stages.combined(conditions)
     if isinstance(whole, stages.StagedQuery) and len(whole.stages) > stages.STAGES:

@@ -26,12 +26,14 @@ class ExtractedBatch(Batch):
         stored: the batch without them.
         mask: the messages that have met all conditions so far. Only these get fields.
         unmatched: the messages that have reached a stage which they do not fit.
+        replaced: for each extracted field, the messages in which a stage has found it.
     """
 
     def __init__(self, stored: Batch, mask: pa.Array) -> None:
         self.stored, self.mask = stored, mask
         self.unmatched = pc.and_not(mask, mask)
         self.columns = stored.columns
+        self.replaced: dict[str, pa.Array] = {}
         self._extracted: dict[str, pa.Array] = {}
 
     def extract(self, stage: Stage, budget: TimeBudget) -> None:
@@ -53,6 +55,7 @@ class ExtractedBatch(Batch):
             found = pc.if_else(pc.equal(column, ""), _NO_TEXT, column)
             has_gaps = found.null_count > 0
             found = found if rows is None else found.take(rows)
+            self.replaced[name] = pc.or_(found.is_valid(), self.replaced.get(name, False))
             if has_gaps and (earlier := self.field(name)) is not None:
                 found = pc.coalesce(found, earlier.cast(pa.string()))
             self._extracted[name] = found

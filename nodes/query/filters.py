@@ -15,6 +15,7 @@ import re2
 from common.protocol.search import Search, condition_of, search_cost, staged_of, stages_of
 from common.query import tree
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
+from common.query.text import composed
 from common.query.tree import Builtin
 from nodes.query import masking, pruning, sources
 from nodes.query.extraction import ExtractedBatch
@@ -103,6 +104,8 @@ class Evaluator:
                     if not mask.true_count:  # the other operands need not read their columns
                         break
                 return mask
+            case tree.IsNumber():
+                return self._test_numbers(condition)
             case _:
                 return _any_of(length, self._test_subject(condition))
 
@@ -127,6 +130,28 @@ class Evaluator:
             if may_pass(OVERFLOW_COLUMN) and (mask := self._test_column(term, batch.overflow().values)).true_count:
                 members = batch.overflow()
                 yield pc.is_in(pa.arange(0, len(batch)), members.rows.filter(pc.and_(mask, members.is_text)))
+
+    def _test_numbers(self, term: tree.IsNumber) -> pa.Array:
+        batch, index, masks = self._batch, self._index, []
+
+        def is_wanted(name: str) -> bool:
+            return term.subject in (Builtin.ANY_TEXT, composed(name))
+
+        def may_have(column: str) -> bool:
+            return not index or pruning.may_have_number(term, column, index)
+
+        for name in filter(is_wanted, batch.columns):
+            if may_have(FIELD + name):
+                mask = self._test_column(term, batch.field(name))
+                masks.append(pc.and_not(mask, batch.is_text(name)) if mask.true_count else mask)
+        if may_have(OVERFLOW_COLUMN) and (mask := self._test_column(term, batch.overflow().values)).true_count:
+            members = batch.overflow().filter(pc.and_not(mask, batch.overflow().is_text))
+            is_named = pa.array(map(is_wanted, members.names.dictionary.to_pylist()), pa.bool_())
+            masks.append(pc.is_in(pa.arange(0, len(batch)), members.rows.filter(is_named.take(members.names.indices))))
+        mask = _any_of(len(batch), masks)
+        if isinstance(self._fields, ExtractedBatch) and term.subject in self._fields.replaced:  # stages make strings
+            return pc.and_not(mask, self._fields.replaced[term.subject])
+        return mask
 
     def _test_texts(self, term: tree.Term) -> pa.Array:
         if isinstance(term, tree.Pattern):
@@ -183,6 +208,8 @@ class Evaluator:
                     results = pc.match_substring_regex(self._fold(values), re2.escape(text))
                 case tree.Equals(text=text):
                     results = pc.equal(self._fold(values), text)
+                case tree.IsNumber(spellings=spellings):
+                    results = pc.or_(pc.equal(values, spellings[0]), pc.equal(values, spellings[-1]))
                 case tree.Wildcard() if 2 * term_cost(term) > tree.PATTERN_INSTRUCTIONS:  # RE2 may take seconds
                     results = pa.array(value is not None and term.accepts(value) for value in values.to_pylist())
                 case tree.Wildcard() | tree.WildWord():

@@ -10,6 +10,7 @@ from common.protocol.search import Search, condition_of
 from common.query import tree, words
 from common.query.cost import term_cost
 from common.query.sources import name_in
+from common.query.text import composed
 from common.query.tree import Builtin
 from common.query.words import Words
 from common.topics import shown_name
@@ -47,12 +48,15 @@ def may_match(condition: tree.Condition, part: PartIndex) -> bool:
 
 
 def _may_pass(term: tree.Term, part: PartIndex) -> bool:
+    if isinstance(term, tree.IsNumber):
+        fields = (FIELD + name for name in part.entry.fields if term.subject in (Builtin.ANY_TEXT, composed(name)))
+        return any(may_have_number(term, column, part) for column in (*fields, OVERFLOW_COLUMN))
     if isinstance(subject := term.subject, str):
         return may_pass_field(term, subject, part)
     if subject in (Builtin.SERVICE, Builtin.HOST):
         return any(_may_name(term, field, part) for field in sources.fields_in(part, subject))
     if subject in (Builtin.LEVEL, Builtin.TOPIC):
-        values = part.entry.levels if subject is Builtin.LEVEL else [shown_name(part.topic)]
+        values = part.levels() if subject is Builtin.LEVEL else [shown_name(part.topic)]
         return not is_cheap(term) or any(map(term.accepts, values))
     columns = part.entry.text_columns if subject is Builtin.ANY_TEXT else [TEXT_COLUMN]
     if isinstance(term, tree.Contains):  # the usual search rules out most columns by this alone
@@ -103,6 +107,18 @@ def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
     if values is not None:
         return shapes.SEPARATOR + term.text.encode() + shapes.SEPARATOR in values
     return column not in part.entry.hashed_columns or _may_have(id_filter.keys_of_value(term.text), column, part)
+
+
+def may_have_number(term: tree.IsNumber, column: str, part: PartIndex) -> bool:
+    """False if a field's column, or the overflow, has no value with the spelling of a number."""
+    if column == OVERFLOW_COLUMN and part.entry.overflow_names == []:
+        return False
+    joined = part.shapes(column)
+    return any(
+        (joined is None or shapes.is_among(_forms(spelling).core, joined))
+        and may_pass_column(tree.Equals(term.subject, spelling), column, part)
+        for spelling in term.spellings
+    )
 
 
 def by_shape(term: tree.Term, distinct: pa.Array, part: PartIndex) -> tuple[pa.Array, pa.Array]:

@@ -48,6 +48,7 @@ class CubeCounter:
         self._is_possible = (
             pruning.uses_indexes(request.search)
             and all(map(pruning.is_cheap, terms))
+            and not any(isinstance(term, tree.IsNumber) for term in terms)  # a cube knows no types
             and self._subjects.isdisjoint((Builtin.TEXT, Builtin.ANY_TEXT))
             and all(map(str.isascii, self._fields))
         )
@@ -58,6 +59,8 @@ class CubeCounter:
         if self._is_possible and part not in self._counted:
             fields = [name for name in self._fields if not part.lacks(name)]
             found = part.cube(fields + [name for source in self._sources for name in sources.fields_in(part, source)])
+            if Builtin.LEVEL in self._subjects and not part.has_current_levels():
+                found = None
             self._counted[part] = found and self._count(*found, part.topic)
         return self._counted.get(part)
 

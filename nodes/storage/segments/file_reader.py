@@ -263,6 +263,14 @@ class FileReader(Reader):
         """The texts of a row group. They are cached, because the matches among them are decoded next."""
         return self._cached(("msg", group), lambda: self.column("msg", [group]))
 
+    def corrected_levels(self, group: int) -> pa.Array | None:
+        """What `keep_levels` has cached for a row group, or None."""
+        return self._segments.indexes.peek((self.segment.name, group, "levels"))
+
+    def keep_levels(self, group: int, levels: pa.Array) -> None:
+        """Cache the present levels of a row group of another release; an empty array if they are the stored ones."""
+        self._segments.indexes.put((self.segment.name, group, "levels"), levels, levels.nbytes + OBJECT_BYTES)
+
     def mask(self) -> pa.Array:
         """Whether each row is visible."""
         if self._mask is None or self._mask[0] is not self.segment:  # `showing` copies a reader

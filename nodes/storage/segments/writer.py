@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from common.protocol.content import Message
+from common.query.levels import RULES
 from nodes.storage.segments.arrow import fields
 from nodes.storage.segments.arrow.batch import Batch, shown_names
 from nodes.storage.segments.arrow.fields import FieldArrays
@@ -120,6 +121,7 @@ class FileWriter:
             last_ids=[],
             row_bytes=[],
             version=1,
+            level_rules=RULES,
         )
         self._parts: list[FilePart] = []
         self._indexes: list[BuiltPart] = []

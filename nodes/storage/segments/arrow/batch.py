@@ -1,20 +1,19 @@
 """Batches: messages as Arrow columns. A scan sees rows and segments only in this form."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import cache
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.content import Message
-from common.query.levels import LEVELS, MAY_NAME_LEVEL, level_fields, level_of
+from common.query.level_fields import is_read, names_read
 from common.query.text import composed
 from common.topics import shown_name
+from nodes.storage.segments.arrow import levels
 from nodes.storage.segments.arrow.fields import FieldArrays, split
 from nodes.storage.segments.index.parts import PartIndex
-
-_LEVELS = pa.array(LEVELS)
 
 
 def times_of(message_ids: pa.Array) -> pa.Array:
@@ -76,22 +75,12 @@ class Batch(ABC):
 
     def levels(self) -> pa.Array:
         """The result of `level_of` for each message, as a dictionary array with null for no level."""
+        return levels.derived(len(self), self.level_columns(), self.texts)
 
-        def numbers(levels: Iterable[str]) -> pa.Array:
-            return pc.index_in(pa.array(levels, pa.string()), _LEVELS)
-
-        found = pa.nulls(len(self), pa.int32())
-        for name, _ in level_fields(tuple(name for name in self.names() if level_fields((name,)))):
-            if (column := self.field(name)) is not None:
-                values = column.dictionary_encode()
-                of_values = numbers(level_of("", {name: value}) for value in values.dictionary.to_pylist())
-                found = pc.coalesce(found, of_values.take(values.indices))
-        if found.null_count:
-            texts = self.texts().filter(found.is_null())
-            texts = pc.if_else(pc.match_substring_regex(texts, MAY_NAME_LEVEL), texts, "").dictionary_encode()
-            of_texts = numbers(level_of(text, {}) for text in texts.dictionary.to_pylist())
-            found = pc.replace_with_mask(found, found.is_null(), of_texts.take(texts.indices))
-        return pa.DictionaryArray.from_arrays(found, _LEVELS)
+    def level_columns(self) -> dict[str, pa.Array]:
+        """The fields on which levels depend."""
+        names = names_read(tuple(filter(is_read, self.names())))
+        return {name: column for name in names if (column := self.field(name)) is not None}
 
     def names(self) -> list[str]:
         """The names of all fields. It may include names that only neighbours of these messages have."""

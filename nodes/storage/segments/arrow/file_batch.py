@@ -8,7 +8,10 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.protocol.content import Message
+from common.query.level_fields import is_read
+from common.query.levels import RULES
 from common.topics import shown_name
+from nodes.storage.segments.arrow import levels
 from nodes.storage.segments.arrow.batch import Batch
 from nodes.storage.segments.arrow.fields import FieldArrays
 from nodes.storage.segments.file_reader import FileReader
@@ -16,6 +19,8 @@ from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.segments.parquet import columns
 from nodes.storage.segments.parquet.columns import FIELD
 from nodes.storage.values import Stored
+
+_LEVEL_TYPE = pa.dictionary(pa.int32(), pa.string())  # as the column is read
 
 
 class FileBatch(Batch):
@@ -75,8 +80,25 @@ class FileBatch(Batch):
         return pa.concat_arrays(texts)
 
     def levels(self) -> pa.Array:
-        """The levels that were computed when the file was written."""
-        return self._column("level")
+        """The levels in the file, with corrections if it was written under other rules."""
+        reader, index = self._reader, self.index
+        if index.has_current_levels() if index else reader.footer.level_rules == RULES:
+            return self._column("level")
+        groups = reader.groups_of(self._rows)
+        if unknown := [group for group in groups if reader.corrected_levels(group) is None]:
+            fields = (FIELD + name for name in self.columns if is_read(name))
+            reader.require(["level", "msg", "overflow", *fields], unknown)  # in one round trip to the bucket
+        corrected = list(map(self._corrected_levels, groups))
+        if not any(map(len, corrected)):
+            of_part = map(reader.corrected_levels, reader.groups_of(index.rows) if index else ())
+            if index and all(known is not None and not len(known) for known in of_part):
+                index.confirm_levels()
+            return self._column("level")
+        arrays = [
+            array.cast(_LEVEL_TYPE) if len(array) else reader.column("level", [group])
+            for group, array in zip(groups, corrected, strict=True)
+        ]
+        return self._visible(pa.concat_arrays(arrays), reader.footer.starts[groups[0]])
 
     def field(self, name: str) -> pa.Array | None:
         """The values of a field, from its column or from the overflow."""
@@ -102,6 +124,20 @@ class FileBatch(Batch):
         if not has_overflow:
             return _NO_FIELDS
         return _field_arrays(self._column("overflow"))
+
+    def _corrected_levels(self, group: int) -> pa.Array:
+        """The present levels of all rows of a row group; an empty array if they are the stored ones."""
+        reader = self._reader
+        if (corrected := reader.corrected_levels(group)) is None:
+            whole = FileBatch(reader, reader.rows_of(range(group, group + 1)), self._message, self.index)
+            whole._mask = None
+            stored = reader.column("level", [group]).cast(pa.string())
+            earlier = stored if self.index and not reader.footer.level_rules else None  # only 0.3.0 wrote such files
+            present = levels.derived(len(whole), whole.level_columns(), whole.texts, earlier)
+            is_same = present.cast(pa.string()).equals(stored)
+            corrected = pa.nulls(0) if is_same else present.cast(pa.dictionary(pa.int8(), pa.string()))
+            reader.keep_levels(group, corrected)
+        return corrected
 
     def _in_file(self, rows: Sequence[int]) -> list[int]:
         if self._mask is not None:

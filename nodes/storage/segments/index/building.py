@@ -7,6 +7,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.summaries import SENT_VALUES
+from common.query.levels import RULES
 from common.query.reducers.summaries import VALUE_CHARACTERS
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.index import cubes, id_filter, layout, shapes
@@ -77,6 +78,7 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
         text_columns=sorted(texts),
         hashed_columns=hashed,
         cubes=[dimensions for dimensions, _ in built],
+        level_rules=RULES,
     )
     return layout.pack(entry, sections)
 

@@ -44,6 +44,7 @@ class PartEntry(Struct, frozen=True, array_like=True):
         text_columns: the columns with strings. Those with ids have the section IDS.
         hashed_columns: the columns whose IDS also has their whole values.
         cubes: the fields of each cube, the smallest cube first.
+        level_rules: the `common.query.levels.RULES` of `levels` and of the cubes.
     """
 
     length: int
@@ -56,6 +57,7 @@ class PartEntry(Struct, frozen=True, array_like=True):
     hashed_columns: list[str]
     cubes: list[list[str]]
     sections: dict[str, Section] = {}
+    level_rules: int = 0
 
 
 class Values(Struct, frozen=True, array_like=True):

@@ -8,6 +8,8 @@ import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.query.level_fields import LEVELS, may_state, names_read, stated_by
+from common.query.levels import MAY_HAVE_CHANGED, RULES
 from common.query.text import folded
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.index import layout, shapes
@@ -56,6 +58,21 @@ class PartIndex:
     def overlaps(self, after: str, before: str) -> bool:
         """True if some rows may lie between two exclusive ids."""
         return after < self.entry.last_id and self.entry.first_id < before
+
+    def levels(self) -> Collection[str]:
+        """The levels that its messages may have."""
+        return self.entry.levels if self.has_current_levels() else LEVELS
+
+    def has_current_levels(self) -> bool:
+        """True if the levels in the file and in the cubes are known to be those that this release would derive."""
+        if self.entry.level_rules == RULES:
+            return True
+        return self._source.segments.indexes.get(self._levels_key(), lambda: (self._proves_levels(), ENTRY_BYTES))
+
+    def confirm_levels(self) -> None:
+        """Note that the levels of all rows were derived again, and that none has changed."""
+        self._source.segments.indexes.discard(self._levels_key())
+        self._source.segments.indexes.put(self._levels_key(), value=True, size=ENTRY_BYTES)
 
     def shapes(self, column: str) -> bytes | None:
         """The joined shapes of a column; None if they are unknown."""
@@ -122,6 +139,29 @@ class PartIndex:
                 self._section(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
                 size += OBJECT_GROWTH * cube_bytes
         return size
+
+    def _levels_key(self) -> tuple[str, int, str]:
+        return self._source.name, self.rows.start, "has current levels"
+
+    def _proves_levels(self) -> bool:
+        """True if a cube and the shapes show that the rules 0 have given each message its present level."""
+        if self.entry.level_rules or (others := self.entry.overflow_names) is None:
+            return False
+        if not (found := self.cube(names_read((*self.entry.fields, *others)))):
+            return False
+        (names, cube), needs_texts = found, False
+        axes = [[*values, None] for values in cube.values]
+        for codes in set(zip(*cube.codes, strict=True)):
+            level, *values = (axis[code] for axis, code in zip(axes, codes, strict=True))
+            fields = {name: value for name, value in zip(names, values, strict=True) if value is not None}
+            if not any(map(may_state, fields)):
+                needs_texts = True
+            elif stated_by(fields) != (level, True):
+                return False
+        if not needs_texts:
+            return True
+        joined = self.shapes(layout.TEXT_COLUMN)
+        return joined is not None and not pc.match_substring_regex(shapes.split(joined), MAY_HAVE_CHANGED).true_count
 
     def _distinct_shapes(self) -> pa.Array:
         return self._derived(b"shapes", lambda: shapes.split(self.all_shapes()[layout.TEXT_COLUMN]))

@@ -62,6 +62,11 @@ def joined(shapes: pa.Array) -> bytes:
     return bytes(pc.binary_join(one_list, SEPARATOR)[0].as_py())
 
 
+def is_among(shape: bytes, shapes: bytes) -> bool:
+    """True if a whole shape is one of some joined ones."""
+    return SEPARATOR + shape + SEPARATOR in SEPARATOR + shapes + SEPARATOR
+
+
 def split(shapes: bytes) -> pa.Array:
     """The inverse of `joined`, for at least one shape."""
     return pc.split_pattern(pa.array([shapes], pa.binary()), SEPARATOR).values.view(pa.string())

@@ -54,6 +54,7 @@ class Footer(msgspec.Struct, omit_defaults=True):
         parts, offsets: only in a large file. The second is the result of `footers.row_group_offsets`.
         checksums, has_index: the result of `chunks.checksums_of`, and whether an index precedes the footer. Files of
             0.3.0 and earlier have neither entry.
+        level_rules: the `common.query.levels.RULES` of the column `level`.
     """
 
     fields: list[str]
@@ -68,6 +69,7 @@ class Footer(msgspec.Struct, omit_defaults=True):
     offsets: list[int] = []
     checksums: bytes = b""
     has_index: bool = False
+    level_rules: int = 0
 
 
 def records_of(lists: Mapping[str, Sequence[Any]]) -> pa.RecordBatch:

@@ -32,7 +32,23 @@ def in_a_scan(text, fields):
         ({"log.level": "crit"}, "fatal"),
         ({"severity": "ERROR2"}, "error"),
         ({"PRIORITY": "3"}, "error"),
-        ({"priority": 0}, "fatal"),
+        ({"priority": 0, "facility": 3}, "fatal"),
+        *(({name: 1}, "debug") for name in ("priority", "Priority", "level", "lvl", "severity")),
+        ({"level": 42}, "debug"),
+        ({"level": 3, "version": "1.1"}, "error"),
+        ({"level": 3, "version": "2.4"}, "debug"),
+        ({"Level": 0, "LevelDisplayName": "Information"}, "info"),
+        ({"Level": 3, "LevelDisplayName": "Warnung"}, "warn"),
+        ({"EntryType": "Error"}, "error"),
+        ({"entry_type": "E"}, "debug"),
+        ({"level": 40, "severity": "ERROR"}, "error"),
+        ({"level": 30, "priority": "critical"}, "info"),
+        ({"level": 50, "severity": "info", "facility": "user"}, "error"),
+        ({"level": "info", "level_extracted": "error"}, "error"),
+        ({"level": "warn", "level_extracted": "error"}, "warn"),
+        ({"level": 2, "priority": "notice", "facility": "user"}, "debug"),
+        ({"priority": 1, "PRIORITY": "6", "SYSLOG_FACILITY": "3"}, "debug"),
+        ({"PRIORITY": "3", "CONTAINER_ID_FULL": "4bf9"}, "debug"),
         ({"level": 10}, "trace"),
         ({"level": 50}, "error"),
         ({"levelno": 50}, "fatal"),
@@ -42,7 +58,7 @@ def in_a_scan(text, fields):
     ],
 )
 def test_a_field_takes_precedence_over_the_text(fields, level):
-    """Unless its value is no level."""
+    """Unless its value is no level, its scale is unknown, or it is the default of what has carried the line."""
     assert level == level_of("DEBUG text", fields) == in_a_scan("DEBUG text", fields)
 
 
@@ -74,6 +90,18 @@ def test_a_field_takes_precedence_over_the_text(fields, level):
         ("ERROR | msg=a b=1", "error"),
         ("level=ERROR+2 msg=a", "error"),
         ("fail: Shop.Orders[0]", "error"),
+        ("web-1 | fail: Shop.Orders+Worker`1[0]", "error"),
+        ("web-1 | warn: Shop.Orders[0]", "warn"),
+        (" fail: no route", "error"),
+        ("Shop.exe Warning: 0 : slow", "warn"),
+        ("Information\t11/24/2025 8:00:00 AM\tService Control Manager", "info"),
+        ("[08:00:00 VRB] x", "debug"),
+        ("[2026-11-24] shop.EMERGENCY: down", "fatal"),
+        *((text, "") for text in ("fail: 0", "[lvl=2] up", "battery level=50", '{"level":1}', "level=2 msg=a")),
+        ("[lvl=2] WARN x", "warn"),
+        ('{"level":50}', "error"),
+        ("<13>Nov 24 08:00:00 web-1 app: ERROR x", "error"),
+        ("<13>Nov 24 08:00:00 web-1 app: x", "info"),
         ("==== ERROR ====", "error"),
         ("[20-Dec-2026 10:00:04 UTC] PHP Parse error:  x", "fatal"),
         ("03-17 16:13:38.811  1702  2395 W Window: x", "warn"),

@@ -36,6 +36,7 @@ QUERIES = [
         "host=h1 status>=500",
         "-host=h2",
     ),
+    *("503", "disk -200", "@host=h1"),
     *("note=disk*", "@topic=audit full", '* | extract "user=<user>" | filter user=7*'),
 ]
 

@@ -20,7 +20,7 @@ from common.errors import StoreError
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Count, Read, Survey
 from common.protocol.search import NO_SEARCH, Search, staged_of
-from common.query import stages, tree, words
+from common.query import numbers, stages, tree, words
 from common.query.message import DecodedMessage
 from common.query.parser import parse
 from common.query.reducers.summaries import Summary
@@ -138,6 +138,7 @@ def random_condition(rng, messages, depth=0):
     value, subject = values.get(subject, "web"), composed(subject) if isinstance(subject, str) else subject
     value = value if isinstance(value, str) else json.dumps(value)
     part = value[rng.randrange(len(value) // 3 + 1) : len(value) - rng.randrange(len(value) // 3 + 1)]
+    stored_numbers = [number for number in values.values() if not isinstance(number, str)]
     try:
         regex = tree.Regex(subject, random_pattern(rng, part[:12]))
     except ValueError:
@@ -154,6 +155,8 @@ def random_condition(rng, messages, depth=0):
             tree.HasShape(subject, shape_of(value)),
             tree.Equals(tree.Builtin.SERVICE, rng.choice(["web", "db-1", "/web", ""])),
             tree.Contains(tree.Builtin.HOST, ""),
+            *[numbers.word(rng.choice([*map(as_text, stored_numbers), "-1.50", "500.0"]))] * 2,
+            numbers.equality(rng.choice(["status", "é"]), "503.50"),
             regex,
         ]
     )
@@ -224,7 +227,7 @@ async def searched(journal, search, after="", before="", *, newest_first=False):
 
 def numbers_of(step):
     """All numbers of each group of a step that has few."""
-    pairs = {value: zip(numbers.points, numbers.weights, strict=True) for value, numbers in step.numbers.items()}
+    pairs = {value: zip(group.points, group.weights, strict=True) for value, group in step.numbers.items()}
     return {value: sorted(point for point, weight in pairs[value] for _ in range(weight)) for value in pairs}
 
 
@@ -306,11 +309,11 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         survey = Survey(search=search, name=rng.choice(NAMES if seed % 2 else ["", "", *NAMES]), **bounds)
         indexed = await counted(journal, count), await surveyed(journal, survey)
         statistics = replace(count, of=rng.choice(["took", "took", "status", "never"]))
-        numbers = await counted(journal, statistics, numbers_of)
+        points = await counted(journal, statistics, numbers_of)
         assert indexed[0] == await counted(journal, statistics), statistics
         with patched(FileReader, "indexes", ()):
             assert (await counted(journal, count), await surveyed(journal, survey)) == indexed, (count, survey)
-            assert await counted(journal, statistics, numbers_of) == numbers, statistics
+            assert await counted(journal, statistics, numbers_of) == points, statistics
 
 
 def test_a_value_that_matches_a_pattern_has_the_words_that_the_pattern_requires():

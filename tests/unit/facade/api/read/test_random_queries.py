@@ -63,6 +63,18 @@ def compares(value, relation, number):
         return False
 
 
+def is_found(word, value):
+    """A word finds a part of a text, or an equal number."""
+    if isinstance(value, str):
+        return fold(word) in fold(value)
+    return value is not True and word in map(spelled, NUMBERS) and json.loads(word) == value
+
+
+def host_of(sample):
+    """The first of its names for a host that has a value, or ""."""
+    return next(filter(None, sample.values("host") + sample.values("Host")), "")
+
+
 def random_sample(rng):
     """A message at any time within ten minutes, so that segments and rows overlap."""
     names = rng.choices(NAMES, [100] * 8 + [1] * 3, k=rng.randrange(5))
@@ -84,10 +96,12 @@ def random_term(rng):
     field, rank = json.dumps(name), [*LEVELS.values()].index
 
     def has(part):
-        return lambda m: any(isinstance(v, str) and fold(part) in fold(v) for v in (m.text, *m.fields.values()))
+        return lambda m: any(is_found(part, v) for v in (m.text, *m.fields.values()))
 
     terms = [
         (word, has(word)),
+        (f'"{number}"', has(number)),
+        (f"@host={word}", lambda m: fold(host_of(m)) == fold(word)),
         (json.dumps(value), has(value)),
         (f"{field}={json.dumps(value)}", lambda m: fold(value) in map(fold, m.values(name))),
         (f"{field}!={word}", lambda m: fold(word) not in map(fold, m.values(name))),

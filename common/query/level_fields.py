@@ -1,0 +1,158 @@
+"""The level that the fields of a message state.
+
+- A name beats a number.
+- A number counts only where its scale is known: by the name of its field, by its size, or by the fields beside it.
+- The application beats what has carried its line, such as syslog. The default of a carrier also yields to the text.
+
+Segments store levels, so a change of these rules needs a new `common.query.levels.RULES`.
+"""
+
+import functools
+import re
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+LEVELS = TRACE, DEBUG, INFO, WARN, ERROR, FATAL = ("trace", "debug", "info", "warn", "error", "fatal")
+VALUE_CHARACTERS = 40  # of a value are read
+
+_SPELLINGS = {
+    TRACE: "trace trc trce finest finer silly",
+    DEBUG: "debug dbg dbug fine config verbose vrb d",
+    INFO: "info inf information informational notice success http i",
+    WARN: "warn warning wrn w",
+    ERROR: "error err eror severe exception fail e",
+    FATAL: "fatal ftl critical crit alert emerg emergency panic dpanic f",
+}
+NAMES = {name: level for level, names in _SPELLINGS.items() for name in names.split()}
+COLOUR = re.compile(r"\x1b\[[0-9;]*m")
+
+Scale = Mapping[str, str]  # the level of each name or number
+
+
+def _scale(levels: Mapping[int, str]) -> dict[str, str]:
+    return {str(number): level for number, level in levels.items()}
+
+
+SYSLOG = _scale(dict(enumerate((FATAL, FATAL, FATAL, ERROR, WARN, INFO, INFO, DEBUG))))
+_WINDOWS = _scale(dict(enumerate((INFO, FATAL, ERROR, WARN, INFO, DEBUG))))
+_WINDOWS_NAMES = {name: NAMES[name] for name in ("critical", "error", "warning", "information", "verbose")}
+_PINO = _scale({number: LEVELS[number // 10 - 1] for number in range(10, 61, 5)})
+_MONOLOG = _scale({100: DEBUG, 200: INFO, 250: INFO, 300: WARN, 400: ERROR, 500: FATAL, 550: FATAL, 600: FATAL})
+_GOOGLE = _scale({100: DEBUG, 200: INFO, 300: INFO, 400: WARN, 500: ERROR, 600: FATAL, 700: FATAL, 800: FATAL})
+_PYTHON = _scale({number: LEVELS[number // 10] for number in range(1, 51)})
+_OTLP = _scale({number: LEVELS[(number - 1) // 4] for number in range(1, 25)})
+USUAL_NUMBERS = _PINO | _MONOLOG  # below 10, every logger has a scale of its own
+
+
+class _Rule(NamedTuple):
+    """Fields that state a level if their value is on a scale. All names are in the form of `_kind`.
+
+    Attributes:
+        beside: the rule needs one of these fields, too.
+        is_carried: the level is not the application's own.
+    """
+
+    kinds: tuple[str, ...]
+    scale: Scale
+    beside: tuple[str, ...] = ()
+    is_carried: bool = False
+
+
+_USUAL = ("levelname", "level", "loglevel", "lvl", "@level", "@l")
+_SEVERITY = ("severity", "severitytext")
+_OF_WINDOWS = ("leveldisplayname", "entrytype")
+_BESIDE_WINDOWS = ("leveldisplayname", "providername", "providerguid", "eventrecordid")
+_BESIDE_SYSLOG = ("facility", "syslogfacility", "facilitylabel", "syslogidentifier", "syslogtag", "systemdunit")
+_GELF = "version"  # with the value 1.1 or 1.0; GELF has the numbers of syslog in `level`
+_DOCKER = "containeridfull"  # its driver for the journal gives the priority 3 to all of stderr
+_EXTRACTED = "extracted"  # ends the name of a field of the line that contradicts one of its shipper
+
+# The first rule that gives a level counts.
+_RULES = (
+    _Rule(_USUAL, NAMES),
+    _Rule(_OF_WINDOWS, _WINDOWS_NAMES),
+    _Rule(_USUAL, USUAL_NUMBERS, _BESIDE_SYSLOG),
+    _Rule(_SEVERITY, NAMES, _BESIDE_SYSLOG, is_carried=True),
+    _Rule((*_SEVERITY, "severitynumber", "levelno"), NAMES),
+    _Rule(("levelno",), _PYTHON),
+    _Rule(_USUAL, USUAL_NUMBERS),
+    _Rule(("severitynumber",), _OTLP),
+    _Rule(_SEVERITY, _PINO | _GOOGLE),
+    _Rule(("level",), _WINDOWS, _BESIDE_WINDOWS),
+    _Rule(("syslogseveritytext", "syslogseverity", "PRIORITY"), NAMES | SYSLOG, is_carried=True),
+    _Rule(("priority",), NAMES, is_carried=True),
+    _Rule((*_SEVERITY, "priority"), SYSLOG, _BESIDE_SYSLOG, is_carried=True),
+    _Rule(("level",), SYSLOG, (*_BESIDE_SYSLOG, _GELF, "shortmessage"), is_carried=True),
+)
+_STATING = frozenset(kind for rule in _RULES for kind in rule.kinds)
+_READ = _STATING.union(*(rule.beside for rule in _RULES), (kind + _EXTRACTED for kind in _STATING), [_DOCKER])
+_PUNCTUATION = str.maketrans("", "", "._-")
+
+
+class Stated(NamedTuple):
+    """One of LEVELS or "", and whether it holds whatever the text says."""
+
+    level: str
+    is_final: bool
+
+
+def stated_by(fields: Mapping[str, object]) -> Stated:
+    """The level in some fields."""
+    return _stated(tuple((name, str(fields[name])[:VALUE_CHARACTERS]) for name in names_read(tuple(fields))))
+
+
+@functools.lru_cache(maxsize=256)
+def names_read(names: tuple[str, ...]) -> tuple[str, ...]:
+    """The fields on which `stated_by` depends, sorted."""
+    read = sorted(name for name in names if _kind(name) in _READ)
+    return tuple(read) if any(map(may_state, read)) else ()
+
+
+def may_state(name: str) -> bool:
+    """True if a field may have a level."""
+    return _kind(name) in _STATING
+
+
+def is_read(name: str) -> bool:
+    """True if a field may have a level, or tell its scale."""
+    return _kind(name) in _READ
+
+
+def is_usual(name: str) -> bool:
+    """Like `may_state`, but False for the names that only Windows uses."""
+    return may_state(name) and _kind(name) not in _OF_WINDOWS
+
+
+def spelling(value: str) -> str:
+    """A value as scales list it."""
+    value = COLOUR.sub("", value).strip().lower().removesuffix(".0")
+    if value.isdecimal():
+        return str(int(value))
+    return value.removeprefix("severity_number_").rstrip("12345").removesuffix("+")  # OTLP has ERROR2, and Go ERROR+2
+
+
+@functools.lru_cache(maxsize=1_024)
+def _stated(fields: tuple[tuple[str, str], ...]) -> Stated:
+    values: dict[str, list[str]] = {}
+    for name, value in fields:
+        if (kind := _kind(name)) != _GELF or value in ("1.0", "1.1"):
+            values.setdefault(kind, []).append(spelling(value))
+    return next(_candidates(values), Stated("", is_final=False))
+
+
+def _candidates(values: Mapping[str, list[str]]) -> Iterator[Stated]:
+    for rule in _RULES:
+        if rule.beside and values.keys().isdisjoint(rule.beside):
+            continue
+        for kind in rule.kinds:
+            for level in filter(None, map(rule.scale.get, values.get(kind, ()))):
+                if level == INFO and kind != "priority":  # pino-loki, for one, gives it to all that it does not know
+                    inner = (NAMES.get(value) or _PINO.get(value) for value in values.get(kind + _EXTRACTED, ()))
+                    yield from (Stated(of_line, is_final=True) for of_line in inner if of_line)
+                is_default = rule.is_carried and (level == INFO or (level == ERROR and _DOCKER in values))
+                yield Stated(level, is_final=not is_default)
+
+
+def _kind(name: str) -> str:
+    """A name without case and punctuation. The journal's PRIORITY stays apart from the priority of a job."""
+    return name if name == "PRIORITY" else name.lower().translate(_PUNCTUATION)

@@ -1,0 +1,38 @@
+"""The conditions for words and values that spell a number.
+
+A stored number has one spelling, that of Python. Ingestion stores any other, such as `19.90`, as a string, but releases
+up to 0.3.0 stored 19.9. Strings are never compared by value, because the version "1.10" is not "1.1".
+"""
+
+import math
+import re
+
+from common.query.tree import Builtin, Condition, Contains, Equals, IsNumber, Or, Subject
+
+_JSON_NUMBER = re.compile(r"(-?(?:0|[1-9][0-9]*))(\.[0-9]+)?(e[-+]?[0-9]{1,3})?")
+
+
+def word(text: str) -> Condition:
+    """What a folded word or phrase finds: any text that contains it, and any number that equals it."""
+    contains = Contains(Builtin.ANY_TEXT, text)
+    if not (number := _JSON_NUMBER.fullmatch(text)):
+        return contains
+    integer, fraction, exponent = number.groups("")
+    spellings = _as_float(text)
+    if not exponent and not fraction.strip(".0"):  # a long id is not the float to which it rounds
+        spellings = (integer, *(spellings if spellings and float(text) == int(integer) else ()))
+    return Or((contains, IsNumber(Builtin.ANY_TEXT, spellings))) if spellings else contains
+
+
+def equality(subject: Subject, text: str) -> Condition:
+    """What `name=value` finds, given the folded value: that spelling, and the float that a field has made of it."""
+    number = isinstance(subject, str) and _JSON_NUMBER.fullmatch(text)
+    spellings = _as_float(text) if number and number[1] != text else ()
+    equals = Equals(subject, text)
+    return equals if spellings in ((), (text,)) else Or((equals, IsNumber(subject, spellings)))
+
+
+def _as_float(text: str) -> tuple[str, ...]:
+    """The spelling of the nearest float; none if the number is out of range."""
+    value = float(text)
+    return (repr(value),) if math.isfinite(value) and (value or not text.strip("-.0")) else ()

@@ -1,0 +1,62 @@
+"""`common.query.levels.level_of` for whole columns. A level is its index in LEVELS here, and null stands for none."""
+
+from collections.abc import Callable, Iterable, Mapping
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.level_fields import LEVELS, may_state, stated_by
+from common.query.levels import MAY_HAVE_CHANGED, MAY_NAME_LEVEL, level_of
+
+_LEVELS = pa.array(LEVELS)
+
+
+def derived(
+    length: int, fields: Mapping[str, pa.Array], texts: Callable[[], pa.Array], earlier: pa.Array | None = None
+) -> pa.Array:
+    """The levels of some messages, as a dictionary array.
+
+    Args:
+        length: the number of messages, at least one.
+        fields: the columns of their `names_read`.
+        texts: reads their texts.
+        earlier: their levels by the rules of 0.3.0. Texts on which the rules agree are then not parsed again.
+    """
+    found, is_open = _of_fields(length, fields)
+    if earlier is not None and is_open.true_count:
+        may_differ = pc.match_substring_regex(texts(), MAY_HAVE_CHANGED)
+        for name in filter(may_state, fields):
+            may_differ = pc.or_(may_differ, fields[name].is_valid())
+        found = pc.if_else(may_differ, found, pc.index_in(earlier, _LEVELS))
+        is_open = pc.and_(is_open, may_differ)
+    if is_open.true_count:
+        lines = texts().filter(is_open)
+        lines = pc.if_else(pc.match_substring_regex(lines, MAY_NAME_LEVEL), lines, "").dictionary_encode()
+        of_lines = _numbers(level_of(line, {}) for line in lines.dictionary.to_pylist()).take(lines.indices)
+        found = pc.replace_with_mask(found, is_open, pc.coalesce(of_lines, found.filter(is_open)))
+    return pa.DictionaryArray.from_arrays(found, _LEVELS)
+
+
+def _of_fields(length: int, fields: Mapping[str, pa.Array]) -> tuple[pa.Array, pa.Array]:
+    """The level in the fields of each message, and whether its text may overrule that."""
+    if not fields:
+        return pa.nulls(length, pa.int32()), pa.repeat(pa.scalar(value=True), length)
+    combinations = None  # each distinct combination of values is judged once
+    for column in fields.values():
+        values = column.dictionary_encode()
+        codes = values.indices.fill_null(len(values.dictionary))
+        if combinations is not None:
+            codes = pc.add(pc.multiply(combinations, pa.scalar(len(values.dictionary) + 1, pa.int64())), codes)
+        distinct = codes.dictionary_encode()
+        combinations = distinct.indices
+    rows = pc.inverse_permutation(combinations, max_index=len(distinct.dictionary) - 1, output_type=pa.int32())
+    stated = [
+        stated_by({name: value for name, value in zip(fields, row, strict=True) if value is not None})
+        for row in zip(*(column.take(rows).cast(pa.string()).to_pylist() for column in fields.values()), strict=True)
+    ]
+    is_open = pa.array([not is_final for _, is_final in stated], pa.bool_())
+    return _numbers(level for level, _ in stated).take(combinations), is_open.take(combinations)
+
+
+def _numbers(levels: Iterable[str]) -> pa.Array:
+    return pc.index_in(pa.array(levels, pa.string()), _LEVELS)

@@ -1,0 +1,70 @@
+"""Services, hosts, and words that are numbers, as clients see them."""
+
+import pytest
+
+from common.protocol.search import NO_SEARCH, staged_of
+from common.query import tree
+from facade.api import query
+from facade.api.read import counts, fields
+from nodes.alerts.destinations.links import group_query
+
+SHIPPED = [
+    {"resource.service.name": "shop", "resource.host.name": "web-1", "host": "shop.example"},
+    {"resource.service.name": "unknown_service:java", "resource.k8s.container.name": "shop", "host.name": "web-1"},
+    {"_SYSTEMD_UNIT": "shop.service", "_COMM": "python3", "_HOSTNAME": "web-1"},
+    {"_SYSTEMD_UNIT": "docker.service", "SYSLOG_IDENTIFIER": "4bf92f35", "CONTAINER_NAME": "shop", "HOST": "web-1"},
+    {"syslogtag": "shop[7]:", "app-name": "-", "fromhost": "web-1"},
+    {"container_name": "/shop", "service": "", "collector.host": "web-1"},
+    {"kubernetes.container_name": "shop", "kubernetes.host": "web-1", "hostname": "shop-5d8f"},
+    {"job": "shop", "unit": "ms", "host": "web-1", "collector.host": "relay"},
+]
+
+
+@pytest.fixture
+def found(get):
+    """The texts that a query finds."""
+    return lambda q, **params: "".join(message["msg"] for message in get("messages", q=q, **params)["messages"])
+
+
+def test_all_shippers_have_one_service_and_host(store, get, found):
+    """A stored field of that name comes first, and is all that its quoted name means."""
+    store([*SHIPPED, {"_msg": "a", "@service": "-", "service": "shop"}, {"_msg": "b"}])
+
+    assert found("@service=SHOP @host=web-*") == "text" * 8
+    assert (found("@service!=shop"), found("-@service=*"), found('"@service"=*')) == ("ab", "b", "a")
+    assert found(group_query("", {"@service": "-", "@host": None})) == "a"
+    assert get("counts", step="all", by="@service")["counts"][0]["by"] == {"shop": 8, "-": 1}
+    assert get("counts", step="all", group="@service,@host")["counts"][0]["groups"][0]["messages"] == 8
+    assert get("fields", name="@host")["fields"][0]["values"] == [{"value": "web-1", "messages": 8}]
+    marked = get("messages", q="@service~^sho", **{"with": "matches"})["messages"][2]["matches"]
+    assert marked["fields"] == {"_SYSTEMD_UNIT": [[0, 12]]}
+
+
+def test_a_word_finds_the_numbers_that_equal_it(store, get, found):
+    """A part of a number is no match, and strings are never compared by value."""
+    values = [48213377, "48213377", 482133770, 48213377.0, 19.9, "19.90", "19.9", -5, 7, 1e-07, 2.0**53, 0.0]
+    store({"_msg": letter, "n": value} for letter, value in zip("abcdefghijkl", values, strict=True))
+    expected = {
+        **{"48213377": "abd", '"48213377"': "abd", "n>99 -48213377": "ck", "4821": "b", "n=48213377": "ab"},
+        **{"19.90": "ef", "n=19.90": "ef", "n=19.9": "eg", "n=1* n!=19.90": "gj", "n=0.0000001": "j"},
+        **{'"-5"': "h", "5": "", "007": "", "7.00": "i", "n=7.00": "", str(2**53 + 1): "", "0e12": "", "1e999": ""},
+        **{'| extract "z<n>" | n=19.90': "ef", '| extract "<n>" from n | n=19.90': "f", "9" * 3_000: ""},
+    }
+
+    assert {q: found(q) for q in expected} == expected
+    assert found("", **{"field.n": "19.90"}) == "ef"
+    assert get("messages", q="19.90", **{"with": "matches"})["messages"][0]["matches"]["fields"] == {"n": [[0, 4]]}
+
+
+def test_only_new_questions_have_a_term_that_the_previous_release_refuses():
+    """Its nodes would otherwise answer them wrongly."""
+
+    def is_new(search):
+        terms = [term for term, _ in tree.terms(staged_of(search).conditions)]
+        return any(isinstance(term, tree.IsNumber) or term.subject in (4, 5) for term in terms)
+
+    assert is_new(counts.parse({"by": "@service"}).request.search)
+    assert is_new(counts.parse({"group": "a,@host", "contains": "x"}).request.search)
+    assert is_new(fields.parse({"name": "@host"})[1].search)
+    assert not is_new(query.search({"q": "status=500 took=1.5 10.0.0.7 level=error"}))
+    assert counts.parse({"by": "service"}).request.search == NO_SEARCH

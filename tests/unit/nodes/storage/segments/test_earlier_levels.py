@@ -1,0 +1,82 @@
+"""A message has the same level whichever release has sealed it."""
+
+import itertools
+import math
+from collections import Counter
+
+import pyarrow as pa
+import pytest
+
+from common import ids
+from common.protocol.content import Message, canonical
+from common.protocol.messages import Count
+from common.protocol.search import Search
+from common.query.parser import parse
+from common.query.steps import ALL_MS
+from nodes.query.scanner import Scanner
+from nodes.storage.segments import writer
+from nodes.storage.segments.arrow.batch import Batch
+from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.segments.index import building
+from nodes.storage.values import SegmentLimits
+from tests.support.nodes.journals import commit_own, range_of, search_page
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
+
+# A text, its fields, its level in 0.3.0, and its present one.
+SAME = [("a", {"level": 40}, "warn", "warn"), ("DEBUG b", {}, "debug", "debug"), ("c", {}, None, None)]
+CHANGED = [
+    ("started", {"Level": 0, "LevelDisplayName": "Information"}, "fatal", "info"),
+    ("ERROR in job", {"priority": 1}, "fatal", "error"),
+    ("ERROR x", {"syslog.severity": "6"}, "info", "error"),
+    ("[lvl=2] up", {}, "fatal", None),
+    ("fail: no route", {}, None, "error"),
+]
+
+
+async def sealed_earlier(rows, indexed_rows=0):
+    """A journal whose segment has the levels of 0.3.0."""
+    sizes = SegmentLimits(group_rows=3, indexed_rows=indexed_rows)
+    journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes)
+    journal.sealing, journal.scan_s = True, math.inf
+    messages = [Message(ids.id_at(17 * 10**17, at), row[0], canonical(row[1])) for at, row in enumerate(rows)]
+    earlier = {text: level for text, _, level, _ in rows}
+
+    def levels(batch):
+        return pa.array(map(earlier.get, batch.texts().to_pylist()), pa.string()).dictionary_encode()
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Batch, "levels", levels)
+        patch.setattr(writer, "RULES", 0)
+        patch.setattr(building, "RULES", 0)
+        await journal.commit([range_of(messages)], None)
+        await journal.sealer.seal_all()
+    return journal, messages
+
+
+async def by_level(journal):
+    """The number of messages of each level."""
+    return dict((await Scanner(journal).scan(Count(step_ms=ALL_MS, by_level=True))).steps[0].values)
+
+
+@pytest.mark.parametrize(("changed", "indexed_rows"), [*(([row], 0) for row in CHANGED), (CHANGED, 1_000)])
+async def test_stored_levels_are_corrected(changed, indexed_rows):
+    """Neither the column, nor the list of levels, nor a cube gives an outdated answer."""
+    rows = [*SAME, *changed]
+    journal, messages = await sealed_earlier(rows, indexed_rows)
+
+    assert await by_level(journal) == Counter(row[3] for row in rows if row[3])
+    await commit_own(journal, await journal.plan_erasure(messages[0].id))
+    for level in ("info", "error", "fatal"):
+        page = await search_page(journal, "", 100, search=Search.of(parse(f"level={level}")))
+        assert [message.msg for message in page.entries] == [row[0] for row in rows if row[3] == level]
+
+
+@pytest.mark.parametrize("doubtful", [[], [("verbose mode", {}, None, None)]])
+async def test_unchanged_levels_are_still_counted_without_rows(doubtful, monkeypatch):
+    """At once if the index shows that they are unchanged, and otherwise from the second time on."""
+    journal, _ = await sealed_earlier(SAME + doubtful)
+    if doubtful:
+        await by_level(journal)
+    monkeypatch.delattr(FileReader, "column")
+
+    assert await by_level(journal) == {"warn": 1, "debug": 1}
