@@ -34,7 +34,7 @@ FIELDS: dict[Subject, tuple[str, ...]] = {
         *("_SYSTEMD_UNIT", "SYSTEMD_UNIT", "systemd.unit", "systemd_unit", "unit", "_COMM"),
         *("ProviderName", "winlog.provider_name"),
         "job",
-        "file.service",  # the collector's guess from the path of a file
+        "collector.service",  # the collector's guess from the path of a file
     ),
     Builtin.HOST: (
         "@host",
