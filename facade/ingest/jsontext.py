@@ -46,6 +46,7 @@ _VISIBLE, _VISIBLE_TEXT = re.compile(rb"\S"), re.compile(r"[^\s\x1e]")
 _HEXADECIMAL = re.compile(r"\\x[0-9A-Fa-f]{2}(?:\\x[89ABab][0-9A-Fa-f]){0,3}|\\\\")
 _ESCAPED_COLON = re.compile(rb"\\u003[aA]")
 _NEGATIVE_ZERO = re.compile(rb"-0(?=[\s,\]}])")
+_BACKSLASH = ord("\\")
 _ZEROS = bytes.maketrans(b"123456789", b"0" * 9)
 _ERRORS = (msgspec.MsgspecError, ValueError, RecursionError)
 _decode_lines = msgspec.json.Decoder(float_hook=number).decode_lines
@@ -71,7 +72,7 @@ class JsonDialect:
 
     def decode(self, raw: Raw) -> Any:
         """One value; raises RequestError if it is not valid, or TooLargeError if it contains over VALUES values."""
-        data = bytes(raw)
+        data = raw if type(raw) is bytes else bytes(raw)
         if len(values := self._fast(data)) == 1:
             return values[0]
         try:
@@ -143,7 +144,7 @@ def json_in(line: str) -> Any:
     """The object or the array of objects that a line consists of; None for any other line."""
     if (line := line.strip()).startswith(("{", "[{")):
         try:
-            return LENIENT.decode(line.encode(errors="replace"))
+            return LENIENT.decode(line.encode("utf-8", "replace"))
         except RequestError:
             pass
     return None
@@ -328,8 +329,8 @@ def _is_complete(data: bytes, values: list[Any]) -> bool:
     encoded = _encode_lines(values)
     if encoded.startswith(data):
         return True
-    has_all_names = data.count(b":") == encoded.count(b":") and not (b"\\" in data and _ESCAPED_COLON.search(data))
-    return has_all_names and not _NEGATIVE_ZERO.search(data)
+    has_all_names = len(data) - len(data.replace(b":", b"")) == len(encoded) - len(encoded.replace(b":", b""))
+    return has_all_names and not (_NEGATIVE_ZERO.search(data) or (_BACKSLASH in data and _ESCAPED_COLON.search(data)))
 
 
 def _lenient_text(data: bytes) -> str:

@@ -26,6 +26,7 @@ LINES = 1_000_000  # limit for a log file; its stack traces make it longer than 
 
 _ARRAY = re.compile(rb'\s*+\[\s*+\{\s*+["}]')
 _TIME_NAME = re.compile(r"(?im)time(?!out)|(?<!up)date|created|^(?:@?t|ts|dt)$")
+_OTHER_LINE = re.compile(rb"\n[ \t]*+(?!\[\s*+[{\]])\S")
 _OBJECT = re.compile(rb'\s*+\{(\s*+)["}]')
 
 
@@ -46,7 +47,7 @@ def parse(
         body = jsontext.as_utf8(body, charset)
     if media_type == urlencoded.MEDIA_TYPE and (form := urlencoded.parse(body)):
         yield from _counted([inference.of_object(urlencoded.record_in(form))], counts)
-    elif _ARRAY.match(body, 0, CHUNK_BYTES) or (jsontext.kind(body[:CHUNK_BYTES]) == b"[" and _is_one_value(body)):
+    elif _is_arrays(body):
         yield from _counted(inference.of_array(joined(LENIENT.array(body)) if joins else LENIENT.array(body)), counts)
     elif _is_objects(body, media_type):
         yield from _counted(_of_objects(body, inference), counts)
@@ -77,6 +78,14 @@ def _counted(items: Iterable[Item], counts: LineCounts) -> Iterator[Item]:
         yield item
         if type(item) is LogRecord and not item.time and _TIME_NAME.search("\n".join(item.fields)):
             counts.undated += 1
+
+
+def _is_arrays(body: bytes) -> bool:
+    """True for JSON arrays, false for a log file, in which other lines may follow a line with an array."""
+    if not _ARRAY.match(body, 0, CHUNK_BYTES):
+        return jsontext.kind(body[:CHUNK_BYTES]) == b"[" and _is_one_value(body)
+    end = body.find(b"\n", 0, CHUNK_BYTES)
+    return not (end > 0 and _OTHER_LINE.search(body, end) and jsontext.json_in(body[:end].decode("latin-1")))
 
 
 def _is_objects(body: bytes, media_type: str) -> bool:

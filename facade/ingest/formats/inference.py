@@ -34,6 +34,7 @@ ENVELOPES = 3  # limit on the objects around a batch, such as the two of {"data"
 Inferred = LogRecord | RequestError | None
 
 _BATCH = re.compile(rf'\{{\s*"(?:{"|".join(BATCH_NAMES)})"\s*:\s*\[')
+_EMPTY_LINES = ("", "\n", "\r", "\r\n")
 _shape = lru_cache(maxsize=256)(RecordShape)
 
 
@@ -69,7 +70,9 @@ class Inference:
 
         An empty array counts as a blank line, so that the limit on records applies to it.
         """
-        if isinstance(value, list):
+        if type(value) is dict and type(value.get("msg") or value.get("message") or value.get("log")) is str:
+            yield self.of_object(value)  # the usual case: an object with a text wraps nothing
+        elif isinstance(value, list):
             yield from self.of_array(value or [""])
         elif isinstance(value, dict) and (path := self.batch_path(value)):
             yield from self.of_batch(pop_path(value, path) or [""], value)
@@ -100,8 +103,19 @@ class Inference:
         if not isinstance(value, dict):
             return record_of(value, _shape(""))
         time_names, time, written = self._time(wrappers.hoisted(value))
-        text_name = self.text_name(value)
-        if isinstance(record := record_of(value, _shape(text_name, *time_names[:1])), LogRecord):
+        text_name = self.text_name(value) if self.msg_field else wrappers.text_name(value)
+        time_name = time_names[0] if time_names else ""
+        text = value.get(text_name)
+        record: Inferred
+        if type(text) is str and text.strip() and not self.time_field:  # as `record_of`, in half the time
+            fields = value.copy()
+            del fields[text_name]
+            if time_name:
+                fields.pop(time_name, None)
+            record = LogRecord(text.removesuffix("\n").removesuffix("\r"), fields, None, time_name)
+        else:
+            record = record_of(value, _shape(text_name, time_name))
+        if isinstance(record, LogRecord):
             record.time = time
             if time_names:
                 record.dated = Dated.LOGGED if self.time_field else Dated.by(time_names[0], value)
@@ -109,7 +123,7 @@ class Inference:
                 record.fields = {**record.fields, **{name: value.get(name, written) for name in time_names}}
             elif time_names[1:]:
                 record.fields = {name: member for name, member in record.fields.items() if name not in time_names}
-            if text_name in ("", self.msg_field) or text_name in wrappers.DATA_NAMES or not line_of(value[text_name]):
+            if text_name in ("", self.msg_field) or text_name in wrappers.DATA_NAMES or text in _EMPTY_LINES:
                 record.reading = Reading.VERBATIM
             elif text_name == "log":
                 record.reading = Reading.DOCKER

@@ -276,7 +276,7 @@ def _json_value(value: Any, depth: int = 0) -> Any:
             inner = _json_integer(inner)
         case "doubleValue" if not isinstance(inner, float):
             with contextlib.suppress(TypeError, ValueError, OverflowError):
-                inner = float(inner)
+                inner = inner if type(inner) is int and float(inner) != inner else float(inner)
     return inner
 
 

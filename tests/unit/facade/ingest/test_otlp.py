@@ -116,9 +116,7 @@ def test_a_text_that_is_not_utf_8_costs_nothing():
     sent = ExportLogsServiceRequest()
     sent.resource_logs.add().scope_logs.add().log_records.add().body.string_value = "cafe"
 
-    assert ["café"] == [
-        one.msg for one in read(sent.SerializeToString().replace(b"cafe", b"caf\xe9"), PROTOBUF)
-    ]
+    assert ["café"] == [one.msg for one in read(sent.SerializeToString().replace(b"cafe", b"caf\xe9"), PROTOBUF)]
 
 
 @pytest.mark.parametrize(

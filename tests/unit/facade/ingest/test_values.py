@@ -1,0 +1,178 @@
+"""Parsing only adds: numbers, repeated names, lists, rows and journal entries keep what was sent."""
+
+import json
+import random
+
+import pytest
+
+from common import ids
+from common.config import Limits
+from common.errors import RequestError
+from common.formats.decoding import text_lines
+from common.formats.values import number
+from common.protocol.content import Message
+from facade.ingest.fields import DROPPED, REST, json_of
+from facade.ingest.formats import table
+from tests.support.ingest import converted
+
+TIME = "2025-11-24T08:00:00.000Z"
+ENTRY = b"__REALTIME_TIMESTAMP=1763971200000000\nTAG=a\nTAG=b\nMESSAGE\n\n\0\0\0\0\0\0\0caf\xe9\n\nA=\0b\n"
+
+
+def read(body, body_format=table.DETECTED):
+    """The text, fields and time of each message."""
+    items = body_format.parse(body if isinstance(body, bytes) else body.encode(), table.FormatOptions(), Limits())
+    return [(item.msg, json.loads(item.fields or "{}"), ids.time_text(item.id)) for item in converted(items) if item]
+
+
+@pytest.mark.parametrize("count", [1, 30])
+@pytest.mark.parametrize(
+    "spelled", ["19.90", "1e3", "1E+3", "-0", "0.00001", "1e-7", "1e999", "0.12345678901234567891"]
+)
+def test_a_number_keeps_its_spelling(spelled, count):
+    """As a field, in a list and in the text. Other numbers stay numbers."""
+    line = f'{{"a":{spelled},"b":[{spelled},1e-05,null],"c":19.9,"d":2.0}}'
+    fields = {"a": spelled, "b": f"[{spelled},1e-05,null]", "c": 19.9, "d": 2.0}
+
+    assert [(line, fields)] * count == [message[:2] for message in read(f"{line}\n" * count)]
+
+
+def test_no_decimal_is_respelled():
+    """Also at the limits of a float's precision."""
+    source = random.Random(1)
+    for _ in range(3_000):
+        fraction = "".join(source.choices("000123456789", k=source.randint(1, 18)))
+        text = f"{source.randrange(10 ** source.randrange(17))}.{fraction}"
+        assert text == json_of(number(text))
+
+
+def test_a_spelled_number_is_found_compared_and_summed(http):
+    """Beside ordinary numbers in the same field."""
+    body = "".join(f'{{"msg":"paid","fields":{{"amount":{amount}}}}}' for amount in ("19.50", "1e3", "0.5"))
+    http.simulate_post("/v1/messages", body=body, content_type="application/json")
+
+    for query, count in {"amount=19.50": 1, "amount>19": 2, "amount<20": 2}.items():
+        assert count == len(http.simulate_get("/v1/messages", params={"q": query}).json["messages"])
+    assert '"sum":1020' in http.simulate_get("/v1/counts?step=all&of=amount").text
+
+
+@pytest.mark.parametrize(
+    ("members", "fields"),
+    [
+        ('"msg":"b"', {"msg_2": "b"}),
+        ('"level":"error", "level":12', {"level": "error", "level_2": 12}),
+        ('"u":1,"u":2,"u_2":3', {"u": 1, "u_3": 2, "u_2": 3}),
+        ('"u":null,"u":1,"u":1', {"u": 1}),
+        ('"u":{"v":1,"\\u0076":"\\u003a"},"u":{"v":3}', {"u.v": 1, "u.v_2": ":", "u_2.v": 3}),
+    ],
+)
+def test_a_repeated_name_keeps_each_value(members, fields):
+    """The first one keeps the name."""
+    assert ("a", fields) == read(f'{{"msg":"a",{members}}}')[0][:2]
+
+
+def test_a_repeated_list_of_a_protocol_is_refused():
+    """The lines of the first one would be lost."""
+    with pytest.raises(RequestError, match="values twice"):
+        read('{"streams":[{"values":[["1","a"]],"values":[["1","b"]]}]}', table.LOKI_JSON)
+
+
+@pytest.mark.parametrize(
+    "members",
+    [
+        '"path":"/pay","errors":[{"message":"a","path":["cart"]},{"message":"b"}]',
+        '"comments":[{"text":"a"},{"text":"b"}]',
+        '"order":7,"lines":[{"sku":"a"},{"sku":"b"}]',
+        '"messages":["a","b"]',
+        '"msg":"\\n","user":"ada"',
+        '"message":"","log.logger":"refunds"',
+        '"msg":"","host":{"name":"db","stopped_by":"zoe"}',
+    ],
+)
+def test_a_record_with_a_list_or_a_blank_text_stays_whole(members):
+    """Its JSON is its text."""
+    line = f'{{"time":"{TIME}",{members}}}'
+
+    assert [(line, TIME)] == [message[::2] for message in read(line)]
+
+
+def test_the_records_of_a_batch_get_the_time_and_the_values_of_its_envelope():
+    """Also one that they contradict."""
+    body = f'{{"time":"{TIME}","host":"relay","logs":[{{"msg":"a","host":"db"}}]}}'
+
+    assert [("a", {"host": "db", "host_2": "relay", "time": TIME}, TIME)] == read(body)
+
+
+def test_fields_over_the_limit_are_kept_as_one_text():
+    """So a search for a word finds them."""
+    members = {f"n{index}": index for index in range(500)}
+    ((_, fields, _),) = read(json.dumps({"msg": "a", **members}))
+    rest = json.loads(fields.pop(REST))
+
+    assert (len(rest), members) == (fields.pop(DROPPED), fields | rest)
+
+
+@pytest.mark.parametrize(
+    ("header", "row"),
+    [
+        ("time,amount,message", "1,234.50,paid"),
+        ("time,message,user", "paid, at last,ada"),
+        ("time,message,user", '"said \\"no\\", twice",ada'),
+    ],
+)
+def test_a_row_with_shifted_cells_is_its_own_text(header, row):
+    """Which separator belongs to a value is a guess."""
+    assert (f"{TIME},{row}", TIME) == read(f"{header}\n{TIME},{row}\n")[0][::2]
+
+
+@pytest.mark.parametrize(
+    ("header", "cells"),
+    [
+        ("Time (CET)", "2025-11-24 09:00:00"),
+        ("Time (UTC+01:00)", "2025-11-24 09:00:00"),
+        ("Time (UTC-05:00)", "2025-11-24 03:00:00"),
+        ("time_utc", "2025-11-24 08:00:00"),
+        ("time,tz", "2025-11-24 09:00:00,+01:00"),
+    ],
+)
+def test_a_table_may_name_its_zone(header, cells):
+    """In the header, or in a column."""
+    assert [("a", TIME)] == [message[::2] for message in read(f"{header},message\n{cells},a\n")]
+
+
+def test_an_export_of_the_journal_gives_its_entries():
+    """With binary and repeated fields, in chunks of any size, and without the empty line after an entry."""
+    body = ENTRY + b"\n" + ENTRY * 2
+    chunks = [body[:40], *(bytes([byte]) for byte in body[40:])]
+
+    assert [("café\n\nA=\0b", {"TAG": "a", "TAG_2": "b"}, TIME)] * 3 == read(body)
+    assert read(body) == read("\n".join(line for lines in text_lines(chunks) for line in lines))
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "cp1252"])
+def test_lines_may_be_appended_in_another_encoding(encoding):
+    """As by PowerShell's >>. The first line, an array, does not make the file JSON."""
+    body = b'[{"msg":"first"}]\n' + "café one\r\nsecond\r\n".encode(encoding)
+
+    assert ["first", "café one", "second"] == [text for text, _, _ in read(body)]
+
+
+@pytest.mark.parametrize(
+    ("members", "text", "fields", "is_replayed"),
+    [
+        (b'"msg":"a","n":19.90,"l":[1e3],"z":-0', "a", '{"n":19.9,"l":"[1000.0]","z":0}', True),
+        (b'"msg":"a","n":19.80', "a", '{"n":19.9}', False),
+        (b'"msg":"a","n":"19.9"', "a", '{"n":19.9}', False),
+        (b'"msg":"a","msg":"b","u":1,"u":2', "b", '{"u":2}', True),
+        (b'"msg":"a","u":1,"u_2":2', "a", '{"u":1}', False),
+        (b'"n":1.50', '{"key":"k","n":1.5}', '{"n":1.5}', True),
+        (b'"msg":"caf\xe9"', "caf\N{REPLACEMENT CHARACTER}", "", True),
+    ],
+)
+def test_a_retry_of_what_0_3_0_has_changed_is_replayed(system, members, text, fields, is_replayed):
+    """Another record with the same key remains a conflict."""
+    system.client.append(Message(ids.new_id(), text, fields, key="k"))
+    path, body = "/v1/messages?msg_field=msg&key_field=key", b'[{"key":"k",%b}]' % members
+    (result,) = system.http().simulate_post(path, body=body, content_type="application/json").json["results"]
+
+    assert is_replayed == ("replayed" in result)
